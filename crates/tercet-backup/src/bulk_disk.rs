@@ -3,15 +3,14 @@
 //! A node fills each segment with zeros first, so that its many small syncs write no metadata. Here that
 //! would only double the writes, so only the last segment gets them, at the end.
 
-use std::fs::File;
 use std::io;
 
-use tercet_wal::{Disk, DiskFile as _, FileDisk};
+use tercet_wal::{Disk, DiskFile as _, FileDisk, RealFile};
 
 #[derive(Debug)]
 pub(crate) struct BulkDisk {
     disk: FileDisk,
-    newest: Option<File>,
+    newest: Option<RealFile>,
 }
 
 impl BulkDisk {
@@ -31,31 +30,31 @@ pub(crate) fn fill_newest(disk: &mut FileDisk) -> io::Result<()> {
         file.write_at(&block[..length], at)?;
         at += length as u64;
     }
-    file.sync_all()
+    file.sync()
 }
 
 impl Disk for BulkDisk {
-    type File = File;
+    type File = RealFile;
 
     fn prepare(&mut self, _name: &str, _bytes: u64) {}
 
-    fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<File> {
+    fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<RealFile> {
         let file = self.disk.create(name)?;
         file.set_len(bytes)?;
-        file.sync_all()?;
+        file.sync()?;
         self.disk.sync_dir("wal")?;
         // A long log must not push everything else out of the page cache.
-        if let Some(full) = self.newest.replace(file.try_clone()?) {
+        if let Some(full) = std::mem::replace(&mut self.newest, self.disk.open(name)?) {
             full.forget_cache(0..full.len()?);
         }
         Ok(file)
     }
 
-    fn open(&mut self, name: &str) -> io::Result<Option<File>> {
+    fn open(&mut self, name: &str) -> io::Result<Option<RealFile>> {
         self.disk.open(name)
     }
 
-    fn create(&mut self, name: &str) -> io::Result<File> {
+    fn create(&mut self, name: &str) -> io::Result<RealFile> {
         self.disk.create(name)
     }
 
@@ -75,7 +74,7 @@ impl Disk for BulkDisk {
         self.disk.sync_dir(folder)
     }
 
-    fn same_file(&self, file: &File, name: &str) -> io::Result<bool> {
+    fn same_file(&self, file: &RealFile, name: &str) -> io::Result<bool> {
         self.disk.same_file(file, name)
     }
 

@@ -96,8 +96,8 @@ pub use tercet_streams::{
     PendingRecords, Position, ProducerEpoch, ReadError, Reading, RecordBatch, RecordPage,
     RecordsError, Retention, Room, Sequence, SettingChanges, Start, StoredBatch, StreamError,
     StreamInfo, StreamLoss, StreamRecord, StreamRefusal, TRANSACTION_TIMEOUT_MAX, Table, TopicInfo,
-    TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
-    TrimTo, Undecoded, Unsupported, batches_of, copied_values, offset_of_seq,
+    Touched, TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest,
+    TransactionStep, TrimTo, Undecoded, Unsupported, batches_of, copied_values, offset_of_seq,
     remove_files as remove_stream_caches, seq_of_offset,
 };
 pub use values::{escape_line, escape_value, lines_from, unescape_value};

@@ -22,7 +22,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
 
-use crate::command::{Command, Page, Progress, Query, forward};
+use crate::command::{Command, Page, Progress, View, forward};
 use crate::config::Limits;
 use crate::lab::LabAccess;
 use crate::peer::frame::{self, Kind};
@@ -193,30 +193,21 @@ pub(crate) fn answer(command: Command) {
             };
             reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
         }
-        Command::Describe { query, reply, .. } => {
-            let name = match query {
-                Query::One(name, _) => name,
-                Query::List { after, .. } if !after.is_empty() => {
-                    return drop(reply.send(Ok(Vec::new())));
-                }
-                Query::List { .. } | Query::Topic(..) | Query::Nothing => Name::default_stream(),
-            };
+        Command::View { reply, .. } => {
             let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };
-            let _ = reply.send(Ok(vec![StreamInfo {
+            let default = StreamInfo {
                 stable_seq: NEXT_SEQ,
                 aborted_seq: 0,
-                id: u64::from(!name.is_default()),
-                name,
+                id: 0,
+                name: Name::default_stream(),
                 first_seq: 1,
                 next_seq: NEXT_SEQ,
                 bytes: 300,
                 retention: tercet_replica::Retention::default(),
                 consumers: vec![("c".parse().expect("it is a name"), position)],
                 compaction: None,
-            }]));
-        }
-        Command::Inspect { look, .. } => {
-            look.0(Ok((&tercet_replica::Catalog::plain(0, NEXT_SEQ), 0)));
+            };
+            let _ = reply.send(Ok(View::of_stand_in(NEXT_SEQ, Some(default))));
         }
         Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
         Command::Status { reply } => {

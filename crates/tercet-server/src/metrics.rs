@@ -76,6 +76,7 @@ pub struct Metrics {
     records: Counter,
     /// Seconds from the beginning of a write to the end of its sync.
     sync: Histogram,
+    turn: Histogram,
     /// Seconds from the arrival of a submit at this node to its answer.
     submit_seconds: Histogram,
     /// Seconds that one submit of each batch spent in each [`Stage`].
@@ -133,6 +134,7 @@ impl Default for Metrics {
             submits,
             records: Counter::default(),
             sync: seconds(),
+            turn: seconds(),
             submit_seconds: seconds(),
             stage_seconds: Stage::NAMES
                 .map(|stage| stages.get_or_create_owned(&StageLabel { stage })),
@@ -192,6 +194,12 @@ impl Default for Metrics {
             "Where the time of a submit goes, of one in each batch",
             Unit::Seconds,
             stages,
+        );
+        registry.register_with_unit(
+            "driver_turn",
+            "A turn of the thread that sends heartbeats and commits",
+            Unit::Seconds,
+            metrics.turn.clone(),
         );
         registry.register("term", "The current term", metrics.term.clone());
         registry.register("leader", "1 while this node leads", metrics.is_leader.clone());
@@ -499,6 +507,10 @@ impl Metrics {
                 self.submits.get_or_create(&ResultLabel::of(error.reason.as_str())).inc();
             }
         }
+    }
+
+    pub(crate) fn observe_turn(&self, took: Duration) {
+        self.turn.observe(took.as_secs_f64());
     }
 
     pub(crate) fn observe_submit(&self, took: Duration) {

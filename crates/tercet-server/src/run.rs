@@ -30,8 +30,8 @@ use crate::service::{Context, NodeHandle, Shared};
 const LOSSES_MAX: usize = 10;
 /// See [`LOSSES_MAX`].
 const LOSSES_IN: Duration = Duration::from_secs(60);
-/// How many file descriptors are not given to clients. The log needs one for each future segment.
-/// Others are needed for peers and for files that are open for a moment.
+/// How many file descriptors are not given to clients. They are for peers, for the index, and for the
+/// segments that were used last.
 const DESCRIPTORS_KEPT: usize = 256;
 /// How long the client API may take to answer pending requests when the node stops.
 const API_STOP: Duration = Duration::from_secs(5);
@@ -197,6 +197,7 @@ fn run_boxed(
         progress: progress_rx.clone(),
         condition: condition_rx,
         catalog_index: Arc::default(),
+        scans: Arc::default(),
         history: Arc::clone(&history),
         metrics: Arc::clone(&metrics),
         sessions: Mutex::default(),

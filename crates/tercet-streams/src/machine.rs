@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Touched};
 use crate::cuts::Batches;
 use crate::format::{KIND_CATALOG, millis};
 use crate::index::{Bounds, Index, checkpoint};
@@ -49,6 +49,7 @@ pub struct Streams<F> {
     /// Reads fill it, too.
     pub(crate) zones: RefCell<Zones>,
     incarnation: u128,
+    touched: Touched,
 }
 
 /// The reason why the streams cannot follow the log.
@@ -94,6 +95,7 @@ impl<F: DiskFile> Streams<F> {
             relocated_bytes: 0,
             compacted: (0, 0),
             zones: RefCell::default(),
+            touched: Touched::All,
             incarnation,
         }
     }
@@ -181,7 +183,7 @@ impl<F: DiskFile> Streams<F> {
             Some(newer) if self.catalog.is_plain() => self.restart(newer),
             Some(newer) => {
                 self.index.skip_to(newer.index);
-                (self.catalog, self.leader) = (newer, None);
+                (self.catalog, self.leader, self.touched) = (newer, None, Touched::All);
             }
             None if self.catalog.is_plain() => {
                 let next_seq = self.catalog.default_seqs().end.max(first_seq);
@@ -230,12 +232,17 @@ impl<F: DiskFile> Streams<F> {
     pub(crate) fn take<D: Disk>(&mut self, wal: &Wal<D>, entries: &[Entry]) -> Result<(), Failure> {
         for (entry, place) in entries.iter().zip(crate::jobs::places_of(wal, entries)?) {
             if place.index == self.catalog.index + 1 {
-                self.catalog.apply(entry)?;
+                self.catalog.apply_noting(entry, &mut self.touched)?;
                 self.zones.get_mut().note_entry(entry);
                 self.index.add(entry, place, &self.catalog, wal.segment_bytes());
             }
         }
         Ok(())
+    }
+
+    /// Returns the named streams whose ends may have moved since the last call.
+    pub fn take_touched(&mut self) -> Touched {
+        std::mem::replace(&mut self.touched, Touched::Only(Vec::new()))
     }
 
     /// Does what is due from time to time. `lead` is `None` unless this node may propose.

@@ -57,6 +57,10 @@ pub trait DiskFile: fmt::Debug {
     fn validate_cache(&self, bytes: Range<u64>) {
         self.forget_cache(bytes);
     }
+
+    /// Says that the file keeps its name and is seldom used, so that it needs no descriptor of its own. If another
+    /// program then deletes or replaces it, it may read as empty.
+    fn allow_close(&self) {}
 }
 
 /// The directory of a node. File names are relative to it and contain at most one `/`.
@@ -96,6 +100,20 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Returns the file system's error.
     fn remove(&mut self, name: &str) -> io::Result<()>;
+    /// Removes a file that may be large. It can be used until it is dropped, and its space may be freed later. After
+    /// [`DiskFile::allow_close`], its name may stay until then, too.
+    ///
+    /// # Errors
+    /// Returns the file system's error.
+    fn discard(&mut self, name: &str, _file: &Self::File) -> io::Result<()> {
+        self.remove(name)
+    }
+
+    /// Returns the size of the discarded files whose space is not free yet. [`Self::free_bytes`] includes it.
+    fn discarded_bytes(&self) -> u64 {
+        0
+    }
+
     /// Renames a file, and creates the folder of the new name if that does not exist.
     ///
     /// # Errors

@@ -45,7 +45,7 @@ pub use entry::{
 };
 pub use entry_range::{EntryRange, StoredEntries};
 #[cfg(unix)]
-pub use file_disk::{FileDisk, OpenDirError};
+pub use file_disk::{FileDisk, OpenDirError, RealFile};
 pub use format::HardState;
 pub use head::Head;
 #[cfg(feature = "lab")]

@@ -928,14 +928,16 @@ fn apply<D: Disk>(
 /// Does the pending repairs and syncs the changed segments. It always syncs the newest segment,
 /// because a frame that was read may be only in the page cache.
 fn mend<D: Disk>(wal: &Wal<D>, repairs: &[PendingRepair]) -> Result<(), WalError> {
-    for PendingRepair { segment, offset, bytes } in repairs {
-        let segment = &wal.segments[*segment];
-        write_over(&*segment.file, bytes, *offset).map_err(io_error("write", &segment.name))?;
-    }
-    let newest = wal.segments.len() - 1;
-    for (position, segment) in wal.segments.iter().enumerate() {
-        if position == newest || repairs.iter().any(|mend| mend.segment == position) {
-            segment.file.sync().map_err(io_error("sync", &segment.name))?;
+    for (position, Segment { file, name, .. }) in wal.segments.iter().enumerate() {
+        let mut needs_sync = position + 1 == wal.segments.len();
+        for PendingRepair { offset, bytes, .. } in
+            repairs.iter().filter(|it| it.segment == position)
+        {
+            write_over(&**file, bytes, *offset).map_err(io_error("write", name))?;
+            needs_sync = true;
+        }
+        if needs_sync {
+            file.sync().map_err(io_error("sync", name))?;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 //! disk is not an error.
 
 use std::cell::Cell;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
@@ -303,12 +303,13 @@ fn a_prepared_file_is_the_one_that_is_used() {
     let mut disk = open_dir(&dir);
     let path = dir.path().join("n1").join(segment(2));
     let length = 300_000;
-    let is_zeroed = |file: &File| {
+    let other = disk.clone();
+    let is_zeroed = |file: &tercet_wal::RealFile| {
         let mut bytes = vec![1; length];
-        FileExt::read_exact_at(file, &mut bytes, 0).unwrap();
+        assert_eq!(file.read_at(&mut bytes, 0).unwrap(), length);
         assert!(bytes.iter().all(|byte| *byte == 0));
-        assert_eq!(file.metadata().unwrap().len(), length as u64);
-        assert_eq!(file.metadata().unwrap().ino(), fs::metadata(&path).unwrap().ino());
+        assert_eq!(file.len().unwrap(), length as u64);
+        assert!(other.same_file(file, &segment(2)).unwrap());
     };
     // The prepared file has the right length.
     disk.prepare(&segment(2), length as u64);
@@ -335,8 +336,8 @@ fn a_prepared_file_that_is_wanted_at_once_is_whole() {
     let mut disk = open_dir(&dir);
     let bytes: u64 = 16 << 20;
     disk.prepare(&segment(1), bytes);
-    let file = disk.create_zeroed(&segment(1), bytes).unwrap();
-    let metadata = file.metadata().unwrap();
+    disk.create_zeroed(&segment(1), bytes).unwrap();
+    let metadata = fs::metadata(disk.dir().join(segment(1))).unwrap();
     assert_eq!(metadata.len(), bytes);
     assert!(metadata.blocks() * 512 >= bytes, "{} blocks", metadata.blocks());
     let found = fs::read(dir.path().join("n1").join(segment(1))).unwrap();

@@ -11,6 +11,7 @@ mod edges;
 mod file_disk;
 mod format;
 mod limits;
+mod long_log;
 mod mem_disk;
 mod records;
 mod repair;

@@ -154,7 +154,9 @@ impl<N: Node> Host<N> {
             };
             leads.then(|| BTreeMap::from_iter(catalog.consumers().map(entry)))
         };
-        let found = self.find(client, true, look).await.map_err(|_| Code::CoordinatorNotAvailable);
+        let rights = client.rights();
+        let found = self.node.scan(move |catalog| look(catalog, &rights)).await;
+        let found = found.ok().filter(|_| client.is_served()).ok_or(Code::CoordinatorNotAvailable);
         let Some(stored) = found? else { return Ok(Vec::new()) };
         let (rights, deadline) = (client.rights(), self.node.now() + WAIT_MAX);
         loop {

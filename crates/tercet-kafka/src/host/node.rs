@@ -44,6 +44,14 @@ pub trait Node: Send + Sync + 'static {
         look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
     ) -> impl Future<Output = Result<T, Unavailable>> + Send;
 
+    /// Does the same linearizably, for a look at a whole table. It may have to wait for other such looks.
+    fn scan<T: Send + 'static>(
+        &self,
+        look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<T, Unavailable>> + Send {
+        self.inspect(true, look)
+    }
+
     /// Returns the last value of an internal stream, or `None` if it is corrupt.
     fn read_members(
         &self,

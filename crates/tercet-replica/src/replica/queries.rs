@@ -7,11 +7,11 @@ use std::time::Duration;
 use tercet_raft::Time;
 use tercet_streams::{
     Catalog, CleaningStatus, DEFAULT_ID, Ends, FoundRecords, Name, Obstacle, ReadError, Reading,
-    RecordPage, StreamError, StreamInfo, StreamRefusal,
+    RecordPage, StreamError, StreamInfo, StreamRefusal, Touched,
 };
 use tercet_wal::{Disk, Entry, StoredEntries};
 
-use super::{Log, Replica};
+use super::{Log, Phase, Replica};
 use crate::io::Record;
 
 /// The size of the entries that a backup gets at a time, in bytes.
@@ -172,6 +172,12 @@ impl<D: Disk> Replica<D> {
     /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.
     pub fn held_back_at(&self, id: u64) -> Option<u64> {
         self.log()?.streams.held_back_at(id)
+    }
+
+    /// Returns the named streams whose ends may have moved since the last call.
+    pub fn take_touched(&mut self) -> Touched {
+        let Phase::Running(log) = &mut self.phase else { return Touched::All };
+        log.streams.take_touched()
     }
 
     /// Calls `look` with the applied catalog.

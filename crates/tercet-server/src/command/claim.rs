@@ -1,6 +1,6 @@
 //! The memory of a list or a description, whose size follows from the catalog and not from the request.
 //!
-//! Each step that builds the answer first adds its bytes to a [`Claim`], also on the driver's thread. Without
+//! Each step that builds the answer first adds its bytes to a [`Claim`], on whichever thread it runs. Without
 //! room, the attempt ends and frees everything. The request then waits for that much memory, and begins again.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -67,7 +67,7 @@ impl Claim {
 }
 
 /// Returns the most memory that a text takes in a message and in its encoding. JSON needs up to six bytes
-/// for one, and the driver has no time to look at each.
+/// for one, and a look at each would take too long.
 pub(crate) const fn text_memory(text: &str) -> usize {
     7 * text.len()
 }

@@ -15,6 +15,7 @@ mod state;
 pub(crate) mod steps;
 mod submission;
 pub(crate) mod transactions;
+mod view;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,14 +34,14 @@ pub(crate) use self::errors::{
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
-    Bounds, DescribeReply, EntriesPage, Found, Inspection, LIST_BYTES, Page, PartitionsQuery,
-    PartitionsReply, Query, Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery,
-    described_memory, listed_bytes,
+    Bounds, EntriesPage, Found, LIST_BYTES, Page, PartitionsQuery, PartitionsReply, Query, Range,
+    ReadReply, Source, TopicBounds, TopicKey, TopicQuery, described_memory, listed_bytes,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;
 pub use self::submission::Submit;
 pub(crate) use self::submission::{Answered, Memory, Submission};
+pub(crate) use self::view::{View, ViewReply};
 
 /// A request to the driver. The answer comes on `reply`.
 #[derive(Debug)]
@@ -60,10 +61,8 @@ pub(crate) enum Command {
     Barrier { reply: oneshot::Sender<Result<(), ApiError>> },
     /// Read committed records, after a read barrier if the read is to be linearizable.
     Read { range: Range, linearizable: bool, reply: ReadReply },
-    /// Describe streams, after a read barrier if the answer is to be linearizable.
-    Describe { query: Query, linearizable: bool, reply: DescribeReply },
-    /// Look at the catalog, after a read barrier if the answer is to be linearizable.
-    Inspect { look: Inspection, linearizable: bool },
+    /// Make a view of the catalog, after a read barrier if it is to be linearizable.
+    View { linearizable: bool, reply: ViewReply },
     /// Find the bounds of streams as this node has applied them. `None` stands for an unknown one.
     Bounds { streams: Vec<Name>, reply: oneshot::Sender<Result<Vec<Option<Bounds>>, ApiError>> },
     /// Find the bounds of partitions with all that this node has acknowledged, if it leads.

@@ -3,14 +3,14 @@
 //! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation that the
 //! driver enlarges. Without room it answers [`Found::Needs`], and the reader waits and asks again.
 
-use std::fs::File;
 use std::sync::LazyLock;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    Catalog, CommittedEntries, Ends, Isolation, Name, Reading, RecordPage, Start, StoredBatch,
-    StreamInfo, StreamRecord, Undecoded,
+    CommittedEntries, Ends, Isolation, Name, Reading, RecordPage, Start, StoredBatch, StreamInfo,
+    StreamRecord, Undecoded,
 };
+use tercet_wal::RealFile;
 use tokio::sync::{oneshot, watch};
 
 use super::{Claim, text_memory};
@@ -185,11 +185,9 @@ impl ReadReply {
     }
 }
 
-/// The streams to describe. The driver adds their memory to the claim.
+/// The streams to describe. Their memory is added to the claim.
 #[derive(Clone, Debug)]
 pub(crate) enum Query {
-    /// No stream. The caller only waits for the catalog.
-    Nothing,
     One(Name, Claim),
     /// The partitions of a topic, if it exists.
     Topic(Name, Claim),
@@ -241,25 +239,11 @@ pub(crate) fn described_memory(streams: &[StreamInfo]) -> (usize, usize) {
     (bytes + own.sum::<usize>(), count)
 }
 
-/// The channel on which a caller waits for the streams that it asked about.
-pub(crate) type DescribeReply = oneshot::Sender<Result<Vec<StreamInfo>, ApiError>>;
-
-/// A function that the driver calls once: with its catalog and the log time, or with the reason why it cannot.
-pub(crate) struct Inspection(pub(crate) Box<Look>);
-
-type Look = dyn FnOnce(Result<(&Catalog, u64), ApiError>) + Send;
-
-impl std::fmt::Debug for Inspection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Inspection(..)")
-    }
-}
-
 /// The entries that the driver finds for one message.
 #[derive(Debug)]
 pub(crate) struct EntriesPage {
     pub(crate) history: v1::History,
-    pub(crate) found: CommittedEntries<File>,
+    pub(crate) found: CommittedEntries<RealFile>,
 }
 
 /// A topic, by its name or by the id of its partition 0.

@@ -5,16 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{
-    Ends, Isolation, Name, PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS,
-};
+use tercet_replica::{Catalog, Ends, Isolation, Name, ReadError, Touched, VERSION_STREAMS};
 use tokio::sync::watch;
 
 use super::Driver;
 use super::errors::upgrade_needed;
 use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
-use crate::command::{Bounds, LIST_BYTES, Query, described_memory, listed_bytes, read_error};
+use crate::command::{Bounds, View, read_error};
 
 type Published = watch::Sender<Ends>;
 
@@ -29,9 +27,7 @@ pub(super) struct CatalogWaiters {
     requests: VecDeque<(u64, Instant, BarrierWaiter)>,
     /// The ends of each stream that has followers, by its id and by what they see.
     bounds: BTreeMap<(u64, Isolation), (Name, Published)>,
-    /// The catalog index as of which `bounds` are published.
-    published: u64,
-    /// Whether this node led then.
+    /// Whether this node led when they were last published.
     has_led: bool,
     pub(super) partitions: PartitionWaiters,
 }
@@ -80,10 +76,39 @@ impl Driver<'_> {
                 waiter.fail(read_error(ReadError::Repairing));
             }
         }
-        // Only `default`, with the id 0, can change without the catalog.
-        let is_changed = std::mem::replace(&mut self.catalog.published, index) != index;
         self.desk.catalog_index.store(index, Ordering::Relaxed);
-        let ids = ..=(if is_changed { u64::MAX } else { 0 }, Isolation::Uncommitted);
+        match self.replica.take_touched() {
+            Touched::All => self.publish_ends(0, u64::MAX),
+            Touched::Only(mut ids) => {
+                // `default`, with the id 0, can change without the catalog.
+                self.publish_ends(0, 0);
+                ids.sort_unstable();
+                ids.dedup();
+                ids.into_iter().for_each(|id| self.publish_ends(id, id));
+            }
+        }
+        let leads = self.leads();
+        if std::mem::replace(&mut self.catalog.has_led, leads) && !leads {
+            // Kafka's consumers must look for the next leader.
+            self.catalog.bounds.values().for_each(|(_, known)| known.send_modify(|_| ()));
+        }
+    }
+
+    pub(super) fn view(&self) -> Result<Box<View>, ApiError> {
+        let catalog = self.replica.inspect(Catalog::clone).map_err(read_error)?;
+        let plain = catalog.is_plain().then(|| self.replica.stream(&Name::default_stream()));
+        Ok(Box::new(View {
+            catalog,
+            log_ms: self.replica.log_ms(self.now()),
+            retention: self.config.retention,
+            plain: plain.transpose().map_err(read_error)?,
+            lacks_streams: self.check_streams().err(),
+        }))
+    }
+
+    /// Publishes the ends of the streams with these ids, and forgets those that are gone or have no reader.
+    fn publish_ends(&mut self, first: u64, last: u64) {
+        let ids = (first, Isolation::Committed)..=(last, Isolation::Uncommitted);
         let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), (name, known)| {
             let found = self.replica.ends_of(name).ok().flatten();
             let Some((_, ends)) = found.filter(|(found, _)| found == id) else { return true };
@@ -93,12 +118,6 @@ impl Driver<'_> {
             known.is_closed()
         });
         ended.for_each(drop);
-        let leads = self.leads();
-        if std::mem::replace(&mut self.catalog.has_led, leads) && !leads {
-            // Kafka's consumers must look for the next leader.
-            self.catalog.bounds.values().for_each(|(_, known)| known.send_modify(|_| ()));
-        }
-        self.serve_partitions();
     }
 
     pub(super) fn bounds(
@@ -111,63 +130,5 @@ impl Driver<'_> {
             let (_, known) = entry.or_insert_with(|| (name, watch::Sender::new(ends)));
             Bounds { stream_id, ends, changes: known.subscribe() }
         }))
-    }
-
-    pub(super) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
-        let mut found = Vec::new();
-        let claim = match query {
-            Query::Nothing => return Ok(found),
-            Query::One(name, claim) => {
-                if !name.is_default() {
-                    self.check_streams()?;
-                }
-                found.push(self.replica.stream(name).map_err(read_error)?);
-                claim
-            }
-            Query::Topic(name, claim) => {
-                found.extend(self.existing([name.clone()])?);
-                found.extend(self.further_partitions(name, true)?);
-                claim
-            }
-            Query::List { prefixes, after, limit, by_topic, claim } => {
-                let (mut count, mut bytes) = (0, 0);
-                for prefix in prefixes {
-                    let streams = self.replica.streams(prefix.max(after)).map_err(read_error)?;
-                    let streams = streams
-                        .skip_while(|stream| stream.name.as_str() == after)
-                        .take_while(|stream| stream.name.as_str().starts_with(prefix))
-                        .filter(|stream| !by_topic || stream.name.split().1 == 0);
-                    for stream in streams.take(limit - count) {
-                        if bytes > LIST_BYTES {
-                            break;
-                        }
-                        let further = self.further_partitions(&stream.name, *by_topic)?;
-                        count += 1;
-                        bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
-                        found.push(stream);
-                        found.extend(further);
-                    }
-                }
-                claim
-            }
-        };
-        // Only this thread has a copy that is not counted yet, so there is at most one.
-        claim.add(described_memory(&found).0)?;
-        if let Some(default) = found.iter_mut().find(|stream| stream.name.is_default()) {
-            default.retention = self.config.retention;
-        }
-        Ok(found)
-    }
-
-    fn further_partitions(&self, topic: &Name, wanted: bool) -> Result<Vec<StreamInfo>, ApiError> {
-        let count = if wanted { PARTITIONS_MAX } else { 1 };
-        self.existing((1..count).filter_map(|number| topic.partition(number)))
-    }
-
-    /// Describes streams, up to the first one that does not exist.
-    fn existing(&self, names: impl IntoIterator<Item = Name>) -> Result<Vec<StreamInfo>, ApiError> {
-        let found = names.into_iter().map(|name| self.replica.stream(&name));
-        let found = found.take_while(|it| !matches!(it, Err(ReadError::Stream(_))));
-        found.collect::<Result<_, _>>().map_err(read_error)
     }
 }

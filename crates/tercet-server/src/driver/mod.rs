@@ -32,8 +32,7 @@ mod view;
 mod worker;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,14 +46,14 @@ use tercet_replica::{
     CompletedJob, CompletedRead, Effect, Fatal, Identity, Isolation, Migration, Notice, OpenError,
     PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request, Submitted,
 };
-use tercet_wal::{FileDisk, WalOptions};
+use tercet_wal::{FileDisk, RealFile, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::busy_poll::BusyPoll;
 use self::catalog::CatalogWaiters;
 use self::peers::{Forwarded, PeerLink};
-use self::reads::{BarrierWaiter, Lookup, read_records};
+use self::reads::{BarrierWaiter, read_records};
 use self::stopwatch::Stopwatch;
 use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
@@ -66,7 +65,7 @@ use crate::history::Reporter;
 use crate::lab;
 use crate::metrics::Metrics;
 use crate::peer::hello::Local;
-use crate::peer::link::{Links, Mailbox};
+use crate::peer::link::{LinkEvent, Links, Mailbox, ReceivedMessage};
 use crate::security::Guard;
 
 /// The most inputs that are handled before the disk is written.
@@ -74,6 +73,8 @@ const DRAIN_MAX: usize = 1024;
 /// No further inputs are taken once this many bytes are staged for the disk. This bounds the size
 /// of a write, and so the time that every submit in it waits.
 const DRAIN_BYTES: usize = 1 << 20;
+/// After this time, a turn takes no further command of a client. Then come heartbeats, commits and writes.
+const TURN_TIME: Duration = Duration::from_millis(2);
 /// How long a leader that is asked to stop waits for another node to take over.
 const HANDOVER: Duration = Duration::from_millis(1500);
 
@@ -133,6 +134,12 @@ pub(crate) enum DriverError {
     Inconsistent { data: String, what: Fatal },
 }
 
+enum Input {
+    Peer(ReceivedMessage),
+    Link(LinkEvent),
+    Client(Command),
+}
+
 /// The receiver of the answer to a submit.
 #[derive(Debug)]
 enum ReplyTo {
@@ -151,11 +158,11 @@ struct Driver<'a> {
     /// on the directory must not be released while one of them uses its files.
     syncer: Syncer,
     /// Runs the background jobs of the replica.
-    jobs: Worker<PendingJob<File>, CompletedJob<File>>,
+    jobs: Worker<PendingJob<RealFile>, CompletedJob<RealFile>>,
     /// Reads entries from the disk for followers that lag far behind.
-    reader: Worker<PendingRead<File>, CompletedRead>,
+    reader: Worker<PendingRead<RealFile>, CompletedRead>,
     /// Reads records from the disk for clients.
-    record_reader: Worker<(PendingRecords<File>, ReadReply), (Reading, ReadReply)>,
+    record_reader: Worker<(PendingRecords<RealFile>, ReadReply), (Reading, ReadReply)>,
     replica: Replica<FileDisk>,
     links: Links,
     local: Rc<Local>,
@@ -172,8 +179,6 @@ struct Driver<'a> {
     /// The receivers of the answers to read barriers, by tag.
     barriers: BTreeMap<u64, BarrierWaiter>,
     catalog: CatalogWaiters,
-    /// The lookups in the catalog that wait for the end of a turn.
-    lookups: VecDeque<Lookup>,
     /// The cleaning of the replica when the metrics were last updated.
     cleaning: tercet_replica::CleaningStatus,
     /// The callers that wait for a transfer of leadership to end.
@@ -260,7 +265,7 @@ pub(crate) async fn run(
         config,
         desk,
         syncer: Syncer::start(disk.clone()).map_err(failed)?,
-        jobs: Worker::start("tercet-files", move |job: PendingJob<File>| job.run(&mut disk))
+        jobs: Worker::start("tercet-files", move |job: PendingJob<RealFile>| job.run(&mut disk))
             .map_err(failed)?,
         reader: Worker::start("tercet-read", PendingRead::read).map_err(failed)?,
         record_reader: Worker::start("tercet-records", read_records).map_err(failed)?,
@@ -276,7 +281,6 @@ pub(crate) async fn run(
         replies: BTreeMap::new(),
         barriers: BTreeMap::new(),
         catalog: CatalogWaiters::default(),
-        lookups: VecDeque::new(),
         cleaning: Default::default(),
         transfers: Vec::new(),
         forwarded: BTreeMap::new(),
@@ -367,7 +371,11 @@ impl Driver<'_> {
         loop {
             // Let the links read what has arrived, so that it joins this turn's batch.
             tokio::task::yield_now().await;
-            if (self.syncer.is_busy() || !self.replica.needs_flush()) && !self.has_submits() {
+            let mut first = None;
+            if (self.syncer.is_busy() || !self.replica.needs_flush())
+                && !self.has_submits()
+                && !self.catalog.partitions.has_ready()
+            {
                 let due = self.due(stop_at).into();
                 if due < timer.deadline() || timer.is_elapsed() {
                     timer.as_mut().reset(due);
@@ -377,10 +385,10 @@ impl Driver<'_> {
                 let mut is_arrival = true;
                 tokio::select! {
                     biased;
-                    Some(arrived) = mailbox.control.recv() => self.on_arrived(arrived)?,
-                    Some(event) = mailbox.events.recv() => self.on_link(event)?,
-                    Some(arrived) = mailbox.bulk.recv() => self.on_arrived(arrived)?,
-                    Some(command) = self.desk.commands.recv() => self.on_command(command)?,
+                    Some(arrived) = mailbox.control.recv() => first = Some(Input::Peer(arrived)),
+                    Some(event) = mailbox.events.recv() => first = Some(Input::Link(event)),
+                    Some(arrived) = mailbox.bulk.recv() => first = Some(Input::Peer(arrived)),
+                    Some(command) = self.desk.commands.recv() => first = Some(Input::Client(command)),
                     () = sync_ended.notified() => {}
                     () = job_ended.notified() => is_arrival = false,
                     () = read_ended.notified() => {}
@@ -402,24 +410,7 @@ impl Driver<'_> {
                     busy_poll.note_arrival();
                 }
             }
-            self.stopwatch.begin_turn();
-            for _ in 0..DRAIN_MAX {
-                if self.replica.staged_bytes() >= DRAIN_BYTES {
-                    break;
-                }
-                if let Ok(arrived) = mailbox.control.try_recv() {
-                    self.on_arrived(arrived)?;
-                } else if let Ok(event) = mailbox.events.try_recv() {
-                    self.on_link(event)?;
-                } else if let Ok(arrived) = mailbox.bulk.try_recv() {
-                    self.on_arrived(arrived)?;
-                } else if let Ok(command) = self.desk.commands.try_recv() {
-                    self.on_command(command)?;
-                } else {
-                    break;
-                }
-            }
-            self.settle()?;
+            self.turn(first, &mut mailbox)?;
             // Stop when the time is up, or as soon as another node has taken over.
             if stop_at
                 .is_some_and(|at| Instant::now() >= at || (hands_over && !self.can_hand_over()))
@@ -427,6 +418,39 @@ impl Driver<'_> {
                 return self.finish_disk_work();
             }
         }
+    }
+
+    /// Handles the input that has ended the wait, and those that have arrived with it.
+    fn turn(&mut self, first: Option<Input>, mailbox: &mut Mailbox) -> Result<(), Fatal> {
+        let begun = self.stopwatch.begin_turn();
+        match first {
+            Some(Input::Peer(arrived)) => self.on_arrived(arrived)?,
+            Some(Input::Link(event)) => self.on_link(event)?,
+            Some(Input::Client(command)) => self.on_command(command)?,
+            None => {}
+        }
+        for _ in 0..DRAIN_MAX {
+            if self.replica.staged_bytes() >= DRAIN_BYTES {
+                break;
+            }
+            if let Ok(arrived) = mailbox.control.try_recv() {
+                self.on_arrived(arrived)?;
+            } else if let Ok(event) = mailbox.events.try_recv() {
+                self.on_link(event)?;
+            } else if let Ok(arrived) = mailbox.bulk.try_recv() {
+                self.on_arrived(arrived)?;
+            } else if let Ok(command) = self.desk.commands.try_recv() {
+                self.on_command(command)?;
+                if begun.elapsed() >= TURN_TIME {
+                    break;
+                }
+            } else {
+                break;
+            }
+        }
+        self.settle()?;
+        self.desk.metrics.observe_turn(begun.elapsed());
+        Ok(())
     }
 
     fn leads(&self) -> bool {
@@ -450,7 +474,6 @@ impl Driver<'_> {
         lab.into_iter()
             .chain(unreported)
             .chain(self.catalog.due())
-            .chain(self.lookups.front().map(|_| Instant::now()))
             .chain(stop_at)
             .chain(self.values_due.filter(|_| self.job_began.is_none()))
             .fold(due, Instant::min)
@@ -488,7 +511,7 @@ impl Driver<'_> {
     }
 
     /// Ends a turn: collects finished disk work, appends the new submits, runs due timers, sends
-    /// messages and answers, starts the next write, and serves lookups.
+    /// messages and answers, starts the next write, and finds consumers' partitions.
     fn settle(&mut self) -> Result<(), Fatal> {
         self.collect_disk_work()?;
         while let Some(was_read) = self.reader.take() {
@@ -508,7 +531,7 @@ impl Driver<'_> {
         self.stopwatch.sent(&self.desk.metrics);
         self.flush()?;
         self.begin_job();
-        self.serve_lookups();
+        self.serve_partitions();
         Ok(())
     }
 
@@ -544,18 +567,10 @@ impl Driver<'_> {
             Command::Read { range, linearizable: false, reply } => {
                 self.read(range, reply);
             }
-            Command::Describe { query, linearizable: true, reply } => {
-                self.read_barrier(BarrierWaiter::Describe(query, reply))?;
+            Command::View { linearizable: true, reply } => {
+                self.read_barrier(BarrierWaiter::View(reply))?;
             }
-            Command::Describe { query, linearizable: false, reply } => {
-                self.serve_waiter(BarrierWaiter::Describe(query, reply));
-            }
-            Command::Inspect { look, linearizable: true } => {
-                self.read_barrier(BarrierWaiter::Inspect(look))?;
-            }
-            Command::Inspect { look, linearizable: false } => {
-                self.serve_waiter(BarrierWaiter::Inspect(look));
-            }
+            Command::View { linearizable: false, reply } => drop(reply.send(self.view())),
             Command::Bounds { streams, reply } => {
                 let _ = reply.send(
                     streams

@@ -4,18 +4,38 @@
 //! see it. An answer therefore waits until the catalog has reached the commit index of the moment of the question.
 
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use tercet_client::ApiError;
 use tercet_replica::{Fatal, Isolation, Name, SubmitError};
 
-use super::Driver;
 use super::reads::BarrierWaiter;
+use super::{Driver, TURN_TIME};
 use crate::command::{
     PartitionsQuery, PartitionsReply, TopicBounds, TopicKey, TopicQuery, read_error,
 };
 
-/// The questions that wait, each with the index that the catalog must reach. It rises from front to back.
-pub(super) type PartitionWaiters = VecDeque<(u64, PartitionsQuery, PartitionsReply)>;
+#[derive(Default, Debug)]
+pub(super) struct PartitionWaiters {
+    /// Each question has the index that the catalog must reach. It rises from front to back.
+    waiting: VecDeque<(u64, Question)>,
+    /// These take turns, one topic at a time, so that a long question delays no short one.
+    ready: VecDeque<Question>,
+}
+
+impl PartitionWaiters {
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+}
+
+#[derive(Debug)]
+struct Question {
+    topics: std::vec::IntoIter<TopicQuery>,
+    isolation: Isolation,
+    found: Vec<Option<TopicBounds>>,
+    reply: PartitionsReply,
+}
 
 impl Driver<'_> {
     pub(super) fn find_partitions(
@@ -35,24 +55,38 @@ impl Driver<'_> {
 
     pub(super) fn await_commit_index(&mut self, query: PartitionsQuery, reply: PartitionsReply) {
         let commit = self.replica.raft().map_or(0, |raft| raft.commit().0);
-        self.catalog.partitions.push_back((commit, query, reply));
-        self.serve_partitions();
+        let (topics, isolation) = (query.topics.into_iter(), query.isolation);
+        let question = Question { topics, isolation, found: Vec::new(), reply };
+        self.catalog.partitions.waiting.push_back((commit, question));
     }
 
-    /// Answers the questions that the catalog has caught up with, or all if this node does not lead.
+    /// Works for a short time on the questions that the catalog has caught up with, or on all if this node does not lead.
     pub(super) fn serve_partitions(&mut self) {
         let (index, leads) = (self.replica.catalog_index(), self.leads());
-        while let Some((_, query, reply)) = (self.catalog.partitions)
-            .pop_front_if(|(needed, _, reply)| *needed <= index || !leads || reply.is_closed())
+        let PartitionWaiters { waiting, ready } = &mut self.catalog.partitions;
+        while let Some((_, question)) =
+            waiting.pop_front_if(|(needed, it)| *needed <= index || !leads || it.reply.is_closed())
         {
-            let _ = reply.send(match leads {
-                true => query
+            ready.push_back(question);
+        }
+        let mut begun = None;
+        while let Some(mut question) = (self.catalog.partitions.ready)
+            .pop_front_if(|_| begun.get_or_insert_with(Instant::now).elapsed() < TURN_TIME)
+        {
+            let next = match leads {
+                true => question
                     .topics
-                    .into_iter()
-                    .map(|it| self.topic_bounds(it, query.isolation))
-                    .collect(),
+                    .next()
+                    .map(|it| self.topic_bounds(it, question.isolation))
+                    .transpose(),
                 false => Err(self.submit_error(SubmitError::NotLeader)),
-            });
+            };
+            match next.map(|next| question.found.extend(next)) {
+                Ok(()) if question.topics.len() > 0 => {
+                    self.catalog.partitions.ready.push_back(question);
+                }
+                done => drop(question.reply.send(done.map(|()| question.found))),
+            }
         }
     }
 

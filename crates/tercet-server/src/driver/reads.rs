@@ -1,16 +1,13 @@
 //! Reads of records for clients, and the barriers that make them linearizable.
 
-use std::fs::File;
-use std::time::{Duration, Instant};
-
 use tercet_client::{ApiError, v1};
 use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
+use tercet_wal::RealFile;
 use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::command::{
-    DescribeReply, EntriesPage, Inspection, Page, PartitionsQuery, PartitionsReply, Query, Range,
-    ReadReply, read_error,
+    EntriesPage, Page, PartitionsQuery, PartitionsReply, Range, ReadReply, ViewReply, read_error,
 };
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
@@ -18,16 +15,6 @@ use crate::command::{
 const READ_BESIDE_BYTES: u64 = 64 << 10;
 /// A read whose next entries have more than this many bytes will probably fill its page.
 const LONG_READ_BYTES: usize = 512 << 10;
-/// A turn begins no further lookup after this time. A list can take milliseconds, so hundreds in one turn would
-/// delay the heartbeats until a follower campaigns.
-const LOOKUP_TIME: Duration = Duration::from_millis(2);
-
-/// A question to the catalog that can be answered now.
-#[derive(Debug)]
-pub(super) enum Lookup {
-    Describe(Query, DescribeReply),
-    Inspect(Inspection),
-}
 
 /// The receiver of the answer to a read barrier.
 #[derive(Debug)]
@@ -36,10 +23,8 @@ pub(super) enum BarrierWaiter {
     Barrier(oneshot::Sender<Result<(), ApiError>>),
     /// A reader. Its records are read as soon as the barrier is confirmed.
     Read(Range, ReadReply),
-    /// A caller that asked about streams.
-    Describe(Query, DescribeReply),
     /// A caller that looks at the catalog.
-    Inspect(Inspection),
+    View(ViewReply),
     /// A consumer at a new leader.
     Partitions(PartitionsQuery, PartitionsReply),
 }
@@ -49,7 +34,7 @@ impl BarrierWaiter {
         match self {
             Self::Barrier(_) | Self::Partitions(..) => false,
             Self::Read(range, _) => !range.source.name.is_default(),
-            Self::Describe(..) | Self::Inspect(_) => true,
+            Self::View(_) => true,
         }
     }
 
@@ -58,8 +43,7 @@ impl BarrierWaiter {
             Self::Barrier(reply) => drop(reply.send(Err(error))),
             Self::Partitions(_, reply) => drop(reply.send(Err(error))),
             Self::Read(_, reply) => reply.send(Err(error)),
-            Self::Describe(_, reply) => drop(reply.send(Err(error))),
-            Self::Inspect(Inspection(look)) => look(Err(error)),
+            Self::View(reply) => drop(reply.send(Err(error))),
         }
     }
 }
@@ -99,37 +83,13 @@ impl Driver<'_> {
         }
     }
 
-    /// Answers a caller from what this node has applied. A lookup is queued for that.
+    /// Answers a caller from what this node has applied.
     pub(super) fn serve_waiter(&mut self, waiter: BarrierWaiter) {
         match waiter {
             BarrierWaiter::Barrier(reply) => drop(reply.send(Ok(()))),
             BarrierWaiter::Partitions(query, reply) => self.await_commit_index(query, reply),
             BarrierWaiter::Read(range, reply) => self.read(range, reply),
-            BarrierWaiter::Describe(query, reply) => {
-                self.lookups.push_back(Lookup::Describe(query, reply));
-            }
-            BarrierWaiter::Inspect(look) => self.lookups.push_back(Lookup::Inspect(look)),
-        }
-    }
-
-    /// Serves the oldest lookups, and leaves the others to later turns.
-    pub(super) fn serve_lookups(&mut self) {
-        let mut begun = None;
-        while let Some(lookup) = (self.lookups)
-            .pop_front_if(|_| begun.is_none_or(|at: Instant| at.elapsed() < LOOKUP_TIME))
-        {
-            begun.get_or_insert_with(Instant::now);
-            match lookup {
-                Lookup::Describe(_, reply) if reply.is_closed() => {}
-                Lookup::Describe(query, reply) => drop(reply.send(self.describe(&query))),
-                Lookup::Inspect(Inspection(look)) => match self.replica.inspect(|_| ()) {
-                    Ok(()) => {
-                        let log_ms = self.replica.log_ms(self.now());
-                        let _ = self.replica.inspect(|catalog| look(Ok((catalog, log_ms))));
-                    }
-                    Err(error) => look(Err(read_error(error))),
-                },
-            }
+            BarrierWaiter::View(reply) => drop(reply.send(self.view())),
         }
     }
 
@@ -199,7 +159,7 @@ impl Driver<'_> {
 }
 
 pub(super) fn read_records(
-    (unread, reply): (PendingRecords<File>, ReadReply),
+    (unread, reply): (PendingRecords<RealFile>, ReadReply),
 ) -> (Reading, ReadReply) {
     (unread.read(), reply)
 }

@@ -28,8 +28,9 @@ impl Stopwatch {
     }
 
     /// Notes that the driver begins to handle inputs or the end of a disk write.
-    pub(crate) fn begin_turn(&mut self) {
+    pub(crate) fn begin_turn(&mut self) -> Instant {
         self.turn = Instant::now();
+        self.turn
     }
 
     /// Notes that the submits of this turn are being appended to the log.

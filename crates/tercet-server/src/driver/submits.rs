@@ -1,7 +1,9 @@
 //! The submits that wait for the replica. A turn takes only so many that heartbeats are not late.
 
 use tercet_kafka::Failure;
-use tercet_replica::{Action, Fatal, NewRecord, Operation, Request, SubmitError, Submitted};
+use tercet_replica::{
+    Action, Fatal, NewRecord, Operation, PARTITIONS_MAX, Request, SubmitError, Submitted,
+};
 
 use super::{DRAIN_BYTES, Driver, ReplyTo};
 use crate::command::Answered;
@@ -10,6 +12,8 @@ use crate::command::Answered;
 /// they commit entries that its disk does not have yet. Without this limit, clients would continue
 /// until the staged entries fill the memory.
 const STAGED_BYTES_MAX: usize = 4 << 20;
+/// A change of one partition takes about as long as so many bytes of records.
+const CHANGE_BYTES: usize = 1024;
 
 impl Driver<'_> {
     /// Returns whether submits wait that the replica can take now.
@@ -73,7 +77,15 @@ fn bytes_of(operation: &Operation) -> usize {
     if let Action::Produce { batch, .. } = &operation.action {
         return batch.bytes();
     }
-    operation.records().iter().map(NewRecord::bytes).sum()
+    let has_all_partitions = matches!(
+        operation.action,
+        Action::Partition { .. } | Action::Configure(_) | Action::Compact | Action::Delete
+    );
+    match operation.records() {
+        [] if has_all_partitions => CHANGE_BYTES * PARTITIONS_MAX as usize,
+        [] => CHANGE_BYTES,
+        records => records.iter().map(NewRecord::bytes).sum(),
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
 //! Writes and syncs the log on a worker thread, one write at a time.
 
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tercet_wal::{CompletedWrite, FileDisk, PendingWrite};
+use tercet_wal::{CompletedWrite, FileDisk, PendingWrite, RealFile};
 use tokio::sync::Notify;
 
 use super::worker::Worker;
@@ -13,7 +12,7 @@ use super::worker::Worker;
 /// The result of a write and its sync.
 #[derive(Debug)]
 pub(crate) struct Synced {
-    pub(crate) completed: CompletedWrite<File>,
+    pub(crate) completed: CompletedWrite<RealFile>,
     /// The time that both took. `None` if the write only made or deleted files.
     pub(crate) took: Option<Duration>,
 }
@@ -21,7 +20,7 @@ pub(crate) struct Synced {
 /// The worker thread and the write that it is running.
 #[derive(Debug)]
 pub(crate) struct Syncer {
-    thread: Worker<(PendingWrite<File>, Instant, Duration), Synced>,
+    thread: Worker<(PendingWrite<RealFile>, Instant, Duration), Synced>,
     is_busy: bool,
 }
 
@@ -31,7 +30,7 @@ impl Syncer {
     /// # Errors
     /// Fails if the system cannot start a thread.
     pub(crate) fn start(mut disk: FileDisk) -> io::Result<Self> {
-        let sync = move |(pending, begun, delay): (PendingWrite<File>, Instant, Duration)| {
+        let sync = move |(pending, begun, delay): (PendingWrite<RealFile>, Instant, Duration)| {
             let is_frame = pending.is_frame();
             let unsynced = pending.write(&mut disk);
             std::thread::sleep(delay);
@@ -46,7 +45,12 @@ impl Syncer {
     }
 
     /// Begins a write. No other one may be running. The lab adds `delay` to its sync.
-    pub(crate) fn begin(&mut self, pending: PendingWrite<File>, begun: Instant, delay: Duration) {
+    pub(crate) fn begin(
+        &mut self,
+        pending: PendingWrite<RealFile>,
+        begun: Instant,
+        delay: Duration,
+    ) {
         self.thread.begin((pending, begun, delay));
         self.is_busy = true;
     }

@@ -3,14 +3,13 @@
 //! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends where the log ended then. So a node
 //! that is cut off ends the stream, and never passes for one with a quiet log.
 
-use std::fs::File;
 use std::time::{Duration, Instant};
 
 use axum::Router;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use tercet_client::{ApiError, Outcome, v1};
 use tercet_replica::{CommittedEntries, ReadError};
-use tercet_wal::StoredEntries;
+use tercet_wal::{RealFile, StoredEntries};
 
 use super::calls::{Call, Reply, answer, answers, method};
 use super::status;
@@ -121,7 +120,7 @@ impl Reader {
 /// Returns the index of the last entry, and the bytes of all.
 async fn load(
     node: &NodeHandle,
-    entries: StoredEntries<File>,
+    entries: StoredEntries<RealFile>,
 ) -> Result<(Option<u64>, Vec<u8>), ApiError> {
     let read = tokio::task::spawn_blocking(|| {
         let entries = entries.read().map_err(ReadError::from)?;

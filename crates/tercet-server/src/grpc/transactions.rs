@@ -18,7 +18,7 @@ async fn list(mut call: Call) -> Reply {
     let _: v1::ListTransactionsRequest = call.request().await?;
     let node = &call.context.node;
     let list = |claim: Claim, deadline| async move {
-        let open = node.inspect_with_time(true, deadline, move |catalog, log_ms| {
+        let open = node.scan_with_time(true, deadline, move |catalog, log_ms| {
             claim.add(transactions_memory(catalog)).map(|()| open_transactions(catalog, log_ms))
         });
         Ok(v1::ListTransactionsResponse { transactions: open.await?? })

@@ -1,12 +1,12 @@
 //! The metrics of single streams and consumers. They are collected for each scrape, a page of the catalog
-//! at a time, so that the driver serves others in between.
+//! at a time, so that others are served in between. A scrape does not queue behind the lists of clients.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_client::v1::{StreamInfo, Transaction};
-use tercet_replica::{Catalog, Room};
+use tercet_replica::Room;
 
 use crate::command::transactions::{open_transactions, transactions_memory};
 use crate::command::{Claim, Query, Reserved, text_memory};
@@ -15,7 +15,7 @@ use crate::service::counts::Counter;
 
 /// The most streams that have series of their own, and the most consumers.
 const SERIES_MAX: usize = 1000;
-/// How many streams the driver describes at a time.
+/// How many streams are described at a time.
 const PAGE: usize = 500;
 /// How long a scrape waits for memory, and how long for all pages.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,17 +60,16 @@ impl StreamMetrics {
                 limit: PAGE,
                 claim: claim.clone(),
             };
-            let page = node.describe(query, false, deadline).await?;
+            let page = node.view(false, deadline).await?.describe(&query)?;
             let Some(last) = page.last() else { break };
             after = last.name.to_string();
             metrics.add(counter.describe_all(page).await);
             claim.set(metrics.memory())?;
         }
-        metrics.rooms = node.inspect(false, deadline, Catalog::rooms).await?.into();
-        let open = node.inspect_with_time(false, deadline, move |catalog, log_ms| {
-            claim.add(transactions_memory(catalog)).map(|()| open_transactions(catalog, log_ms))
-        });
-        metrics.transactions = open.await??;
+        let view = node.view(false, deadline).await?;
+        metrics.rooms = view.catalog.rooms().into();
+        claim.add(transactions_memory(&view.catalog))?;
+        metrics.transactions = open_transactions(&view.catalog, view.log_ms);
         Ok(metrics)
     }
 

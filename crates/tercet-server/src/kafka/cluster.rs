@@ -2,6 +2,7 @@
 //! one leader, so there is nothing to elect or to move.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use tercet_kafka::admin::LogDir;
 use tercet_kafka::cluster::{DescribeCluster, FindCoordinator, Operations};
@@ -9,7 +10,7 @@ use tercet_kafka::{Code, Refusal, Response, Topics};
 use tercet_replica::TopicInfo;
 
 use super::errors::refusal_of;
-use super::{Client, Reply, map_partitions, no_such_partition};
+use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, no_such_partition};
 use crate::security::{Right, Scope};
 use crate::service::rights;
 
@@ -92,7 +93,7 @@ impl Client {
                 .collect()
         });
         let topics =
-            self.node().inspect(false, self.deadline(), |it| Vec::from_iter(it.topics())).await;
+            self.node().scan(false, self.deadline(), |it| Vec::from_iter(it.topics())).await;
         let sizes_of = |TopicInfo { name, partitions, .. }| {
             self.principal.check(Right::Read, Scope::Stream(&name)).ok()?;
             let is_wanted =
@@ -115,7 +116,7 @@ impl Client {
         let wanted = wanted.unwrap_or_default();
         let counts = async {
             self.allow(Right::Operate, Scope::Cluster)?;
-            let counts = self.inspect(|catalog| {
+            let counts = self.node().scan(true, Instant::now() + BARRIER_TIMEOUT, |catalog| {
                 BTreeMap::from_iter(
                     catalog.topics().map(|it| (it.name.to_string(), it.partitions.len())),
                 )

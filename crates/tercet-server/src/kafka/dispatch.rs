@@ -131,7 +131,9 @@ impl Client {
                     BTreeSet::from_iter(request.resources.iter().map(|(it, _)| it.name.clone()));
                 self.weigh(move |catalog| of_settings(catalog, &names)).await
             }
-            Request::ListGroups(_) => self.weigh(of_all_groups).await,
+            Request::ListGroups(_) => {
+                self.node().scan(false, self.deadline(), of_all_groups).await.unwrap_or(0)
+            }
             Request::DescribeGroups { names, .. } => {
                 let names = BTreeSet::from_iter(names.iter().cloned());
                 let members: usize = names.iter().map(|name| self.port.host.bytes_of(name)).sum();

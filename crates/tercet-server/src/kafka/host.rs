@@ -67,6 +67,13 @@ impl host::Node for ServerNode {
         self.node.inspect(is_linearizable, deadline, look).await.map_err(|_| Unavailable)
     }
 
+    async fn scan<T: Send + 'static>(
+        &self,
+        look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
+    ) -> Result<T, Unavailable> {
+        self.node.scan(true, Instant::now() + BARRIER_TIMEOUT, look).await.map_err(|_| Unavailable)
+    }
+
     async fn read_members(&self, stream: Name) -> Result<Option<Bytes>, Unavailable> {
         self.node.read_members(stream).await.map_err(|_| Unavailable)
     }

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use super::{BARRIER_TIMEOUT, Port};
-use crate::command::{Progress, Query};
+use crate::command::Progress;
 use crate::config::KafkaOptions;
 use crate::service::{Context, NodeHandle};
 
@@ -167,5 +167,5 @@ async fn keeps_up(node: &NodeHandle) -> bool {
     {
         return true;
     }
-    node.describe(Query::Nothing, true, Instant::now() + BARRIER_TIMEOUT).await.is_ok()
+    node.view(true, Instant::now() + BARRIER_TIMEOUT).await.is_ok()
 }

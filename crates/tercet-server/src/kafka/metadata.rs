@@ -23,6 +23,8 @@ use crate::security::{Right, Scope};
 /// The topics in which Kafka keeps its own state. A tool that found an empty one would report that there are
 /// no groups, or no transactions.
 const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+/// A request for so many topics does not wait behind those for all.
+const FEW_TOPICS: usize = 16;
 
 /// A topic that exists.
 struct Found {
@@ -63,7 +65,12 @@ impl Client {
         let look = move |it: &Catalog| {
             (find(it, asked.as_deref(), ids), it.transactions().next().is_some())
         };
-        let seen = self.node().inspect(false, deadline, look).await;
+        let seen = match &wanted {
+            Some(topics) if topics.len() <= FEW_TOPICS => {
+                self.node().inspect(false, deadline, look).await
+            }
+            Some(_) | None => self.node().scan(false, deadline, look).await,
+        };
         // A transactional producer of librdkafka hangs for good once its last coordinator is not listed
         // (its issue 5511). It always names its topics, which a tool that asks all nodes does not.
         let names_topics = wanted.as_ref().is_some_and(|topics| !topics.is_empty());

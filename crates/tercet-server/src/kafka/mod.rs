@@ -47,7 +47,6 @@ use tokio::sync::watch;
 
 use self::errors::refusal_of;
 use self::host::ServerNode;
-use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
 use crate::security::{Principal, Right};
@@ -175,7 +174,7 @@ impl Client {
 
     /// Waits until this node's streams show all that was committed before this call.
     async fn barrier(&self) -> Result<(), ApiError> {
-        self.node().describe(Query::Nothing, true, Instant::now() + BARRIER_TIMEOUT).await.map(drop)
+        self.node().view(true, Instant::now() + BARRIER_TIMEOUT).await.map(drop)
     }
 
     fn deadline(&self) -> Instant {

@@ -198,8 +198,7 @@ impl Client {
         let look = move |catalog: &Catalog, log_ms: u64| {
             (catalog.transactions().filter(|info| sees_all || info.client == own).collect(), log_ms)
         };
-        let found =
-            self.node().inspect_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let found = self.node().scan_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
         let (all, log_ms) = found.map_err(|_| Code::CoordinatorNotAvailable)?;
         Ok((Names::new(self.node().client.clone(), all), log_ms))
     }
@@ -232,7 +231,7 @@ impl Client {
         let streams = self.streams(Right::Read, topics);
         let names = Vec::from_iter(partitions(&streams).flatten().map(|(name, ())| name.clone()));
         let look = move |catalog: &Catalog| catalog.producers_of(&names);
-        let mut found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let mut found = self.node().scan(true, Instant::now() + BARRIER_TIMEOUT, look).await;
         if let Ok(found) = &mut found {
             self.read_times(found).await;
         }

@@ -125,9 +125,10 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         Command::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
         Command::Submit { .. } | Command::SubmitHere { .. } => drop(unanswered.send(command)),
         Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
-        Command::Inspect { look, .. } => look.0(Ok((&tercet_replica::Catalog::plain(0, 1), 0))),
+        Command::View { reply, .. } => {
+            drop(reply.send(Ok(crate::command::View::of_stand_in(1, None))));
+        }
         Command::Audit { .. } => {}
-        Command::Describe { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Command::Forward { .. }
         | Command::Members { .. }
         | Command::Partitions { .. }

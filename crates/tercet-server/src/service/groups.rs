@@ -290,7 +290,7 @@ impl Context {
                 .map(|group| group.claimed(&claim))
                 .collect::<Result<Vec<_>, _>>()
         };
-        self.node.inspect_with_time(linearizable, deadline, look).await?
+        self.node.scan_with_time(linearizable, deadline, look).await?
     }
 
     /// Describes a group.
@@ -332,7 +332,12 @@ impl Context {
         let look = move |catalog: &Catalog, log_ms| {
             Some(Group::of(catalog.consumer(name.as_str())?, &rights, log_ms)?.claimed(&shared))
         };
-        let found = match self.node.inspect_with_time(linearizable, deadline, look).await? {
+        let found = match self
+            .node
+            .view(linearizable, deadline)
+            .await
+            .map(|it| look(&it.catalog, it.log_ms))?
+        {
             Some(group) => self.add_members(group?, &claim).await?,
             None => None,
         };

@@ -8,14 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Outcome, Reason, Sessions, v1};
-use tercet_replica::{Catalog, ClientName, Name, Record, Start, StreamInfo, Submitted};
+use tercet_replica::{ClientName, Name, Record, Start, Submitted};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Cursor, Mode, submit};
 use crate::budget::Budget;
 use crate::command::{
-    Bounds, Claim, Command, Condition, Inspection, Progress, Query, Reserved, Source, Submit,
-    stopping,
+    Bounds, Claim, Command, Condition, Progress, Reserved, Source, Submit, stopping,
 };
 use crate::history::History;
 use crate::metrics::Metrics;
@@ -50,6 +49,8 @@ pub struct Shared {
     pub(crate) condition: watch::Receiver<Condition>,
     /// The index up to which this node's catalog has seen the log. All entries up to it are committed.
     pub(crate) catalog_index: Arc<AtomicU64>,
+    /// Held during a scan of the catalog.
+    pub(crate) scans: Arc<tokio::sync::Mutex<()>>,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
     pub(crate) metrics: Arc<Metrics>,
@@ -190,47 +191,6 @@ impl NodeHandle {
         attempt: impl Fn(Claim, Instant) -> F,
     ) -> Result<Reserved<T>, ApiError> {
         Claim::run(&self.budget, MEMORY_TIMEOUT, deadline, attempt).await
-    }
-
-    /// Describes streams.
-    pub(crate) async fn describe(
-        &self,
-        query: Query,
-        linearizable: bool,
-        deadline: Instant,
-    ) -> Result<Vec<StreamInfo>, ApiError> {
-        let command = |reply| Command::Describe { query: query.clone(), linearizable, reply };
-        let streams = self.ask_again(deadline, command).await?;
-        self.check_reader().map(|()| streams)
-    }
-
-    /// Returns what `look` finds in the catalog. It runs on the driver's thread, so it must be quick.
-    pub(crate) async fn inspect<T: Send + 'static>(
-        &self,
-        linearizable: bool,
-        deadline: Instant,
-        look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
-    ) -> Result<T, ApiError> {
-        self.inspect_with_time(linearizable, deadline, move |catalog, _| look(catalog)).await
-    }
-
-    /// Does the same, and gives `look` the log time in milliseconds as well.
-    pub(crate) async fn inspect_with_time<T: Send + 'static>(
-        &self,
-        linearizable: bool,
-        deadline: Instant,
-        look: impl Fn(&Catalog, u64) -> T + Send + Sync + 'static,
-    ) -> Result<T, ApiError> {
-        let look = Arc::new(look);
-        let command = |reply: oneshot::Sender<_>| {
-            let look = Arc::clone(&look);
-            let look = Inspection(Box::new(move |found| {
-                drop(reply.send(found.map(|(catalog, log_ms)| look(catalog, log_ms))));
-            }));
-            Command::Inspect { look, linearizable }
-        };
-        let found = self.ask_again(deadline, command).await?;
-        self.check_reader().map(|()| found)
     }
 
     /// Finds the bounds of streams as this node has applied them. `None` stands for an unknown one.

@@ -8,6 +8,7 @@
 //! It knows no socket, header or frame: only the `v1` schema and `ApiError`.
 
 pub(crate) mod admin;
+mod catalog;
 pub(crate) mod counts;
 mod cursor;
 mod fanout;

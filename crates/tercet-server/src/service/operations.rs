@@ -229,7 +229,7 @@ impl Context {
     ) -> Result<(), ApiError> {
         let listed = streams.iter().flat_map(|stream| &stream.consumers);
         let names: BTreeSet<String> = listed.map(|consumer| consumer.name.clone()).collect();
-        let times = self.node.inspect_with_time(false, deadline, move |catalog, log_ms| {
+        let times = self.node.scan_with_time(false, deadline, move |catalog, log_ms| {
             // A consumer that has gone since the list was made is not idle any more.
             let idle =
                 |name| catalog.consumer(name).map_or(Some(Duration::ZERO), |it| it.idle_at(log_ms));

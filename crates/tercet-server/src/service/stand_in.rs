@@ -86,6 +86,7 @@ impl NodeHandle {
             progress,
             condition: STAND_IN.subscribe(),
             catalog_index: Arc::default(),
+            scans: Arc::default(),
             history: Arc::new(History::new(Instant::now())),
             metrics,
             sessions: Mutex::default(),

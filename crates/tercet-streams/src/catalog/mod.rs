@@ -19,14 +19,15 @@ mod consumers;
 mod extent;
 mod producers;
 mod queries;
+mod shared;
 mod streams;
 mod table;
+mod touched;
 mod transactions;
 mod usage;
 mod version;
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 
 use tercet_wal::{Entry, EntryHeader};
 
@@ -36,8 +37,10 @@ pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
 pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers, Written};
 pub use self::queries::*;
+use self::shared::{SharedMap, SharedSet};
 pub(crate) use self::streams::{Stream, StreamEdit};
 pub(crate) use self::table::{CatalogTable, Edit, TABLES};
+pub use self::touched::Touched;
 pub(crate) use self::transactions::{
     LastUse, RowEdit, Transaction, TransactionChange, TransactionKey, TransactionState,
     Transactions,
@@ -66,7 +69,7 @@ const fn require(holds: bool, otherwise: &'static str) -> Checked {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 
-/// The streams as of one entry of the log.
+/// The streams as of one entry of the log. It is cheap to clone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Catalog {
     /// The last entry that the catalog has seen. A plain log does not keep its term.
@@ -87,32 +90,37 @@ pub struct Catalog {
     pub(crate) producers: Producers,
     pub(crate) consumers: Consumers,
     pub(crate) transactions: Transactions,
-    streams: BTreeMap<u64, Stream>,
-    ids: BTreeMap<Name, u64>,
+    streams: SharedMap<u64, Stream>,
+    ids: SharedMap<Name, u64>,
     pub(crate) stream_usage: Usage,
+    /// The size of all live batches. The type holds any sum that a corrupt catalog can state.
+    live_bytes: u128,
 }
 
 impl Catalog {
-    const EMPTY: Self = Self {
-        index: 0,
-        term: 0,
-        since: None,
-        plain_bytes: 0,
-        cleaned: 0,
-        changed: 0,
-        next_id: DEFAULT_ID + 1,
-        extended_ms: None,
-        producers: Producers::new(Version::Three),
-        consumers: Consumers::new(Version::Three),
-        transactions: Transactions::new(),
-        streams: BTreeMap::new(),
-        ids: BTreeMap::new(),
-        stream_usage: Usage::new(Table::Streams, Version::Three),
-    };
+    fn empty() -> Self {
+        Self {
+            index: 0,
+            term: 0,
+            since: None,
+            plain_bytes: 0,
+            cleaned: 0,
+            changed: 0,
+            next_id: DEFAULT_ID + 1,
+            extended_ms: None,
+            producers: Producers::new(Version::Three),
+            consumers: Consumers::new(Version::Three),
+            transactions: Transactions::new(),
+            streams: SharedMap::default(),
+            ids: SharedMap::default(),
+            stream_usage: Usage::new(Table::Streams, Version::Three),
+            live_bytes: 0,
+        }
+    }
 
     /// Returns the catalog of a plain log that is trimmed up to an entry, and goes on with `next_seq`.
     pub fn plain(index: u64, next_seq: u64) -> Self {
-        let mut catalog = Self { index, ..Self::EMPTY };
+        let mut catalog = Self { index, ..Self::empty() };
         let default = Stream::new(Name::default_stream(), Retention::default());
         catalog.edit(Edit::Stream(StreamEdit::Insert(DEFAULT_ID, Box::new(default))));
         catalog.skip_plain(index, next_seq..next_seq);
@@ -160,7 +168,14 @@ impl Catalog {
 
     /// Returns the ids of a stream and of its further partitions, in order.
     pub(crate) fn partitions(&self, stream: &Name) -> Vec<u64> {
-        (0..).map_while(|number| self.ids.get(&stream.partition(number)?).copied()).collect()
+        let (topic, _) = stream.split();
+        // The names with a colon are neighbours, and a semicolon sorts right after it.
+        let (from, to) = (format!("{topic}:"), format!("{topic};"));
+        let further = self.ids.range::<str, _>((Bound::Included(&*from), Bound::Excluded(&*to)));
+        let all = self.ids.get_key_value(topic).into_iter().chain(further);
+        let mut found = Vec::from_iter(all.map(|(name, id)| (name.split().1, *id)));
+        found.sort_unstable();
+        (0..).zip(found).map_while(|(next, (number, id))| (next == number).then_some(id)).collect()
     }
 
     /// Returns the streams from this id on.
@@ -175,7 +190,7 @@ impl Catalog {
 
     /// Returns the size of all live batches.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.streams.values().fold(0, |sum, stream| sum.saturating_add(stream.extent.live_bytes()))
+        self.live_bytes.try_into().unwrap_or(u64::MAX)
     }
 
     /// Moves past plain entries, after which `default` holds these records. Their headers say all, so nobody
@@ -190,12 +205,21 @@ impl Catalog {
 
     /// Applies the next entry of the log. After an error, the catalog must not be used.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), InconsistentEntry> {
-        let index = entry.header.index;
-        assert_eq!(index, self.index + 1, "the catalog sees each entry once");
-        self.apply_next(entry).map_err(|why| InconsistentEntry { index, why })
+        self.apply_noting(entry, &mut Touched::All)
     }
 
-    fn apply_next(&mut self, entry: &Entry) -> Checked {
+    /// Does the same, and notes the streams whose ends it may move.
+    pub(crate) fn apply_noting(
+        &mut self,
+        entry: &Entry,
+        touched: &mut Touched,
+    ) -> Result<(), InconsistentEntry> {
+        let index = entry.header.index;
+        assert_eq!(index, self.index + 1, "the catalog sees each entry once");
+        self.apply_next(entry, touched).map_err(|why| InconsistentEntry { index, why })
+    }
+
+    fn apply_next(&mut self, entry: &Entry, touched: &mut Touched) -> Checked {
         let EntryHeader { term, index, first_seq, kind, .. } = entry.header;
         let (was_plain, seqs, body) = (self.is_plain(), self.default_seqs(), Body::of(entry));
         if was_plain && kind != KIND_CATALOG {
@@ -221,12 +245,19 @@ impl Catalog {
                 let mut deleted = Vec::new();
                 for (id, change) in body.changes() {
                     deleted.extend((change == Change::Delete).then_some(id));
-                    self.change(id, change)?;
+                    // A base does not know its owner. The stream of a group is trimmed only together with an append.
+                    if matches!(change, Change::Trim(_))
+                        && body.batches().all(|batch| batch.span.stream != id)
+                        && self.get(id).is_some_and(|it| it.name.is_internal())
+                    {
+                        *touched = Touched::All;
+                    }
+                    touched.note(&self.change(id, change)?);
                 }
                 // A tolerance: an entry lists its changes first, even if its request appended and then deleted.
                 for batch in body.batches().filter(|batch| !deleted.contains(&batch.span.stream)) {
                     self.check_encoding(&batch)?;
-                    self.append(&batch.span, batch.size(), batch.greatest_ms)?;
+                    touched.note(&self.append(&batch.span, batch.size(), batch.greatest_ms)?);
                     batch.marker().map(|it| self.note_marker(&batch.span, it)).transpose()?;
                 }
             }
@@ -262,6 +293,7 @@ impl Catalog {
         }
         extent.next_seq = span.next_seq();
         (extent.total_bytes, extent.greatest_ms) = (span.bytes_before + size, greatest_ms);
+        self.live_bytes += u128::from(size);
         Ok(Edit::Stream(StreamEdit::Extent(span.stream, before)))
     }
 

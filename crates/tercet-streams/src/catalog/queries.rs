@@ -8,7 +8,7 @@ use std::time::Duration;
 use tercet_wal::Entry;
 
 use super::consumers::{Offset, Row};
-use super::{Catalog, Stream, Written};
+use super::{Catalog, Stream, Written, shared};
 use crate::format::{Body, Span, has_new_records};
 use crate::{ConsumerName, Name, Position, Retention, StreamInfo};
 
@@ -150,7 +150,7 @@ impl<'a> ConsumerInfo<'a> {
 impl Catalog {
     /// Returns the streams that clients see, from this name on.
     fn by_name(&self, from: &str) -> impl Iterator<Item = (u64, &Stream)> + use<'_> {
-        let ids = self.ids.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+        let ids = shared::rows_from(&self.ids, Bound::Included(from));
         ids.take_while(|(name, _)| !name.is_internal()).map(|(_, id)| (*id, &self.streams[id]))
     }
 
@@ -220,7 +220,8 @@ impl Catalog {
 
     /// Describes all topics, in the order of their names.
     pub fn topics(&self) -> impl Iterator<Item = TopicInfo> + use<'_> {
-        self.by_name("").filter_map(|(id, _)| self.topic_with_id(id))
+        let first = self.ids.iter().filter(|(name, _)| name.split().1 == 0);
+        first.filter_map(|(_, id)| self.topic_with_id(*id))
     }
 
     /// Returns the id of a stream.
@@ -254,7 +255,7 @@ impl Catalog {
         &self,
         from: Bound<&str>,
     ) -> impl Iterator<Item = ConsumerInfo<'_>> + use<'_> {
-        let rows = self.consumers.rows.range::<str, _>((from, Bound::Unbounded));
+        let rows = shared::rows_from(&self.consumers.rows, from);
         rows.map(|(name, row)| ConsumerInfo { name, row, catalog: self })
     }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::{Catalog, CatalogTable, Checked, Compacted, Cut, Edit, Extent, Offset, Usage, require};
+use super::{
+    Catalog, CatalogTable, Checked, Compacted, Cut, Edit, Extent, Offset, Usage, require, shared,
+};
 use crate::format::{
     get_client, get_name, get_number, get_retention, get_settings, put_retention, put_settings,
     put_text,
@@ -107,6 +109,11 @@ pub(crate) enum StreamEdit {
     Settings(u64, BTreeMap<String, String>),
 }
 
+/// Returns the live bytes of an extent, which may be decoded and not checked yet.
+fn live(extent: &Extent) -> u128 {
+    extent.total_bytes.saturating_sub(extent.cut.dead_bytes).into()
+}
+
 pub(super) struct StreamTable;
 
 impl StreamTable {
@@ -130,16 +137,18 @@ impl CatalogTable for StreamTable {
                 for (name, offset) in &stream.offsets {
                     catalog.consumers.note(id, name, [None, Some(offset)]);
                 }
+                catalog.live_bytes += live(&stream.extent);
                 let replaced = (
-                    catalog.ids.insert(stream.name.clone(), id),
-                    catalog.streams.insert(id, *stream),
+                    shared::replace(&mut catalog.ids, &stream.name, Some(id)),
+                    shared::replace(&mut catalog.streams, &id, Some(*stream)),
                 );
                 assert!(matches!(replaced, (None, None)), "stream {id} has its own name and id");
                 StreamEdit::Remove(id)
             }
             StreamEdit::Remove(id) => {
-                let stream = catalog.streams.remove(&id).expect(EXISTS);
-                catalog.ids.remove(&stream.name);
+                let stream = shared::replace(&mut catalog.streams, &id, None).expect(EXISTS);
+                catalog.live_bytes -= live(&stream.extent);
+                catalog.ids.remove_mut(&stream.name);
                 catalog.stream_usage.note(&stream.owner, version.stream_bytes(&stream), 0);
                 for (name, offset) in &stream.offsets {
                     catalog.consumers.note(id, name, [Some(offset), None]);
@@ -149,6 +158,7 @@ impl CatalogTable for StreamTable {
             StreamEdit::Extent(id, extent) => {
                 let own = &mut catalog.streams.get_mut(&id).expect(EXISTS).extent;
                 assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
+                catalog.live_bytes = catalog.live_bytes + live(&extent) - live(own);
                 StreamEdit::Extent(id, std::mem::replace(own, extent))
             }
             StreamEdit::Owner(id, new) => {
@@ -194,8 +204,10 @@ impl CatalogTable for StreamTable {
             require(stream.extent.is_sound(), "a stream begins after its end")?;
             bytes += catalog.version().stream_bytes(stream);
         }
+        let live_bytes = streams.values().map(|it| live(&it.extent)).sum();
         require(
-            (ids.len(), stream_usage.bytes()) == (streams.len(), bytes),
+            (ids.size(), stream_usage.bytes(), catalog.live_bytes)
+                == (streams.size(), bytes, live_bytes),
             "its size is miscounted",
         )
     }

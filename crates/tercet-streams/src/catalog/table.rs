@@ -142,7 +142,7 @@ impl Catalog {
     }
 
     /// Returns about how many bytes the catalog takes in a head.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         if self.is_plain() { 0 } else { self.usages().map(Usage::bytes).sum() }
     }
 

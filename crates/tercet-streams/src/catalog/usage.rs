@@ -2,9 +2,7 @@
 //!
 //! A client with a name may fill only a share of what the others leave, so that it cannot lock them out.
 
-use std::collections::BTreeMap;
-
-use super::Version;
+use super::{SharedMap, Version, shared};
 use crate::ClientName;
 
 /// A table of the catalog.
@@ -55,12 +53,12 @@ pub(crate) struct Usage {
     /// The version whose sizes and limits count.
     pub(super) version: Version,
     bytes: usize,
-    shares: BTreeMap<ClientName, usize>,
+    shares: SharedMap<ClientName, usize>,
 }
 
 impl Usage {
-    pub(super) const fn new(table: Table, version: Version) -> Self {
-        Self { table, version, bytes: 0, shares: BTreeMap::new() }
+    pub(super) fn new(table: Table, version: Version) -> Self {
+        Self { table, version, bytes: 0, shares: SharedMap::default() }
     }
 
     pub(crate) const fn bytes(&self) -> usize {
@@ -71,8 +69,8 @@ impl Usage {
     pub(super) fn note(&mut self, client: &ClientName, old: usize, new: usize) {
         self.bytes = self.bytes - old + new;
         if old != new && !client.is_anonymous() {
-            let share = self.shares.remove(client).unwrap_or(0) - old + new;
-            self.shares.extend((share > 0).then(|| (client.clone(), share)));
+            let share = self.shares.get(client).unwrap_or(&0) - old + new;
+            shared::replace(&mut self.shares, client, (share > 0).then_some(share));
         }
     }
 

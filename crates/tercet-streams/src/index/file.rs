@@ -121,7 +121,7 @@ pub(crate) struct Corrupt;
 #[derive(Debug)]
 pub(crate) struct IndexFile<F> {
     pub(crate) label: Label,
-    file: F,
+    pub(super) file: F,
     is_corrupt: AtomicBool,
 }
 

@@ -108,8 +108,8 @@ pub(crate) struct Index<F> {
     gap: Option<Range<u64>>,
     /// The corrupt entries that have no rows. They are no part of a gap.
     skipped: BTreeSet<u64>,
-    /// The encoded checkpoint that waits to be written.
-    checkpoint: Option<Vec<u8>>,
+    /// The checkpoint that waits to be written.
+    checkpoint: Option<Box<Catalog>>,
     merge: Option<Merge<F>>,
     /// The files that wait to be removed. Closing a large one takes time, so a job does that, too.
     obsolete: Vec<Arc<IndexFile<F>>>,
@@ -274,7 +274,7 @@ impl<F: DiskFile> Index<F> {
     /// Lets the next jobs store the recent rows and the catalog, so that a start reads no entry up to here.
     pub(crate) fn request_checkpoint(&mut self, catalog: &Catalog) {
         self.skip_to(catalog.index());
-        self.checkpoint = Some(checkpoint::encode(self.incarnation, catalog));
+        self.checkpoint = Some(Box::new(catalog.clone()));
     }
 
     /// Returns whether rows or a checkpoint wait for a job that stores them.
@@ -319,7 +319,7 @@ impl<F: DiskFile> Index<F> {
                 Label { incarnation: self.incarnation, entries, term, level: 0, row_count: 0 };
             Work::Table(Arc::clone(table), label)
         } else if let Some(checkpoint) = self.checkpoint.take() {
-            Work::Checkpoint(checkpoint)
+            Work::Checkpoint(self.incarnation, checkpoint)
         } else if let Some(merge) = self.merge.take().or_else(|| self.plan_merge(spare_bytes)) {
             Work::Merge(Box::new(merge), self.first_index)
         } else if self.obsolete.is_empty() {
@@ -352,7 +352,7 @@ impl<F: DiskFile> Index<F> {
                 self.insert(file);
             }
             (None, Work::Merge(merge, _)) => self.merge = Some(*merge),
-            (None, Work::Table(..) | Work::Checkpoint(_) | Work::Nothing) => {}
+            (None, Work::Table(..) | Work::Checkpoint(..) | Work::Nothing) => {}
         }
         Ok(())
     }
@@ -369,7 +369,8 @@ pub(crate) struct IndexJob<F> {
 #[derive(Debug)]
 enum Work<F> {
     Table(Arc<Table>, Label),
-    Checkpoint(Vec<u8>),
+    /// The incarnation, and the catalog.
+    Checkpoint(u128, Box<Catalog>),
     /// A slice of a merge, with the first index of the log.
     Merge(Box<Merge<F>>, u64),
     Nothing,
@@ -379,7 +380,7 @@ impl<F: DiskFile> IndexJob<F> {
     pub(crate) fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
         for file in self.obsolete.drain(..) {
             // If this fails, the next start removes the file.
-            let _ = disk.remove(&file.label.name());
+            let _ = disk.discard(&file.label.name(), &file.file);
         }
         self.result = match &mut self.work {
             Work::Table(table, label) => table
@@ -389,7 +390,9 @@ impl<F: DiskFile> IndexJob<F> {
             Work::Merge(merge, first_index) => {
                 merge.run(disk, *first_index).inspect_err(|_| file::discard(disk, &merge.label))
             }
-            Work::Checkpoint(bytes) => checkpoint::store(disk, bytes).map(|()| None),
+            Work::Checkpoint(incarnation, catalog) => {
+                checkpoint::store(disk, &checkpoint::encode(*incarnation, catalog)).map(|()| None)
+            }
             Work::Nothing => Ok(None),
         };
     }

@@ -117,9 +117,9 @@ impl Salvage {
         // A repetition of a lost batch must not pass for written.
         self.catalog.producers = Producers::new(self.catalog.version());
         // A recovered cluster begins without members.
-        for (name, row) in self.catalog.consumers.rows.clone() {
+        for (name, row) in &self.catalog.consumers.rows.clone() {
             if row.consumer.members().is_some() {
-                let change = Change::Consumer(name, Some(row.consumer.without_members()));
+                let change = Change::Consumer(name.clone(), Some(row.consumer.without_members()));
                 self.catalog
                     .change(DEFAULT_ID, change)
                     .expect("a group can always lose its members");

@@ -199,13 +199,13 @@ pub(crate) fn io_error(op: &'static str, path: &str) -> impl FnOnce(io::Error) -
     move |source| WalError::Io { op, path: path.to_owned(), source }
 }
 
-/// An open segment that contains frames or is ready for them.
+/// A segment that contains frames or is ready for them.
 #[derive(Debug)]
 pub(crate) struct Segment<F> {
     pub(crate) number: u32,
     /// The path of the file in the node's directory.
     pub(crate) name: String,
-    /// The open file, shared with the threads that sync it or read from it.
+    /// The file, shared with the threads that sync it or read from it.
     pub(crate) file: Arc<F>,
     /// The length of the file.
     pub(crate) bytes: u64,

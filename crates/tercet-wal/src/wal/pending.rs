@@ -65,7 +65,7 @@ pub(super) enum Job<F> {
     Segment(SegmentWrite<F>),
     /// The head of a trim, and the header of the first segment that is left.
     Head(Head, SegmentHeader),
-    /// Segments that the log no longer has. Closing a deleted file frees its blocks, which takes time.
+    /// Segments that the log no longer has.
     Delete(Vec<(String, Arc<F>)>),
 }
 
@@ -119,9 +119,9 @@ impl<F: DiskFile> PendingWrite<F> {
                 Err(error) => Err(io_error("store the head of", FOLDER)(error)),
             },
             Job::Delete(segments) => {
-                for (name, _) in segments {
+                for (name, file) in segments {
                     // If this fails, the next opening of the log deletes the file.
-                    let _ = disk.remove(&name);
+                    let _ = disk.discard(&name, &file);
                 }
                 Ok(Done::Deleted)
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::pending::{CompletedWrite, Done, Follows, FrameWrite, Job, PendingWrite, SegmentWrite};
 use super::{Segment, Wal, WalError, segment_name, to_usize};
-use crate::disk::{BLOCK, Disk};
+use crate::disk::{BLOCK, Disk, DiskFile as _};
 use crate::format::{
     Descriptor, EntryDescriptor, FRAME_HEADER_BYTES, FrameDescriptor, FrameHeader, ID_BYTES,
     SEAL_OFFSET, SEGMENT_HEADER_BYTES, Seal, SegmentHeader, frame_space,
@@ -345,6 +345,9 @@ impl<D: Disk> Wal<D> {
     /// Adds a segment with this header, which becomes the newest one.
     pub(crate) fn begin_segment(&mut self, file: D::File, header: &SegmentHeader) {
         self.contents = SegmentContents::new(self.last_on_disk + 1);
+        if let Some(sealed) = self.segments.last() {
+            sealed.file.allow_close();
+        }
         self.segments.push(Segment {
             number: header.number,
             name: segment_name(header.number),

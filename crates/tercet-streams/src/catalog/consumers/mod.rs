@@ -16,7 +16,8 @@ use bytes::{Buf as _, BufMut as _};
 
 pub(crate) use self::offset::Offset;
 use super::{
-    Catalog, CatalogTable, Checked, Edit, Stream, StreamEdit, Table, Usage, Version, require,
+    Catalog, CatalogTable, Checked, Edit, SharedMap, Stream, StreamEdit, Table, Usage, Version,
+    require,
 };
 use crate::format::{
     get_client, get_long_text, get_number, get_varint, put_count, put_long_text, put_text,
@@ -106,13 +107,13 @@ impl Row {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Consumers {
-    pub(crate) rows: BTreeMap<ConsumerName, Row>,
+    pub(crate) rows: SharedMap<ConsumerName, Row>,
     pub(crate) usage: Usage,
 }
 
 impl Consumers {
-    pub(super) const fn new(version: Version) -> Self {
-        Self { rows: BTreeMap::new(), usage: Usage::new(Table::Offsets, version) }
+    pub(super) fn new(version: Version) -> Self {
+        Self { rows: SharedMap::default(), usage: Usage::new(Table::Offsets, version) }
     }
 
     /// Returns whether a group without members has offsets. Only those can expire.
@@ -133,21 +134,26 @@ impl Consumers {
 
     /// Adds, changes or removes a consumer, and returns what it was.
     pub(super) fn set(&mut self, name: &ConsumerName, new: Option<Consumer>) -> Option<Consumer> {
-        let old = self.rows.remove_entry(name);
-        if let Some((_, row)) = &old {
-            self.usage.note(&row.consumer.owner, self.row_bytes(name, row), 0);
+        let (mut row, version) = (self.rows.get_mut(name), self.usage.version);
+        let offset_bytes = row.as_ref().map_or(0, |row| row.offset_bytes);
+        let bytes = |it: &Consumer| offset_bytes + version.consumer_bytes(name, it);
+        let old = row.as_mut().map(|row| std::mem::take(&mut row.consumer));
+        old.iter().for_each(|old| self.usage.note(&old.owner, bytes(old), 0));
+        new.iter().for_each(|new| self.usage.note(&new.owner, 0, bytes(new)));
+        match (row, new) {
+            (Some(row), Some(consumer)) => row.consumer = consumer,
+            (None, Some(consumer)) => {
+                self.rows.insert_mut(name.clone(), Row { consumer, ..Row::default() });
+            }
+            (row, None) => {
+                assert!(
+                    row.is_none_or(|row| row.streams.is_empty()),
+                    "the offsets of a consumer go first"
+                );
+                self.rows.remove_mut(name);
+            }
         }
-        let was = old.as_ref().map(|(_, row)| row.consumer.clone());
-        // All offsets of a consumer share the text of its name with this key.
-        let (name, row) = old.unwrap_or_else(|| (name.clone(), Row::default()));
-        let Some(consumer) = new else {
-            assert!(row.streams.is_empty(), "the offsets of a consumer go first");
-            return was;
-        };
-        let row = Row { consumer, ..row };
-        self.usage.note(&row.consumer.owner, 0, self.row_bytes(&name, &row));
-        self.rows.insert(name, row);
-        was
+        old
     }
 
     /// Records that an offset in the stream with an id has come, changed or gone.
@@ -313,7 +319,7 @@ impl CatalogTable for ConsumerTable {
         // The offsets of each stream are in the order of the consumers, so none has to be searched.
         let mut left: BTreeMap<_, _> =
             catalog.by_id(0).map(|(id, stream)| (id, stream.offsets.iter())).collect();
-        put_count(out, catalog.consumers.rows.len());
+        put_count(out, catalog.consumers.rows.size());
         for (name, Row { consumer, streams, .. }) in &catalog.consumers.rows {
             put_long_text(out, name.as_str());
             consumer.encode(out);
@@ -329,7 +335,7 @@ impl CatalogTable for ConsumerTable {
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         for _ in 0..rest.try_get_u32_le().ok()? {
             let name: ConsumerName = get_long_text(rest)?.parse().ok()?;
-            if catalog.consumers.rows.last_key_value().is_some_and(|(last, _)| *last >= name) {
+            if catalog.consumers.rows.last().is_some_and(|(last, _)| *last >= name) {
                 return None;
             }
             let mut row = Row { consumer: Consumer::decode(rest)?, ..Row::default() };
@@ -344,7 +350,7 @@ impl CatalogTable for ConsumerTable {
             }
             let bytes = catalog.consumers.row_bytes(&name, &row);
             catalog.consumers.usage.note(&row.consumer.owner, 0, bytes);
-            catalog.consumers.rows.insert(name, row);
+            catalog.consumers.rows.insert_mut(name, row);
         }
         Some(())
     }

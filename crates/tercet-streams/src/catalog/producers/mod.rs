@@ -11,13 +11,12 @@
 mod decisions;
 mod window;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf as _, BufMut as _};
 
 pub(crate) use self::window::{Window, Written};
 use super::{
-    Catalog, CatalogTable, Checked, Edit, Feature, Stream, Table, Usage, Version, require,
+    Catalog, CatalogTable, Checked, Edit, Feature, SharedMap, SharedSet, Stream, Table, Usage,
+    Version, require, shared,
 };
 use crate::format::{get_client, get_name, get_number, put_count, put_text};
 use crate::leader::draft::Draft;
@@ -124,15 +123,15 @@ fn producer_bytes((client, _): &ProducerKey) -> usize {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producers {
-    pub(super) by_key: BTreeMap<ProducerKey, Producer>,
-    by_age: BTreeSet<(u64, ProducerKey)>,
+    pub(super) by_key: SharedMap<ProducerKey, Producer>,
+    by_age: SharedSet<(u64, ProducerKey)>,
     pub(crate) usage: Usage,
 }
 
 impl Producers {
-    pub(crate) const fn new(version: Version) -> Self {
+    pub(crate) fn new(version: Version) -> Self {
         let usage = Usage::new(Table::Producers, version);
-        Self { by_key: BTreeMap::new(), by_age: BTreeSet::new(), usage }
+        Self { by_key: SharedMap::default(), by_age: SharedSet::default(), usage }
     }
 
     pub(crate) fn knows(&self, key: &ProducerKey) -> bool {
@@ -200,11 +199,10 @@ impl Producers {
                         |of: &Producer| of.windows.iter().map(window_bytes).sum::<usize>();
                     producer.map_or(0, |producer| producer_bytes(&key) + windows(producer))
                 };
-                let old = self.by_key.remove(&key);
+                let old = shared::replace(&mut self.by_key, &key, new.clone());
                 let used_ms = |of: &Option<Producer>| of.as_ref().map(|producer| producer.used_ms);
                 self.note_use(&key, used_ms(&old), used_ms(&new));
                 self.usage.note(&key.0, size(old.as_ref()), size(new.as_ref()));
-                self.by_key.extend(new.map(|new| (key.clone(), new)));
                 ProducerEdit::Whole(key, old)
             }
             ProducerEdit::Window { key, used_ms, stream, window } => {
@@ -228,15 +226,15 @@ impl Producers {
 
     fn note_use(&mut self, key: &ProducerKey, old_ms: Option<u64>, new_ms: Option<u64>) {
         if old_ms != new_ms {
-            old_ms.inspect(|old_ms| _ = self.by_age.remove(&(*old_ms, key.clone())));
-            self.by_age.extend(new_ms.map(|new_ms| (new_ms, key.clone())));
+            old_ms.inspect(|old_ms| _ = self.by_age.remove_mut(&(*old_ms, key.clone())));
+            new_ms.inspect(|new_ms| self.by_age.insert_mut((*new_ms, key.clone())));
         }
     }
 
     /// Counts the sizes for another encoding.
     pub(super) fn recount(&mut self, version: Version) {
-        for (key, producer) in std::mem::replace(self, Self::new(version)).by_key {
-            self.edit(ProducerEdit::Whole(key, Some(producer)));
+        for (key, producer) in &std::mem::replace(self, Self::new(version)).by_key {
+            self.edit(ProducerEdit::Whole(key.clone(), Some(producer.clone())));
         }
     }
 }
@@ -303,7 +301,7 @@ impl CatalogTable for ProducerTable {
 
     fn check(&self, catalog: &Catalog) -> Checked {
         let Producers { by_key, by_age, .. } = &catalog.producers;
-        require(by_key.len() == by_age.len(), "the producers are not all listed by their age")
+        require(by_key.size() == by_age.size(), "the producers are not all listed by their age")
     }
 
     fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
@@ -335,7 +333,7 @@ impl ProducerTable {
         out: &mut Vec<u8>,
         put_window: impl Fn(&Catalog, &Window, &mut Vec<u8>),
     ) {
-        out.put_u64_le(catalog.producers.by_key.len() as u64);
+        out.put_u64_le(catalog.producers.by_key.size() as u64);
         for (key, Producer { used_ms, is_registered, windows }) in &catalog.producers.by_key {
             put_key(out, key);
             out.put_u64_le(*used_ms);

@@ -19,7 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::pending::PendingIndex;
-use super::{Catalog, CatalogTable, Checked, Edit, Offset, Stream, Table, Usage, Version, require};
+use super::{
+    Catalog, CatalogTable, Checked, Edit, Offset, SharedMap, SharedSet, Stream, Table, Usage,
+    Version, require, shared,
+};
 use crate::format::{Marker, Span};
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
@@ -116,20 +119,20 @@ impl Transaction {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Transactions {
-    pub(crate) by_key: BTreeMap<TransactionKey, Transaction>,
+    pub(crate) by_key: SharedMap<TransactionKey, Transaction>,
     /// The id of each stream with the first number of each transaction that is open there.
-    firsts: BTreeSet<(u64, u64)>,
+    firsts: SharedSet<(u64, u64)>,
     pub(crate) pending: PendingIndex,
     pub(crate) usage: Usage,
 }
 
 impl Transactions {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let usage = Usage::new(Table::Transactions, Version::Four);
         Self {
-            by_key: BTreeMap::new(),
-            firsts: BTreeSet::new(),
-            pending: PendingIndex::EMPTY,
+            by_key: SharedMap::default(),
+            firsts: SharedSet::default(),
+            pending: PendingIndex::default(),
             usage,
         }
     }
@@ -161,22 +164,26 @@ impl Transactions {
     pub(crate) fn edit(&mut self, key: &TransactionKey, edit: RowEdit) -> RowEdit {
         match edit {
             RowEdit::Whole(new) => {
-                let old = self.by_key.remove(key);
+                let old = shared::replace(&mut self.by_key, key, new);
+                let new = self.by_key.get(key);
                 for first in old.iter().flat_map(Transaction::written) {
-                    self.firsts.remove(&first);
+                    self.firsts.remove_mut(&first);
                 }
-                self.firsts.extend(new.iter().flat_map(Transaction::written));
-                self.pending.note(key, [old.as_ref(), new.as_ref()]);
-                let size = |it: &Option<Transaction>| it.as_ref().map_or(0, |it| it.bytes(key));
-                self.usage.note(&key.0, size(&old), size(&new));
-                self.by_key.extend(new.map(|new| (key.clone(), new)));
+                for first in new.into_iter().flat_map(Transaction::written) {
+                    self.firsts.insert_mut(first);
+                }
+                self.pending.note(key, [old.as_ref(), new]);
+                let size = |it: Option<&Transaction>| it.map_or(0, |it| it.bytes(key));
+                self.usage.note(&key.0, size(old.as_ref()), size(new));
                 RowEdit::Whole(old)
             }
             RowEdit::First(id, new) => {
                 let own = self.by_key.get_mut(key).and_then(|it| it.streams.get_mut(&id));
                 let old = std::mem::replace(own.expect("the stream was added"), new);
-                self.firsts.remove(&(id, old));
-                self.firsts.extend((new > 0).then_some((id, new)));
+                self.firsts.remove_mut(&(id, old));
+                if new > 0 {
+                    self.firsts.insert_mut((id, new));
+                }
                 RowEdit::First(id, old)
             }
         }
@@ -370,7 +377,7 @@ impl CatalogTable for TransactionTable {
             }
             firsts += transaction.written().count();
         }
-        require(firsts == catalog.transactions.firsts.len(), "two transactions share a record")?;
+        require(firsts == catalog.transactions.firsts.size(), "two transactions share a record")?;
         let is_sound = |(_, it): (u64, &Stream)| {
             it.aborted_seq == 0 || it.aborted_seq <= it.extent.next_seq && !it.name.is_default()
         };

@@ -7,9 +7,9 @@
 //! An entry can replace a pending offset, but can neither remove it nor say when it was sent. So a leader
 //! stores both facts in values of [`Offset`] that no client can send. Only leaders interpret them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{Offset, Transaction, TransactionKey};
+use super::{Offset, SharedMap, Transaction, TransactionKey};
 use crate::ConsumerName;
 
 /// A leader epoch with this bit is a [rank](Offset::rank). Kafka's own have 31 bits. The bit alone marks a deletion.
@@ -52,12 +52,10 @@ impl Offset {
 
 /// The transactions that have a pending offset, by its group and the id of its stream. As in Kafka, an offset
 /// stays pending when it is overwritten, but not when it is deleted.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct PendingIndex(BTreeMap<(ConsumerName, u64), BTreeSet<TransactionKey>>);
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct PendingIndex(SharedMap<(ConsumerName, u64), BTreeSet<TransactionKey>>);
 
 impl PendingIndex {
-    pub(super) const EMPTY: Self = Self(BTreeMap::new());
-
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -86,9 +84,14 @@ impl PendingIndex {
         for of in old {
             let holders = self.0.get_mut(&of).expect("each pending offset is indexed");
             if holders.remove(key) && holders.is_empty() {
-                self.0.remove(&of);
+                self.0.remove_mut(&of);
             }
         }
-        new.for_each(|of| _ = self.0.entry(of).or_default().insert(key.clone()));
+        for of in new {
+            match self.0.get_mut(&of) {
+                Some(holders) => _ = holders.insert(key.clone()),
+                None => self.0.insert_mut(of, [key.clone()].into()),
+            }
+        }
     }
 }

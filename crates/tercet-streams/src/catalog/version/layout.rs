@@ -49,7 +49,7 @@ impl Catalog {
         let sections = Vec::from_iter(SECTIONS.into_iter().filter(|(bit, table)| {
             if *bit == IS_EXTENDED { self.is_extended() } else { !table.is_empty(self) }
         }));
-        let count = sections.iter().fold(self.streams.len() as u64, |count, (bit, _)| count | bit);
+        let count = sections.iter().fold(self.streams.size() as u64, |count, (bit, _)| count | bit);
         out.reserve(88 + self.bytes());
         let numbers = [term, index, since, plain_bytes, cleaned, changed, next_id, count];
         numbers.into_iter().chain(self.extended_ms).for_each(|number| out.put_u64_le(number));
@@ -90,7 +90,7 @@ impl Catalog {
             cleaned: get_number(rest)?,
             changed: get_number(rest)?,
             next_id: get_number(rest)?,
-            ..Self::EMPTY
+            ..Self::empty()
         };
         let count = get_number(rest)?;
         if count & IS_EXTENDED == 0 {

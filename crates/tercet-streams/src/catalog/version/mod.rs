@@ -138,12 +138,12 @@ impl Catalog {
         let old = std::mem::replace(&mut self.extended_ms, since_ms);
         let version = self.version();
         self.stream_usage = Usage::new(Table::Streams, version);
-        for (name, row) in std::mem::replace(&mut self.consumers, Consumers::new(version)).rows {
-            self.consumers.set(&name, Some(row.consumer));
+        for (name, row) in &std::mem::replace(&mut self.consumers, Consumers::new(version)).rows {
+            self.consumers.set(name, Some(row.consumer.clone()));
         }
-        self.ids.clear();
-        for (id, stream) in std::mem::take(&mut self.streams) {
-            self.edit(Edit::Stream(StreamEdit::Insert(id, Box::new(stream))));
+        (self.ids, self.live_bytes) = Default::default();
+        for (id, stream) in &std::mem::take(&mut self.streams) {
+            self.edit(Edit::Stream(StreamEdit::Insert(*id, Box::new(stream.clone()))));
         }
         self.producers.recount(version);
         old

@@ -29,7 +29,7 @@ impl Catalog {
     pub(crate) fn with_sections(&self, mut rest: &[u8]) -> Option<Self> {
         let Self { term, index, since, plain_bytes, cleaned, changed, next_id, .. } = *self;
         let mut catalog =
-            Self { term, index, since, plain_bytes, cleaned, changed, next_id, ..Self::EMPTY };
+            Self { term, index, since, plain_bytes, cleaned, changed, next_id, ..Self::empty() };
         catalog.set_extended(self.extended_ms);
         let mut last_tag = 0;
         while let Ok(tag) = rest.try_get_u8() {

@@ -1,5 +1,8 @@
 //! A directory of real files.
 
+mod file;
+mod reclaimer;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -10,6 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
+use self::file::OpenFiles;
+pub use self::file::RealFile;
+use self::reclaimer::Reclaimer;
 use crate::disk::{Disk, DiskFile};
 use crate::page_cache;
 
@@ -42,6 +48,9 @@ pub struct FileDisk {
 
 #[derive(Debug)]
 struct Shared {
+    /// It is declared first, so that its thread ends before the lock is released.
+    reclaimer: Reclaimer,
+    open_files: Arc<OpenFiles>,
     /// The open lock file. The lock is held until it is closed.
     _lock: File,
     /// The files that are being created in the background, by name.
@@ -121,7 +130,9 @@ impl FileDisk {
                 synced => synced.map_err(io("sync the directory above it"))?,
             }
         }
-        Ok(Self { dir, shared: Arc::new(Shared { _lock: lock, prepared: Mutex::default() }) })
+        let reclaimer = Reclaimer::start().map_err(io("start a thread"))?;
+        let (open_files, prepared) = Default::default();
+        Ok(Self { dir, shared: Arc::new(Shared { reclaimer, open_files, _lock: lock, prepared }) })
     }
 
     /// Returns the path of the directory.
@@ -135,6 +146,10 @@ impl FileDisk {
     /// Returns the file system's error.
     pub fn is_writable_by_others(&self) -> io::Result<bool> {
         Ok(fs::metadata(&self.dir)?.mode() & 0o022 != 0)
+    }
+
+    fn adopt(&self, name: &str, file: File) -> io::Result<RealFile> {
+        RealFile::new(file, self.dir.join(name), Arc::clone(&self.shared.open_files))
     }
 
     fn make_folder(&self, name: &str) -> io::Result<()> {
@@ -245,19 +260,22 @@ fn write_zeros(file: &File, bytes: u64, is_awaited: &AtomicBool) -> io::Result<(
 }
 
 impl Disk for FileDisk {
-    type File = File;
+    type File = RealFile;
 
-    fn open(&mut self, name: &str) -> io::Result<Option<File>> {
+    fn open(&mut self, name: &str) -> io::Result<Option<RealFile>> {
         match open_file(&options(false), &self.dir.join(name)) {
-            Ok(file) => Ok(Some(file)),
+            Ok(file) => self.adopt(name, file).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn create(&mut self, name: &str) -> io::Result<File> {
+    fn create(&mut self, name: &str) -> io::Result<RealFile> {
         self.make_folder(name)?;
-        with_descriptor(|| options(false).create_new(true).open(self.dir.join(name)))
+        self.adopt(
+            name,
+            with_descriptor(|| options(false).create_new(true).open(self.dir.join(name)))?,
+        )
     }
 
     fn prepare(&mut self, name: &str, bytes: u64) {
@@ -277,33 +295,49 @@ impl Disk for FileDisk {
         }
     }
 
-    fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<File> {
+    fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<RealFile> {
         let prepared = self.shared.prepared().remove(name);
         if let Some(file) = prepared.and_then(PreparedFile::wait)
             && file.metadata()?.len() == bytes
+            && let file = self.adopt(name, file)?
             && Disk::same_file(self, &file, name)?
         {
             return Ok(file);
         }
         self.make_folder(name)?;
-        make_file(&self.dir.join(name), |file| write_zeros(file, bytes, &AtomicBool::new(true)))
+        let fill = |file: &File| write_zeros(file, bytes, &AtomicBool::new(true));
+        self.adopt(name, make_file(&self.dir.join(name), fill)?)
     }
 
     #[cfg(target_os = "linux")]
-    fn create_allocated(&mut self, name: &str, bytes: u64) -> io::Result<File> {
+    fn create_allocated(&mut self, name: &str, bytes: u64) -> io::Result<RealFile> {
         if self.shared.prepared().contains_key(name) {
             return self.create_zeroed(name, bytes);
         }
         self.make_folder(name)?;
-        make_file(&self.dir.join(name), |file| {
+        let file = make_file(&self.dir.join(name), |file| {
             // Not every file system can allocate. If space or the disk is the cause, the zeros fail, too.
             rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes)
                 .or_else(|_| write_zeros(file, bytes, &AtomicBool::new(true)))
-        })
+        })?;
+        self.adopt(name, file)
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         fs::remove_file(self.dir.join(name))
+    }
+
+    fn discard(&mut self, name: &str, file: &RealFile) -> io::Result<()> {
+        // To lose their names now, a thousand segments would need a descriptor each.
+        if !file.may_close() {
+            self.remove(name)?;
+        }
+        file.reclaim_by(self.shared.reclaimer.ticket(file.len()?));
+        Ok(())
+    }
+
+    fn discarded_bytes(&self) -> u64 {
+        self.shared.reclaimer.pending_bytes()
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -342,20 +376,13 @@ impl Disk for FileDisk {
         }
     }
 
-    fn same_file(&self, file: &File, name: &str) -> io::Result<bool> {
-        let open = file.metadata()?;
-        match fs::symlink_metadata(self.dir.join(name)) {
-            Ok(named) => {
-                Ok((open.dev(), open.ino()) == (named.dev(), named.ino()) && open.nlink() > 0)
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+    fn same_file(&self, file: &RealFile, name: &str) -> io::Result<bool> {
+        Ok(file.id.find_at(&self.dir.join(name))?.is_some())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(&self.dir)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        Ok(stat.f_bavail.saturating_mul(stat.f_frsize).saturating_add(self.discarded_bytes()))
     }
 }
 

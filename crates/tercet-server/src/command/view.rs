@@ -1,0 +1,91 @@
+//! A view of the catalog. The driver makes one in constant time, and other threads answer from it.
+
+use tercet_client::ApiError;
+use tercet_replica::{Catalog, Name, PARTITIONS_MAX, StreamError, StreamInfo, StreamRefusal};
+use tokio::sync::oneshot;
+
+use super::{LIST_BYTES, Query, described_memory, listed_bytes, stream_error};
+
+/// The channel on which a caller waits for a view.
+pub(crate) type ViewReply = oneshot::Sender<Result<Box<View>, ApiError>>;
+
+/// The streams as this node had applied them at one moment.
+#[derive(Debug)]
+pub(crate) struct View {
+    pub(crate) catalog: Catalog,
+    /// The log time, in milliseconds.
+    pub(crate) log_ms: u64,
+    /// The limits of `default`, which are in the configuration.
+    pub(crate) retention: tercet_replica::Retention,
+    /// `default`, while the log is plain. Its size is then not in the catalog.
+    pub(crate) plain: Option<StreamInfo>,
+    /// The reason why this node cannot know of other streams, if it cannot.
+    pub(crate) lacks_streams: Option<ApiError>,
+}
+
+impl View {
+    /// Returns the view of a log that has only `default`, for tests.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(crate) fn of_stand_in(next_seq: u64, plain: Option<StreamInfo>) -> Box<Self> {
+        let (catalog, retention) = (Catalog::plain(0, next_seq), Default::default());
+        Box::new(Self { catalog, log_ms: 0, retention, plain, lacks_streams: None })
+    }
+
+    fn streams(&self, from: &str) -> impl Iterator<Item = StreamInfo> + use<'_> {
+        self.catalog.list(from).map(|info| match info.name.is_default() {
+            true => StreamInfo { retention: self.retention, ..self.plain.clone().unwrap_or(info) },
+            false => info,
+        })
+    }
+
+    fn stream(&self, name: &Name) -> Option<StreamInfo> {
+        self.catalog.id_of(name.as_str()).and_then(|_| self.streams(name.as_str()).next())
+    }
+
+    fn further_partitions(&self, topic: &Name, wanted: bool) -> Vec<StreamInfo> {
+        let count = if wanted { PARTITIONS_MAX } else { 1 };
+        (1..count).map_while(|number| self.stream(&topic.partition(number)?)).collect()
+    }
+
+    pub(crate) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
+        let mut found = Vec::new();
+        let claim = match query {
+            Query::One(name, claim) => {
+                let missing = StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
+                let missing =
+                    || self.lacks_streams.clone().unwrap_or_else(|| stream_error(&missing));
+                found.push(self.stream(name).ok_or_else(missing)?);
+                claim
+            }
+            Query::Topic(name, claim) => {
+                found.extend(self.stream(name));
+                found.extend(self.further_partitions(name, true));
+                claim
+            }
+            Query::List { prefixes, after, limit, by_topic, claim } => {
+                let (mut count, mut bytes) = (0, 0);
+                for prefix in prefixes {
+                    let streams = self
+                        .streams(prefix.max(after))
+                        .skip_while(|stream| stream.name.as_str() == after)
+                        .take_while(|stream| stream.name.as_str().starts_with(prefix))
+                        .filter(|stream| !by_topic || stream.name.split().1 == 0);
+                    for stream in streams.take(limit - count) {
+                        if bytes > LIST_BYTES {
+                            break;
+                        }
+                        let further = self.further_partitions(&stream.name, *by_topic);
+                        count += 1;
+                        bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
+                        found.push(stream);
+                        found.extend(further);
+                    }
+                }
+                claim
+            }
+        };
+        // Each thread has at most one copy that is not counted yet.
+        claim.add(described_memory(&found).0)?;
+        Ok(found)
+    }
+}

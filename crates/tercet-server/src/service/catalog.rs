@@ -1,0 +1,121 @@
+//! Questions about the catalog. They are answered from a [`View`], and never on the driver's thread.
+//!
+//! | | its work grows with | runs |
+//! | --- | --- | --- |
+//! | `inspect` | the request | at once, on the client's thread |
+//! | `scan` | the catalog | on a worker thread, one at a time |
+//!
+//! So hundreds of lists take one core, and their answers reach the client's thread one by one, between writes.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tercet_client::{ApiError, Outcome, Reason};
+use tercet_replica::{Catalog, StreamInfo};
+
+use super::NodeHandle;
+use crate::command::{Command, Query, View, lost_state, stopping};
+
+/// How long a scan waits for those before it.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A catalog up to this size is scanned in less time than another thread needs to wake.
+const SMALL_BYTES: usize = 8 << 10;
+
+impl NodeHandle {
+    /// Returns a view. A linearizable one shows all that was committed before this call.
+    pub(crate) async fn view(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Box<View>, ApiError> {
+        let view = self.ask_again(deadline, |reply| Command::View { linearizable, reply }).await?;
+        self.check_reader().map(|()| view)
+    }
+
+    /// Returns what `look` finds in a few rows.
+    pub(crate) async fn inspect<T>(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+        look: impl FnOnce(&Catalog) -> T,
+    ) -> Result<T, ApiError> {
+        Ok(look(&self.view(linearizable, deadline).await?.catalog))
+    }
+
+    /// Returns what `look` finds in whole tables.
+    pub(crate) async fn scan<T: Send + 'static>(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+        look: impl FnOnce(&Catalog) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.scan_view(linearizable, deadline, |view| look(&view.catalog)).await
+    }
+
+    /// Does the same, and gives `look` the log time in milliseconds as well.
+    pub(crate) async fn scan_with_time<T: Send + 'static>(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+        look: impl FnOnce(&Catalog, u64) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.scan_view(linearizable, deadline, |view| look(&view.catalog, view.log_ms)).await
+    }
+
+    /// Describes streams.
+    pub(crate) async fn describe(
+        &self,
+        query: Query,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Vec<StreamInfo>, ApiError> {
+        if matches!(query, Query::One(..)) {
+            return self.view(linearizable, deadline).await?.describe(&query);
+        }
+        self.scan_view(linearizable, deadline, move |view| view.describe(&query)).await?
+    }
+
+    async fn scan_view<T: Send + 'static>(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+        look: impl FnOnce(&View) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let (reply, found) = tokio::sync::oneshot::channel();
+        self.run_scan(linearizable, deadline, Box::new(|view| drop(reply.send(look(view)))))
+            .await?;
+        Ok(found.await.expect("the scan has run"))
+    }
+
+    /// Is not generic, so that it is compiled once.
+    async fn run_scan(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+        look: Box<dyn FnOnce(&View) + Send>,
+    ) -> Result<(), ApiError> {
+        let view = self.view(linearizable, deadline).await?;
+        if view.catalog.bytes() <= SMALL_BYTES {
+            look(&view);
+            return Ok(());
+        }
+        // A view that waited would keep the old version of each row that changes meanwhile.
+        let index = view.catalog.index();
+        drop(view);
+        let turn = tokio::time::timeout(QUEUE_TIMEOUT, Arc::clone(&self.scans).lock_owned()).await;
+        let busy = |_| {
+            ApiError::new(Reason::Overloaded, "too many clients ask for lists: try again later")
+        };
+        let (turn, view) =
+            (turn.map_err(busy)?, self.view(false, Instant::now() + QUEUE_TIMEOUT).await?);
+        if view.catalog.index() < index {
+            return Err(lost_state());
+        }
+        // The next scan begins only when this thread has had time for the result.
+        let scan = tokio::task::spawn_blocking(move || {
+            look(&view);
+            turn
+        });
+        scan.await.map(drop).map_err(|_| stopping().with_outcome(Outcome::NotAppended))
+    }
+}

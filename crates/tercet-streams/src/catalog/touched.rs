@@ -1,0 +1,39 @@
+//! The streams whose ends may have moved. So a commit wakes the readers of those, and costs nothing for the others.
+
+use super::transactions::TransactionEdit;
+use super::{Edit, RowEdit, StreamEdit};
+
+/// With more ids than this, a look at all streams costs little more.
+const IDS_MAX: usize = 8192;
+
+/// The result of [`Streams::take_touched`](crate::Streams::take_touched).
+#[derive(Debug)]
+pub enum Touched {
+    /// Those with these ids, which may repeat.
+    Only(Vec<u64>),
+    /// Any stream.
+    All,
+}
+
+impl Touched {
+    /// Notes a change, by the edit that would take it back.
+    pub(super) fn note(&mut self, inverse: &Edit) {
+        let Self::Only(ids) = self else { return };
+        match inverse {
+            _ if ids.len() > IDS_MAX => *self = Self::All,
+            Edit::All(edits) => edits.iter().for_each(|edit| self.note(edit)),
+            Edit::Stream(StreamEdit::Extent(id, _) | StreamEdit::Insert(id, _)) => ids.push(*id),
+            Edit::Transaction(TransactionEdit::Row(_, edit)) => {
+                if let RowEdit::Whole(Some(before)) = &**edit {
+                    ids.extend(before.written().map(|(id, _)| id));
+                }
+            }
+            Edit::Stream(_)
+            | Edit::Transaction(_)
+            | Edit::Compaction(_)
+            | Edit::Consumer(_)
+            | Edit::Producer(_)
+            | Edit::Extend(_) => {}
+        }
+    }
+}

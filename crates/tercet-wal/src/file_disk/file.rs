@@ -1,0 +1,190 @@
+//! A real file that may give up its descriptor. So a log of any length needs only [`OPEN_MAX`] for its old segments.
+
+use std::collections::VecDeque;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::SystemTime;
+
+use super::reclaimer::{Discarded, Ticket};
+use super::{open_file, options, with_descriptor};
+use crate::disk::DiskFile;
+
+/// The most files that stay open although they may be closed.
+const OPEN_MAX: usize = 32;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The descriptors of such files, the oldest first.
+#[derive(Default, Debug)]
+pub(super) struct OpenFiles(Mutex<VecDeque<Arc<File>>>);
+
+impl OpenFiles {
+    fn keep(&self, file: Arc<File>) {
+        let mut files = lock(&self.0);
+        if files.len() == OPEN_MAX {
+            files.pop_front();
+        }
+        files.push_back(file);
+    }
+}
+
+/// The device, the inode and the time of creation. A new file may get the inode of a deleted one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct FileId(u64, u64, Option<SystemTime>);
+
+impl FileId {
+    fn of(found: &Metadata) -> Self {
+        Self(found.dev(), found.ino(), found.created().ok())
+    }
+
+    /// Describes the file at a path, if it is this one.
+    pub(super) fn find_at(self, path: &Path) -> io::Result<Option<Metadata>> {
+        match fs::symlink_metadata(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            found => Ok(Some(found?).filter(|found| Self::of(found) == self)),
+        }
+    }
+
+    /// Opens the file at a path, if it is this one.
+    pub(super) fn open_at(self, path: &Path) -> io::Result<Option<File>> {
+        match with_descriptor(|| open_file(&options(false), path)) {
+            Ok(file) => Ok((Self::of(&file.metadata()?) == self).then_some(file)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A file of a [`FileDisk`](crate::FileDisk).
+#[derive(Debug)]
+pub struct RealFile {
+    pub(super) id: FileId,
+    path: PathBuf,
+    open_files: Arc<OpenFiles>,
+    state: Mutex<State>,
+}
+
+#[derive(Default, Debug)]
+struct State {
+    descriptor: Weak<File>,
+    /// Keeps the descriptor open. A write sets it until the sync, because another descriptor could miss its error.
+    pinned: Option<Arc<File>>,
+    may_close: bool,
+    ticket: Option<Ticket>,
+}
+
+impl RealFile {
+    pub(super) fn new(file: File, path: PathBuf, open_files: Arc<OpenFiles>) -> io::Result<Self> {
+        let (id, file) = (FileId::of(&file.metadata()?), Arc::new(file));
+        let state =
+            State { descriptor: Arc::downgrade(&file), pinned: Some(file), ..State::default() };
+        Ok(Self { id, path, open_files, state: Mutex::new(state) })
+    }
+
+    pub(super) fn may_close(&self) -> bool {
+        lock(&self.state).may_close
+    }
+
+    /// Lets the file be freed when it is dropped.
+    pub(super) fn reclaim_by(&self, ticket: Ticket) {
+        lock(&self.state).ticket = Some(ticket);
+    }
+
+    /// Returns a descriptor, or `None` if the file is gone.
+    fn open(&self) -> io::Result<Option<Arc<File>>> {
+        let mut state = lock(&self.state);
+        if let Some(file) = state.descriptor.upgrade() {
+            return Ok(Some(file));
+        }
+        Ok(self.id.open_at(&self.path)?.map(Arc::new).inspect(|file| {
+            state.descriptor = Arc::downgrade(file);
+            self.open_files.keep(Arc::clone(file));
+        }))
+    }
+
+    fn pin(&self) -> io::Result<Arc<File>> {
+        let file = self.open()?.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Arc::clone(lock(&self.state).pinned.get_or_insert(file)))
+    }
+
+    fn advise(&self, advice: fn(&File, Range<u64>), bytes: Range<u64>) {
+        if let Ok(Some(file)) = self.open() {
+            advice(&file, bytes);
+        }
+    }
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        let State { descriptor, pinned, may_close, ticket } =
+            std::mem::take(&mut *lock(&self.state));
+        lock(&self.open_files.0).retain(|open| Arc::as_ptr(open) != descriptor.as_ptr());
+        if let Some(ticket) = ticket {
+            ticket.queue(match pinned.filter(|_| !may_close) {
+                Some(file) => Discarded::Unlinked(file),
+                None => Discarded::Named(std::mem::take(&mut self.path), self.id),
+            });
+        }
+    }
+}
+
+impl DiskFile for RealFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.open()?.map_or(Ok(0), |file| file.read_at(buffer, offset))
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.pin()?.write_at(bytes, offset)
+    }
+
+    fn write_pieces_at(&self, pieces: &[&[u8]], offset: u64) -> io::Result<()> {
+        self.pin()?.write_pieces_at(pieces, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.pin()?.sync()?;
+        let mut state = lock(&self.state);
+        if state.may_close {
+            state.pinned = None;
+        }
+        Ok(())
+    }
+
+    fn write_back(&self, bytes: Range<u64>) {
+        self.advise(File::write_back, bytes);
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        let open = lock(&self.state).descriptor.upgrade();
+        match open {
+            Some(file) => file.len(),
+            None => Ok(self.id.find_at(&self.path)?.map_or(0, |found| found.len())),
+        }
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.pin()?.set_len(bytes)
+    }
+
+    fn forget_cache(&self, bytes: Range<u64>) {
+        self.advise(File::forget_cache, bytes);
+    }
+
+    fn validate_cache(&self, bytes: Range<u64>) {
+        self.advise(File::validate_cache, bytes);
+    }
+
+    fn allow_close(&self) {
+        let mut state = lock(&self.state);
+        state.may_close = true;
+        if let Some(file) = state.pinned.take() {
+            self.open_files.keep(file);
+        }
+    }
+}

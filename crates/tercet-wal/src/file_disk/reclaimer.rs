@@ -1,0 +1,117 @@
+//! Frees the space of discarded files on a thread of its own.
+//!
+//! While a file system frees a whole segment, it can hold all syncs up for tens of milliseconds. So a file is
+//! truncated in small steps, with pauses between them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use super::file::FileId;
+
+/// The bytes of a step: usually, and while the space is needed.
+const STEP_BYTES: (u64, u64) = (512 << 10, 8 << 20);
+/// A pause takes so many times as long as its step, up to [`PAUSE_MAX`].
+const PAUSE_TIMES: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(super) enum Discarded {
+    Unlinked(Arc<File>),
+    Named(PathBuf, FileId),
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// Each file comes with its size. `None` ends the thread.
+    queue: mpsc::Sender<Option<(Discarded, u64)>>,
+    pending_bytes: AtomicU64,
+    is_stopping: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(super) struct Reclaimer {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// The right of a file with this size to join the queue, when its last reader is done.
+#[derive(Debug)]
+pub(super) struct Ticket(Arc<Shared>, u64);
+
+impl Ticket {
+    pub(super) fn queue(self, file: Discarded) {
+        // If the directory is closed, its next opening removes the file.
+        let _ = self.0.queue.send(Some((file, self.1)));
+    }
+}
+
+impl Reclaimer {
+    pub(super) fn start() -> io::Result<Self> {
+        let ((queue, files), (pending_bytes, is_stopping)) = (mpsc::channel(), Default::default());
+        let shared = Arc::new(Shared { queue, pending_bytes, is_stopping });
+        let own = Arc::clone(&shared);
+        let thread =
+            std::thread::Builder::new().name("tercet-reclaim".to_owned()).spawn(move || {
+                while let Ok(Some((file, mut left))) = files.recv() {
+                    // After an error, the close or the next opening of the directory frees the rest.
+                    let _ = own.free(file, &mut left);
+                    own.pending_bytes.fetch_sub(left, Ordering::Relaxed);
+                }
+            })?;
+        Ok(Self { shared, thread: Some(thread) })
+    }
+
+    pub(super) fn ticket(&self, bytes: u64) -> Ticket {
+        self.shared.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ticket(Arc::clone(&self.shared), bytes)
+    }
+
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.shared.pending_bytes.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for Reclaimer {
+    fn drop(&mut self) {
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
+        let _ = self.shared.queue.send(None);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Shared {
+    /// Frees a file, of which `counted` bytes are in `pending_bytes`.
+    fn free(&self, file: Discarded, counted: &mut u64) -> io::Result<()> {
+        let file = match file {
+            Discarded::Unlinked(file) => file,
+            Discarded::Named(path, id) => {
+                let file = id.open_at(&path)?.ok_or(io::ErrorKind::NotFound)?;
+                fs::remove_file(path)?;
+                Arc::new(file)
+            }
+        };
+        let found = file.metadata()?;
+        // A hard link is somebody's copy, which must stay whole.
+        let mut length = if found.nlink() == 0 { found.len() } else { 0 };
+        while length > 0 && !self.is_stopping.load(Ordering::Relaxed) {
+            let (stat, begun) = (rustix::fs::fstatvfs(&*file)?, Instant::now());
+            // The node counts pending bytes as free, so most of that sum must be real.
+            let is_needed = self.pending_bytes.load(Ordering::Relaxed)
+                > stat.f_bavail.saturating_mul(stat.f_frsize) / 4;
+            length = length.saturating_sub(if is_needed { STEP_BYTES.1 } else { STEP_BYTES.0 });
+            file.set_len(length)?;
+            self.pending_bytes.fetch_sub(counted.saturating_sub(length), Ordering::Relaxed);
+            *counted = length.min(*counted);
+            if !is_needed {
+                std::thread::sleep(PAUSE_MAX.min(begun.elapsed() * PAUSE_TIMES));
+            }
+        }
+        Ok(())
+    }
+}
