@@ -147,8 +147,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: { scheme: HTTPS, port: client, path: /readyz }
-            # A node that is behind is ready, too. So it gets time before the next pod is stopped.
-            initialDelaySeconds: 10
+            # A node is ready when it has caught up. Only then is the next pod stopped.
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3

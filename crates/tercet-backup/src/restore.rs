@@ -100,7 +100,9 @@ fn check_empty(data: &Path) -> Result<(), Error> {
         fs::read(data.join(RESTORED_FILE)).is_ok_and(|bytes| Restored::decode(&bytes).is_none());
     let is_harmless = |name: &String| match name.as_str() {
         "lock" | "lost+found" => true,
-        "wal" | "identity" | RESTORED_FILE => is_interrupted,
+        "wal" | "identity" | "streams" | "requests" | "requests.new" | RESTORED_FILE => {
+            is_interrupted
+        }
         _ => false,
     };
     let names = files.flatten().map(|file| file.file_name().to_string_lossy().into_owned());

@@ -1,4 +1,4 @@
-//! The calls behind `tercet upgrade`, `tercet backup` and `tercet transactions`. Older nodes may lack them.
+//! The calls behind `tercet upgrade`, `backup`, `clean` and `transactions`. Older nodes may lack them.
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
@@ -10,6 +10,7 @@ use crate::retry::Repeatable;
 use crate::status::{from_status, to_status};
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
+use crate::v1::storage_client::StorageClient;
 use crate::v1::transactions_client::TransactionsClient;
 
 /// The length of the longest message of entries. It must fit into one file of a backup.
@@ -32,6 +33,10 @@ impl Repeatable for v1::ListTransactionsRequest {
 
 impl Repeatable for v1::AbortTransactionRequest {
     const CHANGES: bool = true;
+}
+
+impl Repeatable for v1::CleanRequest {
+    const CHANGES: bool = false;
 }
 
 impl v1::Transaction {
@@ -66,6 +71,26 @@ impl Client {
                     node.address
                 );
                 explain_older(status, Reason::UpgradeBlocked, why)
+            })
+        })
+        .await
+    }
+
+    /// Makes one step of `tercet clean` on one of this client's nodes. It needs the right to operate.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure. The call can be repeated.
+    pub async fn clean_step(
+        &self,
+        request: v1::CleanRequest,
+    ) -> Result<v1::CleanResponse, ApiError> {
+        self.call(request, |node, call| async move {
+            StorageClient::new(node.channel).clean(call).await.map_err(|status| {
+                let why = format!(
+                    "the program at {} is too old for this: install a newer one",
+                    node.address
+                );
+                explain_older(status, Reason::UpgradeNeeded, why)
             })
         })
         .await

@@ -64,7 +64,16 @@ impl Client {
         }
         let sessions = &self.sessions[usize::from(options.wait_all)];
         loop {
-            let numbered = sessions.next(async || self.open_session(deadline).await).await?;
+            let numbered = match sessions.next(async || self.open_session(deadline).await).await {
+                // Full disks may refuse a session, and still take a deletion.
+                Err(error) if error.reason == Reason::DiskFull => {
+                    let (key, in_session) = request.id_fields();
+                    (*key, *in_session) =
+                        (format!("{:016x}{:016x}", crate::random_u64(), crate::random_u64()), None);
+                    return Box::pin(self.repeat(&request, deadline, &mut false)).await;
+                }
+                numbered => numbered?,
+            };
             *request.id_fields().1 = Some(v1::SessionRequest {
                 session: Bytes::copy_from_slice(&numbered.session().to_be_bytes()),
                 number: numbered.number(),
@@ -99,10 +108,20 @@ impl Client {
     }
 
     async fn open_session(&self, deadline: Instant) -> Result<u128, ApiError> {
-        let open =
-            |node: Node, call| async move { log_client(&node.channel).open_session(call).await };
+        let open = |node: Node, call| async move {
+            match log_client(&node.channel).open_session(call).await {
+                // This error is not retried.
+                Err(status)
+                    if let error = crate::status::from_status(&status)
+                        && error.reason == Reason::DiskFull =>
+                {
+                    Ok(Response::new(Err(error)))
+                }
+                opened => Ok(opened?.map(Ok)),
+            }
+        };
         let left = deadline.saturating_duration_since(Instant::now());
-        let opened = self.call_within(left, v1::OpenSessionRequest {}, open).await?;
+        let opened = self.call_within(left, v1::OpenSessionRequest {}, open).await??;
         let id = <[u8; 16]>::try_from(&opened.session[..]).map_err(|_| {
             ApiError::new(Reason::Internal, "a session's id has 16 bytes")
                 .with_outcome(Outcome::NotAppended)

@@ -54,6 +54,7 @@ impl Failure {
             SubmitError::Overloaded
             | SubmitError::TooManyRequests
             | SubmitError::DiskFull
+            | SubmitError::Outrun(_)
             | SubmitError::NoReserve { .. }
             | SubmitError::Repairing => Code::KafkaStorageError,
             SubmitError::Revoked => Code::TopicAuthorizationFailed,
@@ -78,8 +79,10 @@ impl Failure {
 
     /// Returns whether a person must act, so that it belongs in the node's log.
     pub fn is_lasting(&self) -> bool {
-        matches!(self.why(), Some(SubmitError::DiskFull | SubmitError::NoReserve { .. }))
-            || matches!(self.of_stream(), Some(StreamRefusal::Transaction(_)))
+        matches!(
+            self.why(),
+            Some(SubmitError::DiskFull | SubmitError::Outrun(_) | SubmitError::NoReserve { .. })
+        ) || matches!(self.of_stream(), Some(StreamRefusal::Transaction(_)))
             || matches!(
                 self.code(),
                 Code::PolicyViolation

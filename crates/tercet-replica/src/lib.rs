@@ -74,8 +74,8 @@ pub use record::{Records, records_body, records_of};
 pub use recover::{RecoverError, Survey, recover, recover_without, survey};
 pub use replay::Replay;
 pub use replica::{
-    CommittedEntries, CompletedJob, CompletedRead, Introduction, PendingJob, PendingRead, Replica,
-    Route, Routes, UNKNOWN_VALUES_ADVICE,
+    Behind, Cleaned, CommittedEntries, CompletedJob, CompletedRead, Introduction, PendingJob,
+    PendingRead, Replica, Route, Routes, UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
     ADDRESS_BYTES_MAX, Command, Fence, KEY_BYTES_MAX, MemberRequest, Numbered, Order, Request,
@@ -92,13 +92,13 @@ pub use tercet_streams::{
     CompactionInfo, Connection, ConsumerInfo, ConsumerName, DEFAULT_STREAM, Ends, EntryEffects,
     FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo, Header, Headers, InconsistentEntry,
     Isolation, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX, Obstacle,
-    OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo, PendingOffset, PendingOffsets,
-    PendingRecords, Position, ProducerEpoch, ReadError, Reading, RecordBatch, RecordPage,
-    RecordsError, Retention, Room, Sequence, SettingChanges, Start, StoredBatch, StreamError,
-    StreamInfo, StreamLoss, StreamRecord, StreamRefusal, TRANSACTION_TIMEOUT_MAX, Table, TopicInfo,
-    Touched, TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest,
-    TransactionStep, TrimTo, Undecoded, Unsupported, batches_of, copied_values, offset_of_seq,
-    remove_files as remove_stream_caches, seq_of_offset,
+    OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo, PassReport, PendingOffset,
+    PendingOffsets, PendingRecords, Position, ProducerEpoch, ReadError, Reading, RecordBatch,
+    RecordPage, RecordsError, Retention, Room, Sequence, SettingChanges, Start, StoredBatch,
+    StreamError, StreamInfo, StreamLoss, StreamRecord, StreamRefusal, TRANSACTION_TIMEOUT_MAX,
+    Table, TopicInfo, Touched, TransactionInfo, TransactionPhase, TransactionRefusal,
+    TransactionRequest, TransactionStep, TrimTo, Undecoded, Unsupported, batches_of, copied_values,
+    offset_of_seq, remove_files as remove_stream_caches, seq_of_offset,
 };
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{

@@ -13,6 +13,7 @@ use std::num::NonZeroU32;
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId};
+use tercet_streams::Streams;
 use tercet_streams::format::{self, KIND_CATALOG};
 use tercet_wal::{
     Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, KIND_APPEND, KIND_RELOCATE,
@@ -20,8 +21,9 @@ use tercet_wal::{
 };
 
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
+use crate::dedup::{Checkpoint, DedupTable, LoggedRequest};
 use crate::identity::Identity;
-use crate::log_head::LogHead;
+use crate::log_head::{LogHead, trimmed_head};
 use crate::revocations::revoked_by;
 use crate::version::VERSION_MAX;
 use crate::{ClientName, Replay};
@@ -189,6 +191,9 @@ pub struct Restoring<D: Disk> {
     digest: u32,
     revoked: BTreeSet<ClientName>,
     replay: Replay,
+    requests: DedupTable,
+    /// The index and the kind of the entry that begins the catalog, unless a head has replaced it.
+    catalog_mark: Option<(u64, u8)>,
 }
 
 impl<D: Disk> Restoring<D> {
@@ -211,9 +216,21 @@ impl<D: Disk> Restoring<D> {
         for name in disk.list("wal")? {
             disk.remove(&format!("wal/{name}"))?;
         }
+        Checkpoint::remove(&mut disk)?;
+        tercet_streams::remove_files(&mut disk)?;
         let wal = Wal::create(&mut disk, options)?;
         let (end, revoked) = (LogEnd::EMPTY, BTreeSet::new());
-        Ok(Self { disk, wal, end, first_seq: 1, digest: 0, revoked, replay: Replay::default() })
+        Ok(Self {
+            disk,
+            wal,
+            end,
+            first_seq: 1,
+            digest: 0,
+            revoked,
+            replay: Replay::default(),
+            requests: DedupTable::default(),
+            catalog_mark: None,
+        })
     }
 
     /// Returns the sequence numbers of the records of `default`.
@@ -235,6 +252,12 @@ impl<D: Disk> Restoring<D> {
         let hard_state = self.enter(entry.header.term);
         self.end.append(&entry).map_err(RestoreError::Entry)?;
         self.note(&entry);
+        if let Some(request) = LoggedRequest::of(&entry) {
+            self.requests.insert(request);
+        }
+        if entry.header.kind == KIND_CATALOG {
+            self.catalog_mark = Some((entry.header.index, KIND_CATALOG));
+        }
         self.replay.take(&entry);
         self.replay.inconsistent().map_or(Ok(()), |it| Err(RestoreError::Entry(it.to_string())))?;
         let trims = LogHead::of(&entry).filter(|head| head.to().index.0 >= self.wal.first_index());
@@ -291,7 +314,8 @@ impl<D: Disk> Restoring<D> {
         self.first_seq = self.end.next_seq;
         self.revoked.clear();
         self.note(head);
-        self.replay = Replay::after(head);
+        (self.replay, self.catalog_mark) = (Replay::after(head), None);
+        self.requests = LogHead::of(head).expect("it was checked").requests.table;
         let new_head = Some(Head { index: index.0, term: term.0, content: head.frame.clone() });
         let hard_state = Some(HardState { term: term.0, vote: None });
         self.wal.stage(Batch { hard_state, new_head, ..Batch::default() });
@@ -340,12 +364,26 @@ impl<D: Disk> Restoring<D> {
         let what = [&origin.to_le_bytes()[..], &generation.to_le_bytes()].concat();
         let digest = NonZeroU32::new(crc32c::crc32c_append(self.digest, &what));
         let digest = digest.unwrap_or(NonZeroU32::MIN);
+        self.store_checkpoints(digest)?;
         let restored = Restored { origin, generation, version, floor: self.end.last, digest };
         let file =
             self.disk.open(RESTORED_FILE)?.ok_or(io::Error::from(io::ErrorKind::NotFound))?;
         file.write_at(&restored.encode(), 0)?;
         file.sync()?;
         Ok(restored)
+    }
+
+    /// Stores what spares the first start from reading the log. The incarnation is not drawn yet, so the digest
+    /// stands for it.
+    fn store_checkpoints(&mut self, digest: NonZeroU32) -> Result<(), RestoreError> {
+        let Self { disk, wal, end, .. } = self;
+        Checkpoint::store(disk, &self.requests.encode(end.last.index.0, end.last.term.0))?;
+        let catalog = trimmed_head(wal)?.and_then(|head| head.catalog);
+        let mut streams = Streams::new(digest.get().into(), wal.first_index() - 1, self.first_seq);
+        streams.open((disk, wal), catalog, self.catalog_mark.as_slice(), None, |_, _| false);
+        streams
+            .index_all(disk, wal, end.next_seq)
+            .map_err(|why| RestoreError::Entry(why.to_string()))
     }
 
     /// Returns the hard state for an entry of this term, if it is a new one.

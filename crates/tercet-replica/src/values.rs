@@ -197,6 +197,8 @@ pub(crate) struct ValuesFile<F> {
     /// The sequence number of the next line. It is that of the first record after that entry, once the
     /// lines before `original_seq` are there.
     next_seq: u64,
+    /// No line is of an earlier record than this.
+    pub(crate) oldest_seq: u64,
     /// See [`LogStart::original_seq`].
     original_seq: u64,
     /// The index of the last entry whose lines were in the file already when it was opened.
@@ -269,6 +271,7 @@ impl<F: DiskFile> ValuesFile<F> {
         Ok(Self {
             file,
             trimmed: TrimmedLines { count, offset: offset as u64 },
+            oldest_seq: first_seq - count,
             points: Vec::new(),
             bytes: 0,
             written: first - 1,

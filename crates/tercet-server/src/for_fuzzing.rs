@@ -231,6 +231,7 @@ pub(crate) fn answer(command: Command) {
         Command::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
         Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
+        Command::Clean { reply, .. } => drop(reply.send(Ok(v1::CleanResponse::default()))),
         Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
         Command::SubmitHere { .. }
         | Command::Suspect { .. }

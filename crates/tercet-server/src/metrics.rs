@@ -308,6 +308,9 @@ struct Space {
     live: Gauge<u64, AtomicU64>,
     index: Gauge<u64, AtomicU64>,
     reserve: Gauge<u64, AtomicU64>,
+    discarded: Gauge<u64, AtomicU64>,
+    segments: Gauge<u64, AtomicU64>,
+    throttled: Gauge<u64, AtomicU64>,
     relocated: Counter,
     compacted: Counter,
     passes: Counter,
@@ -321,7 +324,12 @@ impl Space {
             ("log_used", "What the log takes on the disk", &self.used),
             ("log_live", "The part of the log with records that streams keep", &self.live),
             ("stream_index", "What the index of the streams takes", &self.index),
-            ("cleaning_reserve", "Free space that only log cleaning may use", &self.reserve),
+            (
+                "cleaning_reserve",
+                "Free space that is kept for cleaning and compaction",
+                &self.reserve,
+            ),
+            ("disk_discarded", "Deleted files whose space is being freed", &self.discarded),
         ] {
             registry.register_with_unit(name, help, Unit::Bytes, gauge.clone());
         }
@@ -330,6 +338,12 @@ impl Space {
         let help = "What compaction has copied";
         registry.register_with_unit("compacted", help, Unit::Bytes, self.compacted.clone());
         registry.register("compactions", "Completed passes of compaction", self.passes.clone());
+        registry.register("log_segments", "The segment files of the log", self.segments.clone());
+        registry.register(
+            "throttled_streams",
+            "Streams whose writers are slowed",
+            self.throttled.clone(),
+        );
     }
 }
 
@@ -448,6 +462,15 @@ impl Metrics {
 
     pub(crate) fn note_disk_reserve(&self, bytes: u64) {
         self.space.disk_reserve.set(bytes);
+    }
+
+    pub(crate) fn note_files(&self, segments: usize, discarded_bytes: u64) {
+        self.space.segments.set(segments as u64);
+        self.space.discarded.set(discarded_bytes);
+    }
+
+    pub(crate) fn note_throttled(&self, streams: usize) {
+        self.space.throttled.set(streams as u64);
     }
 
     pub(crate) fn note_backup_stored(&self) {

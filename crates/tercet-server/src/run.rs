@@ -30,8 +30,8 @@ use crate::service::{Context, NodeHandle, Shared};
 const LOSSES_MAX: usize = 10;
 /// See [`LOSSES_MAX`].
 const LOSSES_IN: Duration = Duration::from_secs(60);
-/// How many file descriptors are not given to clients. They are for peers, for the index, and for the
-/// segments that were used last.
+/// How many file descriptors are not given to clients. They are for peers, and for the
+/// files that were used last.
 const DESCRIPTORS_KEPT: usize = 256;
 /// How long the client API may take to answer pending requests when the node stops.
 const API_STOP: Duration = Duration::from_secs(5);
@@ -231,14 +231,13 @@ fn run_boxed(
     let (limits, unpacks_json) = (config.limits, desk.options.unpack_json);
     let kafka = (!kafka_sockets.is_empty()).then(|| (kafka_sockets, desk.options.kafka.clone()));
     let origins = port::Origins::new(&config);
+    let connections_max = connections_max(limits.connections_max, descriptors_max);
     // The API opens only when the directory is known to be this node's.
     let (api_start_tx, api_start) = tokio::sync::oneshot::channel::<()>();
     api_runtime.spawn(async move {
         if api_start.await.is_err() {
             return;
         }
-        // The log is open, so its descriptors are counted.
-        let connections_max = connections_max(limits.connections_max, descriptors_max);
         let stopped = async {
             let _ = api_stop.await;
         };

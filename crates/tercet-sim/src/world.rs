@@ -607,6 +607,23 @@ impl World {
         self.with_replica(id, |replica| replica.transfer(now, to));
     }
 
+    /// Makes a step of `tercet clean` on a node, if it runs.
+    pub fn clean(
+        &mut self,
+        id: NodeId,
+        index: u64,
+        trim_index: u64,
+        needs_entry: bool,
+    ) -> Option<tercet_replica::Cleaned> {
+        let (now, mut answer) = (self.local(id), None);
+        if !self.is_paused(id) {
+            self.with_replica(id, |it| {
+                it.clean(now, index, trim_index, needs_entry).map(|it| answer = it)
+            });
+        }
+        answer
+    }
+
     // --- time ---
 
     fn after(&mut self, later: Duration, to: NodeId, due: Due) {

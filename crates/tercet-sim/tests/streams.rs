@@ -1,6 +1,7 @@
 //! Named streams in situations that the swarm reaches rarely or never: records that are kept through
 //! many rounds of cleaning, slow followers, full disks, recoveries, and limits.
 
+mod behind;
 mod compaction;
 mod corrupt;
 mod full;

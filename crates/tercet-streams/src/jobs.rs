@@ -118,7 +118,7 @@ impl<F: DiskFile> Job<F> {
             Work::Index(job) => job.run(disk),
             Work::Expiry(job) => job.run(),
             Work::Census(job) => job.run(),
-            Work::Compaction(pass) => pass.run(),
+            Work::Compaction(pass) => pass.run(disk),
         }
     }
 }
@@ -231,6 +231,9 @@ impl<F: DiskFile> Streams<F> {
                         }
                     }
                     (Purpose::Cleaning, Some(leader)) => {
+                        leader
+                            .throttle
+                            .note_cleaning(entries.iter().map(|it| it.frame.len() as u64).sum());
                         return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), &entries));
                     }
                     (Purpose::Cleaning, None) => {}
@@ -285,6 +288,32 @@ impl<F: DiskFile> Streams<F> {
             self.index.request_checkpoint(catalog);
         }
         is_due
+    }
+
+    /// Reads a log that is all committed, and stores the index and the checkpoint, on the calling thread.
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if an entry cannot be used. A file that cannot be written is made by the first start.
+    pub fn index_all<D: Disk<File = F>>(
+        &mut self,
+        disk: &mut D,
+        wal: &Wal<D>,
+        next_seq: u64,
+    ) -> Result<(), Failure> {
+        if !self.has_catalog() || wal.last_index() <= self.applied {
+            return Ok(());
+        }
+        self.apply(wal, wal.last_index(), next_seq)?;
+        for is_read in [false, true] {
+            if is_read {
+                self.index.request_checkpoint(&self.catalog);
+            }
+            while let Some(mut job) = self.begin_job(wal, Duration::ZERO, None) {
+                job.run(disk);
+                self.end_job(wal, Duration::ZERO, None, job)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether rows or a checkpoint wait for a job that stores them.

@@ -64,7 +64,8 @@ pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;
 pub use leader::{
-    CleaningStatus, KEYS_MAX, Lead, NewEntry, NodeView, Obstacle, Origin, Proposal, Refusal, Write,
+    CleaningStatus, Hold, KEYS_MAX, Lead, NewEntry, NodeView, Obstacle, Origin, PassReport,
+    Proposal, Refusal, Write,
 };
 pub use machine::{Failure, Streams, Ticked};
 pub use model::*;

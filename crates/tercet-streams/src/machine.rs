@@ -23,6 +23,7 @@ use crate::format::{KIND_CATALOG, millis};
 use crate::index::{Bounds, Index, checkpoint};
 use crate::jobs::{SLICE, Schedule};
 use crate::leader::Leader;
+use crate::leader::account::Account;
 use crate::leader::view::MemberWait;
 use crate::read::zones::Zones;
 use crate::{DEFAULT_ID, Ends, InconsistentEntry, Lead, ReadError, StreamInfo, Unsupported};
@@ -43,6 +44,7 @@ pub struct Streams<F> {
     pub(crate) member_wait: MemberWait,
     pub(crate) plain_check_at: Duration,
     pub(crate) schedule: Schedule,
+    pub(crate) account: Account,
     pub(crate) relocated_bytes: u64,
     /// The passes that this node has completed since its start, and the size of their survivors.
     pub(crate) compacted: (u64, u64),
@@ -92,6 +94,7 @@ impl<F: DiskFile> Streams<F> {
             leader: None,
             member_wait: MemberWait::default(),
             plain_check_at: Duration::ZERO,
+            account: Account::default(),
             relocated_bytes: 0,
             compacted: (0, 0),
             zones: RefCell::default(),
@@ -101,12 +104,13 @@ impl<F: DiskFile> Streams<F> {
     }
 
     /// Takes the newest catalog that a directory has, and its index. `marks` are those of the log, and
-    /// `holds(term, index)` says whether it has an entry.
+    /// `holds(term, index)` says whether it has an entry. `restored` stands for the incarnation in the files of a restore.
     pub fn open<D: Disk<File = F>>(
         &mut self,
         (disk, wal): (&mut D, &Wal<D>),
         of_head: Option<Catalog>,
         marks: &[(u64, u8)],
+        restored: Option<u128>,
         holds: impl Fn(u64, u64) -> bool,
     ) {
         self.catalog.since = marks.iter().find(|(_, kind)| *kind == KIND_CATALOG).map(|it| it.0);
@@ -116,8 +120,9 @@ impl<F: DiskFile> Streams<F> {
         }
         let is_newer =
             |newer: &Catalog| newer.index > oldest.index && holds(newer.term, newer.index);
-        self.restart(checkpoint::load(disk, self.incarnation).filter(is_newer).unwrap_or(oldest));
-        self.index.open_files(disk, |label| holds(label.term, label.entries.end - 1));
+        let own = [self.incarnation, restored.unwrap_or(self.incarnation)];
+        self.restart(checkpoint::load(disk, &own).filter(is_newer).unwrap_or(oldest));
+        self.index.open_files(disk, restored, |label| holds(label.term, label.entries.end - 1));
         self.refresh(wal.first_index(), wal);
     }
 
@@ -149,6 +154,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Records that an entry is the new end of the log.
     pub fn note_appended(&mut self, entry: &Entry) {
+        self.account.note_appended(entry);
         if entry.header.kind == KIND_CATALOG && self.catalog.since.is_none() {
             self.catalog.since = Some(entry.header.index);
             self.index = Index::new(self.incarnation, entry.header.index - 1);
@@ -255,6 +261,7 @@ impl<F: DiskFile> Streams<F> {
     ) -> Ticked {
         self.check(wal);
         self.keep_leader(lead.map(|lead| lead.term));
+        self.account.refresh(&self.catalog, now);
         Ticked {
             corrupt_file: self.refresh(wal.first_index(), wal),
             has_checkpoint: self.checkpoint_early(wal, now, is_full, false),
@@ -381,20 +388,31 @@ impl<F: DiskFile> Streams<F> {
         named.chain(of_default).chain(of_groups).chain(of_transactions).min()
     }
 
+    /// Returns about how many applied bytes the index has still to read, and how many the catalog has.
+    pub fn unread_bytes<D: Disk>(&self, wal: &Wal<D>) -> (u64, u64) {
+        let between = |after: u64, last: u64| match after < last {
+            true => wal.bytes_after(after).saturating_sub(wal.bytes_after(last)).max(1),
+            false => 0,
+        };
+        let for_index = self.index.gap().map_or(0, |gap| between(gap.start - 1, gap.end - 1));
+        (for_index, between(self.catalog.index, self.applied))
+    }
+
     /// Returns a sentence if this node cannot serve all of its streams, or cannot store their index.
     pub fn problem<D: Disk>(&self, wal: &Wal<D>) -> Option<String> {
         if let Some((why, _)) = &self.schedule.failure {
             return Some(format!("the index of the streams cannot be written: {why}"));
         }
-        let seen = self.catalog.index;
-        let left = self.index.gap().map_or(0, |gap| seen + 1 - gap.start);
-        let left = left + self.applied.saturating_sub(seen + 8 * SLICE.1);
-        if let Some(index) = self.index.skipped().first().filter(|_| left == 0) {
-            return Some(format!("the index of the streams lacks the corrupt entry {index}"));
+        if let (for_index @ 1.., for_catalog) = self.unread_bytes(wal) {
+            let (does, left) = match self.catalog.index.saturating_sub(wal.last_index()) {
+                0 => ("indexing", format!("{} MiB", (for_index + for_catalog).div_ceil(1 << 20))),
+                count => ("receiving", format!("up to {count} entries")),
+            };
+            return Some(format!(
+                "this node is {does} its streams, and has {left} left: read at another one"
+            ));
         }
-        let does = if wal.last_index() < seen { "receiving" } else { "indexing" };
-        (left > 0).then(|| {
-            format!("this node is {does} its streams, and has up to {left} entries left: read at another one")
-        })
+        let index = self.index.skipped().first()?;
+        Some(format!("the index of the streams lacks the corrupt entry {index}"))
     }
 }

@@ -8,7 +8,7 @@ use tercet_wal::{Disk, FileDisk, Head, Wal, WalError};
 use crate::support::{append, entry, read_all, segment, small, write};
 
 /// Each entry fills a segment.
-const ENTRIES: u64 = 50;
+const ENTRIES: u64 = 80;
 
 fn long_log(dir: &tempfile::TempDir) -> (FileDisk, Wal<FileDisk>) {
     let mut disk = FileDisk::open(dir.path().join("n1")).unwrap();
@@ -28,7 +28,7 @@ fn old_segments_are_closed_and_their_loss_is_noticed() {
         let targets = fs::read_dir("/proc/self/fd")
             .unwrap()
             .filter_map(|it| fs::read_link(it.ok()?.path()).ok());
-        assert!((2..40).contains(&targets.filter(|it| it.starts_with(dir.path())).count()));
+        assert!((2..70).contains(&targets.filter(|it| it.starts_with(dir.path())).count()));
     };
     check(&long_log(&dir).1);
     let mut disk = FileDisk::open(dir.path().join("n1")).unwrap();

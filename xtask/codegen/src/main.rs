@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 29] = [
+const SENT_AS_JSON: [&str; 30] = [
+    "SpaceStatus",
     "StatusResponse",
     "PeerStatus",
     "CertificateStatus",

@@ -32,7 +32,7 @@ pub const BEGIN_ANEW: &str = "To begin anew, stop ALL nodes, then delete their d
     earlier record. To keep the records, go on from an old directory (`tercet recover`) or from a \
     backup (`tercet restore`) instead.";
 
-/// A peer that lacks more entries than this is reported.
+/// If the leader is too old to judge its peers, one that lacks more entries than this is reported.
 const FAR_BEHIND: u64 = 10_000;
 
 /// The address of a node with its status, or with the reason why it is unknown.
@@ -154,8 +154,14 @@ impl<'a> Cluster<'a> {
     /// Returns whether an address that does not answer can be no member's.
     fn is_surplus(&self, address: &str) -> bool {
         let mut missing = self.view.peers.iter().filter(|peer| self.status_of(peer.id).is_none());
+        // The machine of a vacant slot was replaced, and must not be started again.
+        let is_vacant =
+            |slot| self.view.members.iter().any(|it| it.id == slot && it.state == "vacant");
         self.leads()
-            && missing.all(|peer| peer.reachable && !peer.silent && peer.client_address != address)
+            && missing.all(|peer| {
+                is_vacant(peer.id)
+                    || peer.reachable && !peer.silent && peer.client_address != address
+            })
     }
 
     /// Returns the diagnosis if the nodes belong to more than one cluster.
@@ -245,6 +251,7 @@ impl<'a> Cluster<'a> {
             } else {
                 ""
             };
+            let error = if error.is_empty() { "not connected yet" } else { error };
             format!("n{slot} cannot be reached by {} ({error}).{advice}", names(callers))
         };
         callers.into_iter().map(say).collect()
@@ -293,7 +300,10 @@ impl<'a> Cluster<'a> {
                 findings.push(format!(
                     "n{slot} has lost its state: it receives the log from the leader, and has no vote until it is readmitted. {advice}"
                 ));
-            } else if lag > FAR_BEHIND {
+            } else if peer.behind {
+                let mib = peer.lag_bytes.unwrap_or(0).div_ceil(1 << 20);
+                findings.push(format!("n{slot} is {mib} MiB behind the leader: stop no other node until it has caught up."));
+            } else if peer.lag_bytes.is_none() && lag > FAR_BEHIND {
                 findings.push(format!("n{slot} is {lag} entries behind and is catching up."));
             }
             // A node that lost its state may know this before the leader does.
@@ -368,7 +378,11 @@ impl<'a> Cluster<'a> {
         }
         let up = self.known.iter().filter(|status| self.voters.contains(&status.node));
         let able = up.clone().filter(|status| has_state(status) && !status.unwritable).count();
-        let lost = up.clone().filter(|status| !has_state(status)).count();
+        // After a restore or a recovery, some nodes begin the generation before the others.
+        let begins = |status: &StatusResponse| {
+            is_forming(status) && status.generation > 1 && status.generation == self.view.generation
+        };
+        let lost = up.clone().filter(|status| !has_state(status) && !begins(status)).count();
         let (voters, quorum) = (self.voters.len(), self.view.quorum as usize);
         let reason = if lost > 0 && able < quorum {
             let advice = if up.count() < voters {
@@ -388,6 +402,8 @@ impl<'a> Cluster<'a> {
                 "If those that are down are lost for good, only an operator can let the cluster begin again from a directory that is left, with a loss: see `tercet recover --from DIR`.".to_owned()
             });
             "too few nodes may vote"
+        } else if up.clone().any(|status| begins(status)) {
+            "some nodes are still opening their logs"
         } else if able < quorum && up.count() >= quorum {
             "too few nodes can store a vote"
         } else if able < quorum && self.reports.len() > 1 {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::{Input, Profile, Time};
-use tercet_wal::{CompletedWrite, Disk, PendingWrite, Room, Written};
+use tercet_wal::{CompletedWrite, Disk, PendingWrite, Written};
 
 use super::{Log, Replica};
 use crate::error::{Fatal, fatal};
@@ -102,9 +102,7 @@ impl<D: Disk> Replica<D> {
             }
             Written::Files => {
                 // A burst of new segments could use up the reserve between two regular checks.
-                if log.wal.room(host.disk) == Room::Full {
-                    log.check_free_space(host.disk, host.effects);
-                }
+                log.check_free_space(host.disk, host.effects);
                 Ok(())
             }
         }

@@ -44,6 +44,7 @@ impl<D: Disk> Replica<D> {
     /// Requests the checkpoints for a clean stop. Returns whether a job still has to store one.
     pub fn checkpoint_for_stop(&mut self, now: Time) -> bool {
         let Some((log, host)) = self.running(now) else { return false };
+        log.waiters.release(now, |_| false, host.effects);
         let requests = &mut log.derived.requests;
         if log.streams.checkpoint_early(&log.wal, elapsed(now), log.space.is_full(), true) {
             requests.request_checkpoint();
@@ -68,6 +69,7 @@ impl<D: Disk> Log<D> {
 
     /// Does what is due for the streams from time to time.
     pub(super) fn maintain(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
         self.stamp_quiet_log(host)?;
         let ticked =
             self.streams.tick(&self.wal, elapsed(host.now), self.lead(), self.space.is_full());
@@ -131,7 +133,14 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), Fatal> {
         // The retention of tombstones counts from the time that the next entry will get.
         let lead = self.lead().map(|lead| Lead { log_ms: self.log_clock.read(host.now), ..lead });
-        match self.streams.end_job(&self.wal, elapsed(host.now), lead, job) {
+        let passes = self.streams.passes();
+        let ended = self.streams.end_job(&self.wal, elapsed(host.now), lead, job);
+        if self.waiters.has_held() && self.streams.passes() > passes {
+            // Writers wait for the next pass, so it does not wait for the next tick.
+            self.check_files_at = host.now;
+        }
+        self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
+        match ended {
             Err(Failure::Wal(WalError::Faulty { index, .. })) => self.begin_repair(host, index),
             proposals => self.propose_all(host, proposals?),
         }

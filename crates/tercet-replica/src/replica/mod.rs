@@ -8,11 +8,13 @@
 //! disk.
 
 mod claims;
+mod clean;
 mod derived;
 mod encoder;
 mod flush;
 mod form;
 mod jobs;
+mod lag;
 mod maintenance;
 mod members;
 mod open;
@@ -43,9 +45,12 @@ use tercet_streams::{ReadError, Reading, Streams};
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
 pub use self::claims::Introduction;
+pub use self::clean::Cleaned;
 use self::derived::Derived;
 use self::encoder::Encoder;
 pub use self::jobs::{CompletedJob, PendingJob};
+pub use self::lag::Behind;
+use self::lag::Lags;
 use self::maintenance::Timers;
 pub(crate) use self::members::PeerAddresses;
 pub(crate) use self::open::LOST_DIR;
@@ -136,6 +141,7 @@ struct Log<D: Disk> {
     /// Whether the last one was for streams. They take turns with the others.
     was_streams_job: bool,
     space: Space,
+    lags: Lags,
     health: DiskHealth,
     timers: Timers,
     check_files_at: Time,
@@ -426,6 +432,9 @@ impl<D: Disk> Replica<D> {
                     return Ok(());
                 }
                 log.space.note_peer(from, is_full);
+                if let Message::Append { commit, .. } = envelope.message {
+                    log.lags.note_commit(commit.0);
+                }
                 // The leader repeats what is ignored. Copies of corrupt entries need no space.
                 if matches!(envelope.message, Message::Append { .. })
                     && !log.has_space_for(&entries)
@@ -624,6 +633,7 @@ impl<D: Disk> Log<D> {
         if !self.wal.is_trimming() {
             self.begin_trim()?;
         }
+        self.judge_lags(host.now, host.connected);
         self.lead_full_disks(host)?;
         self.step_down_if_rejected(host)?;
         self.maintain(host)?;

@@ -338,6 +338,7 @@ impl<D: Disk> Replica<D> {
             offered_head: None,
             has_job: false,
             space: Space::new(self.config.profile == Profile::Modern),
+            lags: Default::default(),
             health: DiskHealth::default(),
             timers: Timers::default(),
             check_files_at: now.after(FILES_INTERVAL),
@@ -390,7 +391,8 @@ impl<D: Disk> Replica<D> {
             )));
         }
         let holds = |term, index| log.raft.term_at(Index(index)).is_some_and(|own| own.0 == term);
-        log.streams.open((&mut self.disk, &log.wal), catalog, &marks, holds);
+        let restored = self.identity.generation.digest().map(|digest| digest.get().into());
+        log.streams.open((&mut self.disk, &log.wal), catalog, &marks, restored, holds);
         log.check_free_space(&self.disk, &mut self.effects);
         self.phase = Phase::Running(Box::new(log));
         Ok(())

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tercet_raft::Time;
 use tercet_streams::{
-    Catalog, CleaningStatus, DEFAULT_ID, Ends, FoundRecords, Name, Obstacle, ReadError, Reading,
-    RecordPage, StreamError, StreamInfo, StreamRefusal, Touched,
+    Catalog, CleaningStatus, DEFAULT_ID, Ends, FoundRecords, Name, Obstacle, PassReport, ReadError,
+    Reading, RecordPage, StreamError, StreamInfo, StreamRefusal, Touched,
 };
 use tercet_wal::{Disk, Entry, StoredEntries};
 
@@ -236,6 +236,17 @@ impl<D: Disk> Replica<D> {
     /// Returns the streams that are due for compaction, and that this leader cannot compact.
     pub fn obstacles(&self) -> Vec<(Name, Obstacle)> {
         self.log().map(|log| log.streams.obstacles()).unwrap_or_default()
+    }
+
+    /// Returns the topics whose writers this leader slows.
+    pub fn throttled(&self) -> Vec<Name> {
+        self.log().map(|log| log.streams.throttled()).unwrap_or_default()
+    }
+
+    /// Returns the last pass of a compaction that is worth a line in the node's log, once.
+    pub fn take_pass_report(&mut self) -> Option<PassReport> {
+        let Phase::Running(log) = &mut self.phase else { return None };
+        log.streams.take_pass_report()
     }
 
     /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.

@@ -44,6 +44,7 @@ pub(super) const fn is_read(request: &Request, answer: &Answer) -> bool {
         | SubmitError::Overloaded
         | SubmitError::TooManyRequests
         | SubmitError::DiskFull
+        | SubmitError::Outrun(_)
         | SubmitError::Repairing
         | SubmitError::LeadershipLost
         | SubmitError::NoReserve { .. }

@@ -126,8 +126,14 @@ impl<D: Disk> Log<D> {
         let first = prev.index.next();
         let has_records = || self.wal.header(first.0).is_ok_and(|header| may_have_records(&header));
         if !host.connected.contains(to) || self.spares(to) && has_records() {
-            // Nothing was sent. The core retries at the next heartbeat.
+            // No entry is sent. The core retries at the next heartbeat.
             self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
+            if host.connected.contains(to) && self.lags.should_tell(to) {
+                host.effects.push_back(Effect::Send {
+                    to,
+                    message: self.raft_message(envelope, Vec::new()),
+                });
+            }
             return Ok(());
         }
         let found = match self.wal.find(first.0, last.0, bytes_max) {

@@ -1,6 +1,5 @@
-//! Full disks. A disk is full when only its reserve is left, and then only new records are refused.
-//! Everything else goes on from the reserve, above all the trim that makes room. With named streams,
-//! the reserve also has what cleaning needs.
+//! Full disks. A disk is full when only its reserve is left, and then new records are refused. Other requests go on
+//! from the reserve, as far as the streams' account of the disk allows. Those that make room always do.
 //!
 //! Every message says whether its sender's disk is full, and the leader decides:
 //!
@@ -21,9 +20,13 @@ use super::{Host, Log, Replica};
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
+use crate::{Command, Request};
 
 /// The time between two attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
+/// When small entries are refused, one more session is opened for so many bytes of a segment. Clients of release
+/// 0.3.0 need one for a deletion. Later ones take a key instead.
+const SEGMENT_BYTES_PER_SESSION: u64 = 16 << 10;
 
 /// Returns whether an entry may hold records, which a node with a full disk is spared.
 pub(super) const fn may_have_records(header: &EntryHeader) -> bool {
@@ -42,6 +45,8 @@ pub(super) struct Space {
     /// Whether the profile is the modern one. A leader of the paper does not hand over.
     is_modern: bool,
     transfer_at: Time,
+    /// The sessions that were opened since a small entry was last taken.
+    late_sessions: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,6 +166,27 @@ impl<D: Disk> Log<D> {
             && (self.space.is_full() || !self.space.peers.is_empty() && needs_full_peer())
     }
 
+    /// Returns whether a leader that refuses records takes this request.
+    pub(super) fn may_use_reserve(&mut self, request: &Request) -> bool {
+        if request.record_count() > 0 || !self.streams.has_catalog() || self.space.is_unwritable() {
+            return false;
+        }
+        if self.streams.takes_small_entries(
+            &self.wal,
+            self.derived.requests.table().bytes(),
+            self.space.is_full(),
+        ) {
+            self.space.late_sessions = 0;
+            return true;
+        }
+        if matches!(request.command, Command::OpenSession { .. }) {
+            self.space.late_sessions += 1;
+            return self.space.late_sessions
+                <= self.wal.segment_bytes() / SEGMENT_BYTES_PER_SESSION;
+        }
+        request.write().is_some_and(|write| write.may_free_space())
+    }
+
     /// Returns whether a peer gets no records, because its disk is full and no commit depends on it.
     /// The paper's leader spares nobody: its entries are its heartbeats, and without their answers it
     /// would never hear that there is space again.
@@ -213,6 +239,16 @@ impl<D: Disk> Replica<D> {
     /// Returns the free space of the disk in bytes, if it is known.
     pub fn free_bytes(&self) -> Option<u64> {
         self.log()?.wal.free_bytes()
+    }
+
+    /// Returns the number of the log's segments.
+    pub fn segment_count(&self) -> usize {
+        self.log().map_or(0, |log| log.wal.segment_count())
+    }
+
+    /// Returns the size of the deleted files whose space is being freed, in bytes.
+    pub fn discarded_bytes(&self) -> u64 {
+        self.disk.discarded_bytes()
     }
 
     /// Returns the length of the log's segment files together, in bytes.

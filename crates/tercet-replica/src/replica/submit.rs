@@ -16,7 +16,7 @@ use tercet_streams::{NewEntry, Origin, Proposal, Refusal, Write};
 use tercet_wal::{Disk, Entry, KIND_RECORDS};
 
 use super::refusals::{Answer, is_read};
-use super::waiters::{Caller, PendingSubmit};
+use super::waiters::{Caller, HOLD_MAX, PendingSubmit};
 use super::{Host, Incoming, Log, Replica};
 use crate::content::KIND_REVOKE;
 use crate::dedup::{LookupResult, RequestRecord};
@@ -159,7 +159,9 @@ impl<D: Disk> Log<D> {
             Err(why) => Some(Err(why)),
             Ok(Decision::Known(record)) => self.await_known(caller, record).map(Ok),
             Ok(Decision::Propose(entry)) => {
-                group.push(entry, Some(caller));
+                let hold = request.write().and_then(|write| self.streams.throttle(&write, &entry));
+                let hold = hold.map(|hold| (hold, host.now.after(HOLD_MAX)));
+                group.push(entry, Some(Caller { hold, ..caller }));
                 group.labels.extend(Some(label).filter(|it| !matches!(it, RequestId::Unlisted(_))));
                 None
             }
@@ -236,18 +238,17 @@ impl<D: Disk> Log<D> {
                 .then_some(Decision::Known(record))
                 .ok_or(SubmitError::KeyReused);
         }
-        // Deletions and positions may use the reserve, and so may the sessions that they need.
-        let uses_reserve = request.record_count() == 0
-            && self.streams.has_catalog()
-            && !self.space.is_unwritable();
+        let is_complete = requests.is_complete();
         Err(match (lookup, &request.command) {
-            _ if !requests.is_complete() => SubmitError::Repairing,
+            _ if !is_complete => SubmitError::Repairing,
             (LookupResult::Forgotten, _) | (_, Command::Recall) => SubmitError::KeyExpired,
             (LookupResult::Full, _) => SubmitError::TooManyRequests,
-            _ if self.refuses_records() && !uses_reserve => match self.successor_with_space() {
-                Some(_) => SubmitError::Transferring,
-                None => SubmitError::DiskFull,
-            },
+            _ if self.refuses_records() && !self.may_use_reserve(request) => {
+                match self.successor_with_space() {
+                    Some(_) => SubmitError::Transferring,
+                    None => SubmitError::DiskFull,
+                }
+            }
             (_, Command::OpenSession { .. }) => {
                 return Ok(Decision::Propose(self.session_entry(origin.client, origin.label)));
             }
@@ -270,6 +271,9 @@ impl<D: Disk> Log<D> {
         let reserve = self.streams.new_reserve_bytes(&self.wal, request_bytes, write);
         if let Some(bytes) = reserve.filter(|bytes| self.wal.spare_bytes() < *bytes) {
             return Err(SubmitError::NoReserve { bytes });
+        }
+        if let Some(stream) = self.streams.outrun_by(write) {
+            return Err(SubmitError::Outrun(stream));
         }
         let lead = self.lead().expect("only a leader decides");
         match self.streams.decide(&self.wal, &lead, origin, write) {

@@ -54,6 +54,7 @@ impl<D: Disk> Replica<D> {
 /// The position of the file after its last job.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
+    oldest_seq: u64,
     written: u64,
     confirmed: u64,
     is_unconfirmed: bool,
@@ -62,6 +63,7 @@ struct Seen {
 impl Seen {
     const fn of<F: DiskFile>(file: &ValuesFile<F>) -> Self {
         Self {
+            oldest_seq: file.oldest_seq,
             written: file.written(),
             confirmed: file.confirmed(),
             is_unconfirmed: file.is_unconfirmed(),
@@ -161,6 +163,15 @@ impl<D: Disk> ValuesWriter<D> {
         if !std::mem::replace(&mut self.awaits_trim, true) {
             self.rebuild();
         }
+    }
+
+    /// Lets the lines of trimmed records go now. Returns whether the file still has some.
+    pub(super) fn erase_trimmed(&mut self) -> bool {
+        let has_some = self.seen.oldest_seq < self.start.first_seq;
+        if has_some {
+            self.rebuild();
+        }
+        has_some
     }
 
     /// Records that no trim needs the file's space.

@@ -2,12 +2,17 @@
 //! Each of them gets exactly one answer.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
-use tercet_raft::{Index, Raft, RoleKind};
+use tercet_raft::{Index, Raft, RoleKind, Time};
+use tercet_streams::Hold;
 
 use crate::dedup::{KEPT_MS, RequestRecord};
 use crate::io::{Effect, SubmitError, Submitted};
 use crate::{Command, Order, Request, RequestName, TransactionStep};
+
+/// The longest time for which the throttle holds an answer back. It is well below the usual timeouts of clients.
+pub(super) const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// What the answer to a request needs of it.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +22,8 @@ pub(super) struct Caller {
     pub(super) wait_all: bool,
     pub(super) has_key: bool,
     pub(super) has_results: bool,
+    /// What a success waits for, and until when at most.
+    pub(super) hold: Option<(Hold, Time)>,
 }
 
 impl Caller {
@@ -28,6 +35,7 @@ impl Caller {
             wait_all: request.wait_all,
             has_key: matches!(request.name, RequestName::Key(_)),
             has_results: !request.operations().is_empty() || is_init,
+            hold: None,
         }
     }
 }
@@ -74,6 +82,8 @@ pub(super) struct Waiters {
     for_commit: VecDeque<PendingSubmit>,
     /// The submits that wait until all members have their committed entries, by index.
     for_all: BTreeMap<u64, Vec<PendingSubmit>>,
+    /// The answers to committed submits that the throttle holds back.
+    held: Vec<((Hold, Time), Effect)>,
     /// The tags of the confirmed read barriers that wait for an index to be applied, by that index.
     barriers: BTreeMap<u64, Vec<u64>>,
 }
@@ -111,11 +121,14 @@ impl Waiters {
             assert!(holds, "entry {index} of a leader is the one that was submitted");
             if pending.caller.wait_all {
                 self.for_all.entry(index).or_default().push(pending);
+            } else if let Some(hold) = pending.caller.hold {
+                self.held.push((hold, success(pending)));
             } else {
                 effects.push_back(success(pending));
             }
         }
         if raft.role() != RoleKind::Leader {
+            self.release(Time::default(), |_| false, effects);
             // This node cannot know what becomes of the other records.
             self.truncate(0, effects);
             let for_all = std::mem::take(&mut self.for_all).into_values().flatten();
@@ -126,6 +139,21 @@ impl Waiters {
         {
             effects.extend(first.remove().into_iter().map(success));
         }
+    }
+
+    /// Gives the answers that are held back no longer.
+    pub(super) fn release(
+        &mut self,
+        now: Time,
+        is_held: impl Fn(Hold) -> bool,
+        effects: &mut VecDeque<Effect>,
+    ) {
+        let due = self.held.extract_if(.., |((hold, until), _)| *until <= now || !is_held(*hold));
+        effects.extend(due.map(|(_, answer)| answer));
+    }
+
+    pub(super) const fn has_held(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Fails the submits that wait for the commit of an entry from `from` on.

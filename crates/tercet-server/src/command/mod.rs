@@ -77,6 +77,8 @@ pub(crate) enum Command {
     Suspect { index: u64 },
     /// Raise the version of the cluster, if this node leads.
     Upgrade { reply: oneshot::Sender<Result<Upgrade, ApiError>> },
+    /// Make a step of `tercet clean`.
+    Clean { request: v1::CleanRequest, reply: oneshot::Sender<Result<v1::CleanResponse, ApiError>> },
     /// Describe the node and its peers.
     Status { reply: oneshot::Sender<v1::StatusResponse> },
     /// Describe the members.

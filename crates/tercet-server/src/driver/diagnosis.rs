@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use tercet_client::explain::{BEGIN_ANEW, HEALTHY, NO_LOG_LEFT, NO_QUORUM, explain, lab_faults};
 use tercet_client::v1::ExplainResponse;
 use tercet_raft::RoleKind;
+use tercet_replica::Behind;
 use tercet_replica::report::Health;
 
 use super::Driver;
@@ -67,19 +68,28 @@ impl Driver<'_> {
         let said = explain(&[(self.local.node.to_string(), Ok(status))]);
         let (raft, is_stopping) = (self.replica.raft(), self.desk.progress.borrow().stopping);
         let is_stalled = is_unwritable || self.desk.metrics.flush_running() > STALLED;
+        let is_unknown = self.replica.behind(self.now()) == Some(Behind::Unknown);
+        if is_unknown && self.leader().is_some() {
+            // The leader's next message ends this.
+            self.diagnosis_due = Some(now + EVERY / 25);
+        }
         let unready = if is_stopping {
             Some("this node is shutting down".to_owned())
         } else if said.level == NO_QUORUM
             && (!refuses_records || self.stalls.unrepairable.is_some())
         {
-            // Full disks leave a node ready: reads and the trim that helps must still reach it.
+            // Full disks alone leave a node ready: reads and the trim that helps must still reach it.
             Some(said.summary.clone())
         } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {
             Some("this node is not readmitted yet".to_owned())
         } else if self.are_reads_stalled() {
             Some("this node is too far behind the leader to answer reads".to_owned())
+        } else if is_stalled {
+            Some("the disk of this node takes no writes".to_owned())
+        } else if is_unknown {
+            Some("this node does not know yet how far it is behind".to_owned())
         } else {
-            is_stalled.then(|| "the disk of this node takes no writes".to_owned())
+            self.catching_up()
         };
         self.desk.metrics.note_health(said.level, unready.is_none());
         let remembered = self.replica.status().remembered_requests;
@@ -87,6 +97,8 @@ impl Driver<'_> {
         self.desk.metrics.note_versions(self.replica.versions());
         self.desk.metrics.note_certificates(&self.desk.guard.trust().expiry.certificates);
         self.desk.metrics.note_disk_reserve(self.config.disk_reserve_bytes);
+        self.desk.metrics.note_files(self.replica.segment_count(), self.replica.discarded_bytes());
+        self.desk.metrics.note_throttled(self.replica.throttled().len());
         let cleaning = self.replica.cleaning();
         let before = std::mem::replace(&mut self.cleaning, cleaning);
         self.desk.metrics.note_space(free_bytes, &cleaning, &before);

@@ -21,6 +21,7 @@ impl Driver<'_> {
         if let Some(completed) = self.jobs.take() {
             let began = self.job_began.take().expect("a job that ends was begun");
             self.replica.end_job(self.now(), completed)?;
+            self.log_pass();
             if self.replica.compares_values() {
                 // After a start, gigabytes may have to be compared. Pause for as long as this part
                 // took, so that the disk has time for other work.
@@ -82,12 +83,12 @@ impl Driver<'_> {
             self.end_flush(synced)?;
         }
         self.replica.flush(self.now())?;
-        self.act();
         // A file that is made anew may need minutes. The next start goes on with it.
         let end = Instant::now() + Duration::from_secs(1);
         loop {
             let has_work =
                 self.replica.checkpoint_for_stop(self.now()) || self.replica.needs_values();
+            self.act();
             if has_work && Instant::now() < end {
                 self.values_due = Some(Instant::now());
                 self.begin_job();

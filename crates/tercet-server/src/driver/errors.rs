@@ -62,7 +62,9 @@ impl Driver<'_> {
         if reserve == 0 {
             return MAKE_SPACE.to_owned();
         }
-        let (mib, or) = (reserve.div_ceil(1 << 20), or_delete(&cleaning));
+        // A node that is behind does not know what the streams hold.
+        let or = if self.catching_up().is_some() { String::new() } else { or_delete(&cleaning) };
+        let mib = reserve.div_ceil(1 << 20);
         format!("Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}")
     }
 
@@ -139,6 +141,15 @@ impl Driver<'_> {
                     format!("{}. {}", self.full_disks(), self.space_advice()),
                 );
                 error.retry_after_ms = Some(1000);
+                error
+            }
+            SubmitError::Outrun(stream) => {
+                let why = format!(
+                    "the stream {stream} grows faster than it is compacted, and the disk is nearly full: write \
+                     more slowly, or make space (see tercet explain)"
+                );
+                let mut error = ApiError::new(Reason::Overloaded, why);
+                error.retry_after_ms = Some(250);
                 error
             }
             SubmitError::Repairing | SubmitError::CatchingUp

@@ -22,6 +22,7 @@ mod partitions;
 mod peers;
 mod reads;
 mod rooms;
+mod space;
 mod stalls;
 mod stopwatch;
 mod submits;
@@ -586,6 +587,7 @@ impl Driver<'_> {
             }
             Command::Entries { from, reply } => drop(reply.send(self.entries(from))),
             Command::Suspect { index } => self.replica.suspect(index),
+            Command::Clean { request, reply } => drop(reply.send(self.clean(request)?)),
             Command::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
             Command::Status { reply } => drop(reply.send(self.status())),
             Command::Members { reply } => drop(reply.send(self.members())),

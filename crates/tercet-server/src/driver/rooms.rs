@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tercet_client::v1;
 use tercet_replica::{
-    Name, Obstacle, Room, StreamError, StreamRefusal, SubmitError, Table, TransactionRefusal,
-    VERSION_GROUPS,
+    Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, Table,
+    TransactionRefusal, VERSION_GROUPS,
 };
 use tercet_text::show_size;
 
@@ -97,9 +97,35 @@ impl Driver<'_> {
         let open =
             log_ms.and_then(|log_ms| self.replica.inspect(|it| open_transactions(it, log_ms)).ok());
         let long = open.and_then(|open| describe_transactions(&open));
+        let throttled = self.replica.throttled();
+        let slowed = throttled.first().map(|stream| {
+            let others = if throttled.len() > 1 {
+                format!(" (and {} more)", throttled.len() - 1)
+            } else {
+                String::new()
+            };
+            format!(
+                "the writers of {stream}{others} are slowed until compaction and cleaning catch up"
+            )
+        });
         full.map(|room| describe(&room, self.replica.versions().cluster))
             .chain(obstacle)
+            .chain(slowed)
             .chain(long)
+    }
+
+    pub(super) fn log_pass(&mut self) {
+        let Some(PassReport { stream, took, sizes }) = self.replica.take_pass_report() else {
+            return;
+        };
+        match sizes {
+            Ok((from, to)) => tracing::info!(
+                "compacted {} of the stream {stream} to {} in {took:.1?}",
+                show_size(from),
+                show_size(to)
+            ),
+            Err(obstacle) => self.warn(describe_obstacle(&(stream, obstacle), 0)),
+        }
     }
 
     /// Logs that a full table has refused a request. Kafka's responses cannot carry the cause.

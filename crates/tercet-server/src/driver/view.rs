@@ -7,7 +7,10 @@ use tercet_client::v1;
 use tercet_raft::{
     FaultyEntry, Index, LogPos, NodeId, NodeSet, Profile, ProgressKind, RoleKind, SlotState, quorum,
 };
-use tercet_replica::{IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VALUES_ADVICE};
+use tercet_replica::{
+    Behind, IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VALUES_ADVICE,
+};
+use tercet_text::show_size;
 
 use super::{Driver, PeerLink};
 use crate::command::Topology;
@@ -97,6 +100,20 @@ impl Driver<'_> {
         files.filter(could_form).map(|(node, _)| u32::from(node.slot())).collect()
     }
 
+    /// Says how far this node is behind, if it is.
+    pub(super) fn catching_up(&self) -> Option<String> {
+        match self.replica.behind(self.now()).filter(|_| self.leader().is_some())? {
+            Behind::Unknown => None,
+            Behind::Receiving(count) => {
+                Some(format!("this node is behind (entries left: {count}): read at another one"))
+            }
+            Behind::Reading(bytes) => Some(format!(
+                "this node is indexing its streams, and has {} left: read at another one",
+                show_size(bytes)
+            )),
+        }
+    }
+
     /// Describes everything that keeps this node from working normally.
     fn problems(&self, status: &ReplicaStatus) -> Vec<String> {
         if let Some(why) = self.replica.fenced() {
@@ -142,7 +159,9 @@ impl Driver<'_> {
         problems.extend(damage(&raft.faulty, has_no_copy || self.stalls.unrepairable.is_some()));
         problems.extend(self.lost_records());
         problems.extend(self.replica.rejection());
-        problems.extend(self.replica.streams_problem());
+        let behind =
+            self.catching_up().filter(|_| status.identity.state != IdentityState::Quarantined);
+        problems.extend(self.replica.streams_problem().or(behind));
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(
                 "the disk has become slow: a sync takes {latest:.1?}, usually {usual:.1?}"
@@ -169,10 +188,14 @@ impl Driver<'_> {
         let is_peer = |(node, _): &(&NodeId, &PeerLink)| {
             raft.is_none_or(|raft| !is_member || raft.table.slots.contains_key(node))
         };
+        let lags = self.replica.peer_lags(self.now());
         let peer = |(node, link): (&NodeId, &PeerLink)| {
             let progress = raft.and_then(|raft| raft.peers.iter().find(|peer| peer.node == *node));
             let last = raft.map_or(0, |raft| raft.last.index.0);
+            let lag = lags.iter().find(|(peer, ..)| peer == node);
             v1::PeerStatus {
+                lag_bytes: lag.map(|(_, bytes, _)| *bytes),
+                behind: lag.is_some_and(|(.., is_behind)| *is_behind),
                 id: u32::from(node.slot()),
                 match_index: progress.map(|p| p.matched.0),
                 next_index: progress.map(|p| p.next.0),
@@ -253,6 +276,7 @@ impl Driver<'_> {
                 .map(|(name, address)| v1::KafkaListenerStatus { name, address })
                 .collect(),
             free_bytes: self.replica.free_bytes(),
+            space: self.space(),
             log_bytes: self.replica.log_bytes(),
             cautions: trust.cautions().into_iter().chain(self.room_cautions()).collect(),
             certificates: trust.expiry.certificates.clone(),

@@ -1,4 +1,4 @@
-//! The gRPC service `tercet.v1.Admin`.
+//! The gRPC services `tercet.v1.Admin` and `tercet.v1.Storage`.
 //!
 //! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends where the log ended then. So a node
 //! that is cut off ends the stream, and never passes for one with a quiet log.
@@ -25,6 +25,7 @@ pub(super) fn routes(context: &Context) -> Router {
     Router::new()
         .route("/tercet.v1.Admin/ReadEntries", method(context, read_entries))
         .route("/tercet.v1.Admin/Upgrade", method(context, upgrade))
+        .route("/tercet.v1.Storage/Clean", method(context, clean))
 }
 
 async fn read_entries(mut call: Call) -> Reply {
@@ -40,6 +41,16 @@ async fn read_entries(mut call: Call) -> Reply {
 async fn upgrade(mut call: Call) -> Reply {
     let _: v1::UpgradeRequest = call.request().await?;
     answer(call.context.node.upgrade(call.deadline()).await?)
+}
+
+async fn clean(mut call: Call) -> Reply {
+    let request: v1::CleanRequest = call.request().await?;
+    let (deadline, node) = (call.deadline(), &call.context.node);
+    if request.index == 0 {
+        // A deposed leader could name an index from before the last deletion.
+        node.operate("clean the log".to_owned(), node.view(true, deadline)).await?;
+    }
+    answer(node.ask(deadline, |reply| Command::Clean { request, reply }).await??)
 }
 
 struct Reader {

@@ -77,13 +77,14 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
     "tercet.v1.Groups",
     "tercet.v1.Cluster",
     "tercet.v1.Admin",
     "tercet.v1.Transactions",
+    "tercet.v1.Storage",
     "grpc.health.v1.Health",
 ];
 

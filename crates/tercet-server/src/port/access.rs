@@ -55,7 +55,7 @@ const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 74] = [
+const ROUTES: [(&str, &str, Need); 75] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -126,6 +126,7 @@ const ROUTES: [(&str, &str, Need); 74] = [
     ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
     ("POST", "/tercet.v1.Transactions/ListTransactions", OPERATE),
     ("POST", "/tercet.v1.Transactions/AbortTransaction", OPERATE),
+    ("POST", "/tercet.v1.Storage/Clean", OPERATE),
     ("POST", "/tercet.v1.Lab/Look", READ),
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
     ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),

@@ -139,6 +139,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         | Command::Entries { .. }
         | Command::Suspect { .. }
         | Command::Upgrade { .. }
+        | Command::Clean { .. }
         | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),
     }
 }

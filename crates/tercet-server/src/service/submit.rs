@@ -44,7 +44,15 @@ pub(crate) async fn run(
     let sessions = &node.sessions()[usize::from(submit.request.wait_all)];
     loop {
         let open = async || Box::pin(open_session(node, submit.deadline)).await;
-        let numbered = sessions.next(open).await?;
+        let numbered = match sessions.next(open).await {
+            // Full disks may refuse a session, and still take a deletion.
+            Err(error) if error.reason == Reason::DiskFull => {
+                submit.request.name =
+                    RequestName::Key(format!("{:032x}", crate::security::random_u128()).into());
+                return Box::pin(run_named(node, &mut submit, begun, taken, &mut false)).await;
+            }
+            numbered => numbered?,
+        };
         submit.request.name = RequestName::Session(Numbered {
             session: numbered.session(),
             number: numbered.number(),

@@ -329,6 +329,7 @@ impl<'a> SimulationRun<'a> {
             });
             self.look()?;
             self.actions += 1;
+            self.clean_during_faults();
             if self.actions.is_multiple_of(COMPARED) {
                 self.watch.look_at_all(&self.world)?;
                 if self.streams.is_some() {

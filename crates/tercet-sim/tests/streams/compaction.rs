@@ -1,5 +1,6 @@
 //! Compaction in situations that the swarm reaches rarely or never: full disks, recoveries, and long runs.
 
+mod greedy;
 mod sizes;
 
 use tercet_replica::{Compaction, FoundRecords, NewRecord, Obstacle, RecordPage, StreamInfo};

@@ -9,6 +9,38 @@ impl Cluster {
         self.world.node_ids().into_iter().for_each(|id| self.world.disk(id).limit_free_bytes(free));
     }
 
+    /// Does the same, but may leave the leader a large disk.
+    pub(super) fn limit_followers(&mut self, spare: u64, with_leader: bool) {
+        let leader = await_leader(&mut self.world);
+        self.limit_disks(spare);
+        if !with_leader {
+            self.world.disk(leader).limit_free_bytes(1 << 40);
+        }
+    }
+
+    pub(super) fn ask_unnamed(&mut self, operations: Vec<Operation>) -> Result<(), SubmitError> {
+        self.send(&Submit {
+            operations,
+            ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
+        })
+        .map(drop)
+    }
+
+    /// Stores offsets while records are refused, and returns how often that has worked.
+    pub(super) fn commit_until_refused(&mut self, stream: &str) -> usize {
+        let position = |at: u32| Action::Position {
+            consumer: "c".parse().unwrap(),
+            next_seq: Some(1),
+            expect_seq: None,
+            note: format!("{at:250}"),
+        };
+        let commit = Vec::from_iter((0..50).map(|at| on(stream, position(at))));
+        let refused =
+            (0..2_000).find_map(|count| Some((count, self.ask_unnamed(commit.clone()).err()?)));
+        assert!(matches!(refused, Some((_, SubmitError::DiskFull))), "{refused:?}");
+        refused.unwrap().0
+    }
+
     /// Makes 100 batches with each request. These have no keys, which would enlarge the reserve.
     fn write_small(&mut self, requests: usize, bytes: usize) {
         let value = Bytes::from("s".repeat(bytes));
@@ -217,4 +249,25 @@ fn one_full_follower_causes_no_copies() {
     cluster.world.disk(full).limit_free_bytes(1 << 40);
     cluster.settle();
     cluster.check("kept", 1);
+}
+
+#[test]
+fn a_deletion_works_however_long_consumers_have_committed() {
+    for (seed, is_leader_full) in [(70, true), (71, false), (72, true), (73, false)] {
+        let mut cluster = Cluster::new(config(seed));
+        cluster.write("kept", 30, LARGE);
+        cluster.limit_followers(20 << 20, is_leader_full);
+        cluster.fill("large");
+        assert!(cluster.commit_until_refused("kept") > 5, "{seed}: consumers go on at first");
+        for _ in 0..if seed < 72 { 0 } else { 8 } {
+            cluster.restart();
+            cluster.settle();
+            cluster.commit_until_refused("kept");
+        }
+        cluster.delete("large");
+        cluster.settle();
+        cluster.write("kept", 30, LARGE);
+        cluster.settle();
+        cluster.check("kept", 1);
+    }
 }

@@ -92,6 +92,8 @@ pub struct Catalog {
     pub(crate) transactions: Transactions,
     streams: SharedMap<u64, Stream>,
     ids: SharedMap<Name, u64>,
+    /// The ids of the streams with settings or a state of compaction. Most partitions have neither.
+    configured: SharedSet<u64>,
     pub(crate) stream_usage: Usage,
     /// The size of all live batches. The type holds any sum that a corrupt catalog can state.
     live_bytes: u128,
@@ -115,6 +117,7 @@ impl Catalog {
             ids: SharedMap::default(),
             stream_usage: Usage::new(Table::Streams, Version::Three),
             live_bytes: 0,
+            configured: SharedSet::default(),
         }
     }
 
@@ -181,6 +184,11 @@ impl Catalog {
     /// Returns the streams from this id on.
     pub(crate) fn by_id(&self, from: u64) -> impl Iterator<Item = (u64, &Stream)> {
         self.streams.range(from..).map(|(id, stream)| (*id, stream))
+    }
+
+    /// Returns the streams that have settings or a state of compaction, in the order of their ids.
+    pub(crate) fn configured(&self) -> impl Iterator<Item = (u64, &Stream)> {
+        self.configured.iter().map(|id| (*id, &self.streams[id]))
     }
 
     /// Returns whether a batch has a record that its stream still holds.

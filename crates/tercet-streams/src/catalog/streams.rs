@@ -46,6 +46,10 @@ impl Stream {
         }
     }
 
+    fn is_configured(&self) -> bool {
+        !self.settings.is_empty() || self.compacted.is_some()
+    }
+
     /// The name of an internal stream follows from its id.
     fn stored_name(&self) -> &str {
         if self.name.is_internal() { "" } else { self.name.as_str() }
@@ -138,6 +142,9 @@ impl CatalogTable for StreamTable {
                     catalog.consumers.note(id, name, [None, Some(offset)]);
                 }
                 catalog.live_bytes += live(&stream.extent);
+                if stream.is_configured() {
+                    catalog.configured.insert_mut(id);
+                }
                 let replaced = (
                     shared::replace(&mut catalog.ids, &stream.name, Some(id)),
                     shared::replace(&mut catalog.streams, &id, Some(*stream)),
@@ -148,6 +155,7 @@ impl CatalogTable for StreamTable {
             StreamEdit::Remove(id) => {
                 let stream = shared::replace(&mut catalog.streams, &id, None).expect(EXISTS);
                 catalog.live_bytes -= live(&stream.extent);
+                catalog.configured.remove_mut(&id);
                 catalog.ids.remove_mut(&stream.name);
                 catalog.stream_usage.note(&stream.owner, version.stream_bytes(&stream), 0);
                 for (name, offset) in &stream.offsets {
@@ -202,6 +210,10 @@ impl CatalogTable for StreamTable {
         for (id, stream) in streams {
             require(ids.get(&stream.name) == Some(id) && id < next_id, "an id is not unique")?;
             require(stream.extent.is_sound(), "a stream begins after its end")?;
+            require(
+                stream.is_configured() == catalog.configured.contains(id),
+                "its settings are not listed",
+            )?;
             bytes += catalog.version().stream_bytes(stream);
         }
         let live_bytes = streams.values().map(|it| live(&it.extent)).sum();
@@ -240,6 +252,10 @@ impl Catalog {
         self.stream_usage.note(&stream.owner, version.stream_bytes(stream), 0);
         let old = std::mem::replace(part(stream), new);
         self.stream_usage.note(&stream.owner, 0, version.stream_bytes(stream));
+        match stream.is_configured() {
+            true => self.configured.insert_mut(id),
+            false => _ = self.configured.remove_mut(&id),
+        }
         old
     }
 }

@@ -29,12 +29,12 @@ pub(super) fn store<D: Disk>(disk: &mut D, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Reads the checkpoint of the catalog. Returns `None` if it is missing, corrupt, or of another disk.
-pub(crate) fn load<D: Disk>(disk: &mut D, incarnation: u128) -> Option<Catalog> {
+pub(crate) fn load<D: Disk>(disk: &mut D, incarnations: &[u128]) -> Option<Catalog> {
     let file = disk.open(CHECKPOINT).ok()??;
     let length = file.len().ok().filter(|length| *length <= HEAD_BYTES_MAX as u64)?;
     let bytes = file::read(&file, 0..length)?;
     let (mut rest, crc) = bytes.split_last_chunk()?;
     let is_own = crc32c::crc32c(rest) == u32::from_le_bytes(*crc)
-        && rest.try_get_u128_le() == Ok(incarnation);
+        && rest.try_get_u128_le().is_ok_and(|it| incarnations.contains(&it));
     if is_own { Catalog::decode(&mut rest) } else { None }
 }

@@ -131,6 +131,8 @@ impl<F: DiskFile> IndexFile<F> {
         let file = disk.open(name).ok()??;
         let label = Label::decode(&read(&file, 0..HEADER_BYTES)?)?;
         let is_whole = label.name() == name && file.len().ok()? == label.bytes();
+        // While a lost index is made again, there is a file for each segment.
+        file.allow_close();
         is_whole.then(|| Self { label, file, is_corrupt: AtomicBool::new(false) })
     }
 
@@ -278,7 +280,8 @@ impl<F: DiskFile> Writer<F> {
         self.file.sync()?;
         disk.rename(&self.label.new_name(), &self.label.name())?;
         disk.sync_dir(FOLDER)?;
-        Ok(IndexFile { label: self.label, file: self.file, is_corrupt: AtomicBool::new(false) })
+        IndexFile::open(disk, &self.label.name())
+            .ok_or_else(|| io::Error::other("a new file cannot be read"))
     }
 }
 

@@ -15,7 +15,7 @@
 //! its own.
 
 pub(crate) mod checkpoint;
-mod file;
+pub(crate) mod file;
 mod lookup;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -137,13 +137,14 @@ impl<F: DiskFile> Index<F> {
     pub(crate) fn open_files<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
+        restored: Option<u128>,
         fits: impl Fn(&Label) -> bool,
     ) {
         // A file that cannot be read or removed is only a gap.
         for name in disk.list(FOLDER).unwrap_or_default() {
             let name = format!("{FOLDER}/{name}");
             let is_usable = |IndexFile { label, .. }: &IndexFile<F>| {
-                label.incarnation == self.incarnation
+                (label.incarnation == self.incarnation || Some(label.incarnation) == restored)
                     && label.entries.end <= self.recent.entries.start
                     && fits(label)
             };

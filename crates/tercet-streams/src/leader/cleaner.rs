@@ -27,8 +27,10 @@
 //! 6. Only entries before the last request are copied, so cleaning ends when requests do.
 //!
 //! A corrupt entry that no node can repair would stop the scan, backups and new members. If it holds
-//! nothing live (`census.rs`), the leader copies all that is live before it, and trims it.
+//! nothing live (`census.rs`), the leader copies all that is live before it, and trims it. It does the same
+//! for an entry that `tercet clean` names, but then waits for the members.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -80,6 +82,14 @@ pub(crate) struct Cleaner {
     /// The last index at the last moment at which records were refused.
     refused_at: u64,
     plain: PlainSizes,
+    /// The end of a round that has begun because records were refused.
+    rescue: Option<u64>,
+    /// The fewest dead bytes since the last such round. Heads are dead, too, so another one would not free these.
+    dead_min: u64,
+    /// The entry up to which an operator wants the log cleaned.
+    pub(crate) wanted: u64,
+    /// The copied batches that begin with deleted records, by the ids of their streams.
+    pub(super) partly_deleted: BTreeMap<u64, Span>,
 }
 
 impl Cleaner {
@@ -95,6 +105,10 @@ impl Cleaner {
             copy_bytes: RELOCATE_BYTES,
             refused_at: 0,
             plain: PlainSizes::NONE,
+            wanted: 0,
+            rescue: None,
+            dead_min: 0,
+            partly_deleted: BTreeMap::new(),
         }
     }
 
@@ -124,6 +138,7 @@ impl Cleaner {
         let corrupt = tally.dead_prefix(view.corrupt.iter().copied());
         let goal = corrupt.last().copied();
         self.observe(view, goal);
+        self.plan_rescue(view, tally);
         self.check(catalog);
         // No job can read a corrupt entry, but the census has shown that these hold nothing live.
         let next = self.next_slice(catalog, view.log.first_index()).map(|(next, _)| next);
@@ -136,16 +151,22 @@ impl Cleaner {
         }
         // No member can get past the corrupt entry, so its trim waits for none.
         let corrupt = goal.filter(|goal| *goal <= self.secured);
-        let last = self.plan_trim(view, wait).max(corrupt);
+        let wanted = Some(self.wanted).filter(|index| *index >= view.log.first_index());
+        let is_due = |index: &u64| {
+            *index <= self.secured && view.head_fits() && !self.awaits_member(view, *index)
+        };
+        let last = self.plan_trim(view, wait).max(corrupt).max(wanted.filter(is_due));
         if let Some(last) =
             last.filter(|last| view.node.knows_head && view.log.header(*last).is_some())
         {
             assert!(last <= self.secured, "entry {last} holds no live batch without a copy");
+            self.partly_deleted.retain(|_, span| catalog.is_live(span));
             return vec![Proposal::Trim { last, corrupt }];
         }
         if matches!(self.stage, Stage::Blocked(_)) && view.has_room {
             let step = view.segments.get(view.count_with(step_bytes(view)) - 1);
-            let for_goal = goal.map(|goal| step.map_or(goal, |step| goal.min(step.index)));
+            let for_goal =
+                goal.max(wanted).map(|goal| step.map_or(goal, |step| goal.min(step.index)));
             let for_space =
                 self.plan_copies(view, tally).filter(|_| self.scanned < catalog.changed);
             if let Some(until) = for_space.max(for_goal).filter(|until| *until > self.scanned) {
@@ -168,7 +189,8 @@ impl Cleaner {
         if node.refuses_records {
             self.refused_at = view.log.last_index();
         }
-        self.end = view.segments.last().map(|end| end.index).max(goal).unwrap_or(0);
+        self.end =
+            view.segments.last().map(|end| end.index).max(goal).unwrap_or(0).max(self.wanted);
         match &self.stage {
             Stage::Blocked(span) if !catalog.is_live(span) => self.stage = Stage::Skipping,
             Stage::Copying { until, .. } if view.has_room => self.end = self.end.max(*until),
@@ -183,16 +205,30 @@ impl Cleaner {
             self.slowest = (node.slowest, node.now);
         }
         // A member that falls behind a trim has to download all live records again.
-        let is_behind =
-            view.segments.iter().nth_back(1).is_some_and(|end| node.slowest < end.index);
-        let catches_up = is_behind && node.now.saturating_sub(self.slowest.1) < PROGRESS_TIMEOUT;
+        let catches_up =
+            view.segments.iter().nth_back(1).is_some_and(|end| self.awaits_member(view, end.index));
         self.is_paused = catches_up && !is_urgent;
     }
 
-    /// Returns whether this disk will soon be full, or records were refused within the last round and a
+    /// Returns whether a member lacks an entry, and makes progress.
+    fn awaits_member(&self, View { node, .. }: &View<'_>, index: u64) -> bool {
+        node.slowest < index && node.now.saturating_sub(self.slowest.1) < PROGRESS_TIMEOUT
+    }
+
+    /// Returns whether so much is dead that cleaning goes on, and nothing is in its way.
+    pub(super) fn can_free(&self, view: &View<'_>, tally: &Tally) -> bool {
+        view.has_room
+            && view.corrupt.is_empty()
+            && view.head_fits()
+            && self.scanned < view.catalog.changed
+            && self.plan_copies(view, tally).is_some()
+    }
+
+    /// Returns whether this disk will soon be full, a rescue goes on, or records were refused within the last round and a
     /// disk still is. A full minority alone is no reason for all nodes to copy.
     pub(super) fn is_short_of_space(&self, view: &View<'_>) -> bool {
-        view.sizes.spare / 2 < view.sizes.reserve()
+        view.sizes.is_short()
+            || self.rescue.is_some()
             || self.refused_at >= view.log.first_index() && view.node.has_full_peers
     }
 
@@ -200,24 +236,48 @@ impl Cleaner {
     fn plan_trim(&self, view: &View<'_>, wait: &mut MemberWait) -> Option<u64> {
         let least = view.count_with(step_bytes(view));
         let secured = view.count_with_head(view.count_up_to(self.secured));
-        let count = wait.limit(view, if secured < least { 0 } else { secured });
+        let ready = if secured < least { 0 } else { secured };
+        // An operator waits, so a member that stands still gets less time.
+        let is_hurried =
+            self.wanted >= view.log.first_index() && !self.awaits_member(view, self.secured);
+        let count = if is_hurried { ready } else { wait.limit(view, ready) };
         (count >= least)
             .then(|| view.segments[count - 1].index)
             .filter(|to| *to >= view.log.first_index())
     }
 
-    /// Returns the index up to which live batches are worth copying now.
-    fn plan_copies(&self, view: &View<'_>, tally: &Tally) -> Option<u64> {
-        let (sizes, reserve) = (&view.sizes, view.sizes.reserve());
+    fn live_bytes(&self, view: &View<'_>) -> u64 {
         // The excess is an estimate, and must not keep a full disk from being cleaned.
         let is_full = view.node.is_full || view.node.refuses_records;
         let excess = self.plain.excess().bytes_from(view.catalog.default_seqs().start);
-        let live = view.catalog.live_bytes().saturating_add(if is_full { 0 } else { excess });
+        view.catalog.live_bytes().saturating_add(if is_full { 0 } else { excess })
+    }
+
+    fn dead_bytes(&self, view: &View<'_>, tally: &Tally) -> u64 {
+        // Small batches count for several times the bytes that their copies take.
+        view.sizes.used.saturating_sub(self.live_bytes(view).saturating_sub(tally.overcount()))
+    }
+
+    /// While records are refused, fewer dead bytes than usual are worth one round through the log.
+    fn plan_rescue(&mut self, view: &View<'_>, tally: &Tally) {
+        let (dead, sizes) = (self.dead_bytes(view, tally), &view.sizes);
+        let least = sizes.files / PART / 2 + 2 * sizes.segment;
+        let has_ended =
+            self.rescue.take_if(|end| *end < view.log.first_index() || dead < least).is_some();
+        self.dead_min = if has_ended { dead } else { self.dead_min.min(dead) };
+        if view.node.refuses_records && self.rescue.is_none() && dead > self.dead_min + least {
+            self.rescue = view.segments.last().map(|end| end.index);
+        }
+    }
+
+    /// Returns the index up to which live batches are worth copying now.
+    fn plan_copies(&self, view: &View<'_>, tally: &Tally) -> Option<u64> {
+        let (sizes, reserve) = (&view.sizes, view.sizes.reserve());
+        let live = self.live_bytes(view);
         let overdue = if self.is_short_of_space(view) {
-            // Small batches count for several times the bytes that their copies take.
-            let dead = sizes.used.saturating_sub(live.saturating_sub(tally.overcount()));
+            let dead = self.dead_bytes(view, tally);
             // The reserve has room for the copies of one step only.
-            (dead > reserve - 2 * sizes.segment).then_some(0)?
+            (dead > sizes.dead_max(live, true) || self.rescue.is_some()).then_some(0)?
         } else {
             // Large batches leave up to half of each segment unused, and so do their copies.
             let files_max = (live / 3).saturating_mul(7).saturating_add(reserve);
@@ -225,7 +285,7 @@ impl Cleaner {
             sizes
                 .used
                 .saturating_sub(live)
-                .checked_sub(live.saturating_add(reserve))
+                .checked_sub(sizes.dead_max(live, false))
                 .max(of_files)?
         };
         let count = view.count_with(overdue).min(view.segments.len());
@@ -269,6 +329,8 @@ impl Cleaner {
             Stage::Copying { until, waiting } => (until, waiting),
             Stage::Skipping | Stage::Blocked(_) => (0, Vec::new()),
         };
+        // A record that was deleted meanwhile must not get a later copy, which `tercet clean` would miss.
+        waiting.retain(|(span, _)| catalog.is_live(span));
         let (mut proposals, mut bytes) = (Vec::new(), size(&waiting));
         for (index, live) in entries {
             self.scanned = index - 1;
@@ -281,7 +343,12 @@ impl Cleaner {
                 bytes = 0;
             }
             bytes += size(&live);
-            live.iter().for_each(|(span, bytes)| self.plain.note(catalog, span, bytes.len()));
+            for (span, bytes) in &live {
+                self.plain.note(catalog, span, bytes.len());
+                if span.first_seq < catalog.extent(span.stream).cut.first_seq {
+                    self.partly_deleted.insert(span.stream, *span);
+                }
+            }
             waiting.extend(live);
             self.scanned = index;
         }
@@ -303,13 +370,19 @@ impl Cleaner {
     /// the applied copies state.
     pub(crate) fn take_back(&mut self, bytes: usize, last_index: u64) {
         let (copy_bytes, refused_at) = (bytes.max(RELOCATE_BYTES), self.refused_at);
-        *self = Self { copy_bytes, refused_at, ..Self::new(last_index) };
+        *self = Self {
+            copy_bytes,
+            refused_at,
+            wanted: self.wanted,
+            partly_deleted: std::mem::take(&mut self.partly_deleted),
+            ..Self::new(last_index)
+        };
     }
 }
 
 /// Returns how many bytes one step removes at least.
 fn step_bytes(View { sizes, .. }: &View<'_>) -> u64 {
-    let room = sizes.spare.saturating_sub(2 * sizes.segment);
+    let room = sizes.spare.min(sizes.room).saturating_sub(2 * sizes.segment);
     (sizes.files / PART).min(room).max(HEAD_TIMES * sizes.head)
 }
 

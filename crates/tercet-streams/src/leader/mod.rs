@@ -11,6 +11,7 @@
 //! All state here belongs to one term. The next leader knows only what the log says, and so does this node
 //! when it is elected again: its last entries may have been truncated in between.
 
+pub(crate) mod account;
 pub(crate) mod census;
 pub(crate) mod cleaner;
 pub(crate) mod compactor;
@@ -20,10 +21,11 @@ mod plain_sizes;
 pub(crate) mod plain_trims;
 mod proposal;
 mod retries;
+mod status;
 pub(crate) mod sweep;
+mod throttle;
 pub(crate) mod view;
 
-use std::ops::Range;
 use std::time::Duration;
 
 use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
@@ -31,15 +33,18 @@ use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 use self::census::Census;
 use self::cleaner::Cleaner;
 use self::compactor::{Compactor, Input, Pass};
-pub use self::compactor::{KEYS_MAX, Obstacle};
+pub use self::compactor::{KEYS_MAX, Obstacle, PassReport};
 use self::draft::{Draft, FindCut, Tip};
 use self::expiry::{Expiry, ExpiryJob};
 pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
+pub use self::status::CleaningStatus;
+pub use self::throttle::Hold;
+use self::throttle::Throttle;
 pub use self::view::NodeView;
-use self::view::{Sizes, View};
+use self::view::View;
 use crate::catalog::{Catalog, Cut, Feature};
 use crate::cuts::Unknown;
-use crate::format::{BATCH_BYTES_MIN, Beginning, KIND_CATALOG, OVERHEAD_BYTES, Receipt, digest_of};
+use crate::format::{Beginning, KIND_CATALOG, Receipt, digest_of};
 use crate::jobs::SLICE;
 use crate::{Failure, FoundRecords, Name, ReadError, Retention, StreamError, Streams, TrimTo};
 
@@ -60,31 +65,6 @@ pub struct Lead {
     pub generation: u64,
 }
 
-/// The sizes by which a leader decides on cleaning, in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct CleaningStatus {
-    /// The sizes of all streams together.
-    pub live_bytes: u64,
-    /// The part of the segments that is written.
-    pub used_bytes: u64,
-    /// The copies that this node has appended since its start.
-    pub relocated_bytes: u64,
-    /// The passes of compaction that this node has completed since its start.
-    pub passes: u64,
-    /// The survivors that it has appended in them, and in passes that it gave up.
-    pub compacted_bytes: u64,
-    /// The files of the index.
-    pub index_bytes: u64,
-    /// The dead bytes that are not worth cleaning, in addition to as many as are live.
-    pub slack_bytes: u64,
-    /// The free space that is kept for cleaning, in addition to the reserve of the configuration.
-    pub reserve_bytes: u64,
-    /// The bytes of records whose deletion is enough to free this disk, if it is full.
-    pub remedy_bytes: u64,
-    /// The most that such records count for in the sizes of their streams.
-    pub remedy_counted_bytes: u64,
-}
-
 #[derive(Debug)]
 pub(crate) struct Leader<F> {
     pub(crate) term: u64,
@@ -94,6 +74,7 @@ pub(crate) struct Leader<F> {
     pub(crate) expiry: Expiry<F>,
     pub(crate) census: Census<F>,
     compactor: Compactor<F>,
+    pub(crate) throttle: Throttle,
     sweep_at: Duration,
 }
 
@@ -120,7 +101,16 @@ impl<F: DiskFile> Streams<F> {
         let leader = self.leader.get_or_insert_with(|| {
             let (cleaner, expiry, census) = (Cleaner::new(last), Expiry::new(), Census::new());
             let compactor = Compactor::new(last);
-            Leader { term, tip: None, cleaner, expiry, census, compactor, sweep_at: Duration::ZERO }
+            Leader {
+                term,
+                tip: None,
+                cleaner,
+                expiry,
+                census,
+                compactor,
+                throttle: Throttle::default(),
+                sweep_at: Duration::ZERO,
+            }
         });
         if leader.tip.as_ref().is_some_and(|tip| tip.catalog.index == last) {
             return Ok(true);
@@ -270,7 +260,8 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns what retention and cleaning propose now. Call it after a [tick](Self::tick) that was ready.
     pub fn plan<D: Disk>(&mut self, wal: &Wal<D>, node: NodeView) -> Vec<Proposal> {
-        let has_catalog = self.has_catalog();
+        self.note_refusal(wal, node.request_bytes, node.refuses_records);
+        let (has_catalog, sizes) = (self.has_catalog(), self.sizes(wal, node.request_bytes));
         let Self { catalog, leader: Some(leader), member_wait: wait, .. } = self else {
             return Vec::new();
         };
@@ -283,7 +274,7 @@ impl<F: DiskFile> Streams<F> {
             node,
             catalog,
             log: wal,
-            sizes: Sizes::of(wal, catalog, node.request_bytes),
+            sizes,
             segments,
             corrupt: wal.faulty().map(|(index, _)| index).collect(),
             has_room: !node.is_full || wal.has_space_for(1, leader.cleaner.copy_bytes, true),
@@ -294,15 +285,29 @@ impl<F: DiskFile> Streams<F> {
         }
         let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
         leader.expiry.plan(&view, index);
-        if let Some(index) = index.filter(|_| catalog.version().has(Feature::Compaction)) {
-            leader.compactor.plan(&view, index);
-        }
+        let awaits_cleaning =
+            sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
+        let may_await_pass = catalog.version().has(Feature::Compaction)
+            && index.is_some_and(|index| leader.compactor.plan(&view, index, awaits_cleaning));
+        // The search has not seen the tails that the catalog still has to read.
+        leader.throttle.plan(
+            &sizes,
+            awaits_cleaning,
+            may_await_pass || catalog.index < self.applied,
+        );
         if let Some(index) =
             index.filter(|_| node.has_lost_entry || leader.cleaner.is_short_of_space(&view))
         {
             leader.census.plan(&view, index);
         }
         leader.cleaner.plan(&view, &leader.census.tally, wait)
+    }
+
+    /// Lets a leader clean its log up to an entry now, whatever that costs. The wish ends with the term.
+    pub fn clean_up_to(&mut self, index: u64) {
+        if let Some(Leader { cleaner, .. }) = &mut self.leader {
+            cleaner.wanted = cleaner.wanted.max(index.min(self.applied).min(self.catalog.index));
+        }
     }
 
     /// Returns the entry with the cuts that a job has found.
@@ -327,7 +332,8 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         now: Duration,
     ) -> Option<Box<Pass<F>>> {
-        let (mut pass, first_seq) = self.leader.as_mut()?.compactor.take_job(now, &self.catalog)?;
+        let Leader { compactor, throttle, .. } = self.leader.as_mut()?;
+        let (mut pass, first_seq) = compactor.take_job(now, &self.catalog, throttle.is_active())?;
         match pass.reading(first_seq).map(|reading| self.find(wal, reading)) {
             Some(Ok(FoundRecords::All(page))) => pass.input = Input::Batches(page.batches),
             Some(Ok(FoundRecords::OnDisk(pending))) => pass.input = Input::Pending(pending),
@@ -344,15 +350,16 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         now: Duration,
         lead: &Lead,
-        pass: Box<Pass<F>>,
+        mut pass: Box<Pass<F>>,
     ) -> Result<Option<Proposal>, Failure> {
         let is_ready = self.catch_up(wal, lead).unwrap_or(false);
         let mut leader = self.leader.take().expect("it leads");
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
         let tip = leader.tip.as_mut().filter(|_| is_ready);
         let mut draft = tip.map(|tip| Draft::new(tip, Receipt::own(lead.time_of_day_ms), lead));
-        let sizes = Sizes::of(wal, &self.catalog, leader.compactor.request_bytes());
+        let sizes = self.sizes(wal, leader.compactor.request_bytes());
         let step = draft.as_mut().map(|draft| (draft, &find_cut as &FindCut<'_>));
+        leader.throttle.note_pass(std::mem::take(&mut pass.read_bytes));
         let ended = leader.compactor.end_job(pass, (now, sizes), step);
         let entry = draft.filter(|draft| !draft.is_empty() && ended.corrupt.is_none());
         let entry =
@@ -364,84 +371,6 @@ impl<F: DiskFile> Streams<F> {
             Some(index) => Err(WalError::Faulty { index, term: 0 }.into()),
             None => Ok(entry.map(Proposal::Entry)),
         }
-    }
-
-    /// Returns the streams that are due for a pass, and that this leader cannot compact.
-    pub fn obstacles(&self) -> Vec<(Name, Obstacle)> {
-        let found = self.leader.iter().flat_map(|it| it.compactor.obstacles(&self.catalog));
-        found.map(|(name, obstacle)| (name.clone(), obstacle)).collect()
-    }
-
-    /// Returns the free space that this node keeps for cleaning, while the remembered requests take
-    /// `request_bytes`. Until a named stream is created, a trim of `default` frees the log without copies, so
-    /// that is 0.
-    pub fn reserve_bytes<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> u64 {
-        match self.catalog.has_had_named_streams() {
-            true => Sizes::of(wal, &self.catalog, request_bytes).reserve(),
-            false => 0,
-        }
-    }
-
-    /// Returns the reserve that a request would begin, if it creates the first named stream.
-    pub fn new_reserve_bytes<D: Disk>(
-        &self,
-        wal: &Wal<D>,
-        request_bytes: usize,
-        write: &Write<'_>,
-    ) -> Option<u64> {
-        (!self.catalog.has_had_named_streams() && write.may_create_stream())
-            .then(|| Sizes::of(wal, &self.catalog, request_bytes).reserve())
-    }
-
-    /// Returns the sizes by which a leader decides on cleaning. They are 0 in a plain log.
-    pub fn cleaning<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> CleaningStatus {
-        if !self.has_catalog() {
-            return CleaningStatus::default();
-        }
-        let slack_bytes = Sizes::of(wal, &self.catalog, request_bytes).reserve();
-        let (reserve_bytes, index_bytes) =
-            (self.reserve_bytes(wal, request_bytes), self.index.bytes());
-        let needed = reserve_bytes.saturating_add(wal.reserve_bytes());
-        let lacking = needed.saturating_sub(wal.free_bytes().unwrap_or(u64::MAX));
-        // The rows of copied batches stay in the index for up to a round.
-        let remedy_bytes = lacking.saturating_add(slack_bytes + index_bytes);
-        let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);
-        CleaningStatus {
-            live_bytes: self.catalog.live_bytes(),
-            used_bytes: wal.used_bytes(),
-            relocated_bytes: self.relocated_bytes,
-            passes: self.compacted.0,
-            compacted_bytes: self.compacted.1,
-            index_bytes,
-            slack_bytes,
-            reserve_bytes,
-            remedy_bytes,
-            remedy_counted_bytes: remedy_bytes.saturating_add(batches * OVERHEAD_BYTES),
-        }
-    }
-
-    /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
-    pub fn trims_corrupt<D: Disk>(&self, wal: &Wal<D>, index: u64) -> bool {
-        let dead =
-            |it: &Leader<F>| it.census.tally.dead_prefix(wal.faulty().map(|(index, _)| index));
-        self.leader.as_ref().is_some_and(|leader| dead(leader).contains(&index))
-    }
-
-    /// Returns the first live records of each stream that only corrupt entries hold, as a leader finds them.
-    pub fn lost_records<D: Disk>(&self, wal: &Wal<D>) -> Vec<(Name, Range<u64>)> {
-        if self.catalog.is_plain() {
-            let applied = wal.faulty().filter(|(index, _)| *index <= self.applied);
-            let headers = applied.filter_map(|(index, _)| wal.header(index).ok());
-            let first = headers.map(|it| it.first_seq..it.next_seq()).find(|seqs| !seqs.is_empty());
-            return Vec::from_iter(first.map(|seqs| (Name::default_stream(), seqs)));
-        }
-        // The records may have been deleted since the census.
-        let still_live = |(id, lost): (&u64, &Range<u64>)| {
-            let stream = self.catalog.owner_of(*id)?;
-            let first = lost.start.max(self.catalog.extent(*id).cut.first_seq);
-            (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
-        };
-        self.leader.iter().flat_map(|it| &it.census.tally.lost).filter_map(still_live).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use crate::cuts::Unknown;
 use crate::format::plain;
 use crate::{
     Action, ClientName, GroupChange, Name, Operation, Sequence, StreamError, StreamRefusal,
-    TransactionRequest, TrimTo,
+    TransactionRequest, TransactionStep, TrimTo,
 };
 
 /// The sender of a [`Write`], for its [receipt](crate::format::Receipt).
@@ -67,6 +67,25 @@ impl<'a> Write<'a> {
     pub fn is_plain(&self) -> bool {
         self.is_remembered() && plain::as_append(self.operations()).is_some()
             || self.plain_trim().is_some()
+    }
+
+    /// Returns whether the request may free space. The end of a transaction lets compaction go on.
+    pub fn may_free_space(&self) -> bool {
+        let frees = |step: &Operation| {
+            matches!(
+                step.action,
+                Action::Trim(_)
+                    | Action::Delete
+                    | Action::Configure(_)
+                    | Action::Settings(_)
+                    | Action::Compact
+            )
+        };
+        let ends = |step: &TransactionStep| {
+            matches!(step, TransactionStep::End(..) | TransactionStep::Cancel(..))
+        };
+        self.operations().iter().any(frees)
+            || matches!(self, Self::Transaction(it) if ends(&it.step))
     }
 
     /// Returns whether a step creates its stream, if that does not exist.

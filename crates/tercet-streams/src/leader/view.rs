@@ -10,8 +10,9 @@
 
 use std::time::Duration;
 
-use tercet_wal::{Disk, SegmentEnd, Wal};
+use tercet_wal::SegmentEnd;
 
+use super::account::Sizes;
 use crate::Retention;
 use crate::catalog::Catalog;
 use crate::cuts::LogHeaders;
@@ -58,54 +59,6 @@ pub struct NodeView {
     pub has_unrepairable_entry: bool,
     /// The most keys that one pass of a compaction maps, if not [`KEYS_MAX`](crate::KEYS_MAX).
     pub keys_max: Option<usize>,
-}
-
-/// The sizes of a log, in bytes.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Sizes {
-    /// The segment files together.
-    pub(crate) files: u64,
-    /// The part of them that is written.
-    pub(crate) used: u64,
-    /// That part, with the ends of segments that stay unused.
-    pub(crate) occupied: u64,
-    /// The rest of the newest segment.
-    pub(crate) unused: u64,
-    pub(crate) segment: u64,
-    /// The free space above the reserve of the configuration.
-    pub(crate) spare: u64,
-    /// About what the catalog and the requests take in a head.
-    pub(crate) head: u64,
-}
-
-impl Sizes {
-    pub(crate) fn of<D: Disk>(wal: &Wal<D>, catalog: &Catalog, request_bytes: usize) -> Self {
-        Self {
-            files: wal.bytes(),
-            used: wal.used_bytes(),
-            occupied: wal.occupied_bytes(),
-            unused: wal.unused_bytes(),
-            segment: wal.segment_bytes(),
-            spare: wal.spare_bytes(),
-            head: (catalog.bytes() + request_bytes).min(HEAD_BYTES_MAX) as u64,
-        }
-    }
-
-    /// Returns the free space that cleaning needs: for the copies of one step, for the heads of one round,
-    /// and for the segments that it cannot fill.
-    pub(crate) const fn reserve(&self) -> u64 {
-        self.files / PART + PART * self.head + 4 * self.segment
-    }
-
-    /// Returns the part of the reserve that a compaction may use. Cleaning then takes smaller steps.
-    pub(crate) const fn lendable(&self) -> u64 {
-        self.files / PART / 2 + self.segment
-    }
-
-    /// Returns how many bytes a compaction may write. A new segment takes free space, and is room itself.
-    pub(crate) const fn room_for_pass(&self) -> u64 {
-        self.spare.saturating_add(self.unused).saturating_sub(self.reserve() - self.lendable())
-    }
 }
 
 /// A leader's log at one moment.
@@ -171,7 +124,8 @@ impl MemberWait {
         let NodeView { now, slowest: stored, is_full, .. } = view.node;
         let unneeded = view.count_up_to(stored);
         if unneeded >= count {
-            self.0 = None;
+            // Between two trims nothing is to go. A member that still stands must not get a new timeout for each.
+            self.0.take_if(|wait| count > 0 || wait.stored != stored);
             return count;
         }
         let wait = self.0.get_or_insert(Wait { since: now, stored, moved_at: now });

@@ -130,3 +130,13 @@ fn the_next_leader_copies_nothing_again() {
     assert_eq!(clean(&mut at, &mut Cleaner::new(0)), "copy 1, trim 3");
     assert_eq!(clean(&mut at, &mut Cleaner::new(0)), "trim 3");
 }
+
+#[test]
+fn an_operator_gets_a_live_log_cleaned_and_waits_little_for_a_paused_member() {
+    let mut at = situation("LxLLLLLLLLLLLLLLLLLL");
+    let mut cleaner = Cleaner::new(at.catalog.index);
+    (cleaner.wanted, at.node.slowest) = (at.catalog.index, 1);
+    assert_eq!(clean(&mut at, &mut cleaner), "copying until 2");
+    at.node.now += Duration::from_secs(10);
+    assert_eq!(clean(&mut at, &mut cleaner), "copy 1, trim 3");
+}

@@ -75,7 +75,7 @@ fn the_index_finds_what_a_list_has() {
     let oldest = names.iter().find(|name| name.starts_with("2-")).unwrap();
     disk.damage(&format!("streams/{oldest}"), 100, &[1]);
     let mut index: Index<MemFile> = Index::new(7, catalog.index());
-    index.open_files(&mut disk, |_| true);
+    index.open_files(&mut disk, None, |_| true);
     let all = |stream| index.lookup(Bounds { stream, seq: 1, ..Bounds::default() }, u64::MAX).run();
     assert!((0..5).any(|stream| all(stream).is_err()));
     assert_eq!(index.refresh(2, [].into()), Some(format!("streams/{oldest}")));
@@ -86,7 +86,7 @@ fn the_index_finds_what_a_list_has() {
     check(&index);
 
     let mut of_another_disk: Index<MemFile> = Index::new(8, catalog.index());
-    of_another_disk.open_files(&mut disk, |_| true);
+    of_another_disk.open_files(&mut disk, None, |_| true);
     assert_eq!(disk.list("streams").unwrap(), ["catalog"]);
 }
 

@@ -126,7 +126,19 @@ impl Pair {
         let entry =
             entry(index, new.kind, (next_seq, new.record_count), &Vec::from_iter(new.pieces()));
         assert!(is_valid(&entry));
-        self.follower.apply(&entry).unwrap();
+        let (before, mut touched) = (self.follower.clone(), Touched::Only(Vec::new()));
+        self.follower.apply_noting(&entry, &mut touched).unwrap();
+        if let Touched::Only(ids) = touched {
+            let ends =
+                |of: &Catalog, id| of.get(id).map(|it| (of.seqs_of(it), of.stable_seq(id, it)));
+            // Some tests fill the catalog, with one entry for each stream.
+            let mut others =
+                before.by_id(0).map(|(id, _)| id).filter(|id| !ids.contains(id)).take(20);
+            assert!(
+                others.all(|id| ends(&before, id) == ends(&self.follower, id)),
+                "a reader would not be woken"
+            );
+        }
         entry
     }
 

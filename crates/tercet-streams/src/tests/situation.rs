@@ -4,7 +4,8 @@ use tercet_wal::SegmentEnd;
 
 use super::*;
 use crate::cuts::LogHeaders;
-use crate::leader::view::{Sizes, View};
+use crate::leader::account::Sizes;
+use crate::leader::view::View;
 
 /// The length of a segment. Each holds one entry.
 pub(super) const SEGMENT: u64 = 10_000;
@@ -43,10 +44,11 @@ impl Situation {
                 files,
                 used,
                 occupied: files,
-                unused: 0,
+                room: spare,
                 segment: SEGMENT,
                 spare,
                 head: 100,
+                ..Sizes::default()
             },
             segments: (1..=last).map(end).collect(),
             corrupt: self.corrupt.clone(),

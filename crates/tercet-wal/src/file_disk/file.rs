@@ -1,4 +1,4 @@
-//! A real file that may give up its descriptor. So a log of any length needs only [`OPEN_MAX`] for its old segments.
+//! A real file that may give up its descriptor. So a log of any length needs only [`OPEN_MAX`] for its old files.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, Metadata};
@@ -14,7 +14,7 @@ use super::{open_file, options, with_descriptor};
 use crate::disk::DiskFile;
 
 /// The most files that stay open although they may be closed.
-const OPEN_MAX: usize = 32;
+const OPEN_MAX: usize = 64;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

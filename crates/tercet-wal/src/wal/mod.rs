@@ -295,6 +295,8 @@ pub struct Wal<D: Disk> {
     segment_made_for: Option<usize>,
     /// Whether a write has begun and not ended.
     is_writing: bool,
+    /// Whether that write deletes segments.
+    is_deleting: bool,
     /// The first index of the frame that is being written.
     unwritten_from: Option<u64>,
     /// A frame for which the disk had no space. It is written again before the next one.
@@ -311,6 +313,8 @@ pub struct Wal<D: Disk> {
     is_next_prepared: bool,
     /// Whether the disk had no space for the next segment at the last attempt.
     is_last_segment: bool,
+    /// The segment with this entry takes no further frame.
+    seal_after: u64,
 }
 
 impl<D: Disk> Wal<D> {
@@ -363,6 +367,7 @@ impl<D: Disk> Wal<D> {
             staged: false,
             segment_made_for: None,
             is_writing: false,
+            is_deleting: false,
             unwritten_from: None,
             refused: None,
             requested_trim: None,
@@ -372,6 +377,7 @@ impl<D: Disk> Wal<D> {
             free_bytes: u64::MAX,
             is_next_prepared: false,
             is_last_segment: false,
+            seal_after: 0,
         }
     }
 
@@ -497,9 +503,10 @@ impl<D: Disk> Wal<D> {
         self.segments.iter().map(occupied).sum()
     }
 
-    /// Returns how many bytes of the newest segment are still unused.
+    /// Returns how many bytes of the newest segment are still unused, with the next one if that is prepared.
     pub fn unused_bytes(&self) -> u64 {
-        self.segments.last().map_or(0, Segment::room)
+        let next = if self.is_next_prepared { self.options.segment_bytes } else { 0 };
+        self.segments.last().map_or(0, Segment::room) + next
     }
 
     /// Returns about how many of [`Self::used_bytes`] belong to trimmed entries.

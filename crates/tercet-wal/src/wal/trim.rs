@@ -22,6 +22,39 @@ impl<D: Disk> Wal<D> {
         pairs.filter(|end| end.index >= self.first_index()).collect()
     }
 
+    /// Returns the number of segments.
+    pub const fn segment_count(&self) -> usize {
+        self.segments.len()
+    }
+
+    /// Returns about how many bytes follow an entry. It reads nothing.
+    pub fn bytes_after(&self, index: u64) -> u64 {
+        let next = (index + 1).max(self.segments[0].first);
+        if next > self.last_on_disk {
+            return if index < self.last_index() { self.staged_bytes as u64 } else { 0 };
+        }
+        let segments = &self.segments[self.position_of(next)..];
+        let (points, contents) = (&segments[0].points, &self.contents);
+        let offset = match segments {
+            [_newest] => contents.places[super::to_usize(next - contents.first)].offset,
+            _ => points.at[points.before(next)].0,
+        };
+        segments.iter().map(|it| it.end).sum::<u64>() - u64::from(offset) + self.staged_bytes as u64
+    }
+
+    /// Prepares the deletion of all files with entries up to this one. Returns their length, and the entry up to
+    /// which a trim deletes them. That is `None` until the next write has ended the last of them.
+    pub fn prepare_deletion(&mut self, index: u64) -> (u64, Option<u64>) {
+        // The disk may have space for a segment by now.
+        self.is_last_segment &= self.spare_bytes() == 0;
+        self.seal_after = index;
+        let count =
+            self.segments.iter().rposition(|it| it.last_before < index).map_or(0, |last| last + 1);
+        let end =
+            self.segments.get(..=count).and_then(|all| all.iter().map(|it| it.last_before).max());
+        (self.segments[..count].iter().map(|it| it.bytes).sum(), end)
+    }
+
     /// Does the work of [`Self::request_trim`] and [`Self::commit`].
     ///
     /// # Errors

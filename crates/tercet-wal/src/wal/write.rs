@@ -71,7 +71,7 @@ impl<D: Disk> Wal<D> {
 
     /// Returns whether a trim is requested and not done, or has files left to delete.
     pub const fn is_trimming(&self) -> bool {
-        self.requested_trim.is_some() || !self.deleted.is_empty()
+        self.requested_trim.is_some() || !self.deleted.is_empty() || self.is_deleting
     }
 
     /// Plans the next write, or returns `None` if nothing is pending. Until [`Self::end_write`] the log
@@ -103,7 +103,7 @@ impl<D: Disk> Wal<D> {
             self.segment_made_for = Some(self.staged_count).filter(|count| *count > 0);
             Job::Segment(self.plan_segment())
         };
-        self.is_writing = true;
+        (self.is_writing, self.is_deleting) = (true, matches!(job, Job::Delete(_)));
         Ok(Some(PendingWrite(job)))
     }
 
@@ -113,7 +113,7 @@ impl<D: Disk> Wal<D> {
     /// Returns the file system's error. The log is then poisoned: a second sync could succeed without
     /// writing the lost data.
     pub fn end_write(&mut self, completed: CompletedWrite<D::File>) -> Result<Written, WalError> {
-        self.is_writing = false;
+        (self.is_writing, self.is_deleting) = (false, false);
         self.poisoned |= completed.0.is_err();
         Ok(match completed.0? {
             Done::Frame { has_all } => {
@@ -161,7 +161,12 @@ impl<D: Disk> Wal<D> {
             VOTES_RESERVE
         };
         let need = space(self.staged_count, self.staged_bytes) + reserve;
-        self.staged_head.is_none() && self.segments.last().is_some_and(|last| last.room() >= need)
+        let is_open = |last: &Segment<D::File>| {
+            self.is_last_segment
+                || !(last.last_before + 1..=self.last_on_disk).contains(&self.seal_after)
+        };
+        self.staged_head.is_none()
+            && self.segments.last().is_some_and(|last| last.room() >= need && is_open(last))
     }
 
     /// Returns whether `count` more entries of together `bytes` can be written although the disk is

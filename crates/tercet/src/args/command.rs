@@ -8,9 +8,9 @@ use clap_complete::Shell;
 use super::{
     BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs, DoArgs,
     GroupCommand, GroupsArgs, InitArgs, LabCommand, MemberCommand, MembersArgs, NodeArgs, Nodes,
-    PageArgs, ProgramArgs, ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand,
-    StreamsArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs,
-    TrimArgs, UpgradeArgs,
+    OperatorArgs, PageArgs, ProgramArgs, ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs,
+    StreamCommand, StreamsArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs,
+    TransferArgs, TrimArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -139,11 +139,17 @@ tercet verify /backups/demo\n\n\
 The exit code is 5 if a trim deleted records before they were copied; the rest is in the backup."
     )]
     Backup(BackupArgs),
+    /// Free the space of deleted records now, and remove them from the files of all nodes
+    #[command(
+        after_help = "It copies all records that are kept, while clients go on: docs/operate/retention.md.\n\
+The exit code is 4 if some node has not confirmed it."
+    )]
+    Clean(OperatorArgs),
     /// Raise the version of the cluster, when all nodes run the new program; there is no way back
     #[command(
         after_help = "Until then, the nodes write only what the older program reads: docs/operate/upgrading.md."
     )]
-    Upgrade(UpgradeArgs),
+    Upgrade(OperatorArgs),
     /// List the open transactions of Kafka's producers, or abort one
     #[command(
         after_help = "Examples:\n  tercet transactions\n  tercet transactions abort billing-1"

@@ -20,6 +20,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "member",
             "transfer",
             "trim",
+            "clean",
             "backup",
             "upgrade",
             "transactions",

@@ -38,8 +38,8 @@ pub(crate) use lab::{
 };
 pub(crate) use operator::{
     CheckArgs, ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs,
-    StatusArgs, TokenArgs, TokenCommand, TransactionsArgs, TransactionsCommand, TransferArgs,
-    TrimArgs, UpgradeArgs,
+    OperatorArgs, StatusArgs, TokenArgs, TokenCommand, TransactionsArgs, TransactionsCommand,
+    TransferArgs, TrimArgs,
 };
 pub(crate) use serve::ServeArgs;
 pub(crate) use streams::{

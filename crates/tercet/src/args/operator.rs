@@ -132,7 +132,7 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(ClapArgs, Debug)]
-pub(crate) struct UpgradeArgs {
+pub(crate) struct OperatorArgs {
     /// Configuration file of a cluster with a secret [default: TERCET_URL must have the permission operate]
     #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -146,7 +146,7 @@ pub(crate) struct TransactionsArgs {
     #[command(subcommand)]
     pub(crate) command: Option<TransactionsCommand>,
     #[command(flatten)]
-    pub(crate) cluster: UpgradeArgs,
+    pub(crate) cluster: OperatorArgs,
 }
 
 #[derive(Subcommand, Debug)]
@@ -163,7 +163,7 @@ pub(crate) struct AbortArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) client: Option<String>,
     #[command(flatten)]
-    pub(crate) cluster: UpgradeArgs,
+    pub(crate) cluster: OperatorArgs,
 }
 
 #[derive(ClapArgs, Debug)]

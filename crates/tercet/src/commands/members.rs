@@ -89,6 +89,7 @@ pub(crate) fn text_of(members: &v1::MembersResponse) -> String {
                 "\nn{id} joins, and is not connected: start the node at {at} with an empty directory"
             )),
             "joining" => text.push_str(&format!("\nn{id} joins, and votes when it has the whole log")),
+_ if !member.reachable => text.push_str(&format!("\nn{id} is not connected: see tercet explain")),
             _ => {}
         }
     }

@@ -3,6 +3,7 @@
 mod backup;
 mod bench;
 mod class;
+mod clean;
 mod client;
 mod compaction;
 mod config_check;
@@ -97,6 +98,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Trim(trim) => block_on(client::trim(trim, json)),
         Command::Backup(args) => block_on(backup::backup(args, json)),
         Command::Transactions(args) => block_on(transactions::run(args, json)),
+        Command::Clean(args) => block_on(clean::run(args, json)),
         Command::Upgrade(args) => block_on(upgrade::run(args, json)),
         Command::Restore(args) => backup::restore(&args, json),
         Command::Verify { dirs } => inspect::verify(&dirs, json),

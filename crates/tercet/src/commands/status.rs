@@ -81,6 +81,9 @@ pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
             ));
         }
     }
+    if let Some(space) = super::clean::describe(reports) {
+        text.push_str(&format!("\n{space}"));
+    }
     if let Some(versions) =
         super::upgrade::describe(known.clone(), known.clone().count() == reports.len())
     {

@@ -8,10 +8,10 @@ use tercet_replica::{VERSION_MAX, VERSION_MIN};
 
 use super::status::leader_of;
 use super::token::operator_client;
-use crate::args::UpgradeArgs;
+use crate::args::OperatorArgs;
 use crate::output::{self, Failure, change_failure};
 
-pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
+pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
     let client = operator_client(args.config.as_deref(), &args.nodes)?;
     let reports = client.statuses_of_members().await;
     let client = leader_first(&client, &reports)?;

@@ -29,6 +29,7 @@ mod dirs;
 mod disks;
 mod doctor;
 mod documents;
+mod erasure;
 mod exactly_once;
 mod foreign;
 mod inconsistent;

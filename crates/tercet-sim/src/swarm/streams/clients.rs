@@ -63,6 +63,7 @@ enum Stage {
 
 #[derive(Debug)]
 pub(in crate::swarm) struct Clients {
+    pub(super) clean: super::clean::Clean,
     pub(super) oracle: Oracle,
     pub(super) requests: Requests,
     writers: Vec<Writer>,
@@ -101,6 +102,7 @@ impl Clients {
             attempts: BTreeMap::new(),
             keyed: Vec::new(),
             floor: 0,
+            clean: Default::default(),
             moments: BTreeMap::new(),
             streams_at: now.after(own.plain_for),
             upgrade_at: own.upgrade_after.map(|after| now.after(after)),

@@ -6,6 +6,7 @@
 //! The oracle checks every catalog, answer and read as it appears. In each calm, cleaning must end with
 //! a small log, retention must have acted, and each node must return all records.
 
+mod clean;
 mod clients;
 mod delivery;
 mod extended;
@@ -49,6 +50,8 @@ const COMPACTION_RESTS: Duration = Duration::from_mins(2);
 const SEGMENT_BYTES: u64 = 140 << 10;
 /// The size of the records that fill a disk.
 const FILLER_BYTES: u64 = 30_000;
+/// So many commits would use up the reserve of a full disk.
+const COMMITS_MAX: u32 = 3_000;
 /// The number of segments that a clean log may have beyond its live bytes and the reserve.
 const SPARE_SEGMENTS: u64 = 3;
 
@@ -132,6 +135,7 @@ impl SimulationRun<'_> {
     pub(super) fn finish_with_streams(&mut self, own: StreamOptions) -> Found {
         self.finish_groups()?;
         self.calm()?;
+        self.clean_to_the_end()?;
         if own.fills_disks && self.world.replica(self.led()?).is_some_and(Replica::uses_streams) {
             self.fill_and_delete()?;
             self.calm()?;
@@ -362,6 +366,17 @@ impl SimulationRun<'_> {
                 break;
             }
             left = left.checked_sub(1).ok_or_else(|| self.stuck("full disks refuse nothing"))?;
+        }
+        self.step("consumers go on committing");
+        for _ in 0..COMMITS_MAX {
+            let (consumer, note) = ("late".parse().expect("a name"), "n".repeat(250));
+            let commit = self.new_request(
+                &filler,
+                Action::Position { consumer, next_seq: Some(1), expect_seq: None, note },
+            );
+            if !self.ask_leader(&commit, |why| *why == SubmitError::DiskFull)? {
+                break;
+            }
         }
         self.step("the stream that has filled them is deleted");
         let delete = self.new_request(&filler, Action::Delete);

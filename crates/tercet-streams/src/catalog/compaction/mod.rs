@@ -205,7 +205,7 @@ impl Catalog {
         if !stream.name.is_internal() {
             return Some(stream);
         }
-        self.streams.values().find(|owner| owner.compacted().base == Some(id))
+        self.configured().map(|(_, it)| it).find(|owner| owner.compacted().base == Some(id))
     }
 
     /// Returns the edit that moves the cut of a stream, if that fits. A trim of the tail deletes the base.

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use super::pass::Subject;
-use crate::Compaction;
 use crate::catalog::{Catalog, Stream};
+use crate::{Compaction, Name};
 
 /// The cause of a pass, from the least urgent on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -23,9 +23,26 @@ pub(super) enum Cause {
 /// Returns the compacted streams, in the order of the ids of their topics.
 pub(super) fn compacted(catalog: &Catalog) -> impl Iterator<Item = (u64, Compaction)> {
     // Only a topic's partition 0 has settings, so no other stream costs a lookup.
-    let topics = catalog.by_id(0).filter(|(_, stream)| !stream.settings.is_empty());
+    let topics = catalog.configured().filter(|(_, stream)| !stream.settings.is_empty());
     let topics = topics.filter_map(|(_, topic)| Some((&topic.name, catalog.compaction_of(topic)?)));
     topics.flat_map(|(name, it)| catalog.partitions(name).into_iter().map(move |id| (id, it)))
+}
+
+/// Returns the size from which a tail is so many millionths of its stream.
+fn tail_for(base_bytes: u64, dirty_ppm: u64) -> u64 {
+    let bytes = u128::from(base_bytes) * u128::from(dirty_ppm);
+    bytes.div_ceil(u128::from(1_000_000 - dirty_ppm).max(1)).try_into().unwrap_or(u64::MAX)
+}
+
+/// Returns whether a stream is compacted, and has a tail that is due by its size, and no smaller than its base.
+pub(crate) fn has_long_tail(catalog: &Catalog, name: &Name) -> bool {
+    let Some((_, stream)) = catalog.find(name.as_str()) else { return false };
+    let tail = stream.extent.live_bytes();
+    let base = catalog.bytes_of(stream) - tail;
+    tail >= base
+        && catalog
+            .compaction_of(stream)
+            .is_some_and(|it| tail >= tail_for(base, it.dirty_ppm).max(it.tail_bytes))
 }
 
 impl<'a> Subject<'a> {
@@ -51,11 +68,9 @@ impl<'a> Subject<'a> {
         let Compaction { min_lag, max_lag, dirty_ppm, tail_bytes, tail_age, .. } = self.settings;
         let age = Duration::from_millis(log_ms.saturating_sub(self.tail.cut.oldest_ms));
         let has_tail = self.tail.cut.first_seq < self.stable_seq && age >= min_lag;
-        // tail / (base + tail) ≥ ratio
-        let by_ratio = u128::from(self.base_bytes) * u128::from(dirty_ppm);
-        let by_ratio = by_ratio.div_ceil(u128::from(1_000_000 - dirty_ppm).max(1));
+
         let by_size = if age >= tail_age { 1 } else { tail_bytes };
-        let bytes_min = u64::try_from(by_ratio).unwrap_or(u64::MAX).max(by_size);
+        let bytes_min = tail_for(self.base_bytes, dirty_ppm).max(by_size);
         let for_time = match self.ripe_tombstones(log_ms) {
             Some(_) => Some(0),
             None => (has_tail && age >= max_lag).then_some(1),

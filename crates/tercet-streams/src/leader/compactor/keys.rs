@@ -2,22 +2,37 @@
 //!
 //! Each use of the map misses the processor's cache. So a bit for each record of the tail says whether a later one
 //! has replaced it, and only the records of the base need a lookup.
+//!
+//! If the map is full, all keys go to a file (`spill.rs`), with those of the base. Then the base gets bits, too.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher, RandomState};
+use std::io;
+use std::ops::Range;
 
-/// The most keys of one pass. They fill a table of 2²¹ slots, which takes 42 MiB.
+use tercet_wal::{Disk, DiskFile};
+
+use super::spill::{ITEM_BYTES, Spill};
+
+/// The most keys that a pass keeps in memory. They fill a table of 2²¹ slots, which takes 42 MiB.
 pub const KEYS_MAX: usize = 1_800_000;
-/// The most records of a tail in one pass. Their bits take 4 MiB.
-const RECORDS_MAX: u64 = 1 << 25;
+/// The most records of a tail in one pass. Their bits take 16 MiB.
+const RECORDS_MAX: u64 = 1 << 27;
+/// A file takes so many times the keys of the map, from the tail and again from the base.
+const SPILL_TIMES: u64 = 75;
+/// A run of the file has this part of the keys of the map.
+const RUN_PART: usize = 8;
+/// In the file, a number with this bit is the place of a record in the base.
+const OF_BASE: u32 = 1 << 31;
 
 /// Two hashes of a key with 64 bits each. They have secret keys, so no client can make two keys collide.
 #[derive(PartialEq, Eq, Debug)]
-struct Digest([u32; 4]);
+struct Digest([u8; 16]);
 
 impl Hash for Digest {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(u64::from(self.0[0]) << 32 | u64::from(self.0[1]));
+        // The first byte is the same throughout a bucket.
+        state.write_u64(u64::from_le_bytes(*self.0.last_chunk().expect("it has 16 bytes")));
     }
 }
 
@@ -39,64 +54,153 @@ impl Hasher for Unchanged {
     }
 }
 
+#[derive(Default, Debug)]
+struct Bits(Vec<u64>);
+
+impl Bits {
+    fn set(&mut self, at: u32) {
+        let word = at as usize / 64;
+        self.0.resize(self.0.len().max(word + 1), 0);
+        self.0[word] |= 1 << (at % 64);
+    }
+
+    fn has(&self, at: u64) -> bool {
+        let word = usize::try_from(at / 64).ok().and_then(|word| self.0.get(word));
+        word.is_some_and(|word| word >> (at % 64) & 1 == 1)
+    }
+}
+
 /// No result depends on the secret keys, so a run of the simulator can be repeated.
 #[derive(Debug)]
-pub(super) struct Keys {
+pub(super) struct Keys<F> {
     secrets: [RandomState; 2],
     /// The numbers are counted from `first_seq`.
     last: HashMap<Digest, u32, BuildHasherDefault<Unchanged>>,
-    replaced: Vec<u64>,
+    replaced: Bits,
     first_seq: u64,
     keys_max: usize,
+    spill: Option<Spill<F>>,
+    /// The most records of the tail that the file may take.
+    spill_max: u64,
+    /// The replaced records of the base, if a file was used. Their numbers have holes, so their places count.
+    replaced_in_base: Option<Bits>,
 }
 
-impl Keys {
+impl<F: DiskFile> Keys<F> {
     /// Returns a map for a tail with these records.
-    pub(super) fn new(seqs: &std::ops::Range<u64>, keys_max: usize) -> Self {
+    pub(super) fn new(seqs: &Range<u64>, keys_max: usize) -> Self {
         let records = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX);
         let (secrets, last, replaced) = Default::default();
-        Self { secrets, last, replaced, first_seq: seqs.start, keys_max: keys_max.min(records) }
+        Self {
+            secrets,
+            last,
+            replaced,
+            first_seq: seqs.start,
+            keys_max: keys_max.min(records),
+            spill: None,
+            spill_max: 0,
+            replaced_in_base: None,
+        }
+    }
+
+    /// Allows a file of so many bytes.
+    pub(super) fn allow_spill(&mut self, base_records: u64, bytes: u64) {
+        let most = RECORDS_MAX.min(self.keys_max as u64 * SPILL_TIMES);
+        if base_records <= most {
+            self.spill_max = most.min((bytes / ITEM_BYTES as u64).saturating_sub(base_records));
+        }
+    }
+
+    pub(super) const fn has_spilled(&self) -> bool {
+        self.spill.is_some()
     }
 
     fn digest(&self, key: &[u8]) -> Digest {
-        let [a, b] = self.secrets.each_ref().map(|secret| secret.hash_one(key));
-        #[expect(clippy::cast_possible_truncation, reason = "each hash is split in two")]
-        Digest([a as u32, (a >> 32) as u32, b as u32, (b >> 32) as u32])
+        let [a, b] = self.secrets.each_ref().map(|secret| u128::from(secret.hash_one(key)));
+        Digest((a << 64 | b).to_le_bytes())
     }
 
     /// Returns whether a batch with these numbers fits, even if all its keys are new. The first one always does.
-    pub(super) fn has_room_for(&self, seqs: &std::ops::Range<u64>) -> bool {
+    pub(super) fn make_room_for<D: Disk<File = F>>(
+        &mut self,
+        disk: &mut D,
+        seqs: &Range<u64>,
+    ) -> io::Result<bool> {
+        let records = seqs.end.saturating_sub(self.first_seq);
         let fits = self.last.len() as u64 + (seqs.end - seqs.start) <= self.keys_max as u64;
-        seqs.start <= self.first_seq || fits && seqs.end - self.first_seq <= RECORDS_MAX
+        if seqs.start <= self.first_seq || !self.has_spilled() && fits && records <= RECORDS_MAX {
+            return Ok(true);
+        }
+        if !self.has_spilled() && records <= self.spill_max {
+            let spill = self.spill.insert(Spill::create(disk, self.keys_max.div_ceil(RUN_PART))?);
+            // Each key is there once, so their order does not matter.
+            std::mem::take(&mut self.last)
+                .into_iter()
+                .try_for_each(|(digest, at)| spill.push(at, digest.0))?;
+        }
+        Ok(records <= self.spill_max)
     }
 
     /// Records the latest record of a key so far.
-    pub(super) fn insert(&mut self, key: &[u8], seq: u64) {
+    pub(super) fn insert(&mut self, key: &[u8], seq: u64) -> io::Result<()> {
         let offset = u32::try_from(seq - self.first_seq).expect("its batch has room");
+        let digest = self.digest(key);
+        if let Some(spill) = &mut self.spill {
+            return spill.push(offset, digest.0);
+        }
         if self.last.is_empty() {
             // To grow later, it would need two tables at once.
             self.last.reserve(self.keys_max);
         }
-        if let Some(earlier) = self.last.insert(self.digest(key), offset) {
-            let word = earlier as usize / 64;
-            self.replaced.resize(self.replaced.len().max(word + 1), 0);
-            self.replaced[word] |= 1 << (earlier % 64);
+        if let Some(earlier) = self.last.insert(digest, offset) {
+            self.replaced.set(earlier);
         }
+        Ok(())
     }
 
-    /// Returns whether a key has a later record than the one with this number.
-    pub(super) fn supersedes(&self, key: &[u8], seq: u64) -> bool {
-        if seq < self.first_seq {
-            self.last.contains_key(&self.digest(key))
-        } else {
-            self.is_replaced(seq)
+    /// Adds the record at a place of the base to the file, after the whole tail.
+    pub(super) fn insert_of_base(&mut self, key: &[u8], place: u64) -> io::Result<()> {
+        let place = u32::try_from(place)
+            .ok()
+            .filter(|it| *it < OF_BASE)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        let digest = self.digest(key);
+        self.spill.as_mut().expect("the keys have spilled").push(OF_BASE | place, digest.0)
+    }
+
+    /// Sets the bits for a part of the file. Returns whether that was the last one.
+    pub(super) fn match_some(&mut self) -> io::Result<bool> {
+        let Self { last, replaced, spill, replaced_in_base, .. } = self;
+        let of_base = replaced_in_base.get_or_insert_default();
+        let is_done =
+            spill.as_mut().expect("the keys have spilled").read_some(|item| match item {
+                None => last.clear(),
+                Some((at @ ..OF_BASE, digest)) => last
+                    .insert(Digest(digest), at)
+                    .into_iter()
+                    .for_each(|earlier| replaced.set(earlier)),
+                Some((at, digest)) if last.contains_key(&Digest(digest)) => {
+                    of_base.set(at - OF_BASE);
+                }
+                Some(_) => {}
+            })?;
+        if is_done {
+            (*spill, *last) = Default::default();
+        }
+        Ok(is_done)
+    }
+
+    /// Returns whether a key has a later record than the one with this number, and this place if it is in the base.
+    pub(super) fn supersedes(&self, key: &[u8], seq: u64, place: u64) -> bool {
+        match &self.replaced_in_base {
+            _ if seq >= self.first_seq => self.is_replaced(seq),
+            Some(bits) => bits.has(place),
+            None => self.last.contains_key(&self.digest(key)),
         }
     }
 
     /// Returns whether this is a record of the tail, and its key has a later one.
     pub(super) fn is_replaced(&self, seq: u64) -> bool {
-        let Some(offset) = seq.checked_sub(self.first_seq) else { return false };
-        let word = usize::try_from(offset / 64).ok().and_then(|word| self.replaced.get(word));
-        word.is_some_and(|word| word >> (offset % 64) & 1 == 1)
+        seq.checked_sub(self.first_seq).is_some_and(|offset| self.replaced.has(offset))
     }
 }

@@ -12,7 +12,7 @@
 //! 3. No record that is younger than the least lag is before the horizon.
 //! 4. The switch keeps the trims that were made during the pass.
 //! 5. A pass belongs to a term and to its settings. The next leader deletes an unfinished base.
-//! 6. A pass needs room for a second base. It may borrow a little of the reserve, so that it can free a full disk.
+//! 6. A pass needs room for a second base. Records must leave it that (`account.rs`), so it can free a full disk.
 //! 7. The horizon never passes an open transaction. Aborted records neither stay nor replace others.
 //! 8. A batch keeps its codec, and what a pass adds to a stream does not count against its size limit.
 
@@ -21,6 +21,7 @@ mod growth;
 mod keys;
 mod pace;
 mod pass;
+mod spill;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -29,14 +30,16 @@ use std::time::Duration;
 use tercet_wal::DiskFile;
 
 use self::due::Cause;
+pub(super) use self::due::has_long_tail;
 use self::growth::Growth;
 pub use self::keys::KEYS_MAX;
 use self::pace::Pace;
 pub(crate) use self::pass::{Input, Pass};
 use self::pass::{Phase, Subject};
 use super::NodeView;
+use super::account::Sizes;
 use super::draft::{Draft, FindCut};
-use super::view::{Sizes, View};
+use super::view::View;
 use crate::catalog::{Catalog, PassStep, Stream};
 use crate::format::{Change, millis};
 use crate::index::{Bounds, Index};
@@ -79,6 +82,17 @@ pub enum Obstacle {
     Unreadable,
 }
 
+/// A large pass that has ended, or one that has met an obstacle.
+#[derive(Debug)]
+pub struct PassReport {
+    /// Its stream.
+    pub stream: Name,
+    /// Its duration.
+    pub took: Duration,
+    /// The size of what it has replaced and that of the survivors, in bytes.
+    pub sizes: Result<(u64, u64), Obstacle>,
+}
+
 /// Until `until`, a stream gets no pass for `cause` or a lesser one.
 #[derive(Debug)]
 struct Rest {
@@ -108,8 +122,10 @@ pub(crate) struct Compactor<F> {
     pace: Pace,
     /// The node as of the last tick.
     node: NodeView,
-    /// The survivors that were appended since records are refused. The other disks are unknown.
-    borrowed: u64,
+    /// Whether the last search has found any compacted stream.
+    pub(super) has_streams: bool,
+    /// A line for the node's log.
+    pub(super) report: Option<PassReport>,
 }
 
 impl<F: DiskFile> Compactor<F> {
@@ -123,13 +139,14 @@ impl<F: DiskFile> Compactor<F> {
             awaited: Some(last_index),
             pace: Pace::default(),
             node: NodeView::default(),
-            borrowed: 0,
+            has_streams: false,
+            report: None,
         }
     }
 
     /// Deletes the bases that no pass is writing.
     pub(crate) fn abort_leftovers(&self, draft: &mut Draft<'_>) {
-        let streams = draft.catalog().by_id(0);
+        let streams = draft.catalog().configured();
         let left = streams
             .filter(|(_, it)| it.compacted().next.is_some_and(|id| Some(id) != self.writing));
         for id in left.map(|(id, _)| id).take(ABORTS_MAX).collect::<Vec<_>>() {
@@ -137,14 +154,22 @@ impl<F: DiskFile> Compactor<F> {
         }
     }
 
-    /// Begins a pass, if one is due. `index` is that of the applied catalog.
-    pub(crate) fn plan(&mut self, view: &View<'_>, index: &Index<F>) {
+    /// Begins a pass, if one is due and need not wait for the cleaner. `index` is that of the applied catalog. Returns
+    /// `false` if it has found that no writer has to wait for a pass.
+    pub(crate) fn plan(
+        &mut self,
+        view: &View<'_>,
+        index: &Index<F>,
+        awaits_cleaning: bool,
+    ) -> bool {
         let (node, catalog) = (view.node, view.catalog);
         self.node = node;
-        self.borrowed = if node.refuses_records { self.borrowed } else { 0 };
         let is_applied = *self.awaited.get_or_insert(0) <= catalog.index();
-        if !is_applied || !matches!(self.stage, Stage::Idle(at) if at <= node.now) {
-            return;
+        if !is_applied
+            || awaits_cleaning
+            || !matches!(self.stage, Stage::Idle(at) if at <= node.now)
+        {
+            return true;
         }
         let mut search_at = node.now + INTERVAL.0;
         let due = due::compacted(catalog).filter_map(|(id, settings)| {
@@ -155,7 +180,8 @@ impl<F: DiskFile> Compactor<F> {
             Some((id, (subject, cause)))
         });
         let due: BTreeMap<_, _> = due.collect();
-        self.stage = Stage::Idle(search_at);
+        (self.stage, self.has_streams) =
+            (Stage::Idle(search_at), search_at > node.now + INTERVAL.0);
         // An obstacle is reported for as long as its stream is due.
         self.rests.retain(|id, rest| match rest.obstacle {
             Some(_) => due.contains_key(id),
@@ -170,7 +196,8 @@ impl<F: DiskFile> Compactor<F> {
         };
         let in_turn = due.range(self.last_id + 1..).chain(due.range(..=self.last_id));
         let Some((subject, (_, bytes_min))) = in_turn.map(|(_, it)| it).find(may_begin) else {
-            return;
+            let lacks_room = |rest: &Rest| matches!(rest.obstacle, Some(Obstacle::Disk(_)));
+            return view.sizes.is_tight() && self.rests.values().any(lacks_room);
         };
         let phase = match millis(subject.settings.min_lag) {
             0 if subject.stable_seq == subject.tail.next_seq => Phase::Mapping,
@@ -192,10 +219,12 @@ impl<F: DiskFile> Compactor<F> {
         }
         let obstacle = self.rests.get(&subject.id).and_then(|rest| rest.obstacle);
         pass.measures = matches!(obstacle, Some(Obstacle::Disk(_)))
-            || self.room(&view.sizes) / AMPLE_TIMES
+            || view.sizes.room_for_pass() / AMPLE_TIMES
                 < subject.base_bytes + subject.tail.live_bytes();
+        pass.keys.allow_spill(subject.outcome.records, view.sizes.room_for_spill());
         self.pace = Pace::default();
         (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
+        true
     }
 
     /// Returns the pass for a job, and the first number of its stream, unless it pauses or waits for its last entry.
@@ -203,11 +232,17 @@ impl<F: DiskFile> Compactor<F> {
         &mut self,
         now: Duration,
         catalog: &Catalog,
+        has_waiting_writers: bool,
     ) -> Option<(Box<Pass<F>>, u64)> {
         let Stage::Passing(pass) = &mut self.stage else { return None };
         let is_applied = self.awaited.is_some_and(|index| index <= catalog.index());
         let mut pass = pass.take_if(|pass| {
-            is_applied && self.pace.begin_step(now, catalog.index(), pass.is_urgent(catalog))
+            is_applied
+                && self.pace.begin_step(
+                    now,
+                    catalog.index(),
+                    has_waiting_writers || pass.is_urgent(catalog),
+                )
         })?;
         let stream = catalog.get(pass.id);
         // Raft may have refused the entry that creates it.
@@ -235,8 +270,7 @@ impl<F: DiskFile> Compactor<F> {
         let (mut step, mut ended) = (Step::Wait, Ended::default());
         if let Some((draft, find_cut)) = draft {
             ended.written_bytes = pass.note_written(draft.catalog());
-            self.borrowed += ended.written_bytes;
-            step = self.step(&mut pass, self.room(&sizes), draft, find_cut);
+            step = self.step(&mut pass, sizes.room_for_pass(), draft, find_cut);
             self.awaited = Some(if draft.is_empty() { 0 } else { draft.catalog().index() + 1 });
         }
         let (cause, obstacle) = match step {
@@ -250,7 +284,15 @@ impl<F: DiskFile> Compactor<F> {
             Step::Stopped(obstacle) => (Cause::Request, obstacle),
         };
         let until = now + REST_MIN.max(now.saturating_sub(pass.begun_at) * REST_TIMES);
-        self.rests.insert(pass.id, Rest { until, cause, obstacle });
+        let before = self.rests.insert(pass.id, Rest { until, cause, obstacle });
+        // Small passes and repeated attempts would flood the node's log.
+        if step == Step::Switched && pass.source_bytes >= sizes.segment / 4
+            || obstacle.is_some() && before.is_none_or(|rest| rest.obstacle.is_none())
+        {
+            let (stream, took) = (pass.name.clone(), now.saturating_sub(pass.begun_at));
+            let sizes = obstacle.map_or(Ok((pass.source_bytes, pass.written_bytes)), Err);
+            self.report = Some(PassReport { stream, took, sizes });
+        }
         let search_at = if step == Step::Switched { now } else { now + REST_MIN };
         (self.writing, self.stage) = (None, Stage::Idle(search_at));
         if let Phase::Failed(ReadError::Damaged { index }) = pass.phase {
@@ -258,16 +300,6 @@ impl<F: DiskFile> Compactor<F> {
             (ended.corrupt, self.awaited) = (Some(index), None);
         }
         Ended { has_switched: step == Step::Switched, ..ended }
-    }
-
-    /// Returns how many bytes of survivors the disks take.
-    fn room(&self, sizes: &Sizes) -> u64 {
-        let own = sizes.room_for_pass();
-        if self.node.refuses_records {
-            own.min(sizes.lendable().saturating_sub(self.borrowed))
-        } else {
-            own
-        }
     }
 
     /// Adds the next step of a pass to a draft. The tip says how far the pass is, because Raft may refuse an entry.

@@ -7,12 +7,12 @@
 //!                            is full: the horizon
 //! ```
 //! Only packing shows how large the survivors are. So if space is short, *Measuring* comes before Copying: it does
-//! the same, but only adds up the sizes.
+//! the same, but only adds up the sizes. Keys that have spilled to a file need two more phases after Mapping.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use tercet_wal::DiskFile;
+use tercet_wal::{Disk, DiskFile};
 
 use super::growth::Growth;
 use super::keys::Keys;
@@ -34,6 +34,10 @@ pub(super) enum Phase<F> {
     /// The lookup, and the size that the tail must have before what it finds.
     Bounding(Lookup<F>, u64),
     Mapping,
+    /// The keys of the base follow those of the tail into the file.
+    Spilling,
+    /// The file is read, and shows which records are replaced.
+    Matching,
     Measuring,
     Copying,
     /// All survivors are in the outbox, or in the log.
@@ -69,7 +73,11 @@ pub(crate) struct Pass<F> {
     left: Range<u64>,
     /// The cut of the tail at the horizon, so far.
     pub(super) horizon: Cut,
-    keys: Keys,
+    pub(super) keys: Keys<F>,
+    /// The size of the base and of the tail up to the horizon, once that is known.
+    pub(super) source_bytes: u64,
+    /// The size of the batches that the last job has mapped or copied.
+    pub(crate) read_bytes: u64,
     /// Whether the survivors are measured before any is written.
     pub(super) measures: bool,
     /// The size of the old base with its trimmed batches, and its growth.
@@ -136,6 +144,8 @@ impl<F: DiskFile> Pass<F> {
             left: tail.cut.first_seq..stable_seq,
             horizon: tail.cut,
             keys: Keys::new(&tail.seqs(), keys_max),
+            source_bytes: base_bytes,
+            read_bytes: 0,
             measures: false,
             old_base: Default::default(),
             purge_before: purge_before.unwrap_or(0),
@@ -152,9 +162,13 @@ impl<F: DiskFile> Pass<F> {
     /// Returns the read for the next job, if that needs one. The stream begins at `first_seq` by now.
     pub(crate) fn reading(&mut self, first_seq: u64) -> Option<Reading> {
         let is_reading = match self.phase {
-            Phase::Mapping | Phase::Measuring => true,
+            Phase::Mapping | Phase::Spilling | Phase::Measuring => true,
             Phase::Copying => self.next.is_some() && !self.has_entry(),
-            Phase::Bounding(..) | Phase::Done | Phase::Needless | Phase::Failed(_) => false,
+            Phase::Bounding(..)
+            | Phase::Matching
+            | Phase::Done
+            | Phase::Needless
+            | Phase::Failed(_) => false,
         };
         // A trim has removed all that the trimmed records could supersede.
         self.left.start = self.left.start.max(first_seq).min(self.left.end);
@@ -213,12 +227,12 @@ impl<F: DiskFile> Pass<F> {
     }
 
     /// Does the work of one job.
-    pub(crate) fn run(&mut self) {
+    pub(crate) fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
         match std::mem::replace(&mut self.input, Input::None) {
             Input::Pending(pending) => return self.input = Input::Read(Box::new(pending.read())),
             Input::Batches(batches) => {
-                if batches.iter().try_for_each(|stored| self.take(stored)).is_none() {
-                    // Only `tercet inspect` can say more, and no repair helps.
+                if batches.iter().try_for_each(|stored| self.take(disk, stored)).is_none() {
+                    // No repair of an entry helps.
                     return self.fail(ReadError::Repairing);
                 }
             }
@@ -226,13 +240,24 @@ impl<F: DiskFile> Pass<F> {
         }
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Bounding(lookup, bytes_min) => self.bound(lookup, bytes_min),
+            Phase::Mapping if self.left.is_empty() && self.keys.has_spilled() => {
+                self.left = self.outcome.first_seq..self.tail.cut.first_seq;
+                Phase::Spilling
+            }
             Phase::Mapping if self.left.is_empty() => self.end_mapping(),
+            Phase::Spilling if self.left.is_empty() => Phase::Matching,
+            Phase::Matching => match self.keys.match_some() {
+                Ok(true) => self.end_mapping(),
+                Ok(false) => Phase::Matching,
+                Err(_) => Phase::Failed(ReadError::Repairing),
+            },
             Phase::Measuring => self.measure(),
             Phase::Copying if self.left.is_empty() && self.next.is_some() => {
                 self.writer.finish(self.horizon.first_seq);
                 Phase::Done
             }
             phase @ (Phase::Mapping
+            | Phase::Spilling
             | Phase::Copying
             | Phase::Done
             | Phase::Needless
@@ -241,6 +266,7 @@ impl<F: DiskFile> Pass<F> {
     }
 
     fn end_mapping(&mut self) -> Phase<F> {
+        self.source_bytes += self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
         self.left = self.outcome.first_seq..self.horizon.first_seq;
         if self.left.is_empty() {
             Phase::Needless
@@ -249,7 +275,7 @@ impl<F: DiskFile> Pass<F> {
             self.writer.begin_at(self.left.start);
             Phase::Measuring
         } else {
-            self.expected_bytes += self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
+            self.expected_bytes = self.source_bytes;
             Phase::Copying
         }
     }
@@ -272,16 +298,22 @@ impl<F: DiskFile> Pass<F> {
         if is_enough { Phase::Mapping } else { Phase::Needless }
     }
 
-    /// Maps or copies the next batch. Returns `None` if its records are malformed.
-    fn take(&mut self, stored: &StoredBatch) -> Option<()> {
+    /// Maps or copies the next batch. Returns `None` if its records are malformed, or the file of keys fails.
+    fn take<D: Disk<File = F>>(&mut self, disk: &mut D, stored: &StoredBatch) -> Option<()> {
         let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
-        if is_mapping && !self.keys.has_room_for(&batch.span.seqs()) {
+        if is_mapping
+            && !self.left.is_empty()
+            && !self.keys.make_room_for(disk, &batch.span.seqs()).ok()?
+        {
             self.left.end = self.left.start;
         }
         if self.left.is_empty() || batch.span.next_seq() <= self.left.start {
             return Some(());
         }
         let left = self.left.clone();
+        if is_mapping || matches!(self.phase, Phase::Copying) {
+            self.read_bytes += batch.size();
+        }
         if !stored.is_aborted {
             self.take_records(stored)?;
         }
@@ -310,13 +342,22 @@ impl<F: DiskFile> Pass<F> {
         let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
         let (unpacked, left) = (batch.unpack(&stored.bytes)?, self.left.clone());
         let mut records = batch.records(&unpacked);
+        let places = batch.embedded().and_then(|it| it.records_before).unwrap_or(0)..;
         if is_mapping {
             for record in records.by_ref().filter(|record| left.contains(&record.seq)) {
                 let Some(key) = record.key else { continue };
-                self.keys.insert(key, record.seq);
+                self.keys.insert(key, record.seq).ok()?;
+            }
+        } else if matches!(self.phase, Phase::Spilling) {
+            for (record, place) in records.by_ref().zip(places) {
+                let Some(key) = record.key else { continue };
+                self.keys.insert_of_base(key, place).ok()?;
             }
         } else {
-            let stay = records.by_ref().map(|it| left.contains(&it.seq) && self.keeps(&it));
+            let stay = records
+                .by_ref()
+                .zip(places)
+                .map(|(it, at)| left.contains(&it.seq) && self.keeps(&it, at));
             let stay = Vec::from_iter(stay);
             let all = batch.records(&unpacked).zip(&stay);
             let kept = all.filter_map(|(record, stays)| stays.then_some(record));
@@ -326,10 +367,10 @@ impl<F: DiskFile> Pass<F> {
     }
 
     /// Returns whether a record stays.
-    fn keeps(&mut self, record: &RecordRef<'_>) -> bool {
+    fn keeps(&mut self, record: &RecordRef<'_>, place: u64) -> bool {
         // It was appended before the stream was compacted, and nothing replaces it.
         let Some(key) = record.key else { return true };
-        if self.keys.supersedes(key, record.seq) {
+        if self.keys.supersedes(key, record.seq, place) {
             return false;
         }
         // A reader finds the end of its stream by the last record.

@@ -1,0 +1,136 @@
+//! Judges whether a node is *behind*: whether commits or reads would have to wait for it. An operator must not
+//! stop another node meanwhile.
+//!
+//! A number of entries does not say that, because an entry has a hundred bytes or a million. So the measures are the
+//! age of the oldest commit that the node lacks, and the bytes after it. Each has two limits, against flapping:
+//!
+//! ```text
+//!  keeps up ── beyond FALLS_BEHIND, or it starts or connects ──► behind ── within CAUGHT_UP ──► keeps up
+//! ```
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tercet_raft::{Index, NodeId, NodeSet, Time};
+use tercet_wal::Disk;
+
+use super::{Log, Replica};
+
+const FALLS_BEHIND: (Duration, u64) = (Duration::from_secs(2), 512 << 20);
+const CAUGHT_UP: (Duration, u64) = (Duration::from_millis(250), 64 << 20);
+/// One write makes up for so many bytes, however old they are. So slow disks alone put nobody behind.
+const HARMLESS_BYTES: u64 = 256 << 10;
+
+/// The reason why this node is behind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Behind {
+    /// Since its start, no leader has said how much is committed.
+    Unknown,
+    /// It has still to receive or to write so many committed entries.
+    Receiving(u64),
+    /// It has still to read about so many bytes of its own log.
+    Reading(u64),
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Lags {
+    /// The highest commit index that a leader has named.
+    commit: Option<u64>,
+    /// That index at the last checks, the oldest first.
+    history: VecDeque<(Time, u64)>,
+    /// The nodes that kept up at the last check, also this one.
+    keep_up: NodeSet,
+    /// The verdicts of that check. Only the next one lifts them, so that the wider limits apply from then on.
+    late_peers: NodeSet,
+    own: Option<Behind>,
+    /// The full peers that have been told the commit index since.
+    told: NodeSet,
+}
+
+impl Lags {
+    pub(super) fn note_commit(&mut self, index: u64) {
+        self.commit = self.commit.max(Some(index));
+    }
+
+    /// Returns whether to send an empty `Append` to a full peer. A heartbeat would not tell it how much it lacks.
+    pub(super) fn should_tell(&mut self, peer: NodeId) -> bool {
+        let is_due = !self.told.contains(peer);
+        self.told.insert(peer);
+        is_due
+    }
+
+    /// Judges a node that has all up to `index`, and lacks so many bytes if that is known.
+    fn is_behind(&self, now: Time, node: NodeId, index: u64, bytes: Option<u64>) -> bool {
+        let (age, bytes_max) = if self.keep_up.contains(node) { FALLS_BEHIND } else { CAUGHT_UP };
+        let then =
+            self.history.iter().rfind(|(at, _)| now.since(*at) >= age).or(self.history.front());
+        let is_late = index < then.map(|(_, commit)| *commit).or(self.commit).unwrap_or(0);
+        bytes.map_or(is_late, |bytes| bytes > if is_late { HARMLESS_BYTES } else { bytes_max })
+    }
+}
+
+impl<D: Disk> Log<D> {
+    pub(super) fn judge_lags(&mut self, now: Time, connected: NodeSet) {
+        if self.lead().is_some() || self.lags.commit.is_some() {
+            self.lags.note_commit(self.raft.commit().0);
+        }
+        let Lags { history, commit, .. } = &mut self.lags;
+        history.extend(commit.map(|commit| (now, commit)));
+        while history.get(1).is_some_and(|(at, _)| now.since(*at) >= FALLS_BEHIND.0) {
+            history.pop_front();
+        }
+        (self.lags.late_peers, self.lags.own, self.lags.told) = Default::default();
+        let (peers, own) = (self.peer_lags(now), self.behind(now));
+        let judged = |is_behind| peers.iter().filter(move |it| it.2 == is_behind).map(|it| it.0);
+        let keep_up = judged(false).filter(|peer| connected.contains(*peer));
+        self.lags.keep_up = keep_up.chain(own.is_none().then_some(self.raft.node())).collect();
+        (self.lags.late_peers, self.lags.own) =
+            (judged(true).collect(), own.filter(|it| *it != Behind::Unknown));
+    }
+
+    fn peer_lags(&self, now: Time) -> Vec<(NodeId, u64, bool)> {
+        let peers = self.lead().map(|_| self.raft.status().peers).unwrap_or_default();
+        let lags = peers.iter().map(|peer| {
+            // Until a peer has answered, a new leader knows only what it lacks at least.
+            let index = if peer.matched > Index::ZERO { peer.matched } else { peer.next.prev() }.0;
+            let bytes = self.wal.bytes_after(index);
+            let was_behind = bytes > 0 && self.lags.late_peers.contains(peer.node);
+            (
+                peer.node,
+                bytes,
+                was_behind || self.lags.is_behind(now, peer.node, index, Some(bytes)),
+            )
+        });
+        lags.collect()
+    }
+
+    fn behind(&self, now: Time) -> Option<Behind> {
+        let (node, own) = (self.raft.node(), self.lead().map(|_| self.raft.commit().0));
+        let Some(commit) = self.lags.commit.max(own) else { return Some(Behind::Unknown) };
+        let bytes = (commit <= self.wal.last_index()).then(|| self.wal.bytes_after(self.applied));
+        let seen = self.streams.catalog().index();
+        // A leader commits without its own disk, and hands over if that stays slow.
+        if own.is_none()
+            && (self.applied < seen || self.lags.is_behind(now, node, self.applied, bytes))
+        {
+            return Some(Behind::Receiving(commit.max(seen).saturating_sub(self.applied)));
+        }
+        let (for_index, for_catalog) = self.streams.unread_bytes(&self.wal);
+        let is_reading = for_index > 0 || self.lags.is_behind(now, node, seen, Some(for_catalog));
+        is_reading
+            .then_some(Behind::Reading(for_index + for_catalog))
+            .or(self.lags.own.filter(|_| seen < commit))
+    }
+}
+
+impl<D: Disk> Replica<D> {
+    /// Returns why this node is behind, if it is.
+    pub fn behind(&self, now: Time) -> Option<Behind> {
+        self.log()?.behind(now)
+    }
+
+    /// On a leader, returns each peer with the bytes that it lacks, and whether it is behind.
+    pub fn peer_lags(&self, now: Time) -> Vec<(NodeId, u64, bool)> {
+        self.log().map(|log| log.peer_lags(now)).unwrap_or_default()
+    }
+}

@@ -1,0 +1,61 @@
+//! The use of the disk in a node's status, and the node's answers to `tercet clean`.
+
+use tercet_client::{ApiError, v1};
+use tercet_raft::Index;
+use tercet_replica::{Fatal, SubmitError};
+
+use super::Driver;
+use crate::command::invalid;
+
+impl Driver<'_> {
+    pub(super) fn space(&self) -> Option<v1::SpaceStatus> {
+        let sizes = self.replica.uses_streams().then(|| self.replica.cleaning())?;
+        Some(v1::SpaceStatus {
+            live_bytes: sizes.live_bytes.min(sizes.used_bytes),
+            dead_bytes: sizes.used_bytes.saturating_sub(sizes.live_bytes),
+            dead_bytes_max: sizes.dead_bytes_max,
+            reserved_bytes: sizes.reserve_bytes.saturating_add(self.config.disk_reserve_bytes),
+            discarded_bytes: self.replica.discarded_bytes(),
+        })
+    }
+
+    pub(super) fn clean(
+        &mut self,
+        request: v1::CleanRequest,
+    ) -> Result<Result<v1::CleanResponse, ApiError>, Fatal> {
+        let (v1::CleanRequest { index, trim_index, needs_entry }, node) =
+            (request, self.local.node.slot().into());
+        if index == 0 {
+            return Ok(self.index_to_clean().map(|index| v1::CleanResponse {
+                index,
+                node,
+                ..Default::default()
+            }));
+        }
+        let cleaned = self.replica.clean(self.now(), index, trim_index, needs_entry)?;
+        Ok(cleaned.ok_or_else(|| self.no_leader()).map(|it| v1::CleanResponse {
+            index,
+            node,
+            left_bytes: it.left_bytes,
+            trim_index: it.trim_index,
+            partly_deleted: it
+                .partly_deleted
+                .into_iter()
+                .map(|(name, seq)| (name.to_string(), seq))
+                .collect(),
+        }))
+    }
+
+    /// Uncommitted copies may hold deleted records, too. So only the leader knows the index.
+    fn index_to_clean(&self) -> Result<u64, ApiError> {
+        match self.replica.raft().filter(|_| self.leads()) {
+            None => Err(self.submit_error(SubmitError::NotLeader)),
+            Some(raft) if self.replica.uses_streams() => Ok(raft.last().index.0),
+            Some(raft) if raft.base().index == Index::ZERO => Ok(0),
+            Some(_) => Err(invalid(
+                "this log is plain, so its trims have freed all but a part of one segment. To erase that \
+                 part, too, create any stream (tercet stream create NAME), and repeat this",
+            )),
+        }
+    }
+}

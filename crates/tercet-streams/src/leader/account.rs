@@ -1,0 +1,217 @@
+//! The account of the disk: who may use which part of its free space. Clients must not take what frees it.
+//!
+//! ```text
+//!  much free space ─────────────────────────────────────────────────────────────────► none
+//!  ├─ records ───────────────────────┤
+//!       ├ short ┼ tight ─────────────┤ full
+//!  ├─ commits and other small entries ────┤
+//!  ├─ passes ──────────────────────────────────────────┤
+//!  ├─ deletions and cleaning ──────────────────────────────────────────────────────────┤
+//!                                    ├── next base, cleaning reserve ──┼─ disk_reserve ─┤
+//! ```
+//! When space is *short*, the cleaner copies early. When it is *tight*, heavy writers and new passes wait for that.
+
+use std::time::Duration;
+
+use tercet_wal::{Disk, DiskFile, Entry, Wal};
+
+use super::view::PART;
+use crate::Streams;
+use crate::catalog::{Catalog, Stream};
+use crate::format::{HEAD_BYTES_MAX, has_new_records};
+
+/// The time between two searches for the largest base.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// About so much stays unused at the end of each segment with survivors.
+const UNUSED_BYTES: u64 = 320 << 10;
+
+/// The sizes of a log, in bytes.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Sizes {
+    /// The segment files together.
+    pub(crate) files: u64,
+    /// The part of them that is written.
+    pub(crate) used: u64,
+    /// That part, with the ends of segments that stay unused.
+    pub(crate) occupied: u64,
+    pub(crate) segment: u64,
+    /// The free space above the reserve of the configuration.
+    pub(crate) spare: u64,
+    /// By how much the log may grow. It includes the rest of the newest segment, and counts full peers.
+    pub(crate) room: u64,
+    /// About what the catalog and the requests take in a head.
+    pub(crate) head: u64,
+    /// The largest base of a compacted stream.
+    pub(crate) base: u64,
+    /// The space that is kept for the next pass.
+    pub(crate) pass: u64,
+}
+
+impl Sizes {
+    /// Returns the free space that cleaning needs: for the copies of one step, for the heads of one round,
+    /// and for the segments that it cannot fill.
+    pub(crate) const fn reserve(&self) -> u64 {
+        self.files / PART + PART * self.head + 4 * self.segment
+    }
+
+    /// Returns the free space that records must leave.
+    pub(crate) const fn reserved(&self) -> u64 {
+        self.reserve() + self.pass
+    }
+
+    /// Returns the part of the reserve that others may use. Cleaning then takes smaller steps.
+    const fn lendable(&self) -> u64 {
+        self.files / PART / 2 + self.segment
+    }
+
+    pub(crate) const fn is_short(&self) -> bool {
+        self.spare / 2 < self.reserve() + self.base
+    }
+
+    /// Above this limit, a pass leaves the room for the next one.
+    pub(crate) const fn is_tight(&self) -> bool {
+        self.room < self.reserve() * 3 / 2 + 2 * self.base
+    }
+
+    /// Returns how many dead bytes are not worth copying so many live ones.
+    pub(crate) const fn dead_max(&self, live: u64, is_short: bool) -> u64 {
+        if is_short {
+            self.reserve() - 2 * self.segment
+        } else {
+            live.saturating_add(self.reserve())
+        }
+    }
+
+    pub(crate) const fn takes_small_entries(&self) -> bool {
+        self.room >= self.reserved() - self.lendable() / 2
+    }
+
+    /// Returns how many bytes a compaction may write.
+    pub(crate) const fn room_for_pass(&self) -> u64 {
+        self.room.saturating_sub(self.reserve() - self.lendable())
+    }
+
+    /// Returns how many bytes its temporary file may take.
+    pub(crate) const fn room_for_spill(&self) -> u64 {
+        self.spare.saturating_sub(self.reserved()) / 2
+    }
+}
+
+/// The inputs of [`Sizes`] that the log and the catalog do not show at a glance.
+#[derive(Default, Debug)]
+pub(crate) struct Account {
+    search_at: Duration,
+    /// The size of the largest base, and the id of the stream whose pass needs the most.
+    base_bytes: u64,
+    neediest: Option<u64>,
+    refuses_records: bool,
+    /// A peer says only that its disk is full. It had its reserve when records were first refused, and its log grows
+    /// as this one does. So this is the size at which that reserve is used up.
+    used_max: Option<u64>,
+    /// Whether a record was appended since the start. Otherwise that refusal may have been long before.
+    has_seen_records: bool,
+}
+
+/// Returns the space to keep for a stream's pass. A pass frees about as much as the tail has, so a short one
+/// earns little.
+fn needed_by(catalog: &Catalog, stream: &Stream) -> u64 {
+    let size = |id: Option<u64>| id.map_or(0, |id| catalog.extent(id).live_bytes());
+    let state = stream.compacted();
+    size(state.base).min(stream.extent.live_bytes()).saturating_sub(size(state.next))
+}
+
+impl Account {
+    pub(crate) fn refresh(&mut self, catalog: &Catalog, now: Duration) {
+        if now < self.search_at {
+            return;
+        }
+        (self.search_at, self.base_bytes, self.neediest) = (now + INTERVAL, 0, None);
+        let mut most = (0, 0);
+        for (id, stream) in catalog.configured() {
+            let Some(base) = stream.base() else { continue };
+            let (needed, bytes) =
+                (needed_by(catalog, stream), catalog.extent(base.id).live_bytes());
+            if ((needed, bytes) > most || bytes > self.base_bytes)
+                && catalog.compaction_of(stream).is_some()
+            {
+                self.base_bytes = self.base_bytes.max(bytes);
+                if (needed, bytes) > most {
+                    (most, self.neediest) = ((needed, bytes), Some(id));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn note_appended(&mut self, entry: &Entry) {
+        if (self.used_max.is_some() || !self.has_seen_records) && has_new_records(entry) {
+            (self.used_max, self.has_seen_records) = (None, true);
+        }
+    }
+}
+
+impl<F: DiskFile> Streams<F> {
+    /// Returns the sizes of the log, while the remembered requests take `request_bytes`.
+    pub(crate) fn sizes<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> Sizes {
+        let Self { catalog, account, .. } = self;
+        let neediest = account.neediest.and_then(|id| catalog.get(id));
+        let mut sizes = Sizes {
+            files: wal.bytes(),
+            used: wal.used_bytes(),
+            occupied: wal.occupied_bytes(),
+            segment: wal.segment_bytes(),
+            spare: wal.spare_bytes(),
+            room: wal.spare_bytes().saturating_add(wal.unused_bytes()),
+            head: (catalog.bytes() + request_bytes).min(HEAD_BYTES_MAX) as u64,
+            base: account.base_bytes,
+            pass: neediest.map_or(0, |stream| needed_by(catalog, stream)),
+        };
+        // A pass waits for the cleaner, so what that is going to free counts for its room.
+        let freeable =
+            sizes.used.saturating_sub(catalog.live_bytes()).saturating_sub(sizes.reserve());
+        let unused = sizes.pass / sizes.segment.max(UNUSED_BYTES) * UNUSED_BYTES;
+        sizes.pass = (sizes.pass + unused).saturating_sub(freeable);
+        if let Some(used_max) = account.used_max.filter(|_| account.refuses_records) {
+            // The last records may have passed their limit. Half of the disk's reserve is for such a burst.
+            let half = (wal.reserve_bytes() / 2).min(sizes.reserve());
+            let own = wal.free_bytes().unwrap_or(u64::MAX).saturating_add(wal.unused_bytes());
+            sizes.room = own.saturating_sub(half).min((used_max + half).saturating_sub(sizes.used));
+        }
+        sizes
+    }
+
+    /// Records whether this node leads, and refuses records because of full disks.
+    pub(super) fn note_refusal<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        request_bytes: usize,
+        refuses_records: bool,
+    ) {
+        self.account.refuses_records = refuses_records;
+        if refuses_records && self.account.used_max.is_none() {
+            let sizes = self.sizes(wal, request_bytes);
+            self.account.used_max = Some(sizes.used + sizes.reserved());
+        }
+    }
+
+    /// Returns whether a leader that refuses records still takes requests that neither have any nor free space.
+    /// `is_full` is about its own disk.
+    pub fn takes_small_entries<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        request_bytes: usize,
+        is_full: bool,
+    ) -> bool {
+        // Nothing says how much the full peers have left.
+        if !is_full && !self.account.has_seen_records {
+            return false;
+        }
+        self.note_refusal(wal, request_bytes, true);
+        let sizes = self.sizes(wal, request_bytes);
+        if self.catalog.has_had_named_streams() {
+            return sizes.takes_small_entries();
+        }
+        // No cleaning reserve is kept, so only the disk's own reserve is left for a trim.
+        let used_max = self.account.used_max.unwrap_or(0).saturating_sub(sizes.reserved());
+        sizes.room > 0 && sizes.used < used_max.saturating_add(wal.reserve_bytes() / 2)
+    }
+}

@@ -1,0 +1,135 @@
+//! What a node reports of cleaning and compaction.
+
+use std::ops::Range;
+
+use tercet_wal::{Disk, DiskFile, Wal};
+
+use super::{Leader, Obstacle, PassReport, Write};
+use crate::format::{BATCH_BYTES_MIN, OVERHEAD_BYTES};
+use crate::{Name, Streams};
+
+/// The sizes by which a leader decides on cleaning, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct CleaningStatus {
+    /// The sizes of all streams together.
+    pub live_bytes: u64,
+    /// The part of the segments that is written.
+    pub used_bytes: u64,
+    /// The copies that this node has appended since its start.
+    pub relocated_bytes: u64,
+    /// The passes of compaction that this node has completed since its start.
+    pub passes: u64,
+    /// The survivors that it has appended in them, and in passes that it gave up.
+    pub compacted_bytes: u64,
+    /// The files of the index.
+    pub index_bytes: u64,
+    /// The dead bytes that are not worth cleaning, in addition to as many as are live.
+    pub slack_bytes: u64,
+    /// The dead bytes from which this node, as a leader, would copy to free them.
+    pub dead_bytes_max: u64,
+    /// The free space that is kept for cleaning and compaction, in addition to the reserve of the configuration.
+    pub reserve_bytes: u64,
+    /// The bytes of records whose deletion is enough to free this disk, if it is full.
+    pub remedy_bytes: u64,
+    /// The most that such records count for in the sizes of their streams.
+    pub remedy_counted_bytes: u64,
+}
+
+impl<F: DiskFile> Streams<F> {
+    /// Returns the streams that are due for a pass, and that this leader cannot compact.
+    pub fn obstacles(&self) -> Vec<(Name, Obstacle)> {
+        let found = self.leader.iter().flat_map(|it| it.compactor.obstacles(&self.catalog));
+        found.map(|(name, obstacle)| (name.clone(), obstacle)).collect()
+    }
+
+    /// Returns the free space that this node keeps for cleaning and compaction, while the remembered requests take
+    /// `request_bytes`. Until a named stream is created, a trim of `default` frees the log without copies, so
+    /// that is 0.
+    pub fn reserve_bytes<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> u64 {
+        match self.catalog.has_had_named_streams() {
+            true => self.sizes(wal, request_bytes).reserved(),
+            false => 0,
+        }
+    }
+
+    /// Returns the reserve that a request would begin, if it creates the first named stream.
+    pub fn new_reserve_bytes<D: Disk>(
+        &self,
+        wal: &Wal<D>,
+        request_bytes: usize,
+        write: &Write<'_>,
+    ) -> Option<u64> {
+        (!self.catalog.has_had_named_streams() && write.may_create_stream())
+            .then(|| self.sizes(wal, request_bytes).reserve())
+    }
+
+    /// Returns the sizes by which a leader decides on cleaning. They are 0 in a plain log.
+    pub fn cleaning<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> CleaningStatus {
+        if !self.has_catalog() {
+            return CleaningStatus::default();
+        }
+        let sizes = self.sizes(wal, request_bytes);
+        let slack_bytes = sizes.reserve();
+        let (reserve_bytes, index_bytes) =
+            (self.reserve_bytes(wal, request_bytes), self.index.bytes());
+        let needed = reserve_bytes.saturating_add(wal.reserve_bytes());
+        let lacking = needed.saturating_sub(wal.free_bytes().unwrap_or(u64::MAX));
+        // The rows of copied batches stay in the index for up to a round.
+        let remedy_bytes = lacking.saturating_add(slack_bytes + index_bytes);
+        let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);
+        CleaningStatus {
+            live_bytes: self.catalog.live_bytes(),
+            used_bytes: wal.used_bytes(),
+            relocated_bytes: self.relocated_bytes,
+            passes: self.compacted.0,
+            compacted_bytes: self.compacted.1,
+            index_bytes,
+            slack_bytes,
+            dead_bytes_max: sizes.dead_max(self.catalog.live_bytes(), sizes.is_short()),
+            reserve_bytes,
+            remedy_bytes,
+            remedy_counted_bytes: remedy_bytes.saturating_add(batches * OVERHEAD_BYTES),
+        }
+    }
+
+    /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
+    pub fn trims_corrupt<D: Disk>(&self, wal: &Wal<D>, index: u64) -> bool {
+        let dead =
+            |it: &Leader<F>| it.census.tally.dead_prefix(wal.faulty().map(|(index, _)| index));
+        self.leader.as_ref().is_some_and(|leader| dead(leader).contains(&index))
+    }
+
+    /// Returns the first live records of each stream that only corrupt entries hold, as a leader finds them.
+    pub fn lost_records<D: Disk>(&self, wal: &Wal<D>) -> Vec<(Name, Range<u64>)> {
+        if self.catalog.is_plain() {
+            let applied = wal.faulty().filter(|(index, _)| *index <= self.applied);
+            let headers = applied.filter_map(|(index, _)| wal.header(index).ok());
+            let first = headers.map(|it| it.first_seq..it.next_seq()).find(|seqs| !seqs.is_empty());
+            return Vec::from_iter(first.map(|seqs| (Name::default_stream(), seqs)));
+        }
+        // The records may have been deleted since the census.
+        let still_live = |(id, lost): (&u64, &Range<u64>)| {
+            let stream = self.catalog.owner_of(*id)?;
+            let first = lost.start.max(self.catalog.extent(*id).cut.first_seq);
+            (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
+        };
+        self.leader.iter().flat_map(|it| &it.census.tally.lost).filter_map(still_live).collect()
+    }
+
+    /// Returns the last pass that is worth a line in the node's log, once.
+    pub fn take_pass_report(&mut self) -> Option<PassReport> {
+        self.leader.as_mut()?.compactor.report.take()
+    }
+
+    /// Returns the number of passes that this node has completed since its start.
+    pub const fn passes(&self) -> u64 {
+        self.compacted.0
+    }
+
+    /// Returns the streams whose first batch this leader has copied with deleted records, each with the number after it.
+    pub fn partly_deleted(&self) -> impl Iterator<Item = (&Name, u64)> {
+        let spans = self.leader.iter().flat_map(|it| it.cleaner.partly_deleted.values());
+        let live = spans.filter(|span| self.catalog.is_live(span));
+        live.filter_map(|span| Some((&self.catalog.owner_of(span.stream)?.name, span.next_seq())))
+    }
+}
