@@ -13,7 +13,7 @@ use crate::load::{Load, Settings};
 use crate::output::{Runs, Table, note, ratio};
 use crate::{Filling, cluster, fill, mib, per_second, started, write_back};
 
-fn tercet(program: &Path, cluster: &Cluster, words: &[&str]) -> Command {
+pub(crate) fn tercet(program: &Path, cluster: &Cluster, words: &[&str]) -> Command {
     let mut command = Command::new(program);
     command
         .args(words)

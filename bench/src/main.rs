@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, reason = "it prints figures")]
 
 mod against;
+mod aged;
 mod backup;
 mod bad_days;
 mod catch_up;
@@ -54,7 +55,7 @@ struct Args {
     /// Print each figure as a JSON object on a line of its own
     #[arg(long)]
     json: bool,
-    /// For `memory`: only the crowds whose names contain this
+    /// For `memory`: only the crowds whose names contain this. For `aged`: only the cluster `old`, `disk` or `keys`
     #[arg(long, default_value = "")]
     crowd: String,
     /// For `fanout`: the batches of 100 records that are written per second
@@ -156,6 +157,8 @@ enum Figure {
     CompactionCodecs,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
+    /// A small writer beside greedy neighbours, on a log of 5 GiB with 10,000 partitions; it needs root, kcat and 30 GiB
+    Aged,
     /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
     Memory,
 }
@@ -230,6 +233,7 @@ fn main() -> anyhow::Result<()> {
             Figure::CompactionCodecs => compaction::codecs(&program)?,
             Figure::CompactionPass => compaction::pass(&program, &settings)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
+            Figure::Aged => aged::run(&program, &crowd)?,
             Figure::Memory => crowds::memory(&program, &crowd)?,
             Figure::Against => against::against(&program, &settings)?,
         }

@@ -4,6 +4,7 @@
 //! The tests are built with the profile `dev`, and long searches with `release` or `bench`.
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
+mod aged;
 mod check;
 mod contract;
 mod deploy;

@@ -86,6 +86,8 @@ pub(crate) enum Part {
     Rolling,
     /// No load runs below 0.8 of the rate of the last release
     Speed,
+    /// A log of 5 GiB with 10,000 partitions keeps all records, and serves a writer beside greedy neighbours
+    Aged,
     /// Backups work in a bucket of a real server
     S3,
     /// Clients of Kafka, their own test suites and three programs work
@@ -113,6 +115,7 @@ impl Part {
             | Self::Semver
             | Self::Rolling
             | Self::Speed
+            | Self::Aged
             | Self::S3
             | Self::Kafka
             | Self::Packages
@@ -147,6 +150,7 @@ impl Part {
             | Self::Semver
             | Self::Rolling
             | Self::Speed
+            | Self::Aged
             | Self::S3
             | Self::Kafka
             | Self::Site
@@ -186,6 +190,7 @@ impl Part {
                 out.once("up, back and up again", release::obstacle(), release::rolling)
             }
             Self::Speed => out.once("every load", release::obstacle(), release::speed),
+            Self::Aged => out.once("three clusters", crate::aged::obstacle(), crate::aged::run),
             Self::S3 => out.once("a backup and a restore", s3::obstacle(), s3::run),
             Self::Kafka => {
                 out.asked = "5 clients, 3 suites, 3 programs".to_owned();
