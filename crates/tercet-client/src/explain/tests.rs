@@ -411,3 +411,37 @@ fn a_firewall_before_the_first_start_is_named() {
     assert_eq!(said.findings[1], expected);
     assert!(said.summary.ends_with("all of its nodes (h1:7201 does not answer)"), "{said:?}");
 }
+
+#[test]
+fn the_leader_judges_who_is_behind_unless_it_is_too_old() {
+    for (lag, lag_bytes, behind, level) in [
+        (800, Some(800 << 20), true, DEGRADED),
+        (20_000, Some(2 << 20), false, HEALTHY),
+        (20_000, None, false, DEGRADED),
+    ] {
+        let mut leader = status(1, "leader", Some(1));
+        leader.peers[0] =
+            PeerStatus { lag: Some(lag), lag_bytes, behind, ..leader.peers[0].clone() };
+        assert_eq!(explain(&[up(leader)]).level, level, "{lag_bytes:?}");
+    }
+}
+
+#[test]
+fn restored_nodes_that_begin_late_have_lost_nothing() {
+    let roles = [(1, "pre-candidate"), (2, "forming"), (3, "forming")];
+    let said = explain(
+        &roles.map(|(node, role)| up(StatusResponse { generation: 2, ..status(node, role, None) })),
+    );
+    assert!(said.summary.contains("still opening") && said.findings.is_empty(), "{said:?}");
+}
+
+#[test]
+fn a_replaced_machine_is_not_to_be_started() {
+    let mut leader = status(1, "leader", Some(1));
+    let member =
+        |(id, state): (u32, &str)| Member { id, state: state.to_owned(), ..Member::default() };
+    leader.members = [(1, "voter"), (2, "vacant"), (3, "voter")].map(member).into();
+    leader.peers[0].reachable = false;
+    let said = explain(&[up(leader), down(2), up(status(3, "follower", Some(1)))]);
+    assert!(said.level == DEGRADED && !format!("{said:?}").contains("7102"), "{said:?}");
+}
