@@ -30,6 +30,12 @@ pub struct Cleaned {
 }
 
 impl<D: Disk> Replica<D> {
+    /// Returns whether the log was trimmed or is about to be. A client hears of its trim before the files change.
+    #[must_use]
+    pub fn has_any_trim(&self) -> bool {
+        self.log().is_some_and(|log| log.raft.base().index.0 > 0 || !log.derived.trims.is_empty())
+    }
+
     /// Works towards files without the entries up to `index`. A leader cleans up to `trim_index`, and appends a no-op
     /// if some node `needs_entry`. Returns `None` until the cluster is formed.
     ///

@@ -431,7 +431,10 @@ impl<D: Disk> Replica<D> {
                     self.effects.push_back(Effect::warning(text));
                     return Ok(());
                 }
-                log.space.note_peer(from, is_full);
+                // A delayed message of an earlier term tells how the disk once was.
+                if envelope.term >= log.raft.term() {
+                    log.space.note_peer(from, is_full);
+                }
                 if let Message::Append { commit, .. } = envelope.message {
                     log.lags.note_commit(commit.0);
                 }

@@ -1,7 +1,6 @@
 //! The use of the disk in a node's status, and the node's answers to `tercet clean`.
 
 use tercet_client::{ApiError, v1};
-use tercet_raft::Index;
 use tercet_replica::{Fatal, SubmitError};
 
 use super::Driver;
@@ -51,7 +50,7 @@ impl Driver<'_> {
         match self.replica.raft().filter(|_| self.leads()) {
             None => Err(self.submit_error(SubmitError::NotLeader)),
             Some(raft) if self.replica.uses_streams() => Ok(raft.last().index.0),
-            Some(raft) if raft.base().index == Index::ZERO => Ok(0),
+            Some(_) if !self.replica.has_any_trim() => Ok(0),
             Some(_) => Err(invalid(
                 "this log is plain, so its trims have freed all but a part of one segment. To erase that \
                  part, too, create any stream (tercet stream create NAME), and repeat this",

@@ -360,9 +360,7 @@ impl SimulationRun<'_> {
         for id in others {
             self.world.disk(id).limit_free_bytes(reserve / 2);
         }
-        // The leader learns of it from the answers to its next heartbeat.
         self.wait_ms(300)?;
-        self.pass(self.world.now().after(self.world.config().heartbeat_interval))?;
         let ask = |world: &mut World, at| world.submit(at, 0xf011, vec!["never".into()]);
         let is_refused =
             |answer: &Answer| matches!(answer, Answer::Refused { why: SubmitError::DiskFull, .. });
