@@ -443,5 +443,7 @@ fn a_replaced_machine_is_not_to_be_started() {
     leader.members = [(1, "voter"), (2, "vacant"), (3, "voter")].map(member).into();
     leader.peers[0].reachable = false;
     let said = explain(&[up(leader), down(2), up(status(3, "follower", Some(1)))]);
-    assert!(said.level == DEGRADED && !format!("{said:?}").contains("7102"), "{said:?}");
+    let advice = Vec::from_iter(said.findings.iter().filter(|it| it.contains("7102")));
+    assert!(matches!(advice[..], [only] if only.contains("take it out")), "{said:?}");
+    assert_eq!(said.level, DEGRADED);
 }
