@@ -207,7 +207,9 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
                 if entry.header.index == pos.index.0 && meta_of(entry) == *meta)
         }
         Message::Head { .. } => {
-            matches!(entries, [entry] if head_message(entry).as_ref() == Some(&envelope.message))
+            // This head may replace the whole log, so all of it is checked.
+            matches!(entries, [entry]
+                if head_message(entry).as_ref() == Some(&envelope.message) && LogHead::of(entry).is_some())
         }
         Message::PreVote { .. }
         | Message::PreVoteReply { .. }
@@ -238,7 +240,7 @@ pub(crate) fn can_be_applied(entry: &Entry) -> bool {
         return false;
     }
     if entry.header.kind == KIND_TRIM {
-        return LogHead::of(entry).is_some();
+        return LogHead::check_quickly(entry).is_some();
     }
     if entry.header.kind == KIND_REVOKE {
         return revoked_by(entry).is_some();

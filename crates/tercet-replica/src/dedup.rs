@@ -472,14 +472,18 @@ impl Checkpoint {
         if disk.open(FILE)?.is_some() { disk.remove(FILE) } else { Ok(()) }
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (crc, mut rest) = bytes.split_first_chunk()?;
-        if crc32c::crc32c(rest) != u32::from_le_bytes(*crc) {
+    /// Verifies the checksum, and takes the index and the term from `rest`. The table of the result is empty.
+    pub(crate) fn decode_position(rest: &mut &[u8]) -> Option<Self> {
+        if rest.try_get_u32_le().ok()? != crc32c::crc32c(rest) {
             return None;
         }
-        let rest = &mut rest;
         let (index, term) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
-        let mut table = DedupTable::default();
+        Some(Self { index, term, table: DedupTable::default() })
+    }
+
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let rest = &mut bytes;
+        let Self { index, term, mut table } = Self::decode_position(rest)?;
         table.clients.insert(ClientName::ANONYMOUS, ClientRequests::decode(rest)?);
         while !rest.is_empty() {
             let client = ClientName::decode_named(rest)?;
@@ -556,9 +560,11 @@ impl ClientRequests {
                 record.encode(out);
             }
         }
-        let keys = || self.keys_by_age.iter().map(|(_, key)| (key, &self.keys[key]));
-        out.put_u64_le(keys().filter(|(_, record)| is_kept(record)).count() as u64);
-        for (key, record) in keys().filter(|(_, record)| is_kept(record)) {
+        // One scan and a sort take much less of the driver's time than a lookup for each of `keys_by_age`.
+        let mut keys = Vec::from_iter(self.keys.iter().filter(|(_, record)| is_kept(record)));
+        keys.sort_by_cached_key(|(_, record)| (record.time_ms, record.index));
+        out.put_u64_le(keys.len() as u64);
+        for (key, record) in keys {
             RequestId::Key(Arc::clone(key)).encode(out);
             record.encode(out);
         }

@@ -25,6 +25,21 @@ use crate::content::{KIND_TRIM, slot_state, slot_state_number};
 use crate::dedup::Checkpoint;
 use crate::log_clock::LogClock;
 
+/// A head of this size is decoded in a few milliseconds. The largest one takes longer than an election timeout.
+const SMALL_BYTES: usize = 128 << 10;
+
+/// The tables of a head that a node has already, and need not decode.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Seen {
+    /// The index of its own catalog, or 0.
+    pub(crate) catalog: u64,
+    pub(crate) requests: bool,
+}
+
+impl Seen {
+    const NOTHING: Self = Self { catalog: 0, requests: false };
+}
+
 /// The part of the trimmed entries that is still needed.
 #[derive(Debug)]
 pub(crate) struct LogHead {
@@ -63,6 +78,7 @@ impl LogHead {
         Self::take_catalog(&mut body).expect("the head was checked");
         let mut out = vec![0; 8];
         catalog.encode(&mut out);
+        assert!(Self::take_catalog(&mut &out[..]).is_some(), "every node can decode the catalog");
         out.put_slice(body);
         out
     }
@@ -110,24 +126,28 @@ impl LogHead {
     /// Decodes the head in an entry. Returns `None` if the entry trims nothing, or if no leader can
     /// have made it.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
-        Self::unless_seen(entry, 0)
+        Self::unless_seen(entry, Seen::NOTHING)
     }
 
-    /// Decodes a head that was checked before, perhaps without its catalog.
+    /// Decodes a head that was checked before, without its requests, and perhaps without its catalog.
     pub(crate) fn outline(entry: &Entry) -> Option<Self> {
-        Self::unless_seen(entry, u64::MAX)
+        Self::unless_seen(entry, Seen { catalog: u64::MAX, requests: true })
     }
 
-    /// Does the same, but keeps a catalog that is as of a later entry than `seen`. Decoding a large one at each
-    /// step of a trim would keep the driver from its heartbeats.
-    pub(crate) fn unless_seen(entry: &Entry, seen: u64) -> Option<Self> {
+    /// Checks a head as far as the driver has time for. The leader has decoded the whole catalog of a large one.
+    pub(crate) fn check_quickly(entry: &Entry) -> Option<Self> {
+        if entry.frame.len() <= SMALL_BYTES { Self::of(entry) } else { Self::outline(entry) }
+    }
+
+    /// Decodes a head without the tables that the caller has already.
+    fn unless_seen(entry: &Entry, seen: Seen) -> Option<Self> {
         if entry.header.kind != KIND_TRIM || entry.header.record_count > 0 {
             return None;
         }
         let rest = &mut entry.body();
         let skipped = rest.strip_prefix(&[0; 8]).and_then(|mut after| {
-            let (_, first_seq) =
-                Catalog::skip(&mut after).filter(|(index, _)| (1..=seen).contains(index))?;
+            let (_, first_seq) = Catalog::skip(&mut after)
+                .filter(|(index, _)| (1..=seen.catalog).contains(index))?;
             *rest = after;
             Some(first_seq)
         });
@@ -153,7 +173,11 @@ impl LogHead {
                 addresses.insert(node, std::str::from_utf8(address).ok()?.to_owned());
             }
         }
-        let requests = Checkpoint::decode(rest)?;
+        let requests = if seen.requests {
+            Checkpoint::decode_position(rest)?
+        } else {
+            Checkpoint::decode(rest)?
+        };
         let head = Self {
             next_seq,
             time_ms,
@@ -179,13 +203,13 @@ impl LogHead {
 /// # Errors
 /// Returns [`WalError::Corrupt`] if the stored head is not one. The node has lost its state.
 pub(crate) fn trimmed_head<D: Disk>(wal: &Wal<D>) -> Result<Option<LogHead>, WalError> {
-    trimmed_head_unless_seen(wal, 0)
+    trimmed_head_unless_seen(wal, Seen::NOTHING)
 }
 
 /// Does the same with [`LogHead::unless_seen`].
 pub(crate) fn trimmed_head_unless_seen<D: Disk>(
     wal: &Wal<D>,
-    seen: u64,
+    seen: Seen,
 ) -> Result<Option<LogHead>, WalError> {
     let Some(stored) = wal.head() else { return Ok(None) };
     let entry = Entry::parse(stored.content.clone()).ok();
@@ -219,7 +243,7 @@ pub fn first_seq_after(head: &Entry) -> Option<u64> {
 /// Returns the message that tells a peer where this node's log begins, with the entry that trimmed
 /// it. Returns `None` for another entry.
 pub fn head_message(entry: &Entry) -> Option<Message> {
-    let head = LogHead::of(entry)?;
+    let head = LogHead::check_quickly(entry)?;
     Some(Message::Head { to: head.to(), table: head.table })
 }
 
@@ -270,10 +294,11 @@ mod tests {
             ("it trims itself", entry(KIND_TRIM, 8, 25, &body)),
             ("it trims records that follow it", entry(KIND_TRIM, 30, 20, &body)),
         ] {
-            assert!(LogHead::of(&other).is_none(), "{why}");
+            assert!(LogHead::of(&other).or(LogHead::outline(&other)).is_none(), "{why}");
         }
         for length in 0..body.len() {
-            assert!(LogHead::of(&entry(KIND_TRIM, 30, 25, &body[..length])).is_none());
+            let cut = entry(KIND_TRIM, 30, 25, &body[..length]);
+            assert!(LogHead::of(&cut).or(LogHead::outline(&cut)).is_none());
         }
     }
 }

@@ -146,7 +146,8 @@ impl LogEnd {
             && first_seq == self.next_seq
             && term >= self.last.term.0.max(1)
             && term < u64::MAX / 2;
-        if !continues || !can_be_applied(entry) {
+        let is_whole = entry.header.kind != KIND_TRIM || LogHead::of(entry).is_some();
+        if !continues || !is_whole || !can_be_applied(entry) {
             return Err(format!("entry {index} does not continue entry {}", self.last.index));
         }
         *self = Self::after(entry);

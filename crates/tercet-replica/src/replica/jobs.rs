@@ -6,6 +6,7 @@ use tercet_streams::{FoundRecords, PendingRecords, Reading};
 use tercet_wal::{Disk, DiskFile, LoadedScrub, PendingScrub, WalError};
 
 use super::maintenance::elapsed;
+use super::trim::TrimJob;
 use super::values::{ValuesFailure, ValuesJob};
 use super::{Log, Phase, Replica};
 use crate::dedup::Checkpoint;
@@ -24,6 +25,7 @@ enum Job<F> {
     /// A read of copies of records for `values.log`.
     Copies(PendingRecords<F>),
     Streams(Box<tercet_streams::Job<F>>),
+    Trim(Box<TrimJob>),
     Scrub(PendingScrub<F>),
 }
 
@@ -38,6 +40,7 @@ enum Done<F> {
     Checkpoint,
     Copies(Box<Reading>),
     Streams(Box<tercet_streams::Job<F>>),
+    Trim(Box<TrimJob>),
     Scrub(LoadedScrub),
 }
 
@@ -58,6 +61,10 @@ impl<F: DiskFile> PendingJob<F> {
             Job::Streams(mut job) => {
                 job.run(disk);
                 Done::Streams(job)
+            }
+            Job::Trim(mut job) => {
+                job.run();
+                Done::Trim(job)
             }
             Job::Scrub(part) => Done::Scrub(part.load()),
         })
@@ -97,7 +104,9 @@ impl<D: Disk> Replica<D> {
             return None;
         }
         let index = Index(log.applied);
-        let job = if log.derived.requests.needs_checkpoint(index.0, self.config.wal.segment_bytes)
+        let job = if let Some(job) = log.planned_trim.take_job() {
+            Job::Trim(job)
+        } else if log.derived.requests.needs_checkpoint(index.0, self.config.wal.segment_bytes)
             && !log.space.is_full()
             && let Some(term) = log.raft.term_at(index)
         {
@@ -136,6 +145,7 @@ impl<D: Disk> Replica<D> {
                 Ok(())
             }
             Done::Streams(job) => log.end_streams_job(&mut host, *job),
+            Done::Trim(job) => log.propose_trim(&mut host, *job),
             Done::Scrub(part) => log.end_scrub(&mut host, part),
             Done::Values(job) => match log.values.end_job(*job, host.disk, host.effects) {
                 Ok(()) | Err(ValuesFailure::File(_)) => Ok(()),

@@ -13,6 +13,7 @@ use tercet_raft::{Input, LogPos, Profile, RoleKind, Time};
 use tercet_streams::{Failure, Job, Lead, NodeView, Proposal};
 use tercet_wal::{Disk, KIND_RELOCATE, WalError};
 
+use super::trim::PlannedTrim;
 use super::{Host, Log, Replica};
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
@@ -115,7 +116,7 @@ impl<D: Disk> Log<D> {
             request_bytes: self.derived.requests.table().bytes(),
             request_ms: KEPT_MS,
             knows_head: self.knows_head(),
-            is_trimming: self.awaits_trim(),
+            is_trimming: self.awaits_trim() || !matches!(self.planned_trim, PlannedTrim::None),
             is_full: self.space.is_full(),
             has_full_peers: !self.space.full_peers().is_empty(),
             refuses_records: self.refuses_records(),
@@ -153,13 +154,10 @@ impl<D: Disk> Log<D> {
         proposals: Vec<Proposal>,
     ) -> Result<(), Fatal> {
         for proposal in proposals {
-            let (entry, corrupt) = match proposal {
-                Proposal::Entry(entry) => (entry, None),
+            let entry = match proposal {
+                Proposal::Entry(entry) => entry,
                 Proposal::Trim { last, .. } if last < self.wal.first_index() => break,
-                Proposal::Trim { last, corrupt } => match self.trim_entry(last) {
-                    Ok(entry) => (entry, corrupt),
-                    Err(_) => break,
-                },
+                Proposal::Trim { last, corrupt } => return self.plan_trim(host, last, corrupt),
             };
             // A copy that cannot be written would block the deletions after it.
             let body_bytes = entry.bytes() - tercet_wal::ENTRY_HEADER_BYTES;
@@ -173,9 +171,6 @@ impl<D: Disk> Log<D> {
             if !self.propose_own(host, entry)? {
                 break;
             }
-            let text =
-                |index| format!("the corrupt entry {index} holds no live record, and is trimmed");
-            host.effects.extend(corrupt.map(text).map(Effect::info));
         }
         Ok(())
     }

@@ -130,6 +130,7 @@ struct Log<D: Disk> {
     repairs: Repairs,
     /// A head from the leader, with its position, on which this node has not acted.
     offered_head: Option<(LogPos, Entry)>,
+    planned_trim: trim::PlannedTrim,
     /// The last applied index. Readers see the records up to this entry.
     applied: u64,
     /// The last write of the core that is staged.

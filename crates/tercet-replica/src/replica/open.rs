@@ -20,6 +20,7 @@ use super::repair::{Repairs, entries};
 use super::routes::Routing;
 use super::send::PeerReads;
 use super::space::Space;
+use super::trim::PlannedTrim;
 use super::values::ValuesWriter;
 use super::waiters::Waiters;
 use super::{FILES_INTERVAL, Log, Phase, Replica};
@@ -336,6 +337,7 @@ impl<D: Disk> Replica<D> {
             staged: None,
             unsynced: None,
             offered_head: None,
+            planned_trim: PlannedTrim::None,
             has_job: false,
             space: Space::new(self.config.profile == Profile::Modern),
             lags: Default::default(),

@@ -286,7 +286,9 @@ impl<D: Disk> Log<D> {
                     ..RequestRecord::default()
                 }))
             }
-            Ok(Proposal::Trim { last, .. }) => self.trim_entry(last).map(Decision::Propose),
+            Ok(Proposal::Trim { last, .. }) => {
+                self.trim_job(last)?.into_entry().map(Decision::Propose)
+            }
             Err(Refusal::NotReady) => Err(SubmitError::CatchingUp),
             // The service `Log` knows no streams, and has one answer for both.
             Err(Refusal::Stream(StreamError {

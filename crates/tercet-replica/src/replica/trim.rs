@@ -7,17 +7,61 @@
 //! ```
 //! A follower whose log ends before 500 gets the head in a message instead, and begins anew after it.
 
-use tercet_raft::{Index, Input, LogPos, Message};
-use tercet_streams::NewEntry;
+use tercet_raft::{Index, Input, LogPos, Message, Term};
 use tercet_streams::format::HEAD_BYTES_MAX;
+use tercet_streams::{Catalog, NewEntry};
 use tercet_wal::{Disk, Entry, Head, WalError};
 
 use super::{Host, Log};
 use crate::content::KIND_TRIM;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, SubmitError};
-use crate::log_head::{LogHead, head_message, trimmed_head_unless_seen};
+use crate::log_head::{LogHead, Seen, head_message, trimmed_head_unless_seen};
 use crate::values::LogStart;
+
+/// A leader's next trim. A job adds the catalog to its head, because a large one would delay the heartbeats.
+#[derive(Debug)]
+pub(super) struct TrimJob {
+    term: Term,
+    /// The corrupt entry that the trim is to remove.
+    corrupt: Option<u64>,
+    body: Vec<u8>,
+    catalog: Option<Catalog>,
+}
+
+impl TrimJob {
+    pub(super) fn run(&mut self) {
+        if let Some(catalog) = self.catalog.take() {
+            self.body = LogHead::with_catalog(&self.body, &catalog);
+        }
+    }
+
+    /// Returns the entry that trims the log.
+    pub(super) fn into_entry(mut self) -> Result<NewEntry, SubmitError> {
+        self.run();
+        (self.body.len() <= HEAD_BYTES_MAX)
+            .then(|| NewEntry::new(KIND_TRIM, self.body))
+            .ok_or(SubmitError::TooManyRequests)
+    }
+}
+
+/// The stage of the [`TrimJob`].
+#[derive(Debug)]
+pub(super) enum PlannedTrim {
+    None,
+    Waiting(Box<TrimJob>),
+    Running,
+}
+
+impl PlannedTrim {
+    pub(super) fn take_job(&mut self) -> Option<Box<TrimJob>> {
+        match std::mem::replace(self, Self::Running) {
+            Self::Waiting(job) => return Some(job),
+            same @ (Self::None | Self::Running) => *self = same,
+        }
+        None
+    }
+}
 
 impl<D: Disk> Log<D> {
     /// Returns whether this node knows all requests, members and revocations, which a head must name.
@@ -30,17 +74,48 @@ impl<D: Disk> Log<D> {
         self.derived.trims.last().is_some_and(|at| !self.wal.is_faulty(*at))
     }
 
-    /// Returns the entry that trims the log up to an applied entry.
-    pub(super) fn trim_entry(&self, to: u64) -> Result<NewEntry, SubmitError> {
+    /// Prepares a trim of the log up to an applied entry.
+    pub(super) fn trim_job(&self, to: u64) -> Result<TrimJob, SubmitError> {
         let last =
             self.wal.header(to).ok().filter(|_| self.knows_head()).ok_or(SubmitError::Repairing)?;
-        let mut body = self.derived.head(&last, &self.raft.table_at(Index(to)));
-        if !self.streams.catalog().is_plain() {
-            body = LogHead::with_catalog(&body, self.streams.catalog());
+        let body = self.derived.head(&last, &self.raft.table_at(Index(to)));
+        let catalog = Some(self.streams.catalog()).filter(|it| !it.is_plain()).cloned();
+        Ok(TrimJob { term: self.raft.term(), corrupt: None, body, catalog })
+    }
+
+    /// Begins a trim that retention or cleaning has proposed.
+    pub(super) fn plan_trim(
+        &mut self,
+        host: &mut Host<'_, D>,
+        to: u64,
+        corrupt: Option<u64>,
+    ) -> Result<(), Fatal> {
+        match self.trim_job(to).map(|job| TrimJob { corrupt, ..job }) {
+            // A head without a catalog must be in the log before any request can begin one.
+            Ok(job) if job.catalog.is_none() => self.propose_trim(host, job)?,
+            Ok(job) => self.planned_trim = PlannedTrim::Waiting(Box::new(job)),
+            Err(_) => {}
         }
-        (body.len() <= HEAD_BYTES_MAX)
-            .then(|| NewEntry::new(KIND_TRIM, body))
-            .ok_or(SubmitError::TooManyRequests)
+        Ok(())
+    }
+
+    /// Appends the entry of a trim, if this node still leads in its term.
+    pub(super) fn propose_trim(
+        &mut self,
+        host: &mut Host<'_, D>,
+        job: TrimJob,
+    ) -> Result<(), Fatal> {
+        self.planned_trim = PlannedTrim::None;
+        let corrupt = job.corrupt;
+        if self.lead().is_some_and(|lead| lead.term == job.term.0)
+            && let Ok(entry) = job.into_entry()
+            && self.propose_own(host, entry)?
+        {
+            let text =
+                |index| format!("the corrupt entry {index} holds no live record, and is trimmed");
+            host.effects.extend(corrupt.map(text).map(Effect::info));
+        }
+        Ok(())
     }
 
     /// Returns the index of the last applied entry that trims the log, if this node has not acted on it.
@@ -145,8 +220,11 @@ impl<D: Disk> Log<D> {
     /// Forgets what the log has trimmed, now that its head is durable.
     pub(super) fn end_trim(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
         let own = self.streams.catalog();
-        let head =
-            trimmed_head_unless_seen(&self.wal, if own.is_plain() { 0 } else { own.index() });
+        let catalog = if own.is_plain() { 0 } else { own.index() };
+        let head = trimmed_head_unless_seen(
+            &self.wal,
+            Seen { catalog, requests: self.derived.requests.is_complete() },
+        );
         let mut head = head.map_err(fatal)?.expect("it was stored");
         let (to, table) = (head.to().index, head.table.clone());
         if to <= self.raft.base().index {

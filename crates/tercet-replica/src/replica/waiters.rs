@@ -22,7 +22,7 @@ pub(super) struct Caller {
     pub(super) wait_all: bool,
     pub(super) has_key: bool,
     pub(super) has_results: bool,
-    /// What a success waits for, and until when at most.
+    /// The throttle that delays a successful answer, and the deadline of that delay.
     pub(super) hold: Option<(Hold, Time)>,
 }
 
