@@ -65,7 +65,15 @@ impl Driver<'_> {
         // A node that is behind does not know what the streams hold.
         let or = if self.catching_up().is_some() { String::new() } else { or_delete(&cleaning) };
         let mib = reserve.div_ceil(1 << 20);
-        format!("Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}")
+        // A peer says that its disk is full, but not how much it lacks.
+        let more = if self.replica.alarms().disk_full {
+            ""
+        } else {
+            ". A full node may need more: tercet explain has its own figure"
+        };
+        format!(
+            "Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}{more}"
+        )
     }
 
     /// Says which disks are full, as far as this node knows.
@@ -145,7 +153,7 @@ impl Driver<'_> {
             }
             SubmitError::Outrun(stream) => {
                 let why = format!(
-                    "the stream {stream} grows faster than it is compacted, and the disk is nearly full: write \
+                    "the stream {stream} grows faster than it is compacted, and would fill the disk: write \
                      more slowly, or make space (see tercet explain)"
                 );
                 let mut error = ApiError::new(Reason::Overloaded, why);

@@ -68,9 +68,13 @@ impl Sizes {
         self.spare / 2 < self.reserve() + self.base
     }
 
-    /// Above this limit, a pass leaves the room for the next one.
+    /// Returns by how much the log may grow while a pass still leaves the room for the next one.
+    pub(crate) const fn room_until_tight(&self) -> u64 {
+        self.room.saturating_sub(self.reserve() * 3 / 2 + 2 * self.base)
+    }
+
     pub(crate) const fn is_tight(&self) -> bool {
-        self.room < self.reserve() * 3 / 2 + 2 * self.base
+        self.room_until_tight() == 0
     }
 
     /// Returns how many dead bytes are not worth copying so many live ones.

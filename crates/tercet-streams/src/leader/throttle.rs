@@ -4,7 +4,7 @@
 //! for all debtors. Beyond a burst, a request is still appended, but its answer waits until its bytes are repaid:
 //!
 //! ```text
-//!  debt   0 ──── answered at once ──── burst ──── answered later ──── 2 × burst ── refused, if space is tight
+//!  debt   0 ──── answered at once ──── burst ──── answered later ──── half of the room ──── refused
 //! ```
 //! As with Kafka's quotas, a client only sees a slower broker, and its requests keep their order.
 
@@ -20,8 +20,9 @@ use crate::{DEFAULT_ID, Name, Streams};
 /// A pass repays this part of what it reads. It reads its base once and its tail twice, so a stream whose tail was
 /// as large as its base grows by half of that meanwhile.
 const PASS_PART: u64 = 6;
-/// The cleaner repays this part of what it reads. So a round through the log adds less than half of the reserve.
-const CLEANING_PART: u64 = 32;
+/// While space is tight, a pass and the cleaner repay only this part. So a round through the log adds less than half
+/// of the reserve.
+const TIGHT_PART: u64 = 32;
 /// The burst is half a segment, and this at least.
 const BURST_MIN: u64 = 1 << 20;
 
@@ -44,6 +45,8 @@ pub(crate) struct Throttle {
     /// The debts, by the id of each topic's partition 0.
     debts: BTreeMap<u64, Debt>,
     burst: u64,
+    /// The debt above which a compacted topic refuses records.
+    debt_max: u64,
     is_tight: bool,
     /// Whether space is tight and the cleaner can free some. Then all named streams run into debt.
     awaits_cleaning: bool,
@@ -54,18 +57,20 @@ impl Throttle {
     pub(super) fn plan(&mut self, sizes: &Sizes, awaits_cleaning: bool, may_await_pass: bool) {
         self.burst = BURST_MIN.max(sizes.segment / 2);
         (self.is_tight, self.awaits_cleaning) = (sizes.is_tight(), awaits_cleaning);
+        // The pass over a debt can need as much space again.
+        self.debt_max = (sizes.room_until_tight() / 2).max(2 * self.burst);
         if !awaits_cleaning && !may_await_pass {
             self.debts.clear();
         }
     }
 
     pub(super) fn note_pass(&mut self, read_bytes: u64) {
-        self.repay(read_bytes / PASS_PART);
+        self.repay(read_bytes / if self.is_tight { TIGHT_PART } else { PASS_PART });
     }
 
     pub(crate) fn note_cleaning(&mut self, read_bytes: u64) {
         if self.awaits_cleaning {
-            self.repay(read_bytes / CLEANING_PART);
+            self.repay(read_bytes / TIGHT_PART);
         }
     }
 
@@ -125,11 +130,9 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns a compacted stream of a request that must refuse it, because late answers have not slowed its writers enough.
     pub fn outrun_by(&self, write: &Write<'_>) -> Option<Name> {
-        let Throttle { debts, burst, is_tight: true, .. } = &self.leader.as_ref()?.throttle else {
-            return None;
-        };
+        let Throttle { debts, debt_max, .. } = &self.leader.as_ref()?.throttle;
         let is_outrun = |(_, topic): &(&Name, u64)| {
-            debts.get(topic).is_some_and(|debt| debt.left > 2 * burst)
+            debts.get(topic).is_some_and(|debt| debt.left > *debt_max)
                 && self
                     .catalog
                     .get(*topic)

@@ -238,6 +238,29 @@ fn faults_during_cleaning() {
     });
 }
 
+/// Commits offsets and then opens sessions, until full disks refuse both.
+fn use_up_reserve(cluster: &Cluster) -> anyhow::Result<()> {
+    let client = cluster.client();
+    let commit = || {
+        let positions = (0..100).map(|at| Position::at(format!("{at:060}"), 2));
+        let request = positions
+            .fold(client.atomic(), |request, it| request.position(&client.stream("ballast"), it));
+        cluster.run(request.timeout(Duration::from_millis(500)).send())
+    };
+    ensure!(
+        (0..5_000).any(|_| commit().is_err_and(|it| it.reason == Reason::DiskFull)),
+        "commits go on"
+    );
+    let address = format!("http://{}", cluster.address(cluster.await_leader()?));
+    let mut log = cluster.run(v1::log_client::LogClient::connect(address))?;
+    let mut open = || cluster.run(log.open_session(v1::OpenSessionRequest {}));
+    ensure!(
+        (0..1_000).any(|_| open().is_err_and(|it| it.message().contains("disk is full"))),
+        "sessions go on"
+    );
+    Ok(())
+}
+
 /// Full disks refuse records and lose none. A deletion frees them, though the oldest segment is live.
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -275,7 +298,10 @@ fn cleaning_frees_full_disks() {
                 "a full disk deletes nothing: {kept:?}"
             );
             cluster.run(ballast.set_position("reader", 2))?;
-            cluster.run(ballast.delete())?;
+            use_up_reserve(cluster)?;
+            cluster.run(async {
+                Client::new(cluster.addresses())?.stream("ballast").delete().await
+            })?;
             if run.begun % 2 == 0 {
                 let leader = cluster.await_leader()?;
                 cluster.kill(leader)?;

@@ -8,22 +8,22 @@ const TABLE_BYTES: u64 = KEYS * VALUE_BYTES as u64;
 impl Cluster {
     /// Gives 25 keys new values, without a pause.
     fn load(&mut self, number: u64) -> Result<(), SubmitError> {
-        let record = |at: u64| NewRecord {
-            key: Some(((number * 25 + at) % KEYS).to_string().into()),
-            ..Bytes::from("v".repeat(VALUE_BYTES)).into()
-        };
-        self.ask_unnamed(vec![on(
-            "t",
-            Action::Append { records: (0..25).map(record).collect(), expect_next: None },
-        )])
+        self.ask_unnamed(new_values(number))
     }
+}
+
+fn new_values(number: u64) -> Vec<Operation> {
+    let record = |at: u64| NewRecord {
+        key: Some(((number * 25 + at) % KEYS).to_string().into()),
+        ..Bytes::from("v".repeat(VALUE_BYTES)).into()
+    };
+    vec![on("t", Action::Append { records: (0..25).map(record).collect(), expect_next: None })]
 }
 
 #[test]
 fn only_a_writer_that_outruns_compaction_is_slowed() {
-    for (seed, segment_bytes, spare) in
-        [(60, SEGMENT_BYTES, 1 << 30), (61, 1 << 20, 10 * TABLE_BYTES)]
-    {
+    let small = share(0..120).map(|at| (61 + at, 1 << 20, 10 * TABLE_BYTES + at % 20 * 200_000));
+    for (seed, segment_bytes, spare) in small.chain([(60, SEGMENT_BYTES, 1 << 30)]) {
         let mut cluster = Cluster::with_table(
             WorldConfig { job: Duration::from_millis(20), segment_bytes, ..config(seed) },
             &[],
@@ -78,4 +78,35 @@ fn keys_beyond_the_map_take_one_pass_if_the_disk_has_room_for_them() {
     cluster.compact();
     cluster.holds((3..=10).chain(41..=90).chain(111..=145).chain(151..=165));
     assert_eq!(cluster.cleaning().passes, 2);
+}
+
+#[test]
+fn a_writer_that_awaits_no_answers_is_refused_before_the_disk_is_full() {
+    let config =
+        WorldConfig { job: Duration::from_millis(100), segment_bytes: 1 << 20, ..config(65) };
+    let mut cluster = Cluster::with_table(config, &[]);
+    cluster.write("other", 1, 10);
+    cluster.limit_disks(10 * TABLE_BYTES);
+    let (leader, mut sent) = (await_leader(&mut cluster.world), Vec::new());
+    for number in 0..30 * KEYS / 25 {
+        sent.extend(cluster.world.submit_all(
+            leader,
+            vec![Submit {
+                operations: new_values(number),
+                ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
+            }],
+        ));
+        cluster.write("other", 1, 10);
+    }
+    let mut refusals = Vec::from_iter(sent.into_iter().filter_map(|op| {
+        match await_answer(&mut cluster.world, op) {
+            Answer::Refused { why, .. } => Some(why),
+            Answer::Submitted(_) | Answer::Read(_) | Answer::Unknown => None,
+        }
+    }));
+    refusals.dedup();
+    assert_eq!(refusals, [SubmitError::Outrun(name("t"))]);
+    run_ms(&mut cluster.world, 60_000);
+    cluster.load(0).unwrap();
+    cluster.check("other", 1);
 }
