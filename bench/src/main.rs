@@ -157,7 +157,7 @@ enum Figure {
     CompactionCodecs,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
-    /// A small writer beside greedy neighbours, on a log of 5 GiB with 10,000 partitions; it needs root, kcat and 30 GiB
+    /// The latency of a small writer under heavy load, on a log of 5 GiB with 10,000 partitions; it needs root, kcat and 30 GiB
     Aged,
     /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
     Memory,

@@ -86,7 +86,7 @@ pub(crate) enum Part {
     Rolling,
     /// No load runs below 0.8 of the rate of the last release
     Speed,
-    /// A log of 5 GiB with 10,000 partitions keeps all records, and serves a writer beside greedy neighbours
+    /// A log of 5 GiB with 10,000 partitions keeps all records, and serves a small writer under heavy load
     Aged,
     /// Backups work in a bucket of a real server
     S3,

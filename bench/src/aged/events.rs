@@ -1,4 +1,4 @@
-//! What happens to the old cluster: a large trim, a restore, a crowd, and a rolling restart.
+//! Puts the old cluster through a large trim, a restore, 600 clients at once, and a rolling restart.
 
 use std::net::TcpStream;
 use std::sync::Barrier;

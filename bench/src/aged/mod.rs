@@ -1,6 +1,6 @@
 //! Ages a cluster, and measures what greedy neighbours and housekeeping cost a small writer and a live reader.
 //!
-//! A refused write, and a record that is lost or changed, are errors. Times are only printed, beside their targets.
+//! A refused write, and a record that is lost or changed, are errors. Times are only printed with their targets.
 
 mod events;
 mod tables;

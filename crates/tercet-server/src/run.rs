@@ -198,6 +198,7 @@ fn run_boxed(
         condition: condition_rx,
         catalog_index: Arc::default(),
         scans: Arc::default(),
+        scrapes: Arc::default(),
         history: Arc::clone(&history),
         metrics: Arc::clone(&metrics),
         sessions: Mutex::default(),

@@ -5,6 +5,7 @@ mod behind;
 mod compaction;
 mod corrupt;
 mod full;
+mod large;
 mod outages;
 mod scripts;
 mod times;

@@ -19,7 +19,7 @@ use crate::index::IndexJob;
 use crate::leader::census::CensusJob;
 use crate::leader::compactor::Pass;
 use crate::leader::expiry::ExpiryJob;
-use crate::{DEFAULT_ID, Failure, Lead, Proposal, Streams};
+use crate::{Failure, Lead, Proposal, Streams};
 
 /// The most bytes and entries that one job reads. The driver handles them in one piece.
 pub(crate) const SLICE: (u64, u64) = (2 << 20, 8192);
@@ -77,19 +77,13 @@ impl Schedule {
 #[derive(Debug)]
 struct EarlyCheckpoint {
     index: u64,
-    /// Numbers that change whenever a stream or a record is deleted.
-    deletions: (u64, u64),
+    deletions: (u64, u128),
     check_at: Duration,
 }
 
 impl EarlyCheckpoint {
     fn of(catalog: &Catalog, check_at: Duration) -> Self {
-        let (mut streams, mut records) = (catalog.next_id - 1, 0_u64);
-        for (id, stream) in catalog.by_id(0).filter(|_| !catalog.is_plain()) {
-            streams -= u64::from(id != DEFAULT_ID);
-            records = records.wrapping_add(stream.extent.cut.first_seq - 1);
-        }
-        Self { index: catalog.index(), deletions: (streams, records), check_at }
+        Self { index: catalog.index(), deletions: catalog.deletions(), check_at }
     }
 }
 

@@ -60,7 +60,9 @@ impl StreamMetrics {
                 limit: PAGE,
                 claim: claim.clone(),
             };
+            let turn = node.scrapes.lock().await;
             let page = node.view(false, deadline).await?.describe(&query)?;
+            drop(turn);
             let Some(last) = page.last() else { break };
             after = last.name.to_string();
             metrics.add(counter.describe_all(page).await);

@@ -51,6 +51,8 @@ pub struct Shared {
     pub(crate) catalog_index: Arc<AtomicU64>,
     /// Held during a scan of the catalog.
     pub(crate) scans: Arc<tokio::sync::Mutex<()>>,
+    /// Held for each page of a scrape. So a write waits for one page, however many scrapers there are.
+    pub(crate) scrapes: Arc<tokio::sync::Mutex<()>>,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
     pub(crate) metrics: Arc<Metrics>,

@@ -87,6 +87,7 @@ impl NodeHandle {
             condition: STAND_IN.subscribe(),
             catalog_index: Arc::default(),
             scans: Arc::default(),
+            scrapes: Arc::default(),
             history: Arc::new(History::new(Instant::now())),
             metrics,
             sessions: Mutex::default(),

@@ -97,6 +97,8 @@ pub struct Catalog {
     pub(crate) stream_usage: Usage,
     /// The size of all live batches. The type holds any sum that a corrupt catalog can state.
     live_bytes: u128,
+    /// The first numbers of all streams, summed.
+    first_seqs: u128,
 }
 
 impl Catalog {
@@ -117,6 +119,7 @@ impl Catalog {
             ids: SharedMap::default(),
             stream_usage: Usage::new(Table::Streams, Version::Three),
             live_bytes: 0,
+            first_seqs: 0,
             configured: SharedSet::default(),
         }
     }
@@ -201,6 +204,16 @@ impl Catalog {
         self.live_bytes.try_into().unwrap_or(u64::MAX)
     }
 
+    /// Returns numbers that change whenever a stream or a record is deleted, unless the log is plain.
+    pub(crate) fn deletions(&self) -> (u64, u128) {
+        let count = self.streams.size() as u64;
+        if self.is_plain() {
+            (0, 0)
+        } else {
+            (self.next_id - count, self.first_seqs.wrapping_sub(count.into()))
+        }
+    }
+
     /// Moves past plain entries, after which `default` holds these records. Their headers say all, so nobody
     /// has to read them.
     pub(crate) fn skip_plain(&mut self, index: u64, seqs: Range<u64>) {
@@ -208,6 +221,8 @@ impl Catalog {
         self.index = index;
         assert!(self.is_plain() && seqs.start <= seqs.end, "entry {index} is plain: {seqs:?}");
         let extent = &mut self.streams.get_mut(&DEFAULT_ID).expect("it always exists").extent;
+        self.first_seqs =
+            self.first_seqs + u128::from(seqs.start) - u128::from(extent.cut.first_seq);
         (extent.cut.first_seq, extent.next_seq) = (seqs.start, seqs.end);
     }
 

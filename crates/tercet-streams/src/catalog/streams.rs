@@ -118,6 +118,10 @@ fn live(extent: &Extent) -> u128 {
     extent.total_bytes.saturating_sub(extent.cut.dead_bytes).into()
 }
 
+fn first(extent: &Extent) -> u128 {
+    extent.cut.first_seq.into()
+}
+
 pub(super) struct StreamTable;
 
 impl StreamTable {
@@ -142,6 +146,7 @@ impl CatalogTable for StreamTable {
                     catalog.consumers.note(id, name, [None, Some(offset)]);
                 }
                 catalog.live_bytes += live(&stream.extent);
+                catalog.first_seqs += first(&stream.extent);
                 if stream.is_configured() {
                     catalog.configured.insert_mut(id);
                 }
@@ -155,6 +160,7 @@ impl CatalogTable for StreamTable {
             StreamEdit::Remove(id) => {
                 let stream = shared::replace(&mut catalog.streams, &id, None).expect(EXISTS);
                 catalog.live_bytes -= live(&stream.extent);
+                catalog.first_seqs -= first(&stream.extent);
                 catalog.configured.remove_mut(&id);
                 catalog.ids.remove_mut(&stream.name);
                 catalog.stream_usage.note(&stream.owner, version.stream_bytes(&stream), 0);
@@ -167,6 +173,7 @@ impl CatalogTable for StreamTable {
                 let own = &mut catalog.streams.get_mut(&id).expect(EXISTS).extent;
                 assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
                 catalog.live_bytes = catalog.live_bytes + live(&extent) - live(own);
+                catalog.first_seqs = catalog.first_seqs + first(&extent) - first(own);
                 StreamEdit::Extent(id, std::mem::replace(own, extent))
             }
             StreamEdit::Owner(id, new) => {
@@ -206,7 +213,7 @@ impl CatalogTable for StreamTable {
     fn check(&self, catalog: &Catalog) -> Checked {
         let Catalog { ids, streams, next_id, stream_usage, .. } = catalog;
         require(ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID), "default is missing")?;
-        let mut bytes = 0;
+        let (mut bytes, mut live_bytes, mut first_seqs) = (0, 0, 0);
         for (id, stream) in streams {
             require(ids.get(&stream.name) == Some(id) && id < next_id, "an id is not unique")?;
             require(stream.extent.is_sound(), "a stream begins after its end")?;
@@ -215,11 +222,12 @@ impl CatalogTable for StreamTable {
                 "its settings are not listed",
             )?;
             bytes += catalog.version().stream_bytes(stream);
+            live_bytes += live(&stream.extent);
+            first_seqs += first(&stream.extent);
         }
-        let live_bytes = streams.values().map(|it| live(&it.extent)).sum();
         require(
-            (ids.size(), stream_usage.bytes(), catalog.live_bytes)
-                == (streams.size(), bytes, live_bytes),
+            (ids.size(), stream_usage.bytes(), catalog.live_bytes, catalog.first_seqs)
+                == (streams.size(), bytes, live_bytes, first_seqs),
             "its size is miscounted",
         )
     }

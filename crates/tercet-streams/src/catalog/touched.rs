@@ -3,13 +3,13 @@
 use super::transactions::TransactionEdit;
 use super::{Edit, RowEdit, StreamEdit};
 
-/// With more ids than this, a look at all streams costs little more.
+/// The most ids that are listed. Beyond that, the readers of all streams are checked.
 const IDS_MAX: usize = 8192;
 
 /// The result of [`Streams::take_touched`](crate::Streams::take_touched).
 #[derive(Debug)]
 pub enum Touched {
-    /// Those with these ids, which may repeat.
+    /// The streams with these ids. An id may occur several times.
     Only(Vec<u64>),
     /// Any stream.
     All,

@@ -237,7 +237,7 @@ impl Cleaner {
         let least = view.count_with(step_bytes(view));
         let secured = view.count_with_head(view.count_up_to(self.secured));
         let ready = if secured < least { 0 } else { secured };
-        // An operator waits, so a member that stands still gets less time.
+        // An operator waits for `tercet clean`, so a stalled member gets a shorter timeout.
         let is_hurried =
             self.wanted >= view.log.first_index() && !self.awaits_member(view, self.secured);
         let count = if is_hurried { ready } else { wait.limit(view, ready) };

@@ -25,6 +25,8 @@ use crate::{DEFAULT_ID, Retention};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The most streams that one entry trims.
 const STREAMS_MAX: usize = 512;
+/// The most streams that one tick looks at.
+const SCANNED_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct Expiry<F> {
@@ -52,6 +54,7 @@ impl<F: DiskFile> Expiry<F> {
     pub(crate) fn plan(&mut self, view: &View<'_>, index: Option<&Index<F>>) {
         let (catalog, node) = (view.catalog, &view.node);
         if node.now < self.check_at
+            || matches!(self.stage, Stage::Searching(_))
             || matches!(self.stage, Stage::Applying(at) if at > catalog.index())
         {
             return;
@@ -59,7 +62,8 @@ impl<F: DiskFile> Expiry<F> {
         // As in a plain log, a limit of size keeps the newest segment.
         let bytes = node.retention.bytes.map(|bytes| bytes.max(view.sizes.segment));
         let of_default = Retention { bytes, ..node.retention };
-        let searches = catalog.by_id(self.next_id).filter_map(|(id, stream)| {
+        let mut streams = catalog.by_id(self.next_id);
+        let searches = streams.by_ref().take(SCANNED_MAX).filter_map(|(id, stream)| {
             let (retention, base) = (stream.extent.retention, stream.base());
             let limits = if id == DEFAULT_ID { of_default } else { retention };
             // The base goes first. The next round sees whether a part of the tail must follow.
@@ -90,8 +94,8 @@ impl<F: DiskFile> Expiry<F> {
             })
         });
         let searches: Vec<_> = searches.take(STREAMS_MAX).collect();
-        (self.next_id, self.check_at) = match searches.get(STREAMS_MAX - 1) {
-            Some(last) => (last.subject.id + 1, node.now),
+        (self.next_id, self.check_at) = match streams.next() {
+            Some((id, _)) => (id, node.now),
             None => (0, node.now + INTERVAL),
         };
         self.stage = match searches.is_empty() {
@@ -102,6 +106,10 @@ impl<F: DiskFile> Expiry<F> {
 
     pub(crate) const fn take_job(&mut self) -> Option<ExpiryJob<F>> {
         if let Stage::Searching(job) = &mut self.stage { job.take() } else { None }
+    }
+
+    pub(crate) fn end_job(&mut self) {
+        self.stage = Stage::Idle;
     }
 
     /// Adds the cuts that a job has found to the draft of the next entry.

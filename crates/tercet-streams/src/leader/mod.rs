@@ -317,6 +317,7 @@ impl<F: DiskFile> Streams<F> {
         lead: &Lead,
         job: ExpiryJob<F>,
     ) -> Option<Proposal> {
+        self.leader.as_mut()?.expiry.end_job();
         if job.cuts.is_empty() || !self.catch_up(wal, lead).ok()? {
             return None;
         }

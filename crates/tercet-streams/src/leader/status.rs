@@ -1,5 +1,6 @@
-//! What a node reports of cleaning and compaction.
+//! The figures of cleaning and compaction for the status and the metrics of a node.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tercet_wal::{Disk, DiskFile, Wal};
@@ -130,6 +131,19 @@ impl<F: DiskFile> Streams<F> {
     pub fn partly_deleted(&self) -> impl Iterator<Item = (&Name, u64)> {
         let spans = self.leader.iter().flat_map(|it| it.cleaner.partly_deleted.values());
         let live = spans.filter(|span| self.catalog.is_live(span));
-        live.filter_map(|span| Some((&self.catalog.owner_of(span.stream)?.name, span.next_seq())))
+        // A base does not know its owner, so the owners are collected once.
+        let mut owners = None;
+        let by_base = || {
+            BTreeMap::from_iter(
+                self.catalog.configured().filter_map(|(_, it)| Some((it.base()?.id, it))),
+            )
+        };
+        live.filter_map(move |span| {
+            let mut stream = self.catalog.get(span.stream)?;
+            if stream.name.is_internal() {
+                stream = owners.get_or_insert_with(by_base).get(&span.stream)?;
+            }
+            Some((&stream.name, span.next_seq()))
+        })
     }
 }

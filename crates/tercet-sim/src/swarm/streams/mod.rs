@@ -50,7 +50,7 @@ const COMPACTION_RESTS: Duration = Duration::from_mins(2);
 const SEGMENT_BYTES: u64 = 140 << 10;
 /// The size of the records that fill a disk.
 const FILLER_BYTES: u64 = 30_000;
-/// So many commits would use up the reserve of a full disk.
+/// A number of commits that would use up the reserve of a full disk, if all were taken.
 const COMMITS_MAX: u32 = 3_000;
 /// The number of segments that a clean log may have beyond its live bytes and the reserve.
 const SPARE_SEGMENTS: u64 = 3;

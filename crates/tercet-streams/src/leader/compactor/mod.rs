@@ -24,7 +24,7 @@ mod pass;
 mod spill;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tercet_wal::DiskFile;
@@ -50,6 +50,8 @@ use crate::{Name, ReadError, TrimTo};
 const ENTRY_BYTES: u64 = 256 << 10;
 /// The time between two searches for a stream that is due, and what each compacted stream adds to it.
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_micros(50));
+/// So many streams after that of the last pass are tried before all are searched.
+const NEAR_STREAMS: usize = 256;
 /// The shortest rest of a stream after its pass.
 const REST_MIN: Duration = Duration::from_millis(250);
 /// A stream rests for so many times the duration of its pass: after one that failed, and before one that only
@@ -171,31 +173,7 @@ impl<F: DiskFile> Compactor<F> {
         {
             return true;
         }
-        let mut search_at = node.now + INTERVAL.0;
-        let due = due::compacted(catalog).filter_map(|(id, settings)| {
-            search_at += INTERVAL.1;
-            let stream = catalog.get(id)?;
-            let subject = Subject::of(catalog, (id, stream), settings);
-            let cause = subject.cause(stream.compacted().wanted_seq, node.log_ms)?;
-            Some((id, (subject, cause)))
-        });
-        let due: BTreeMap<_, _> = due.collect();
-        (self.stage, self.has_streams) =
-            (Stage::Idle(search_at), search_at > node.now + INTERVAL.0);
-        // An obstacle is reported for as long as its stream is due.
-        self.rests.retain(|id, rest| match rest.obstacle {
-            Some(_) => due.contains_key(id),
-            None => rest.until > node.now,
-        });
-        let may_begin = |(subject, (cause, _)): &&(Subject<'_>, (Cause, u64))| {
-            let rest = self.rests.get(&subject.id);
-            rest.is_none_or(|rest| rest.until <= node.now || *cause > rest.cause)
-                && catalog.get(subject.id).is_some_and(|it| it.compacted().next.is_none())
-                // With a gap, the search for the young records could miss some.
-                && (subject.settings.min_lag.is_zero() || index.is_complete())
-        };
-        let in_turn = due.range(self.last_id + 1..).chain(due.range(..=self.last_id));
-        let Some((subject, (_, bytes_min))) = in_turn.map(|(_, it)| it).find(may_begin) else {
+        let Some((subject, bytes_min)) = &self.next_due(catalog, index) else {
             let lacks_room = |rest: &Rest| matches!(rest.obstacle, Some(Obstacle::Disk(_)));
             return view.sizes.is_tight() && self.rests.values().any(lacks_room);
         };
@@ -225,6 +203,48 @@ impl<F: DiskFile> Compactor<F> {
         self.pace = Pace::default();
         (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
         true
+    }
+
+    /// Returns the stream whose pass is next, and the size that it needs of the tail.
+    fn next_due<'a>(
+        &mut self,
+        catalog: &'a Catalog,
+        index: &Index<F>,
+    ) -> Option<(Subject<'a>, u64)> {
+        let NodeView { now, log_ms, .. } = self.node;
+        let if_due = |(id, settings)| {
+            let stream = catalog.get(id)?;
+            let subject = Subject::of(catalog, (id, stream), settings);
+            let cause = subject.cause(stream.compacted().wanted_seq, log_ms)?;
+            Some((subject, cause))
+        };
+        let may_begin = |(subject, (cause, _)): &(Subject<'_>, (Cause, u64))| {
+            let rest = self.rests.get(&subject.id);
+            rest.is_none_or(|rest| rest.until <= now || *cause > rest.cause)
+                && catalog.get(subject.id).is_some_and(|it| it.compacted().next.is_none())
+                // With a gap, the search for the young records could miss some.
+                && (subject.settings.min_lag.is_zero() || index.is_complete())
+        };
+        // If thousands are due, a search of all before each pass would keep the driver busy.
+        let near =
+            catalog.by_id(self.last_id + 1).take(if self.has_streams { NEAR_STREAMS } else { 0 });
+        let near = near.filter(|(_, it)| !it.name.is_internal());
+        let mut found =
+            near.filter_map(|(id, it)| if_due((id, catalog.compaction_of(it)?))).find(may_begin);
+        if found.is_none() {
+            let (mut count, mut due) = (0, BTreeSet::new());
+            let all = due::compacted(catalog).inspect(|_| count += 1).filter_map(if_due);
+            let ready = all.inspect(|(it, _)| _ = due.insert(it.id)).filter(may_begin);
+            found = ready.min_by_key(|(it, _)| (it.id <= self.last_id, it.id));
+            (self.stage, self.has_streams) =
+                (Stage::Idle(now + INTERVAL.0 + INTERVAL.1 * count), count > 0);
+            // An obstacle is reported for as long as its stream is due.
+            self.rests.retain(|id, rest| match rest.obstacle {
+                Some(_) => due.contains(id),
+                None => rest.until > now,
+            });
+        }
+        found.map(|(subject, (_, bytes_min))| (subject, bytes_min))
     }
 
     /// Returns the pass for a job, and the first number of its stream, unless it pauses or waits for its last entry.
