@@ -14,7 +14,9 @@ pub use encoding::{
 };
 pub use lines::{LineError, Lines};
 pub use time::{Time, interpret_time, parse_time, show_time, suspect_age_millis, suspect_millis};
-pub use units::{parse_duration, parse_size, show_duration, show_size, suspect_size};
+pub use units::{
+    parse_duration, parse_size, show_binary_size, show_duration, show_size, suspect_size,
+};
 pub use visible::{shortened, visible, visible_json, visible_lines};
 
 /// The configuration of the property tests: quick, and the same in every run.

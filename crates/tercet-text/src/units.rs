@@ -111,9 +111,17 @@ pub fn show_duration(duration: Duration) -> String {
 
 /// Returns a size for people, such as `1.5 GiB`.
 pub fn show_size(bytes: u64) -> String {
-    let size = ByteSize(bytes).display();
     let is_decimal = bytes.is_multiple_of(1000) && !bytes.is_multiple_of(1 << 20);
-    if is_decimal { size.si() } else { size.iec() }.to_string().replace(".0 ", " ")
+    if is_decimal {
+        ByteSize(bytes).display().si().to_string().replace(".0 ", " ")
+    } else {
+        show_binary_size(bytes)
+    }
+}
+
+/// Returns a measured size for people. It is never decimal, so that several can be compared.
+pub fn show_binary_size(bytes: u64) -> String {
+    ByteSize(bytes).display().iec().to_string().replace(".0 ", " ")
 }
 
 #[cfg(test)]

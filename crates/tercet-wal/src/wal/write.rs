@@ -150,6 +150,13 @@ impl<D: Disk> Wal<D> {
         self.segments.last().expect("a log has a segment")
     }
 
+    /// Returns whether the newest segment must end early, so that it can be deleted.
+    fn must_seal(&self) -> bool {
+        self.segments.last().is_some_and(|last| {
+            (last.last_before + 1..=self.last_on_disk).contains(&self.seal_after)
+        })
+    }
+
     /// Returns whether the newest segment has room for what is staged.
     fn fits_staged(&self) -> bool {
         let mut staged = self.tail.range(self.tail.len() - self.staged_count..);
@@ -161,12 +168,9 @@ impl<D: Disk> Wal<D> {
             VOTES_RESERVE
         };
         let need = space(self.staged_count, self.staged_bytes) + reserve;
-        let is_open = |last: &Segment<D::File>| {
-            self.is_last_segment
-                || !(last.last_before + 1..=self.last_on_disk).contains(&self.seal_after)
-        };
         self.staged_head.is_none()
-            && self.segments.last().is_some_and(|last| last.room() >= need && is_open(last))
+            && self.segments.last().is_some_and(|last| last.room() >= need)
+            && (self.is_last_segment || !self.must_seal())
     }
 
     /// Returns whether `count` more entries of together `bytes` can be written although the disk is
@@ -275,7 +279,11 @@ impl<D: Disk> Wal<D> {
         let need = if self.staged { space(self.staged_count, self.staged_bytes) } else { 0 };
         let bytes_min = self.smallest_segment(need);
         // A whole segment could take the reserve, without which a full disk cannot be trimmed.
-        let (whole, spare) = (self.options.segment_bytes, self.spare_bytes());
+        let (mut whole, spare) = (self.options.segment_bytes, self.spare_bytes());
+        if self.must_seal() && !self.is_next_prepared {
+            // Writes wait while the file is filled with zeros.
+            whole = whole.min(4 * SMALL_SEGMENT_BYTES);
+        }
         let bytes =
             if self.is_next_prepared || whole <= spare { whole } else { spare / 2 / BLOCK * BLOCK };
         let mut header = SegmentHeader {

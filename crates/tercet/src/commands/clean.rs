@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tercet_client::explain::{HEALTHY, Report, explain};
 use tercet_client::{Client, Reason, v1};
-use tercet_text::show_size;
+use tercet_text::show_binary_size;
 
 use super::status::leader_of;
 use super::token::operator_client;
@@ -64,15 +64,16 @@ pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
     let reports = client.statuses_of_members().await;
     let leader =
         leader_of(&reports).ok_or_else(|| Failure::new(3, "no node leads: see tercet explain"))?;
-    let node = |member: &v1::Member| {
-        let report =
-            reports.iter().find(|(_, it)| it.as_ref().is_ok_and(|it| it.node == member.id));
-        let client =
-            report.and_then(|(address, _)| Client::with_access([address], client.access()).ok());
-        Node { id: member.id, client, answer: None }
-    };
+    let node = |member: &v1::Member| Node { id: member.id, client: None, answer: None };
     let mut nodes = Vec::from_iter(leader.members.iter().filter(|_| index > 0).map(node));
-    let partly_deleted = follow(&client, &mut nodes, index).await?;
+    connect(&client, &mut nodes, &reports);
+    let mut partly_deleted = follow(&client, &mut nodes, index).await?;
+    // A node that was down at first may be back.
+    if nodes.iter().any(|it| it.client.is_none())
+        && connect(&client, &mut nodes, &client.statuses_of_members().await)
+    {
+        partly_deleted.extend(follow(&client, &mut nodes, index).await?);
+    }
     let left =
         Vec::from_iter(nodes.iter().filter(|it| !it.is_done()).map(|it| format!("n{}", it.id)));
     if !left.is_empty() {
@@ -88,8 +89,8 @@ pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
         _ if index == 0 => "no record was ever deleted".to_owned(),
         Some(after) => format!(
             "all nodes have cleaned their logs, from {} to {}",
-            show_size(before),
-            show_size(after)
+            show_binary_size(before),
+            show_binary_size(after)
         ),
         None => "all nodes have cleaned their logs".to_owned(),
     };
@@ -102,6 +103,18 @@ pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
         json!({ "bytes_before": before, "bytes": after, "partly_deleted": partly_deleted });
     output::line(if json { object.to_string() } else { text })?;
     Ok(0)
+}
+
+/// Gives a client to each node that has none, and has sent a report. Returns whether there was such a node.
+fn connect(client: &Client, nodes: &mut [Node], reports: &[Report]) -> bool {
+    let mut has_found = false;
+    for node in nodes.iter_mut().filter(|it| it.client.is_none()) {
+        let report = reports.iter().find(|(_, it)| it.as_ref().is_ok_and(|it| it.node == node.id));
+        node.client =
+            report.and_then(|(address, _)| Client::with_access([address], client.access()).ok());
+        has_found |= node.client.is_some();
+    }
+    has_found
 }
 
 /// Asks the nodes until those that answer are done, or make no progress. Returns the streams that begin inside a batch.
@@ -156,7 +169,7 @@ pub(super) fn describe(reports: &[Report]) -> Option<String> {
             (status.space?, status.free_bytes?);
         let is_shown = status.node == first.node || free < reserved_bytes;
         let [live, dead, free, reserved] =
-            [live_bytes, dead_bytes, free, reserved_bytes].map(show_size);
+            [live_bytes, dead_bytes, free, reserved_bytes].map(show_binary_size);
         is_shown.then(|| {
             format!(
                 "disk of n{}: {live} live, {dead} dead; {free} free, {reserved} reserved\n",
@@ -169,7 +182,7 @@ pub(super) fn describe(reports: &[Report]) -> Option<String> {
         true => "cleaning is due, and frees dead bytes as far as it can".to_owned(),
         false => format!(
             "dead bytes go when they exceed {}, or now with `tercet clean`",
-            show_size(dead_bytes_max)
+            show_binary_size(dead_bytes_max)
         ),
     };
     Some(known.filter_map(line).chain([when]).collect())
