@@ -123,7 +123,7 @@ pub enum SubmitError {
     /// The leader's disk is full, or so many others are that no majority has space. Nothing was
     /// appended.
     DiskFull,
-    /// This stream grows faster than it is compacted, and would fill the disks. Nothing was appended. Retry later.
+    /// This stream grows faster than it is compacted or cleaned, and would fill the disks. Nothing was appended. Retry later.
     Outrun(tercet_streams::Name),
     /// Some entries of this node's log are corrupt and are being fetched from the others. One of
     /// them may hold this request. This attempt appended nothing.

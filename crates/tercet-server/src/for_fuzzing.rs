@@ -309,13 +309,13 @@ pub fn peer_hello_reply() -> Vec<u8> {
 /// Returns the frame of a message.
 pub fn peer_frame(message: &PeerMessage) -> Vec<u8> {
     let mut pieces = Vec::new();
-    wire::encode(message, &mut pieces);
+    wire::encode(message, None, &mut pieces);
     pieces.concat()
 }
 
 /// Appends the frame of a message to `pieces`, as a link writes it. Long entries are not copied.
 pub fn encode_peer(message: &PeerMessage, pieces: &mut Vec<Bytes>) {
-    wire::encode(message, pieces);
+    wire::encode(message, None, pieces);
 }
 
 /// Decodes the messages in a sequence of whole frames, as a link does.
@@ -328,7 +328,7 @@ pub fn decode_peer(bytes: &[u8]) -> Result<Vec<PeerMessage>, String> {
     loop {
         let next = reader.next().now_or_never().expect("bytes in memory never have to be awaited");
         let Some(frame) = next.map_err(|error| error.to_string())? else { return Ok(messages) };
-        messages.push(wire::decode(frame).map_err(|error| error.to_string())?);
+        messages.push(wire::decode(frame).map_err(|error| error.to_string())?.0);
     }
 }
 
@@ -357,7 +357,7 @@ pub fn peer_forwards() -> [Vec<u8>; 2] {
 pub fn accept(bytes: &[u8]) -> Connection {
     let (arrived, event) = runtime().block_on(link::receive_bytes(bytes, &local(1)));
     let said = |arrived: link::ReceivedMessage| match arrived.body {
-        LinkBody::Replica(message) => Some(Said::Message(message)),
+        LinkBody::Replica(message, _) => Some(Said::Message(message)),
         LinkBody::Forward(frame) => Some(Said::Forward(if frame.kind == Kind::Forward {
             forward::decode_submit(frame.message).map(drop)
         } else {

@@ -776,7 +776,11 @@ impl World {
             self.call(from, to);
         }
         let (now, home) = (self.local(to), self.home_of_sender(from, &message));
-        self.with_replica(to, |replica| replica.receive(now, from, &home, message));
+        let spare_bytes = self.replica(from).and_then(Replica::spare_bytes);
+        self.with_replica(to, |replica| {
+            replica.note_peer_space(from, spare_bytes);
+            replica.receive(now, from, &home, message)
+        });
     }
 
     /// Passes an input to a running node's replica, and carries out the effects.

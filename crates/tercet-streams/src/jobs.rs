@@ -29,8 +29,11 @@ const BACKOFF: Duration = Duration::from_secs(1);
 const DELETION_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_mins(1));
 
-/// The kinds of jobs, in the order of their turns.
-const TURNS: [Turn; 7] = [
+/// The kinds of jobs, in the order of their turns. The catalog has several, because all readers wait for it.
+const TURNS: [Turn; 10] = [
+    Turn::Load(Purpose::Catalog),
+    Turn::Load(Purpose::Catalog),
+    Turn::Load(Purpose::Catalog),
     Turn::Load(Purpose::Catalog),
     Turn::Index,
     Turn::Load(Purpose::Gap),
@@ -217,17 +220,19 @@ impl<F: DiskFile> Streams<F> {
             Work::Load { purpose, read, .. } => {
                 let entries = read?;
                 entries.iter().try_for_each(check_kind)?;
+                let bytes = entries.iter().map(|it| it.frame.len() as u64).sum();
                 match (purpose, &mut self.leader) {
-                    (Purpose::Catalog, _) => self.take(wal, &entries)?,
+                    (Purpose::Catalog, leader) => {
+                        leader.iter_mut().for_each(|it| it.throttle.note_catalog(bytes));
+                        self.take(wal, &entries)?;
+                    }
                     (Purpose::Gap, _) => {
                         for (entry, place) in entries.iter().zip(places_of(wal, &entries)?) {
                             self.index.fill(entry, place, wal.segment_bytes());
                         }
                     }
                     (Purpose::Cleaning, Some(leader)) => {
-                        leader
-                            .throttle
-                            .note_cleaning(entries.iter().map(|it| it.frame.len() as u64).sum());
+                        leader.throttle.note_cleaning(bytes);
                         return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), &entries));
                     }
                     (Purpose::Cleaning, None) => {}

@@ -72,6 +72,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn maintain(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
         self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
         self.stamp_quiet_log(host)?;
+        self.streams.note_spare_of_followers(&self.wal, self.spare_of_followers());
         let ticked =
             self.streams.tick(&self.wal, elapsed(host.now), self.lead(), self.space.is_full());
         let warning =

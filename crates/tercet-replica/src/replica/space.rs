@@ -16,7 +16,7 @@ use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Term, Time};
 use tercet_streams::format::has_new_records;
 use tercet_wal::{Disk, Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE, Room};
 
-use super::{Host, Log, Replica};
+use super::{Host, Log, Phase, Replica};
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
@@ -42,6 +42,8 @@ pub(super) struct Space {
     refused: Option<Retry>,
     /// The full peers, each with the base of the last head that it was offered.
     peers: BTreeMap<NodeId, Index>,
+    /// The free space of each peer above its reserve, if its last message has stated that.
+    spare_bytes: BTreeMap<NodeId, Option<u64>>,
     /// Whether the profile is the modern one. A leader of the paper does not hand over.
     is_modern: bool,
     transfer_at: Time,
@@ -152,6 +154,19 @@ impl<D: Disk> Log<D> {
         self.raft.responsive_voters().iter().filter(has_space).collect()
     }
 
+    /// On a leader, returns the spare bytes of the fullest follower that commits cannot do without.
+    pub(super) fn spare_of_followers(&self) -> Option<u64> {
+        let voters = self.lead().map(|_| self.raft.responsive_voters())?;
+        let spare = |node| self.space.spare_bytes.get(&node).copied().flatten();
+        let with_more =
+            |bytes| voters.iter().filter(|it| spare(*it).is_none_or(|own| own > bytes)).collect();
+        voters
+            .iter()
+            .filter_map(spare)
+            .filter(|bytes| !self.raft.table().is_majority(with_more(*bytes)))
+            .min()
+    }
+
     fn has_majority_with_space(&self) -> bool {
         self.raft.table().is_majority(self.voters_with_space())
     }
@@ -239,6 +254,18 @@ impl<D: Disk> Replica<D> {
     /// Returns the free space of the disk in bytes, if it is known.
     pub fn free_bytes(&self) -> Option<u64> {
         self.log()?.wal.free_bytes()
+    }
+
+    /// Returns the free space above the reserve of the configuration. Send it with each message.
+    pub fn spare_bytes(&self) -> Option<u64> {
+        self.free_bytes().and(self.log()).map(|log| log.wal.spare_bytes())
+    }
+
+    /// Records a peer's [`Self::spare_bytes`]. A leader then slows writers before the disks of its followers are full.
+    pub fn note_peer_space(&mut self, peer: NodeId, spare_bytes: Option<u64>) {
+        if let Phase::Running(log) = &mut self.phase {
+            log.space.spare_bytes.insert(peer, spare_bytes);
+        }
     }
 
     /// Returns the number of the log's segments.

@@ -65,15 +65,7 @@ impl Driver<'_> {
         // A node that is behind does not know what the streams hold.
         let or = if self.catching_up().is_some() { String::new() } else { or_delete(&cleaning) };
         let mib = reserve.div_ceil(1 << 20);
-        // A peer says that its disk is full, but not how much it lacks.
-        let more = if self.replica.alarms().disk_full {
-            ""
-        } else {
-            ". A full node may need more: tercet explain has its own figure"
-        };
-        format!(
-            "Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}{more}"
-        )
+        format!("Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}")
     }
 
     /// Says which disks are full, as far as this node knows.
@@ -153,8 +145,8 @@ impl Driver<'_> {
             }
             SubmitError::Outrun(stream) => {
                 let why = format!(
-                    "the stream {stream} grows faster than it is compacted, and would fill the disk: write \
-                     more slowly, or make space (see tercet explain)"
+                    "the stream {stream} grows faster than it is compacted or cleaned, and would fill the disk: write \
+                     more slowly, end its open transactions, or make space (see tercet explain)"
                 );
                 let mut error = ApiError::new(Reason::Overloaded, why);
                 error.retry_after_ms = Some(250);

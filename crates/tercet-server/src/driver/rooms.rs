@@ -21,9 +21,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The age from which a transaction that holds readers back is named, in milliseconds.
 const LONG_TRANSACTION_MS: u64 = 10_000;
 
-/// When a refusal of each table was logged last.
+/// The times at which refusals were last logged.
 #[derive(Default, Debug)]
-pub(super) struct RoomRefusals([Option<Instant>; 4]);
+pub(super) struct RoomRefusals {
+    by_table: [Option<Instant>; 4],
+    by_throttle: Option<Instant>,
+}
 
 /// Says how full a table is, who fills it, and what frees it.
 fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String {
@@ -105,7 +108,7 @@ impl Driver<'_> {
                 String::new()
             };
             format!(
-                "the writers of {stream}{others} are slowed until compaction and cleaning catch up"
+                "the writers of {stream}{others} are slowed until indexing, compaction and cleaning catch up"
             )
         });
         full.map(|room| describe(&room, self.replica.versions().cluster))
@@ -128,8 +131,17 @@ impl Driver<'_> {
         }
     }
 
-    /// Logs that a full table has refused a request. Kafka's responses cannot carry the cause.
+    /// Logs that a full table or the throttle has refused a request. Kafka's responses cannot carry the cause.
     pub(super) fn log_lack_of_room(&mut self, error: &SubmitError) {
+        if matches!(error, SubmitError::Outrun(_))
+            && self.room_refusals.by_throttle.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
+        {
+            self.room_refusals.by_throttle = Some(Instant::now());
+            self.warn(format!(
+                "records are refused, because {}",
+                self.submit_error(error.clone()).message
+            ));
+        }
         let SubmitError::Stream(StreamError { why, .. }) = error else { return };
         let table = [
             (StreamRefusal::TooManyStreams, Table::Streams),
@@ -140,7 +152,7 @@ impl Driver<'_> {
         let Some((_, table)) = table.into_iter().find(|(refusal, _)| refusal == why) else {
             return;
         };
-        let logged = &mut self.room_refusals.0[table as usize];
+        let logged = &mut self.room_refusals.by_table[table as usize];
         if logged.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             return;
         }

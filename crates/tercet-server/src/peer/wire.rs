@@ -105,6 +105,9 @@ struct WireRaft {
     version: u32,
     #[prost(uint32, tag = "20")]
     version_max: u32,
+    /// The sender's free space above its reserve. Programs before 0.4.0 neither set nor read it.
+    #[prost(uint64, optional, tag = "21")]
+    spare_bytes: Option<u64>,
 }
 
 /// The generation of a cluster.
@@ -548,7 +551,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
 }
 
 /// Appends the pieces of a message's frame to `out`.
-pub(crate) fn encode(message: &PeerMessage, out: &mut Vec<Bytes>) {
+pub(crate) fn encode(message: &PeerMessage, spare_bytes: Option<u64>, out: &mut Vec<Bytes>) {
     match message {
         PeerMessage::Form { incarnation, message } => {
             frame::encode(Kind::Form, &form_to_wire(*incarnation, message), &[], out);
@@ -558,6 +561,7 @@ pub(crate) fn encode(message: &PeerMessage, out: &mut Vec<Bytes>) {
             let wire = WireRaft {
                 cluster_id: id_bytes(*cluster_id),
                 is_full: *is_full,
+                spare_bytes,
                 version: versions.cluster,
                 version_max: versions.program,
                 ..raft_to_wire(envelope)
@@ -567,11 +571,11 @@ pub(crate) fn encode(message: &PeerMessage, out: &mut Vec<Bytes>) {
     }
 }
 
-/// Decodes the message in a frame and verifies every entry.
-pub(crate) fn decode(frame: Frame) -> Result<PeerMessage, WireError> {
+/// Decodes the message in a frame and verifies every entry. Also returns the sender's spare bytes.
+pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<u64>), WireError> {
     let unreadable = |error: prost::DecodeError| bad(error.to_string());
     match frame.kind {
-        Kind::Form => form_of(&WireForm::decode(frame.message).map_err(unreadable)?),
+        Kind::Form => Ok((form_of(&WireForm::decode(frame.message).map_err(unreadable)?)?, None)),
         Kind::Raft => {
             let wire = WireRaft::decode(frame.message).map_err(unreadable)?;
             let mut rest = frame.entries;
@@ -582,7 +586,7 @@ pub(crate) fn decode(frame: Frame) -> Result<PeerMessage, WireError> {
                 entries.push(entry);
             }
             let cluster_id = id_of(&wire.cluster_id)?;
-            Ok(PeerMessage::Raft {
+            let message = PeerMessage::Raft {
                 cluster_id,
                 is_full: wire.is_full,
                 versions: Versions {
@@ -591,7 +595,8 @@ pub(crate) fn decode(frame: Frame) -> Result<PeerMessage, WireError> {
                 },
                 envelope: raft_of(&wire, &entries)?,
                 entries,
-            })
+            };
+            Ok((message, wire.spare_bytes))
         }
         Kind::Hello
         | Kind::HelloReply
@@ -616,12 +621,14 @@ mod tests {
 
     fn through_the_wire(message: &PeerMessage) -> PeerMessage {
         let mut out = Vec::new();
-        encode(message, &mut out);
+        encode(message, Some(0), &mut out);
         let bytes = out.concat();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut reader = frame::FrameReader::new(&bytes[..], 1 << 20);
         let frame = runtime.block_on(reader.next()).unwrap().unwrap();
-        decode(frame).unwrap()
+        let (decoded, spare_bytes) = decode(frame).unwrap();
+        assert_eq!(spare_bytes, matches!(message, PeerMessage::Raft { .. }).then_some(0));
+        decoded
     }
 
     #[test]
@@ -732,7 +739,7 @@ mod tests {
                 entries: Vec::new(),
             };
             let mut out = Vec::new();
-            encode(&without, &mut out);
+            encode(&without, None, &mut out);
             let bytes = out.concat();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             let mut reader = frame::FrameReader::new(&bytes[..], 1 << 20);

@@ -186,13 +186,16 @@ fn a_pass_on_a_nearly_full_disk_goes_on_in_a_new_segment() {
 fn a_pass_frees_the_disks_that_its_tail_has_filled() {
     let mut cluster = Cluster::with_table(config(44), &[(Compaction::MIN_LAG, "100000000")]);
     cluster.limit_disks(8 << 20);
-    assert_eq!((0..500).find_map(|_| cluster.set(0..10).err()), Some(SubmitError::DiskFull));
-    cluster.settle();
+    assert_eq!(
+        (0..500).find_map(|_| cluster.set(0..10).err()),
+        Some(SubmitError::Outrun(name("t")))
+    );
+    cluster.fill("other");
     let no_lag = vec![(Compaction::MIN_LAG.to_owned(), None)];
     cluster.ask(vec![on("t", Action::Settings(no_lag))]).unwrap();
     cluster.settle();
     assert_eq!(cluster.table().records(), 10);
-    cluster.set(0..500).unwrap();
+    cluster.set(0..100).unwrap();
 }
 
 /// The survivor is a follower, and the others are lost at some entry of a pass.

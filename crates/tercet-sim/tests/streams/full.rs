@@ -54,7 +54,7 @@ impl Cluster {
         self.written.insert("small".to_owned(), vec![value; 100 * requests]);
     }
 
-    fn fill(&mut self, stream: &str) {
+    pub(super) fn fill(&mut self, stream: &str) {
         for _ in 0..2 {
             let refused = (0..2_000).find_map(|_| self.try_write(stream, LARGE).err());
             assert_eq!(refused, Some(SubmitError::DiskFull));
@@ -270,4 +270,17 @@ fn a_deletion_works_however_long_consumers_have_committed() {
         cluster.settle();
         cluster.check("kept", 1);
     }
+}
+
+#[test]
+fn a_leader_with_a_large_disk_knows_how_much_its_followers_lack() {
+    let mut cluster = Cluster::new(config(74));
+    cluster.write("large", 600, LARGE);
+    cluster.limit_followers(300 << 10, false);
+    cluster.fill("large");
+    let remedy = |id| cluster.world.replica(id).unwrap().cleaning().remedy_counted_bytes;
+    let mut remedies = Vec::from_iter(cluster.world.node_ids().into_iter().map(remedy));
+    remedies.sort_unstable();
+    assert!(remedies[0] > remedies[2] / 10 * 9, "{remedies:?}");
+    cluster.cure("large", remedies[0]);
 }

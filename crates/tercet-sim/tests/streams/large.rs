@@ -1,4 +1,4 @@
-//! The work that is spread over several turns, because it grows with the catalog.
+//! Work that the driver spreads over several turns, or leaves to jobs.
 
 use super::*;
 
@@ -45,4 +45,29 @@ fn a_trim_counts_from_its_answer_on_though_the_files_change_later() {
     assert!(matches!(await_answer(&mut cluster.world, op), Answer::Submitted(_)));
     let replica = cluster.world.replica(leader).unwrap();
     assert_eq!((replica.has_any_trim(), replica.raft().unwrap().base().index.0), (true, 0));
+}
+
+#[test]
+fn a_writer_that_outruns_the_catalog_is_slowed() {
+    let config = WorldConfig {
+        job: Duration::from_millis(200),
+        segment_bytes: 4 << 20,
+        tail_bytes: 4 << 10,
+        ..WorldConfig::new(3, 82)
+    };
+    let mut cluster = Cluster::new(config);
+    cluster.write("heavy", 1, 10);
+    let (leader, value) = (await_leader(&mut cluster.world), Bytes::from(vec![b'x'; 512 << 10]));
+    let mut lags = Vec::new();
+    for _ in 0..50 {
+        let heavy = || tercet_replica::Request::of([append("heavy", value.clone(), None)]);
+        cluster.run_all([heavy(), heavy()]);
+        let begun = cluster.world.now();
+        cluster.write("small", 1, 10);
+        assert!(cluster.world.now().since(begun) < Duration::from_millis(50));
+        let replica = cluster.world.replica(leader).unwrap();
+        lags.push(replica.applied_index() - replica.catalog_index());
+    }
+    // Three entries have one MiB.
+    assert!((3 * 16..3 * 28).contains(lags.iter().max().unwrap()), "{lags:?}");
 }

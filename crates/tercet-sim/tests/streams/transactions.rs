@@ -11,7 +11,7 @@ const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
 
 /// A transactional producer.
 #[derive(Clone, Copy)]
-struct Producer(&'static str, ProducerEpoch);
+pub(super) struct Producer(&'static str, ProducerEpoch);
 
 fn step(id: &str, step: TransactionStep) -> Request {
     Request::new(Command::Transaction(TransactionRequest { id: id.into(), step }))
@@ -19,13 +19,17 @@ fn step(id: &str, step: TransactionStep) -> Request {
 
 impl Producer {
     fn write(self, stream: &str, value: impl Into<Bytes>) -> [Request; 2] {
-        let mut batch = Box::new(RecordBatch::of(&[NewRecord::from(value.into())], false));
+        self.write_all(stream, &[NewRecord::from(value.into())])
+    }
+
+    pub(super) fn write_all(self, stream: &str, records: &[NewRecord]) -> [Request; 2] {
+        let mut batch = Box::new(RecordBatch::of(records, false));
         batch.transaction = Some((self.0.into(), self.1));
         let append = Request::of([on(stream, Action::Produce { batch, sent_bytes: 0 })]);
         [step(self.0, TransactionStep::Add(self.1, OVER, vec![name(stream)])), append]
     }
 
-    fn end(self, commits: bool) -> [Request; 1] {
+    pub(super) fn end(self, commits: bool) -> [Request; 1] {
         [step(self.0, TransactionStep::End(self.1, OVER, commits))]
     }
 }
@@ -51,7 +55,7 @@ impl Cluster {
         results.fold(Vec::new(), |_, last| last)
     }
 
-    fn producer(&mut self, id: &'static str) -> Producer {
+    pub(super) fn producer(&mut self, id: &'static str) -> Producer {
         self.keys += 1;
         let (timeout, new_producer) = (TRANSACTION_TIMEOUT_MAX, self.keys.try_into().unwrap());
         let results =

@@ -267,7 +267,10 @@ impl<F: DiskFile> Index<F> {
         self.recent.add(entry, place);
         // The checkpoints must not take more writing than the log does.
         let checkpoint_bytes = (catalog.bytes()) as u64;
-        if self.recent.is_full(entry_bytes_max.max(checkpoint_bytes)) {
+        // If the jobs lag, fewer and larger files let them catch up.
+        let bytes_max =
+            if self.has_unstored() { u64::MAX } else { entry_bytes_max.max(checkpoint_bytes) };
+        if self.recent.is_full(bytes_max) {
             self.request_checkpoint(catalog);
         }
     }

@@ -24,6 +24,8 @@ use crate::format::{HEAD_BYTES_MAX, has_new_records};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// About so much stays unused at the end of each segment with survivors.
 const UNUSED_BYTES: u64 = 320 << 10;
+/// The most that counts as in flight: the requests of four Kafka connections.
+const IN_FLIGHT_BYTES: u64 = 32 << 20;
 
 /// The sizes of a log, in bytes.
 #[derive(Clone, Copy, Default, Debug)]
@@ -39,6 +41,12 @@ pub(crate) struct Sizes {
     pub(crate) spare: u64,
     /// By how much the log may grow. It includes the rest of the newest segment, and counts full peers.
     pub(crate) room: u64,
+    /// How much less space the followers have that commits need.
+    pub(crate) shortfall: u64,
+    /// The space for the requests that are in flight when their writers are slowed.
+    pub(crate) in_flight: u64,
+    /// The dead bytes that cleaning frees if space is short.
+    pub(crate) freeable: u64,
     /// About what the catalog and the requests take in a head.
     pub(crate) head: u64,
     /// The largest base of a compacted stream.
@@ -64,17 +72,42 @@ impl Sizes {
         self.files / PART / 2 + self.segment
     }
 
+    /// Returns the part of this node's space that a leader can plan with.
+    const fn usable(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(self.shortfall).saturating_sub(self.in_flight)
+    }
+
     pub(crate) const fn is_short(&self) -> bool {
-        self.spare / 2 < self.reserve() + self.base
+        self.usable(self.spare) / 2 < self.reserve() + self.base
     }
 
     /// Returns by how much the log may grow while a pass still leaves the room for the next one.
     pub(crate) const fn room_until_tight(&self) -> u64 {
-        self.room.saturating_sub(self.reserve() * 3 / 2 + 2 * self.base)
+        // The copies of one step of cleaning must not make the disk full, either.
+        let for_cleaning = self.reserve() * 3 / 2 + self.files / PART / 2;
+        self.usable(self.room).saturating_sub(for_cleaning + 2 * self.base)
     }
 
     pub(crate) const fn is_tight(&self) -> bool {
         self.room_until_tight() == 0
+    }
+
+    /// Returns whether the requests in flight could fill the disks.
+    pub(crate) const fn is_nearly_full(&self) -> bool {
+        self.usable(self.spare) < self.reserved()
+    }
+
+    /// Returns whether more records of a compacted stream would soon take the space for its pass.
+    pub(crate) fn is_overgrown(&self, catalog: &Catalog, stream: &Stream) -> bool {
+        let needed = self.space_for_pass(needed_by(catalog, stream)).max(self.pass);
+        self.usable(self.spare) < needed + self.reserve() * 3 / 2
+    }
+
+    /// Returns the space to keep for so many bytes of survivors. A pass waits for the cleaner, so what that is going
+    /// to free counts for its room.
+    fn space_for_pass(&self, bytes: u64) -> u64 {
+        let unused = bytes / self.segment.max(UNUSED_BYTES) * UNUSED_BYTES;
+        (bytes + unused).saturating_sub(self.freeable)
     }
 
     /// Returns how many dead bytes are not worth copying so many live ones.
@@ -109,19 +142,25 @@ pub(crate) struct Account {
     base_bytes: u64,
     neediest: Option<u64>,
     refuses_records: bool,
-    /// A peer says only that its disk is full. It had its reserve when records were first refused, and its log grows
+    shortfall: u64,
+    /// A peer may say only that its disk is full. It had its reserve when records were first refused, and its log grows
     /// as this one does. So this is the size at which that reserve is used up.
     used_max: Option<u64>,
     /// Whether a record was appended since the start. Otherwise that refusal may have been long before.
     has_seen_records: bool,
 }
 
+/// Returns the most that the latest records take of a stream which has filled a disk of the planned size.
+const fn latest_max(stream_bytes: u64) -> u64 {
+    stream_bytes / 5 * 2
+}
+
 /// Returns the space to keep for a stream's pass. A pass frees about as much as the tail has, so a short one
 /// earns little.
 fn needed_by(catalog: &Catalog, stream: &Stream) -> u64 {
-    let size = |id: Option<u64>| id.map_or(0, |id| catalog.extent(id).live_bytes());
-    let state = stream.compacted();
-    size(state.base).min(stream.extent.live_bytes()).saturating_sub(size(state.next))
+    let (bytes, tail) = (catalog.bytes_of(stream), stream.extent.live_bytes());
+    let written = stream.compacted().next.map_or(0, |id| catalog.extent(id).live_bytes());
+    (bytes - tail).max(latest_max(bytes)).min(tail).saturating_sub(written)
 }
 
 impl Account {
@@ -129,12 +168,14 @@ impl Account {
         if now < self.search_at {
             return;
         }
-        (self.search_at, self.base_bytes, self.neediest) = (now + INTERVAL, 0, None);
+        // An open transaction can let a stream grow large before its first pass.
+        let held = catalog.transactions.open_streams().chain(self.neediest.take());
+        let held = held.filter_map(|id| Some((id, catalog.get(id)?)));
+        (self.search_at, self.base_bytes) = (now + INTERVAL, 0);
         let mut most = (0, 0);
-        for (id, stream) in catalog.configured() {
-            let Some(base) = stream.base() else { continue };
+        for (id, stream) in catalog.configured().filter(|(_, it)| it.base().is_some()).chain(held) {
             let (needed, bytes) =
-                (needed_by(catalog, stream), catalog.extent(base.id).live_bytes());
+                (needed_by(catalog, stream), catalog.bytes_of(stream) - stream.extent.live_bytes());
             if ((needed, bytes) > most || bytes > self.base_bytes)
                 && catalog.compaction_of(stream).is_some()
             {
@@ -165,15 +206,16 @@ impl<F: DiskFile> Streams<F> {
             segment: wal.segment_bytes(),
             spare: wal.spare_bytes(),
             room: wal.spare_bytes().saturating_add(wal.unused_bytes()),
+            shortfall: account.shortfall.min(wal.spare_bytes()),
+            in_flight: (wal.reserve_bytes() / 2).min(IN_FLIGHT_BYTES),
+            freeable: 0,
             head: (catalog.bytes() + request_bytes).min(HEAD_BYTES_MAX) as u64,
             base: account.base_bytes,
             pass: neediest.map_or(0, |stream| needed_by(catalog, stream)),
         };
-        // A pass waits for the cleaner, so what that is going to free counts for its room.
-        let freeable =
+        sizes.freeable =
             sizes.used.saturating_sub(catalog.live_bytes()).saturating_sub(sizes.reserve());
-        let unused = sizes.pass / sizes.segment.max(UNUSED_BYTES) * UNUSED_BYTES;
-        sizes.pass = (sizes.pass + unused).saturating_sub(freeable);
+        sizes.pass = sizes.space_for_pass(sizes.pass);
         if let Some(used_max) = account.used_max.filter(|_| account.refuses_records) {
             // The last records may have passed their limit. Half of the disk's reserve is for such a burst.
             let half = (wal.reserve_bytes() / 2).min(sizes.reserve());
@@ -181,6 +223,11 @@ impl<F: DiskFile> Streams<F> {
             sizes.room = own.saturating_sub(half).min((used_max + half).saturating_sub(sizes.used));
         }
         sizes
+    }
+
+    /// Records the free space above the reserve on the fullest follower that commits need, if that is known.
+    pub fn note_spare_of_followers<D: Disk>(&mut self, wal: &Wal<D>, bytes: Option<u64>) {
+        self.account.shortfall = bytes.map_or(0, |bytes| wal.spare_bytes().saturating_sub(bytes));
     }
 
     /// Records whether this node leads, and refuses records because of full disks.

@@ -39,7 +39,7 @@ use self::expiry::{Expiry, ExpiryJob};
 pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
 pub use self::status::CleaningStatus;
 pub use self::throttle::Hold;
-use self::throttle::Throttle;
+use self::throttle::{Backlog, Throttle};
 pub use self::view::NodeView;
 use self::view::View;
 use crate::catalog::{Catalog, Cut, Feature};
@@ -262,6 +262,7 @@ impl<F: DiskFile> Streams<F> {
     pub fn plan<D: Disk>(&mut self, wal: &Wal<D>, node: NodeView) -> Vec<Proposal> {
         self.note_refusal(wal, node.request_bytes, node.refuses_records);
         let (has_catalog, sizes) = (self.has_catalog(), self.sizes(wal, node.request_bytes));
+        let (_, unread_bytes) = self.unread_bytes(wal);
         let Self { catalog, leader: Some(leader), member_wait: wait, .. } = self else {
             return Vec::new();
         };
@@ -289,11 +290,9 @@ impl<F: DiskFile> Streams<F> {
             sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
         let may_await_pass = catalog.version().has(Feature::Compaction)
             && index.is_some_and(|index| leader.compactor.plan(&view, index, awaits_cleaning));
-        // The search has not seen the tails that the catalog still has to read.
         leader.throttle.plan(
-            &sizes,
-            awaits_cleaning,
-            may_await_pass || catalog.index < self.applied,
+            sizes,
+            Backlog { cleaning: awaits_cleaning, unread_bytes, passes: may_await_pass },
         );
         if let Some(index) =
             index.filter(|_| node.has_lost_entry || leader.cleaner.is_short_of_space(&view))
@@ -361,6 +360,11 @@ impl<F: DiskFile> Streams<F> {
         let sizes = self.sizes(wal, leader.compactor.request_bytes());
         let step = draft.as_mut().map(|draft| (draft, &find_cut as &FindCut<'_>));
         leader.throttle.note_pass(std::mem::take(&mut pass.read_bytes));
+        if pass.is_needless()
+            && let Some(topic) = self.catalog.id_of(pass.name.split().0)
+        {
+            leader.throttle.note_needless_pass(topic);
+        }
         let ended = leader.compactor.end_job(pass, (now, sizes), step);
         let entry = draft.filter(|draft| !draft.is_empty() && ended.corrupt.is_none());
         let entry =

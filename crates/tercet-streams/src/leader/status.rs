@@ -30,7 +30,7 @@ pub struct CleaningStatus {
     pub dead_bytes_max: u64,
     /// The free space that is kept for cleaning and compaction, in addition to the reserve of the configuration.
     pub reserve_bytes: u64,
-    /// The bytes of records whose deletion is enough to free this disk, if it is full.
+    /// The bytes of records whose deletion is enough to free this disk, and those that a leader needs, if they are full.
     pub remedy_bytes: u64,
     /// The most that such records count for in the sizes of their streams.
     pub remedy_counted_bytes: u64,
@@ -74,7 +74,12 @@ impl<F: DiskFile> Streams<F> {
         let (reserve_bytes, index_bytes) =
             (self.reserve_bytes(wal, request_bytes), self.index.bytes());
         let needed = reserve_bytes.saturating_add(wal.reserve_bytes());
-        let lacking = needed.saturating_sub(wal.free_bytes().unwrap_or(u64::MAX));
+        let free = match sizes.shortfall {
+            // A follower does not say how much of its reserve is left.
+            all @ 1.. if all == sizes.spare => 0,
+            shortfall => wal.free_bytes().unwrap_or(u64::MAX) - shortfall,
+        };
+        let lacking = needed.saturating_sub(free);
         // The rows of copied batches stay in the index for up to a round.
         let remedy_bytes = lacking.saturating_add(slack_bytes + index_bytes);
         let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);

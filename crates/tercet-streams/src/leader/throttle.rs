@@ -1,6 +1,6 @@
-//! Slows the writers of a topic that grows faster than the leader can free it, and no others.
+//! Slows the writers of a topic that grows faster than the leader can index or free it, and no others.
 //!
-//! Such a topic runs into *debt*, byte for byte. The work of passes and of the cleaner repays that, in equal parts
+//! Such a topic runs into *debt*, byte for byte. The leader's background work repays that, in equal parts
 //! for all debtors. Beyond a burst, a request is still appended, but its answer waits until its bytes are repaid:
 //!
 //! ```text
@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use tercet_wal::DiskFile;
+use tercet_wal::{Disk, DiskFile, Wal};
 
 use super::account::Sizes;
 use super::{Leader, NewEntry, Write, compactor};
@@ -21,8 +21,10 @@ use crate::{DEFAULT_ID, Name, Streams};
 /// as large as its base grows by half of that meanwhile.
 const PASS_PART: u64 = 6;
 /// While space is tight, a pass and the cleaner repay only this part. So a round through the log adds less than half
-/// of the reserve.
+/// of the reserve. A catalog that lags repays as much, which keeps small writers out of debt.
 const TIGHT_PART: u64 = 32;
+/// The most bytes that the catalog may lag before heavy writers wait for it.
+const UNREAD_MAX: u64 = 16 << 20;
 /// The burst is half a segment, and this at least.
 const BURST_MIN: u64 = 1 << 20;
 
@@ -38,45 +40,76 @@ pub struct Hold {
 struct Debt {
     left: u64,
     repaid: u64,
+    /// Whether the topic has got records while it was due for a pass.
+    awaits_pass: bool,
+}
+
+/// The work that writers may have to wait for.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Backlog {
+    /// Whether space is tight and the cleaner can free some.
+    pub(super) cleaning: bool,
+    /// The applied bytes that the catalog has not read. Readers and retention wait for them.
+    pub(super) unread_bytes: u64,
+    /// Whether a pass runs, or may be due.
+    pub(super) passes: bool,
+}
+
+impl Backlog {
+    /// Returns whether all named streams run into debt.
+    const fn concerns_all(&self) -> bool {
+        self.cleaning || self.unread_bytes > UNREAD_MAX
+    }
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Throttle {
     /// The debts, by the id of each topic's partition 0.
     debts: BTreeMap<u64, Debt>,
-    burst: u64,
-    /// The debt above which a compacted topic refuses records.
-    debt_max: u64,
-    is_tight: bool,
-    /// Whether space is tight and the cleaner can free some. Then all named streams run into debt.
-    awaits_cleaning: bool,
+    /// These two are as of the last tick.
+    sizes: Sizes,
+    backlog: Backlog,
 }
 
 impl Throttle {
     /// Takes the situation of a tick. Debts that no work would repay are dropped.
-    pub(super) fn plan(&mut self, sizes: &Sizes, awaits_cleaning: bool, may_await_pass: bool) {
-        self.burst = BURST_MIN.max(sizes.segment / 2);
-        (self.is_tight, self.awaits_cleaning) = (sizes.is_tight(), awaits_cleaning);
-        // The pass over a debt can need as much space again.
-        self.debt_max = (sizes.room_until_tight() / 2).max(2 * self.burst);
-        if !awaits_cleaning && !may_await_pass {
-            self.debts.clear();
-        }
+    pub(super) fn plan(&mut self, sizes: Sizes, backlog: Backlog) {
+        (self.sizes, self.backlog) = (sizes, backlog);
+        // The search for due streams has not seen what the catalog still has to read.
+        let has_passes = backlog.passes || backlog.unread_bytes > 0;
+        self.debts.retain(|_, debt| backlog.concerns_all() || debt.awaits_pass && has_passes);
+    }
+
+    fn burst(&self) -> u64 {
+        BURST_MIN.max(self.sizes.segment / 2)
     }
 
     pub(super) fn note_pass(&mut self, read_bytes: u64) {
-        self.repay(read_bytes / if self.is_tight { TIGHT_PART } else { PASS_PART });
+        self.repay(read_bytes / if self.sizes.is_tight() { TIGHT_PART } else { PASS_PART });
+    }
+
+    /// Records that a pass of a topic had nothing to do. It may wait for the very transaction whose answers are held.
+    pub(super) fn note_needless_pass(&mut self, topic: u64) {
+        if !self.backlog.concerns_all() {
+            self.debts.remove(&topic);
+        }
+    }
+
+    pub(crate) fn note_catalog(&mut self, read_bytes: u64) {
+        if self.backlog.unread_bytes > UNREAD_MAX {
+            self.repay(read_bytes / TIGHT_PART);
+        }
     }
 
     pub(crate) fn note_cleaning(&mut self, read_bytes: u64) {
-        if self.awaits_cleaning {
+        if self.backlog.cleaning {
             self.repay(read_bytes / TIGHT_PART);
         }
     }
 
     fn repay(&mut self, bytes: u64) {
         let share = bytes.div_ceil(self.debts.len().max(1) as u64);
-        self.debts.retain(|_, Debt { left, repaid }| {
+        self.debts.retain(|_, Debt { left, repaid, .. }| {
             (*left, *repaid) = (left.saturating_sub(share), *repaid + share);
             *left > 0
         });
@@ -84,7 +117,7 @@ impl Throttle {
 
     /// Returns whether answers wait, or soon will.
     pub(super) fn is_active(&self) -> bool {
-        self.debts.values().any(|debt| debt.left > self.burst / 2)
+        self.debts.values().any(|debt| debt.left > self.burst() / 2)
     }
 }
 
@@ -102,16 +135,19 @@ impl<F: DiskFile> Streams<F> {
         let Leader { throttle, compactor, tip, .. } = self.leader.as_mut()?;
         // A fast writer can be far ahead of the applied catalog.
         let catalog = &tip.as_ref()?.catalog;
-        if !throttle.awaits_cleaning && !compactor.has_streams {
+        let (burst, concerns_all) = (throttle.burst(), throttle.backlog.concerns_all());
+        if !concerns_all && !compactor.has_streams {
             return None;
         }
         let mut hold = None;
         for (name, topic) in targets(catalog, write) {
-            if throttle.awaits_cleaning || compactor::has_long_tail(catalog, name) {
+            let awaits_pass = compactor::has_long_tail(catalog, name);
+            if concerns_all || awaits_pass {
                 let debt = throttle.debts.entry(topic).or_default();
+                debt.awaits_pass |= awaits_pass;
                 debt.left += (entry.bytes() / write.operations().len()) as u64;
-                if debt.left > throttle.burst {
-                    hold = Some(Hold { topic, repaid: debt.repaid + debt.left - throttle.burst });
+                if debt.left > burst {
+                    hold = Some(Hold { topic, repaid: debt.repaid + debt.left - burst });
                 }
             }
         }
@@ -124,27 +160,38 @@ impl<F: DiskFile> Streams<F> {
             throttle
                 .debts
                 .get(&hold.topic)
-                .is_some_and(|it| it.left > throttle.burst && it.repaid < hold.repaid)
+                .is_some_and(|it| it.left > throttle.burst() && it.repaid < hold.repaid)
         })
     }
 
-    /// Returns a compacted stream of a request that must refuse it, because late answers have not slowed its writers enough.
-    pub fn outrun_by(&self, write: &Write<'_>) -> Option<Name> {
-        let Throttle { debts, debt_max, .. } = &self.leader.as_ref()?.throttle;
-        let is_outrun = |(_, topic): &(&Name, u64)| {
-            debts.get(topic).is_some_and(|debt| debt.left > *debt_max)
-                && self
-                    .catalog
-                    .get(*topic)
-                    .is_some_and(|it| self.catalog.compaction_of(it).is_some())
+    /// Returns a stream that must refuse a request, because it would otherwise fill the disks for all.
+    pub fn outrun_by<D: Disk>(&self, wal: &Wal<D>, write: &Write<'_>) -> Option<Name> {
+        let Leader { throttle, compactor, tip, .. } = self.leader.as_ref()?;
+        let (Throttle { debts, sizes, backlog }, catalog) = (throttle, &tip.as_ref()?.catalog);
+        if debts.is_empty() && !compactor.has_streams {
+            return None;
+        }
+        // The pass over a debt can need as much space again.
+        let debt_max = (sizes.room_until_tight() / 2).max(2 * throttle.burst());
+        let is_excessive = |debt: &Debt| {
+            debt.left > debt_max && (debt.awaits_pass || backlog.cleaning && sizes.is_nearly_full())
         };
-        targets(&self.catalog, write).find(is_outrun).map(|(name, _)| name.clone())
+        let is_overgrown = |name: &Name| {
+            compactor::is_held_back(catalog, name)
+                && catalog.find(name.as_str()).is_some_and(|(_, it)| {
+                    self.sizes(wal, compactor.request_bytes()).is_overgrown(catalog, it)
+                })
+        };
+        let is_outrun = |(name, topic): &(&Name, u64)| {
+            debts.get(topic).is_some_and(is_excessive) || is_overgrown(name)
+        };
+        targets(catalog, write).find(is_outrun).map(|(name, _)| name.clone())
     }
 
     /// Returns the topics whose writers this leader slows.
     pub fn throttled(&self) -> Vec<Name> {
         let Some(Leader { throttle, .. }) = &self.leader else { return Vec::new() };
-        let slowed = throttle.debts.iter().filter(|(_, debt)| debt.left > throttle.burst);
+        let slowed = throttle.debts.iter().filter(|(_, debt)| debt.left > throttle.burst());
         slowed.filter_map(|(id, _)| self.catalog.topic_name(*id).cloned()).collect()
     }
 }

@@ -204,12 +204,12 @@ async fn hand_on<S: AsyncRead + Unpin>(
                 Body::Forward(frame)
             }
             Kind::Raft | Kind::Form => match wire::decode(frame) {
-                Ok(message) => Body::Replica(message),
+                Ok((message, spare_bytes)) => Body::Replica(message, spare_bytes),
                 Err(error) => return Some(error.to_string()),
             },
             Kind::Hello | Kind::HelloReply => return Some("a second HELLO".to_owned()),
         };
-        if let Body::Replica(message) = &body
+        if let Body::Replica(message, _) = &body
             && !is_from(message, remote)
         {
             return Some("it speaks for another node".to_owned());

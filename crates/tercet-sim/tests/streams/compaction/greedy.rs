@@ -6,18 +6,33 @@ const KEYS: u64 = 500;
 const TABLE_BYTES: u64 = KEYS * VALUE_BYTES as u64;
 
 impl Cluster {
+    fn load_until_refused(&mut self) {
+        let refusal = (0..1_000).find_map(|number| {
+            run_ms(&mut self.world, 20);
+            self.load(number).err()
+        });
+        assert_eq!(refusal, Some(SubmitError::Outrun(name("t"))), "{:?}", self.cleaning());
+    }
+
     /// Gives 25 keys new values, without a pause.
     fn load(&mut self, number: u64) -> Result<(), SubmitError> {
         self.ask_unnamed(new_values(number))
     }
 }
 
-fn new_values(number: u64) -> Vec<Operation> {
+fn records(number: u64) -> Vec<NewRecord> {
     let record = |at: u64| NewRecord {
         key: Some(((number * 25 + at) % KEYS).to_string().into()),
         ..Bytes::from("v".repeat(VALUE_BYTES)).into()
     };
-    vec![on("t", Action::Append { records: (0..25).map(record).collect(), expect_next: None })]
+    (0..25).map(record).collect()
+}
+
+fn new_values(number: u64) -> Vec<Operation> {
+    vec![on(
+        "t",
+        Action::Append { records: records(number).into_iter().collect(), expect_next: None },
+    )]
 }
 
 #[test]
@@ -29,7 +44,7 @@ fn only_a_writer_that_outruns_compaction_is_slowed() {
             &[],
         );
         cluster.write("other", 1, 10);
-        cluster.limit_disks(spare);
+        cluster.limit_followers(spare, seed % 2 == 1);
         for number in 0..15 * KEYS / 25 {
             cluster.load(number).unwrap();
             let begun = cluster.world.now();
@@ -46,7 +61,7 @@ fn only_a_writer_that_outruns_compaction_is_slowed() {
     }
 }
 
-/// The lag lets the table fill the disks, and commits then take all that they may.
+/// The lag lets the table grow. Another stream and commits then take all that they may.
 #[test]
 fn a_cluster_whose_latest_records_fit_takes_records_again_by_itself() {
     for (seed, is_leader_full) in [(62, true), (63, false)] {
@@ -56,10 +71,8 @@ fn a_cluster_whose_latest_records_fit_takes_records_again_by_itself() {
         let lag = vec![(Compaction::MIN_LAG.to_owned(), Some("120000".to_owned()))];
         cluster.ask(vec![on("t", Action::Settings(lag))]).unwrap();
         cluster.limit_followers(6 * TABLE_BYTES, is_leader_full);
-        for _ in 0..3 {
-            assert!((0..1_000).any(|number| cluster.load(number) == Err(SubmitError::DiskFull)));
-            run_ms(&mut cluster.world, 5_000);
-        }
+        cluster.load_until_refused();
+        cluster.fill("other");
         cluster.commit_until_refused("t");
         run_ms(&mut cluster.world, 240_000);
         cluster.write("other", 10, LARGE);
@@ -109,4 +122,38 @@ fn a_writer_that_awaits_no_answers_is_refused_before_the_disk_is_full() {
     run_ms(&mut cluster.world, 60_000);
     cluster.load(0).unwrap();
     cluster.check("other", 1);
+}
+
+#[test]
+fn an_open_transaction_does_not_let_a_new_table_take_the_room_for_its_first_pass() {
+    for (seed, is_leader_full) in [(66, true), (67, false)] {
+        let mut cluster = Cluster::with_table(config(seed), &[]);
+        cluster.limit_followers(8 * TABLE_BYTES, is_leader_full);
+        let open = cluster.producer("open");
+        cluster.run_all(open.write_all("t", &records(0)));
+        cluster.load_until_refused();
+        cluster.write("other", 3, LARGE);
+        cluster.fill("other");
+        cluster.run_all(open.end(true));
+        run_ms(&mut cluster.world, 60_000);
+        assert_eq!(cluster.table().records(), KEYS, "{seed}: {:?}", cluster.obstacles());
+        cluster.load(0).unwrap();
+    }
+}
+
+#[test]
+fn a_transaction_does_not_wait_for_the_passes_that_it_holds_back() {
+    let mut cluster = Cluster::with_table(config(68), &[]);
+    let names = Vec::from_iter((1..8).map(|number| format!("t:{number}")));
+    cluster.ask(vec![on("t", Action::Partition { count: 8, create: Default::default() })]).unwrap();
+    let producer = cluster.producer("p");
+    for number in 0..20 {
+        let (begun, records) = (cluster.world.now(), records(number));
+        // A pass looks at each partition, because its tail begins before the transaction.
+        cluster.run_all(names.iter().flat_map(|it| producer.write_all(it, &records)));
+        if number == 0 {
+            cluster.run_all(producer.end(true));
+        }
+        assert!(cluster.world.now().since(begun) < Duration::from_millis(500), "round {number}");
+    }
 }

@@ -145,6 +145,11 @@ impl Transactions {
         self.pending.holders(of).map(move |key| (key, &self.by_key[key].offsets[of]))
     }
 
+    /// Returns the ids of the streams with records of open transactions, once for each transaction.
+    pub(crate) fn open_streams(&self) -> impl Iterator<Item = u64> {
+        self.firsts.iter().map(|(id, _)| *id)
+    }
+
     /// Returns the first numbers of the transactions that are open in a stream, in order.
     pub(crate) fn open_in(&self, id: u64) -> impl Iterator<Item = u64> {
         self.firsts.range((id, 0)..=(id, u64::MAX)).map(|(_, first_seq)| *first_seq)

@@ -45,6 +45,14 @@ pub(crate) fn has_long_tail(catalog: &Catalog, name: &Name) -> bool {
             .is_some_and(|it| tail >= tail_for(base, it.dirty_ppm).max(it.tail_bytes))
 }
 
+/// Returns whether a stream has such a tail, and an open transaction or a lag may keep a pass from it.
+pub(crate) fn is_held_back(catalog: &Catalog, name: &Name) -> bool {
+    let Some((id, stream)) = catalog.find(name.as_str()) else { return false };
+    let has_lag = || catalog.compaction_of(stream).is_some_and(|it| !it.min_lag.is_zero());
+    has_long_tail(catalog, name)
+        && (catalog.stable_seq(id, stream) < stream.extent.next_seq || has_lag())
+}
+
 impl<'a> Subject<'a> {
     pub(super) fn of(
         catalog: &Catalog,

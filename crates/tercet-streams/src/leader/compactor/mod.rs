@@ -30,7 +30,7 @@ use std::time::Duration;
 use tercet_wal::DiskFile;
 
 use self::due::Cause;
-pub(super) use self::due::has_long_tail;
+pub(super) use self::due::{has_long_tail, is_held_back};
 use self::growth::Growth;
 pub use self::keys::KEYS_MAX;
 use self::pace::Pace;
@@ -313,7 +313,7 @@ impl<F: DiskFile> Compactor<F> {
             let sizes = obstacle.map_or(Ok((pass.source_bytes, pass.written_bytes)), Err);
             self.report = Some(PassReport { stream, took, sizes });
         }
-        let search_at = if step == Step::Switched { now } else { now + REST_MIN };
+        let search_at = if obstacle.is_none() { now } else { now + REST_MIN };
         (self.writing, self.stage) = (None, Stage::Idle(search_at));
         if let Phase::Failed(ReadError::Damaged { index }) = pass.phase {
             // The draft is dropped, and the next sweep deletes the base.

@@ -60,7 +60,7 @@ pub(crate) enum Input<F> {
 #[derive(Debug)]
 pub(crate) struct Pass<F> {
     pub(super) id: u64,
-    pub(super) name: Name,
+    pub(crate) name: Name,
     /// The settings with which it began. It ends if they change.
     pub(super) settings: Compaction,
     pub(super) begun_at: Duration,
@@ -214,6 +214,10 @@ impl<F: DiskFile> Pass<F> {
     pub(super) fn bytes_left(&self) -> u64 {
         let packed = self.writer.outbox.iter().map(Survivors::size).sum();
         self.expected_bytes.saturating_sub(self.written_bytes).max(packed)
+    }
+
+    pub(crate) const fn is_needless(&self) -> bool {
+        matches!(self.phase, Phase::Needless)
     }
 
     pub(crate) fn fail(&mut self, error: ReadError) {
