@@ -272,7 +272,7 @@ impl<D: Disk> Log<D> {
         if let Some(bytes) = reserve.filter(|bytes| self.wal.spare_bytes() < *bytes) {
             return Err(SubmitError::NoReserve { bytes });
         }
-        if let Some(stream) = self.streams.outrun_by(&self.wal, write) {
+        if let Some(stream) = self.streams.outrun_by(&self.wal, origin.client, write) {
             return Err(SubmitError::Outrun(stream));
         }
         let lead = self.lead().expect("only a leader decides");

@@ -4,6 +4,7 @@ use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
 use tercet_replica::{CleaningStatus, MemberError, SubmitError};
 
+use super::rooms::describe_outrun;
 use super::{Driver, replica_config};
 use crate::command::stream_error;
 
@@ -144,11 +145,7 @@ impl Driver<'_> {
                 error
             }
             SubmitError::Outrun(stream) => {
-                let why = format!(
-                    "the stream {stream} grows faster than it is compacted or cleaned, and would fill the disk: write \
-                     more slowly, end its open transactions, or make space (see tercet explain)"
-                );
-                let mut error = ApiError::new(Reason::Overloaded, why);
+                let mut error = ApiError::new(Reason::Overloaded, describe_outrun(&stream));
                 error.retry_after_ms = Some(250);
                 error
             }

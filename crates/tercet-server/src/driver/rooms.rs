@@ -14,6 +14,8 @@ use super::Driver;
 use crate::command::quoted;
 use crate::command::transactions::open_transactions;
 
+/// How long the status names a stream after its last refusal. Clients retry within this time.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(5);
 /// The percentage from which a table counts as nearly full. A client's share ends later.
 const WARNING_PERCENT: usize = 80;
 /// The least time between two lines about refusals of one table.
@@ -26,6 +28,8 @@ const LONG_TRANSACTION_MS: u64 = 10_000;
 pub(super) struct RoomRefusals {
     by_table: [Option<Instant>; 4],
     by_throttle: Option<Instant>,
+    /// The stream that the throttle has refused last, and when.
+    outrun: Option<(Name, Instant)>,
 }
 
 /// Says how full a table is, who fills it, and what frees it.
@@ -84,6 +88,13 @@ fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
     ))
 }
 
+pub(super) fn describe_outrun(stream: &Name) -> String {
+    format!(
+        "the stream {stream} refuses records, because it grows faster than it is compacted or cleaned, and would \
+         fill the disk: write more slowly, end its open transactions, lower its compaction lag, or make space"
+    )
+}
+
 impl Driver<'_> {
     fn rooms(&self) -> impl Iterator<Item = Room> {
         self.replica.inspect(|catalog| catalog.rooms()).into_iter().flatten()
@@ -100,6 +111,8 @@ impl Driver<'_> {
         let open =
             log_ms.and_then(|log_ms| self.replica.inspect(|it| open_transactions(it, log_ms)).ok());
         let long = open.and_then(|open| describe_transactions(&open));
+        let outrun =
+            self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);
         let throttled = self.replica.throttled();
         let slowed = throttled.first().map(|stream| {
             let others = if throttled.len() > 1 {
@@ -113,6 +126,7 @@ impl Driver<'_> {
         });
         full.map(|room| describe(&room, self.replica.versions().cluster))
             .chain(obstacle)
+            .chain(outrun.map(|(stream, _)| describe_outrun(stream)))
             .chain(slowed)
             .chain(long)
     }
@@ -133,14 +147,12 @@ impl Driver<'_> {
 
     /// Logs that a full table or the throttle has refused a request. Kafka's responses cannot carry the cause.
     pub(super) fn log_lack_of_room(&mut self, error: &SubmitError) {
-        if matches!(error, SubmitError::Outrun(_))
-            && self.room_refusals.by_throttle.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
-        {
-            self.room_refusals.by_throttle = Some(Instant::now());
-            self.warn(format!(
-                "records are refused, because {}",
-                self.submit_error(error.clone()).message
-            ));
+        if let SubmitError::Outrun(stream) = error {
+            self.room_refusals.outrun = Some((stream.clone(), Instant::now()));
+            if self.room_refusals.by_throttle.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                self.room_refusals.by_throttle = Some(Instant::now());
+                self.warn(describe_outrun(stream));
+            }
         }
         let SubmitError::Stream(StreamError { why, .. }) = error else { return };
         let table = [

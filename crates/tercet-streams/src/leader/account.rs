@@ -97,10 +97,16 @@ impl Sizes {
         self.usable(self.spare) < self.reserved()
     }
 
-    /// Returns whether more records of a compacted stream would soon take the space for its pass.
-    pub(crate) fn is_overgrown(&self, catalog: &Catalog, stream: &Stream) -> bool {
+    /// Returns whether more records of a compacted stream would soon take the space for its pass. A transaction that
+    /// `has_begun` may go further, because the pass waits for its end.
+    pub(crate) fn is_overgrown(&self, catalog: &Catalog, stream: &Stream, has_begun: bool) -> bool {
         let needed = self.space_for_pass(needed_by(catalog, stream)).max(self.pass);
-        self.usable(self.spare) < needed + self.reserve() * 3 / 2
+        let margin = if has_begun {
+            self.segment + self.in_flight / 4
+        } else {
+            self.reserve() / 2 + self.in_flight + needed / 4
+        };
+        self.spare.saturating_sub(self.shortfall) < needed + self.reserve() + margin
     }
 
     /// Returns the space to keep for so many bytes of survivors. A pass waits for the cleaner, so what that is going

@@ -15,7 +15,7 @@ use tercet_wal::{Disk, DiskFile, Wal};
 use super::account::Sizes;
 use super::{Leader, NewEntry, Write, compactor};
 use crate::catalog::Catalog;
-use crate::{DEFAULT_ID, Name, Streams};
+use crate::{Action, ClientName, DEFAULT_ID, Name, Streams};
 
 /// A pass repays this part of what it reads. It reads its base once and its tail twice, so a stream whose tail was
 /// as large as its base grows by half of that meanwhile.
@@ -129,6 +129,15 @@ fn targets<'a>(catalog: &Catalog, write: &Write<'a>) -> impl Iterator<Item = (&'
     })
 }
 
+/// Returns whether a request belongs to a transaction that has records in the log already.
+fn continues_transaction(catalog: &Catalog, client: &ClientName, write: &Write<'_>) -> bool {
+    write.operations().iter().any(|operation| {
+        let Action::Produce { batch, .. } = &operation.action else { return false };
+        let key = batch.transaction.clone().map(|(id, _)| (client.clone(), id));
+        key.and_then(|key| catalog.transactions.by_key.get(&key)?.written().next()).is_some()
+    })
+}
+
 impl<F: DiskFile> Streams<F> {
     /// Counts the entry of a request. Returns what its answer must wait for.
     pub fn throttle(&mut self, write: &Write<'_>, entry: &NewEntry) -> Option<Hold> {
@@ -165,7 +174,12 @@ impl<F: DiskFile> Streams<F> {
     }
 
     /// Returns a stream that must refuse a request, because it would otherwise fill the disks for all.
-    pub fn outrun_by<D: Disk>(&self, wal: &Wal<D>, write: &Write<'_>) -> Option<Name> {
+    pub fn outrun_by<D: Disk>(
+        &self,
+        wal: &Wal<D>,
+        client: &ClientName,
+        write: &Write<'_>,
+    ) -> Option<Name> {
         let Leader { throttle, compactor, tip, .. } = self.leader.as_ref()?;
         let (Throttle { debts, sizes, backlog }, catalog) = (throttle, &tip.as_ref()?.catalog);
         if debts.is_empty() && !compactor.has_streams {
@@ -179,7 +193,11 @@ impl<F: DiskFile> Streams<F> {
         let is_overgrown = |name: &Name| {
             compactor::is_held_back(catalog, name)
                 && catalog.find(name.as_str()).is_some_and(|(_, it)| {
-                    self.sizes(wal, compactor.request_bytes()).is_overgrown(catalog, it)
+                    self.sizes(wal, compactor.request_bytes()).is_overgrown(
+                        catalog,
+                        it,
+                        continues_transaction(catalog, client, write),
+                    )
                 })
         };
         let is_outrun = |(name, topic): &(&Name, u64)| {

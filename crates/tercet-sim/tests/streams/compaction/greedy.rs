@@ -132,6 +132,8 @@ fn an_open_transaction_does_not_let_a_new_table_take_the_room_for_its_first_pass
         let open = cluster.producer("open");
         cluster.run_all(open.write_all("t", &records(0)));
         cluster.load_until_refused();
+        // Otherwise it could never end, and so no pass could begin.
+        cluster.run_all(open.write_all("t", &records(1)));
         cluster.write("other", 3, LARGE);
         cluster.fill("other");
         cluster.run_all(open.end(true));
@@ -144,10 +146,13 @@ fn an_open_transaction_does_not_let_a_new_table_take_the_room_for_its_first_pass
 #[test]
 fn a_transaction_does_not_wait_for_the_passes_that_it_holds_back() {
     let mut cluster = Cluster::with_table(config(68), &[]);
-    let names = Vec::from_iter((1..8).map(|number| format!("t:{number}")));
-    cluster.ask(vec![on("t", Action::Partition { count: 8, create: Default::default() })]).unwrap();
+    let names = Vec::from_iter((1..12).map(|number| format!("t:{number}")));
+    cluster
+        .ask(vec![on("t", Action::Partition { count: 12, create: Default::default() })])
+        .unwrap();
     let producer = cluster.producer("p");
-    for number in 0..20 {
+    for number in 0..15 {
+        run_ms(&mut cluster.world, 100);
         let (begun, records) = (cluster.world.now(), records(number));
         // A pass looks at each partition, because its tail begins before the transaction.
         cluster.run_all(names.iter().flat_map(|it| producer.write_all(it, &records)));
