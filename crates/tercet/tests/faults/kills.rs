@@ -4,7 +4,6 @@ use std::fs;
 use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::Signal;
-use tercet_testkit::checker::Violation;
 use tercet_testkit::load::now;
 use tercet_testkit::{Load, LoadOptions, ReadOp};
 
@@ -220,6 +219,8 @@ fn delete_two_of_three() {
         load.await_progress(20, PATIENCE);
         cluster.await_leader()?;
         let history = load.finish();
+        // Otherwise the third node could lack records that clients have read from the other two.
+        cluster.await_healed()?;
         let keeper = run.random.node(cluster.count());
         let others: Vec<usize> = (1..=cluster.count()).filter(|id| *id != keeper).collect();
         for id in &others {
@@ -252,13 +253,7 @@ fn delete_two_of_three() {
         }
         // The third node has the only log that is left.
         let violations = tercet_testkit::checker::check(&history, &[file]);
-        // Values that only the other two nodes had are lost. Any other violation is an error.
-        let lies: Vec<String> = violations
-            .iter()
-            .filter(|violation| !matches!(violation, Violation::Lost { .. }))
-            .map(ToString::to_string)
-            .collect();
-        anyhow::ensure!(lies.is_empty(), "{lies:?}");
+        anyhow::ensure!(violations.is_empty(), "{violations:?}");
         Ok(())
     });
 }
