@@ -146,3 +146,27 @@ impl Placed {
         NotProduced { refusal, is_lasting, ends_connection, awaits_handover: is_first && is_moving }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_streams::RecordBatch;
+
+    use super::*;
+
+    #[test]
+    fn a_batch_follows_those_in_flight() {
+        let mut pipeline = Pipeline::new(7);
+        let mut place = || {
+            let batch = Box::new(RecordBatch::of(&[bytes::Bytes::from("v").into()], false));
+            let mut request = Request::of([Operation::new(
+                Name::default_stream(),
+                Action::Produce { batch, sent_bytes: 0 },
+            )]);
+            (pipeline.place(&mut request, 1), request.order.place)
+        };
+        let (first, second) = (place(), place());
+        assert_eq!([first.1, second.1], [Some((7, 0)), Some((7, 1))]);
+        drop((first, second));
+        assert_eq!(place().1, Some((7, 0)), "nothing is in flight");
+    }
+}
