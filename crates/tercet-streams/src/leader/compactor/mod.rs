@@ -50,7 +50,7 @@ use crate::{Name, ReadError, TrimTo};
 const ENTRY_BYTES: u64 = 256 << 10;
 /// The time between two searches for a stream that is due, and what each compacted stream adds to it.
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_micros(50));
-/// So many streams after that of the last pass are tried before all are searched.
+/// The number of streams after the last compacted one that are checked before a search of all.
 const NEAR_STREAMS: usize = 256;
 /// The shortest rest of a stream after its pass.
 const REST_MIN: Duration = Duration::from_millis(250);
