@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
 use tercet_client::Client;
 use tercet_testkit::cluster::free_ports;
 
@@ -129,7 +130,11 @@ fn a_write_without_space_ends_no_node() {
         let status = cluster.status(full).context("it runs")?;
         ensure!(status.first_seq <= status.next_seq, "{status:?}");
         soon(|| says(&format!("transfer {all}"), 0, "leads"))?;
+        // A write gets ENOSYS if strace detaches in the middle of it.
+        cluster.signal(full, Signal::STOP)?;
+        std::thread::sleep(Duration::from_millis(200));
         drop(strace);
+        cluster.signal(full, Signal::CONT)?;
         says(&format!("submit b --wait=all {all}"), 0, "ok: 2 ")?;
         cluster.await_healed()
     });
