@@ -776,9 +776,9 @@ impl World {
             self.call(from, to);
         }
         let (now, home) = (self.local(to), self.home_of_sender(from, &message));
-        let spare_bytes = self.replica(from).and_then(Replica::spare_bytes);
+        let free_space = self.replica(from).and_then(Replica::free_space);
         self.with_replica(to, |replica| {
-            replica.note_peer_space(from, spare_bytes);
+            replica.note_peer_space(from, free_space);
             replica.receive(now, from, &home, message)
         });
     }

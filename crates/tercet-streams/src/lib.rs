@@ -64,8 +64,8 @@ pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;
 pub use leader::{
-    CleaningStatus, Hold, KEYS_MAX, Lead, NewEntry, NodeView, Obstacle, Origin, PassReport,
-    Proposal, Refusal, Write,
+    CleaningStatus, Followers, Hold, KEYS_MAX, Lead, NewEntry, NodeView, Obstacle, Origin,
+    PassReport, Proposal, Refusal, Write,
 };
 pub use machine::{Failure, Streams, Ticked};
 pub use model::*;

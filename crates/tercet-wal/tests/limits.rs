@@ -347,3 +347,19 @@ fn a_new_segment_takes_no_part_of_a_batch() {
         assert!(before.iter().all(|(log, _)| *log == Model::default()));
     }
 }
+
+#[test]
+fn a_large_batch_fills_one_segment_after_the_other() {
+    let options = WalOptions { segment_bytes: 1 << 20, ..small() };
+    let mut disk = MemDisk::new();
+    let mut wal = Wal::create(&mut disk, options.clone()).unwrap();
+    wal.fill_segments();
+    let entries = Vec::from_iter((1..=100).map(|index| entry(1, index, &vec![7; 50_000])));
+    write(&mut wal, &mut disk, append(entries.clone()));
+    assert_eq!(Vec::from_iter(wal.segment_ends().iter().map(|end| end.index)), [19, 41, 63, 85]);
+    drop(wal);
+    let (wal, _) = Wal::open(&mut disk, options).unwrap();
+    for entry in entries {
+        assert_eq!(wal.read(entry.header.index, 100, 0).unwrap()[0].frame, entry.frame);
+    }
+}

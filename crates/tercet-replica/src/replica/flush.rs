@@ -34,6 +34,12 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(0, |log| log.wal.staged_bytes())
     }
 
+    /// Returns whether requests should wait, because entries arrive faster than segments are made. None of them counts
+    /// as durable until one write has taken all that is staged.
+    pub fn is_draining(&self) -> bool {
+        self.log().is_some_and(|log| log.wal.partial_writes() > 1 && !log.space.is_unwritable())
+    }
+
     /// Writes and syncs everything that is staged, and applies the entries that are committed. It
     /// does the work of [`Self::begin_flush`] and [`Self::end_flush`] on the calling thread.
     ///

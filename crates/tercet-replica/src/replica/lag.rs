@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tercet_raft::{Index, NodeId, NodeSet, Time};
+use tercet_raft::{Index, NodeId, NodeSet, PeerStatus, Time};
 use tercet_wal::Disk;
 
 use super::{Log, Replica};
@@ -69,6 +69,11 @@ impl Lags {
     }
 }
 
+/// Returns the last index on a peer's disk. Until it has answered, a new leader knows only what it lacks at least.
+pub(super) fn stored_on(peer: &PeerStatus) -> u64 {
+    if peer.matched > Index::ZERO { peer.matched.0 } else { peer.next.prev().0 }
+}
+
 impl<D: Disk> Log<D> {
     pub(super) fn judge_lags(&mut self, now: Time, connected: NodeSet) {
         if self.lead().is_some() || self.lags.commit.is_some() {
@@ -91,8 +96,7 @@ impl<D: Disk> Log<D> {
     fn peer_lags(&self, now: Time) -> Vec<(NodeId, u64, bool)> {
         let peers = self.lead().map(|_| self.raft.status().peers).unwrap_or_default();
         let lags = peers.iter().map(|peer| {
-            // Until a peer has answered, a new leader knows only what it lacks at least.
-            let index = if peer.matched > Index::ZERO { peer.matched } else { peer.next.prev() }.0;
+            let index = stored_on(peer);
             let bytes = self.wal.bytes_after(index);
             let was_behind = bytes > 0 && self.lags.late_peers.contains(peer.node);
             (

@@ -72,7 +72,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn maintain(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
         self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
         self.stamp_quiet_log(host)?;
-        self.streams.note_spare_of_followers(&self.wal, self.spare_of_followers());
+        self.note_followers();
         let ticked =
             self.streams.tick(&self.wal, elapsed(host.now), self.lead(), self.space.is_full());
         let warning =
@@ -160,11 +160,9 @@ impl<D: Disk> Log<D> {
                 Proposal::Trim { last, .. } if last < self.wal.first_index() => break,
                 Proposal::Trim { last, corrupt } => return self.plan_trim(host, last, corrupt),
             };
-            // A copy that cannot be written would block the deletions after it.
             let body_bytes = entry.bytes() - tercet_wal::ENTRY_HEADER_BYTES;
             if entry.kind == KIND_RELOCATE
-                && self.space.is_full()
-                && !self.wal.has_space_for(1, body_bytes, true)
+                && !self.streams.has_space_for_copies(&self.wal, self.space.is_full(), body_bytes)
             {
                 self.streams.take_back(&self.wal, &entry);
                 break;

@@ -395,6 +395,7 @@ impl<D: Disk> Replica<D> {
         let holds = |term, index| log.raft.term_at(Index(index)).is_some_and(|own| own.0 == term);
         let restored = self.identity.generation.digest().map(|digest| digest.get().into());
         log.streams.open((&mut self.disk, &log.wal), catalog, &marks, restored, holds);
+        log.wal.fill_segments();
         log.check_free_space(&self.disk, &mut self.effects);
         self.phase = Phase::Running(Box::new(log));
         Ok(())

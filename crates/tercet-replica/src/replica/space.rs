@@ -13,9 +13,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Term, Time};
+use tercet_streams::Followers;
 use tercet_streams::format::has_new_records;
-use tercet_wal::{Disk, Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE, Room};
+use tercet_wal::{Disk, Entry, EntryHeader, FreeSpace, KIND_APPEND, KIND_RELOCATE, Room};
 
+use super::lag::stored_on;
 use super::{Host, Log, Phase, Replica};
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
@@ -42,8 +44,8 @@ pub(super) struct Space {
     refused: Option<Retry>,
     /// The full peers, each with the base of the last head that it was offered.
     peers: BTreeMap<NodeId, Index>,
-    /// The free space of each peer above its reserve, if its last message has stated that.
-    spare_bytes: BTreeMap<NodeId, Option<u64>>,
+    /// The free space of each peer, if its last message has stated that.
+    free: BTreeMap<NodeId, Option<FreeSpace>>,
     /// Whether the profile is the modern one. A leader of the paper does not hand over.
     is_modern: bool,
     transfer_at: Time,
@@ -127,7 +129,8 @@ impl<D: Disk> Log<D> {
             return true;
         }
         let bytes = entries.iter().map(|entry| entry.frame.len()).sum();
-        let has_records = entries.iter().any(has_new_records);
+        let has_records =
+            entries.iter().any(|it| it.header.kind == KIND_RELOCATE || has_new_records(it));
         self.wal.has_space_for(entries.len(), bytes, has_records)
     }
 
@@ -154,17 +157,40 @@ impl<D: Disk> Log<D> {
         self.raft.responsive_voters().iter().filter(has_space).collect()
     }
 
-    /// On a leader, returns the spare bytes of the fullest follower that commits cannot do without.
-    pub(super) fn spare_of_followers(&self) -> Option<u64> {
-        let voters = self.lead().map(|_| self.raft.responsive_voters())?;
-        let spare = |node| self.space.spare_bytes.get(&node).copied().flatten();
-        let with_more =
-            |bytes| voters.iter().filter(|it| spare(*it).is_none_or(|own| own > bytes)).collect();
-        voters
-            .iter()
-            .filter_map(spare)
-            .filter(|bytes| !self.raft.table().is_majority(with_more(*bytes)))
-            .min()
+    /// Returns the fullest follower of the majority that has the most space.
+    fn followers(&self) -> Followers {
+        // If no majority answers, the others will have to store what is appended meanwhile.
+        let (table, responsive) = (self.raft.table(), self.raft.responsive_voters());
+        let voters = if table.is_majority(responsive) { responsive } else { table.voters() };
+        let peers = self.lead().map(|_| self.raft.status().peers).unwrap_or_default();
+        let ranked = peers.iter().filter(|it| voters.contains(it.node)).map(|peer| {
+            let (has_space, backlog) =
+                (!self.space.peers.contains_key(&peer.node), self.wal.bytes_after(stored_on(peer)));
+            let (bytes, follower) = match self.space.free.get(&peer.node).copied().flatten() {
+                Some(free) => {
+                    (free.total().saturating_sub(backlog), Followers::Fullest { free, backlog })
+                }
+                None if has_space => (u64::MAX, Followers::Unlimited),
+                None => (0, Followers::Full),
+            };
+            ((has_space, bytes), peer.node, follower)
+        });
+        let mut ranked: Vec<_> = ranked.collect();
+        ranked.sort_by_key(|(rank, ..)| *rank);
+        let (mut majority, mut fullest) =
+            (NodeSet::from_iter([self.raft.node()]), Followers::Unlimited);
+        while !table.is_majority(majority)
+            && let Some((_, node, follower)) = ranked.pop()
+        {
+            majority.insert(node);
+            fullest = follower;
+        }
+        fullest
+    }
+
+    pub(super) fn note_followers(&mut self) {
+        let request_bytes = self.derived.requests.table().bytes();
+        self.streams.note_followers(&self.wal, request_bytes, self.followers());
     }
 
     fn has_majority_with_space(&self) -> bool {
@@ -186,11 +212,7 @@ impl<D: Disk> Log<D> {
         if request.record_count() > 0 || !self.streams.has_catalog() || self.space.is_unwritable() {
             return false;
         }
-        if self.streams.takes_small_entries(
-            &self.wal,
-            self.derived.requests.table().bytes(),
-            self.space.is_full(),
-        ) {
+        if self.streams.takes_small_entries(&self.wal, self.derived.requests.table().bytes()) {
             self.space.late_sessions = 0;
             return true;
         }
@@ -256,15 +278,15 @@ impl<D: Disk> Replica<D> {
         self.log()?.wal.free_bytes()
     }
 
-    /// Returns the free space above the reserve of the configuration. Send it with each message.
-    pub fn spare_bytes(&self) -> Option<u64> {
-        self.free_bytes().and(self.log()).map(|log| log.wal.spare_bytes())
+    /// Returns the free space of the log. Send it with each message.
+    pub fn free_space(&self) -> Option<FreeSpace> {
+        self.free_bytes().and(self.log()).map(|log| log.wal.free_space())
     }
 
-    /// Records a peer's [`Self::spare_bytes`]. A leader then slows writers before the disks of its followers are full.
-    pub fn note_peer_space(&mut self, peer: NodeId, spare_bytes: Option<u64>) {
+    /// Records a peer's [`Self::free_space`]. A leader then appends only what a majority can store.
+    pub fn note_peer_space(&mut self, peer: NodeId, free: Option<FreeSpace>) {
         if let Phase::Running(log) = &mut self.phase {
-            log.space.spare_bytes.insert(peer, spare_bytes);
+            log.space.free.insert(peer, free);
         }
     }
 

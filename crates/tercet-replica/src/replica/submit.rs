@@ -142,13 +142,14 @@ impl<D: Disk> Log<D> {
         {
             self.propose(host, group)?;
         }
-        let mut decision =
-            self.admit(host.now, request).and_then(|()| self.consider(request, &label, origin));
+        let mut decision = self
+            .admit(host.now, request)
+            .and_then(|()| self.consider(request, &label, origin, group));
         if let Ok(Decision::Propose(entry @ NewEntry { kind: KIND_CATALOG, .. })) = decision {
             decision = match self.propose_own(host, entry)? {
                 true => {
                     host.effects.push_back(Effect::info(CATALOG_BEGINS));
-                    self.consider(request, &label, origin)
+                    self.consider(request, &label, origin, group)
                 }
                 false => Err(SubmitError::CatchingUp),
             };
@@ -159,6 +160,7 @@ impl<D: Disk> Log<D> {
             Err(why) => Some(Err(why)),
             Ok(Decision::Known(record)) => self.await_known(caller, record).map(Ok),
             Ok(Decision::Propose(entry)) => {
+                self.streams.note_proposed(entry.bytes() as u64);
                 let hold = request.write().and_then(|write| self.streams.throttle(&write, &entry));
                 let hold = hold.map(|hold| (hold, host.now.after(HOLD_MAX)));
                 group.push(entry, Some(Caller { hold, ..caller }));
@@ -215,6 +217,7 @@ impl<D: Disk> Log<D> {
         request: &Request,
         label: &RequestId,
         origin: Origin<'_>,
+        group: &Group,
     ) -> Result<Decision, SubmitError> {
         let write = request.write();
         match (&request.command, &write) {
@@ -239,6 +242,7 @@ impl<D: Disk> Log<D> {
                 .ok_or(SubmitError::KeyReused);
         }
         let is_complete = requests.is_complete();
+        let is_alone = group.sizes.is_empty() && self.raft.commit() == self.raft.last().index;
         Err(match (lookup, &request.command) {
             _ if !is_complete => SubmitError::Repairing,
             (LookupResult::Forgotten, _) | (_, Command::Recall) => SubmitError::KeyExpired,
@@ -248,6 +252,10 @@ impl<D: Disk> Log<D> {
                     Some(_) => SubmitError::Transferring,
                     None => SubmitError::DiskFull,
                 }
+            }
+            // One at a time, requests go on until the disks say that they are full.
+            _ if self.streams.is_filling() && !is_alone && request.record_count() > 0 => {
+                SubmitError::Overloaded
             }
             (_, Command::OpenSession { .. }) => {
                 return Ok(Decision::Propose(self.session_entry(origin.client, origin.label)));

@@ -612,7 +612,7 @@ impl Driver<'_> {
     fn act(&mut self) {
         self.follow_routes();
         self.follow_version();
-        self.links.spare_bytes = self.replica.spare_bytes();
+        self.links.free_space = self.replica.free_space();
         // Publish before the answers. A client that reads after its answer must find its records, if
         // this node has them on disk.
         self.publish();

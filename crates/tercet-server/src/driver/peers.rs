@@ -60,8 +60,8 @@ impl Driver<'_> {
     pub(super) fn on_arrived(&mut self, arrived: ReceivedMessage) -> Result<(), Fatal> {
         let from = arrived.from.node;
         match arrived.body {
-            Body::Replica(message, spare_bytes) => {
-                self.replica.note_peer_space(from, spare_bytes);
+            Body::Replica(message, free_space) => {
+                self.replica.note_peer_space(from, free_space);
                 self.desk.lab.on_message(from, &message);
                 self.desk.reporter.message(from, &message);
                 let now = self.now();

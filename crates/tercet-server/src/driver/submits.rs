@@ -18,9 +18,9 @@ const CHANGE_BYTES: usize = 1024;
 impl Driver<'_> {
     /// Returns whether submits wait that the replica can take now.
     pub(super) fn has_submits(&self) -> bool {
-        let is_outrun = self.syncer.is_busy()
-            && self.leads()
-            && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
+        let is_outrun = self.leads()
+            && (self.replica.is_draining()
+                || self.syncer.is_busy() && self.replica.staged_bytes() >= STAGED_BYTES_MAX);
         !self.submits.is_empty() && !is_outrun
     }
 

@@ -14,7 +14,7 @@ use tercet_replica::{
     Consent, FormMessage, Generation, PeerMessage, Recovery, Standing, UnconfirmedGenesis,
     VERSION_MIN, Versions,
 };
-use tercet_wal::Entry;
+use tercet_wal::{Entry, FreeSpace};
 
 use super::frame::{self, Frame, Kind};
 
@@ -105,9 +105,22 @@ struct WireRaft {
     version: u32,
     #[prost(uint32, tag = "20")]
     version_max: u32,
-    /// The sender's free space above its reserve. Programs before 0.4.0 neither set nor read it.
-    #[prost(uint64, optional, tag = "21")]
-    spare_bytes: Option<u64>,
+    /// Programs before 0.4.0 neither set nor read this.
+    #[prost(message, optional, tag = "21")]
+    free_space: Option<WireFreeSpace>,
+}
+
+/// The [`FreeSpace`] of the sender.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct WireFreeSpace {
+    #[prost(uint64, tag = "1")]
+    disk: u64,
+    #[prost(uint64, tag = "2")]
+    reserve: u64,
+    #[prost(uint64, tag = "3")]
+    newest: u64,
+    #[prost(uint64, tag = "4")]
+    prepared: u64,
 }
 
 /// The generation of a cluster.
@@ -551,7 +564,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
 }
 
 /// Appends the pieces of a message's frame to `out`.
-pub(crate) fn encode(message: &PeerMessage, spare_bytes: Option<u64>, out: &mut Vec<Bytes>) {
+pub(crate) fn encode(message: &PeerMessage, free_space: Option<FreeSpace>, out: &mut Vec<Bytes>) {
     match message {
         PeerMessage::Form { incarnation, message } => {
             frame::encode(Kind::Form, &form_to_wire(*incarnation, message), &[], out);
@@ -561,7 +574,9 @@ pub(crate) fn encode(message: &PeerMessage, spare_bytes: Option<u64>, out: &mut 
             let wire = WireRaft {
                 cluster_id: id_bytes(*cluster_id),
                 is_full: *is_full,
-                spare_bytes,
+                free_space: free_space.map(|FreeSpace { disk, reserve, newest, prepared }| {
+                    WireFreeSpace { disk, reserve, newest, prepared }
+                }),
                 version: versions.cluster,
                 version_max: versions.program,
                 ..raft_to_wire(envelope)
@@ -572,7 +587,7 @@ pub(crate) fn encode(message: &PeerMessage, spare_bytes: Option<u64>, out: &mut 
 }
 
 /// Decodes the message in a frame and verifies every entry. Also returns the sender's spare bytes.
-pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<u64>), WireError> {
+pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<FreeSpace>), WireError> {
     let unreadable = |error: prost::DecodeError| bad(error.to_string());
     match frame.kind {
         Kind::Form => Ok((form_of(&WireForm::decode(frame.message).map_err(unreadable)?)?, None)),
@@ -596,7 +611,13 @@ pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<u64>), WireErr
                 envelope: raft_of(&wire, &entries)?,
                 entries,
             };
-            Ok((message, wire.spare_bytes))
+            let free = |WireFreeSpace { disk, reserve, newest, prepared }| FreeSpace {
+                disk,
+                reserve,
+                newest,
+                prepared,
+            };
+            Ok((message, wire.free_space.map(free)))
         }
         Kind::Hello
         | Kind::HelloReply
@@ -621,13 +642,14 @@ mod tests {
 
     fn through_the_wire(message: &PeerMessage) -> PeerMessage {
         let mut out = Vec::new();
-        encode(message, Some(0), &mut out);
+        let free = FreeSpace { disk: 1, reserve: 2, newest: 3, prepared: 4 };
+        encode(message, Some(free), &mut out);
         let bytes = out.concat();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut reader = frame::FrameReader::new(&bytes[..], 1 << 20);
         let frame = runtime.block_on(reader.next()).unwrap().unwrap();
-        let (decoded, spare_bytes) = decode(frame).unwrap();
-        assert_eq!(spare_bytes, matches!(message, PeerMessage::Raft { .. }).then_some(0));
+        let (decoded, free_space) = decode(frame).unwrap();
+        assert_eq!(free_space, matches!(message, PeerMessage::Raft { .. }).then_some(free));
         decoded
     }
 

@@ -26,8 +26,8 @@ impl Cluster {
         .map(drop)
     }
 
-    /// Stores offsets while records are refused, and returns how often that has worked.
-    pub(super) fn commit_until_refused(&mut self, stream: &str) -> usize {
+    /// Stores offsets so many times. Returns the first refusal, with the number of commits before it.
+    fn commit(&mut self, stream: &str, times: usize) -> Option<(usize, SubmitError)> {
         let position = |at: u32| Action::Position {
             consumer: "c".parse().unwrap(),
             next_seq: Some(1),
@@ -35,8 +35,12 @@ impl Cluster {
             note: format!("{at:250}"),
         };
         let commit = Vec::from_iter((0..50).map(|at| on(stream, position(at))));
-        let refused =
-            (0..2_000).find_map(|count| Some((count, self.ask_unnamed(commit.clone()).err()?)));
+        (0..times).find_map(|count| Some((count, self.ask_unnamed(commit.clone()).err()?)))
+    }
+
+    /// Stores offsets while records are refused, and returns how often that has worked.
+    pub(super) fn commit_until_refused(&mut self, stream: &str) -> usize {
+        let refused = self.commit(stream, 2_000);
         assert!(matches!(refused, Some((_, SubmitError::DiskFull))), "{refused:?}");
         refused.unwrap().0
     }
@@ -283,4 +287,84 @@ fn a_leader_with_a_large_disk_knows_how_much_its_followers_lack() {
     remedies.sort_unstable();
     assert!(remedies[0] > remedies[2] / 10 * 9, "{remedies:?}");
     cluster.cure("large", remedies[0]);
+}
+
+/// Another program has taken most of the followers' reserve, and the leader wants to copy.
+#[test]
+fn copies_leave_the_followers_space_for_a_deletion() {
+    for free_kib in (400..1_600).step_by(200) {
+        let mut cluster = Cluster::new(config(75));
+        cluster.write("a", 400, LARGE);
+        cluster.write("b", 200, LARGE);
+        cluster.settle();
+        let leader = await_leader(&mut cluster.world);
+        for id in cluster.world.node_ids().into_iter().filter(|id| *id != leader) {
+            cluster.world.disk(id).limit_free_bytes(free_kib << 10);
+        }
+        for stream in ["b", "a"] {
+            run_ms(&mut cluster.world, 2_000);
+            cluster.delete(stream);
+        }
+        cluster.settle();
+        cluster.write("c", 30, LARGE);
+    }
+}
+
+/// Bursts arrive before a follower can say that its disk is full. Commits leave dead bytes, which cause copies.
+#[test]
+fn a_deletion_works_after_bursts_and_commits_on_unequal_disks() {
+    for seed in share(0..240) {
+        println!("seed {seed}");
+        let bytes =
+            [30_000, 200_000, 330_000, 500_000, 1_000_000][usize::try_from(seed % 5).unwrap()];
+        let message_bytes_max = [30_000, 1 << 20][usize::from(seed % 2 == 0)];
+        let mut cluster =
+            Cluster::new(WorldConfig { segment_bytes: 1 << 20, message_bytes_max, ..config(seed) });
+        cluster.write("kept", 8_000_000 / bytes, bytes);
+        cluster.limit_followers(24 << 20, seed % 3 > 0);
+        let follower = cluster.follower();
+        cluster.world.disk(follower).limit_free_bytes((22 + seed % 7) << 20);
+        cluster.settle();
+        let submit = Submit {
+            operations: vec![append("large", "x".repeat(bytes).into(), None)],
+            ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
+        };
+        let burst = [40_000_000, 3_000_000][usize::from(seed % 4 > 1)];
+        for _ in 0..3 {
+            for _ in 0..40_000_000 / burst {
+                let leader = await_leader(&mut cluster.world);
+                cluster.world.submit_all(leader, vec![submit.clone(); burst / bytes]);
+                run_ms(&mut cluster.world, 100);
+            }
+            cluster.commit("kept", 300);
+            run_ms(&mut cluster.world, 2_000);
+        }
+        cluster.delete("large");
+        cluster.settle();
+        cluster.write("kept", 3, LARGE);
+        cluster.settle();
+        cluster.check("kept", 1);
+    }
+}
+
+/// Each step of cleaning on a full disk lives on the space that the step before has freed.
+#[test]
+fn copies_take_no_more_segments_than_their_originals() {
+    for bytes in [10_000, 50_000, 200_000] {
+        let mut cluster = Cluster::new(WorldConfig { segment_bytes: 1 << 20, ..config(77) });
+        for _ in 0..(24 << 20) / bytes {
+            cluster.ask_unnamed(vec![append("kept", "x".repeat(bytes).into(), None)]).unwrap();
+        }
+        let leader = await_leader(&mut cluster.world);
+        let before = cluster.world.replica(leader).unwrap().log_bytes();
+        cluster.write("large", 50, 200_000);
+        cluster.limit_disks(4 << 20);
+        cluster.delete("large");
+        cluster.settle();
+        assert!(cluster.cleaning().relocated_bytes > 23 << 20);
+        for id in cluster.world.node_ids() {
+            let after = cluster.world.replica(id).unwrap().log_bytes();
+            assert!(after <= before + before / 16 + (1 << 20), "{bytes}: {before}, {after}");
+        }
+    }
 }

@@ -13,12 +13,12 @@
 
 use std::time::Duration;
 
-use tercet_wal::{Disk, DiskFile, Entry, Wal};
+use tercet_wal::{Disk, DiskFile, Entry, FreeSpace, Wal};
 
 use super::view::PART;
 use crate::Streams;
 use crate::catalog::{Catalog, Stream};
-use crate::format::{HEAD_BYTES_MAX, has_new_records};
+use crate::format::HEAD_BYTES_MAX;
 
 /// The time between two searches for the largest base.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -26,6 +26,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const UNUSED_BYTES: u64 = 320 << 10;
 /// The most that counts as in flight: the requests of four Kafka connections.
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
+/// What an entry that is not stored yet may take for each of its bytes. Large ones leave half of a segment unused.
+const SPACE_PER_BYTE: u64 = 2;
 
 /// The sizes of a log, in bytes.
 #[derive(Clone, Copy, Default, Debug)]
@@ -147,13 +149,28 @@ pub(crate) struct Account {
     /// The size of the largest base, and the id of the stream whose pass needs the most.
     base_bytes: u64,
     neediest: Option<u64>,
-    refuses_records: bool,
+    pub(super) refuses_records: bool,
+    pub(super) followers: Followers,
     shortfall: u64,
-    /// A peer may say only that its disk is full. It had its reserve when records were first refused, and its log grows
-    /// as this one does. So this is the size at which that reserve is used up.
-    used_max: Option<u64>,
-    /// Whether a record was appended since the start. Otherwise that refusal may have been long before.
-    has_seen_records: bool,
+    /// The bytes that requests may add before the next tick. A burst is faster than any report of a full disk.
+    allowance: Option<u64>,
+}
+
+/// What a leader knows of the disks of the followers that its commits need.
+#[derive(Clone, Copy, Default, Debug)]
+pub enum Followers {
+    /// None is known to limit the log.
+    #[default]
+    Unlimited,
+    /// The fullest of them.
+    Fullest {
+        /// Its free space.
+        free: FreeSpace,
+        /// The bytes of the leader's log that it has still to store.
+        backlog: u64,
+    },
+    /// One is full, and its program is too old to say more.
+    Full,
 }
 
 /// Returns the most that the latest records take of a stream which has filled a disk of the planned size.
@@ -193,9 +210,22 @@ impl Account {
         }
     }
 
-    pub(crate) fn note_appended(&mut self, entry: &Entry) {
-        if (self.used_max.is_some() || !self.has_seen_records) && has_new_records(entry) {
-            (self.used_max, self.has_seen_records) = (None, true);
+    pub(crate) const fn note_appended(&mut self, entry: &Entry) {
+        if let Followers::Fullest { backlog, .. } = &mut self.followers {
+            *backlog += entry.frame.len() as u64;
+        }
+    }
+
+    /// Returns by how much the log may grow on this node and on the followers, if it takes half of each disk's reserve.
+    /// That half is for a burst of records that has passed their limit. At most `kept_max` stays free.
+    fn room_in_reserve<D: Disk>(&self, wal: &Wal<D>, kept_max: u64) -> u64 {
+        let room = |free: FreeSpace, backlog: u64| {
+            free.total().saturating_sub(SPACE_PER_BYTE * backlog + kept_max.min(free.reserve / 2))
+        };
+        let own = room(wal.free_space(), wal.staged_bytes() as u64);
+        match self.followers {
+            Followers::Fullest { free, backlog } => own.min(room(free, backlog)),
+            Followers::Unlimited | Followers::Full => own,
         }
     }
 }
@@ -222,53 +252,60 @@ impl<F: DiskFile> Streams<F> {
         sizes.freeable =
             sizes.used.saturating_sub(catalog.live_bytes()).saturating_sub(sizes.reserve());
         sizes.pass = sizes.space_for_pass(sizes.pass);
-        if let Some(used_max) = account.used_max.filter(|_| account.refuses_records) {
-            // The last records may have passed their limit. Half of the disk's reserve is for such a burst.
-            let half = (wal.reserve_bytes() / 2).min(sizes.reserve());
-            let own = wal.free_bytes().unwrap_or(u64::MAX).saturating_add(wal.unused_bytes());
-            sizes.room = own.saturating_sub(half).min((used_max + half).saturating_sub(sizes.used));
+        if account.refuses_records {
+            sizes.room = account.room_in_reserve(wal, sizes.reserve());
+        }
+        if matches!(account.followers, Followers::Full) {
+            sizes.room -= sizes.room_for_pass();
         }
         sizes
     }
 
-    /// Records the free space above the reserve on the fullest follower that commits need, if that is known.
-    pub fn note_spare_of_followers<D: Disk>(&mut self, wal: &Wal<D>, bytes: Option<u64>) {
-        self.account.shortfall = bytes.map_or(0, |bytes| wal.spare_bytes().saturating_sub(bytes));
-    }
-
-    /// Records whether this node leads, and refuses records because of full disks.
-    pub(super) fn note_refusal<D: Disk>(
+    /// Records the space of the followers. Call it before each [tick](Self::tick).
+    pub fn note_followers<D: Disk>(
         &mut self,
         wal: &Wal<D>,
         request_bytes: usize,
-        refuses_records: bool,
+        followers: Followers,
     ) {
-        self.account.refuses_records = refuses_records;
-        if refuses_records && self.account.used_max.is_none() {
-            let sizes = self.sizes(wal, request_bytes);
-            self.account.used_max = Some(sizes.used + sizes.reserved());
-        }
+        self.account.followers = followers;
+        self.account.shortfall = match followers {
+            Followers::Fullest { free, .. } => wal.spare_bytes().saturating_sub(free.spare()),
+            Followers::Unlimited | Followers::Full => 0,
+        };
+        let room = self.account.room_in_reserve(wal, u64::MAX);
+        self.account.allowance = Some(room.saturating_sub(self.reserve_bytes(wal, request_bytes)));
+    }
+
+    /// Counts the entry of a request.
+    pub fn note_proposed(&mut self, bytes: u64) {
+        self.account.allowance =
+            self.account.allowance.map(|it| it.saturating_sub(SPACE_PER_BYTE * bytes));
+    }
+
+    /// Returns whether the entries that are on their way to the disks are going to fill them.
+    pub fn is_filling(&self) -> bool {
+        self.account.allowance == Some(0)
+    }
+
+    /// Returns whether a majority can store an entry with so many bytes of copies. Otherwise it would block the
+    /// deletions after it. `is_full` is about this node's disk.
+    pub fn has_space_for_copies<D: Disk>(&self, wal: &Wal<D>, is_full: bool, bytes: usize) -> bool {
+        let fits_on_followers = match self.account.followers {
+            Followers::Fullest { free, backlog } => wal.has_space_on(free, backlog, bytes),
+            Followers::Unlimited | Followers::Full => true,
+        };
+        fits_on_followers && (!is_full || wal.has_space_for(1, bytes, true))
     }
 
     /// Returns whether a leader that refuses records still takes requests that neither have any nor free space.
-    /// `is_full` is about its own disk.
-    pub fn takes_small_entries<D: Disk>(
-        &mut self,
-        wal: &Wal<D>,
-        request_bytes: usize,
-        is_full: bool,
-    ) -> bool {
-        // Nothing says how much the full peers have left.
-        if !is_full && !self.account.has_seen_records {
-            return false;
-        }
-        self.note_refusal(wal, request_bytes, true);
-        let sizes = self.sizes(wal, request_bytes);
+    pub fn takes_small_entries<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> bool {
+        let mut sizes = self.sizes(wal, request_bytes);
+        sizes.room = self.account.room_in_reserve(wal, sizes.reserve());
         if self.catalog.has_had_named_streams() {
             return sizes.takes_small_entries();
         }
         // No cleaning reserve is kept, so only the disk's own reserve is left for a trim.
-        let used_max = self.account.used_max.unwrap_or(0).saturating_sub(sizes.reserved());
-        sizes.room > 0 && sizes.used < used_max.saturating_add(wal.reserve_bytes() / 2)
+        sizes.room > 0
     }
 }

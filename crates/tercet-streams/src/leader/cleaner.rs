@@ -374,6 +374,8 @@ impl Cleaner {
             copy_bytes,
             refused_at,
             wanted: self.wanted,
+            rescue: self.rescue,
+            dead_min: self.dead_min,
             partly_deleted: std::mem::take(&mut self.partly_deleted),
             ..Self::new(last_index)
         };
@@ -382,7 +384,7 @@ impl Cleaner {
 
 /// Returns how many bytes one step removes at least.
 fn step_bytes(View { sizes, .. }: &View<'_>) -> u64 {
-    let room = sizes.spare.min(sizes.room).saturating_sub(2 * sizes.segment);
+    let room = (sizes.spare - sizes.shortfall).min(sizes.room).saturating_sub(2 * sizes.segment);
     (sizes.files / PART).min(room).max(HEAD_TIMES * sizes.head)
 }
 

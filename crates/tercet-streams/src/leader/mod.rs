@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 
+pub use self::account::Followers;
 use self::census::Census;
 use self::cleaner::Cleaner;
 use self::compactor::{Compactor, Input, Pass};
@@ -260,7 +261,11 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns what retention and cleaning propose now. Call it after a [tick](Self::tick) that was ready.
     pub fn plan<D: Disk>(&mut self, wal: &Wal<D>, node: NodeView) -> Vec<Proposal> {
-        self.note_refusal(wal, node.request_bytes, node.refuses_records);
+        self.account.refuses_records = node.refuses_records;
+        let has_room = self
+            .leader
+            .as_ref()
+            .is_some_and(|it| self.has_space_for_copies(wal, node.is_full, it.cleaner.copy_bytes));
         let (has_catalog, sizes) = (self.has_catalog(), self.sizes(wal, node.request_bytes));
         let (_, unread_bytes) = self.unread_bytes(wal);
         let Self { catalog, leader: Some(leader), member_wait: wait, .. } = self else {
@@ -278,7 +283,7 @@ impl<F: DiskFile> Streams<F> {
             sizes,
             segments,
             corrupt: wal.faulty().map(|(index, _)| index).collect(),
-            has_room: !node.is_full || wal.has_space_for(1, leader.cleaner.copy_bytes, true),
+            has_room,
         };
         if catalog.is_plain() {
             let last = plain_trims::plan(&view, &mut self.plain_check_at, wait);

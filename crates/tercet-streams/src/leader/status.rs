@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use tercet_wal::{Disk, DiskFile, Wal};
+use tercet_wal::{Disk, DiskFile, FreeSpace, Wal};
 
-use super::{Leader, Obstacle, PassReport, Write};
+use super::{Followers, Leader, Obstacle, PassReport, Write};
 use crate::format::{BATCH_BYTES_MIN, OVERHEAD_BYTES};
 use crate::{Name, Streams};
 
@@ -73,13 +73,12 @@ impl<F: DiskFile> Streams<F> {
         let slack_bytes = sizes.reserve();
         let (reserve_bytes, index_bytes) =
             (self.reserve_bytes(wal, request_bytes), self.index.bytes());
-        let needed = reserve_bytes.saturating_add(wal.reserve_bytes());
-        let free = match sizes.shortfall {
-            // A follower does not say how much of its reserve is left.
-            all @ 1.. if all == sizes.spare => 0,
-            shortfall => wal.free_bytes().unwrap_or(u64::MAX) - shortfall,
-        };
-        let lacking = needed.saturating_sub(free);
+        let lack =
+            |free: FreeSpace| reserve_bytes.saturating_add(free.reserve).saturating_sub(free.disk);
+        let lacking = lack(wal.free_space()).max(match self.account.followers {
+            Followers::Fullest { free, .. } => lack(free),
+            Followers::Unlimited | Followers::Full => 0,
+        });
         // The rows of copied batches stay in the index for up to a round.
         let remedy_bytes = lacking.saturating_add(slack_bytes + index_bytes);
         let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);

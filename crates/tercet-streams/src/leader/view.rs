@@ -71,7 +71,7 @@ pub(crate) struct View<'a> {
     pub(crate) segments: Vec<SegmentEnd>,
     /// The entries that are known to be corrupt, in order.
     pub(crate) corrupt: Vec<u64>,
-    /// Whether the next entry with copies fits on the disk.
+    /// Whether the next entry with copies fits on the disks.
     pub(crate) has_room: bool,
 }
 

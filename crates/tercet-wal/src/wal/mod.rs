@@ -1,6 +1,7 @@
 //! The log itself. [`Wal::stage`] collects changes, [`Wal::begin_write`] plans their frame
 //! (`write.rs`), and [`Wal::read`] returns entries (`read.rs`). This file has the state and the staging.
 
+mod free_space;
 mod pending;
 mod places;
 mod read;
@@ -15,6 +16,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::free_space::FreeSpace;
 pub use self::pending::{CompletedWrite, PendingSync, PendingWrite};
 use self::pending::{FrameWrite, Job};
 pub use self::places::{EntryPlace, ScatteredEntries};
@@ -293,6 +295,8 @@ pub struct Wal<D: Disk> {
     /// The number of staged entries for which the newest segment was made, while only entries were
     /// staged since. If the later ones do not fit, these are written alone, or it would stay empty.
     segment_made_for: Option<usize>,
+    fills_segments: bool,
+    partial_writes: u64,
     /// Whether a write has begun and not ended.
     is_writing: bool,
     /// Whether that write deletes segments.
@@ -366,6 +370,8 @@ impl<D: Disk> Wal<D> {
             staged_bytes: 0,
             staged: false,
             segment_made_for: None,
+            fills_segments: false,
+            partial_writes: 0,
             is_writing: false,
             is_deleting: false,
             unwritten_from: None,
@@ -501,12 +507,6 @@ impl<D: Disk> Wal<D> {
             self.options.segment_bytes.clamp(segment.bytes - segment.room(), segment.bytes)
         };
         self.segments.iter().map(occupied).sum()
-    }
-
-    /// Returns how many bytes of the newest segment are still unused, with the next one if that is prepared.
-    pub fn unused_bytes(&self) -> u64 {
-        let next = if self.is_next_prepared { self.options.segment_bytes } else { 0 };
-        self.segments.last().map_or(0, Segment::room) + next
     }
 
     /// Returns about how many of [`Self::used_bytes`] belong to trimmed entries.

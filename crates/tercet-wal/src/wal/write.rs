@@ -16,7 +16,7 @@ use crate::segment_index::{
 
 /// The bytes of a segment that records may not use. On a disk without space for another segment, they
 /// hold the entries without records and, in their last quarter, the votes.
-const VOTES_RESERVE: u64 = 64 << 10;
+pub(super) const VOTES_RESERVE: u64 = 64 << 10;
 /// The bytes that stay free in a segment between the frames and the descriptors. No block of the
 /// disk then holds parts of both, even after the next write.
 const GAP: u64 = 2 * BLOCK;
@@ -41,7 +41,7 @@ pub enum Written {
 }
 
 /// Returns the space that a frame takes with its descriptors.
-fn space(count: usize, bytes: usize) -> u64 {
+pub(super) fn space(count: usize, bytes: usize) -> u64 {
     frame_space(bytes as u64) + ((1 + count) * ID_BYTES) as u64
 }
 
@@ -67,6 +67,11 @@ impl<D: Disk> Wal<D> {
     /// Returns whether [`Self::begin_write`] has changes of the log to write.
     pub const fn is_staged(&self) -> bool {
         self.staged || self.refused.is_some()
+    }
+
+    /// Returns how many frames in a row have left entries staged.
+    pub const fn partial_writes(&self) -> u64 {
+        self.partial_writes
     }
 
     /// Returns whether a trim is requested and not done, or has files left to delete.
@@ -97,10 +102,10 @@ impl<D: Disk> Wal<D> {
             return Ok(None);
         } else if self.fits_staged() {
             Job::Frame(self.plan_frame(self.staged_count))
-        } else if let Some(count) = self.segment_made_for {
+        } else if let Some(count) = self.segment_made_for.or_else(|| self.count_that_fills()) {
             Job::Frame(self.plan_frame(count))
         } else {
-            self.segment_made_for = Some(self.staged_count).filter(|count| *count > 0);
+            self.segment_made_for = Some(self.first_frame().0).filter(|count| *count > 0);
             Job::Segment(self.plan_segment())
         };
         (self.is_writing, self.is_deleting) = (true, matches!(job, Job::Delete(_)));
@@ -173,17 +178,40 @@ impl<D: Disk> Wal<D> {
             && (self.is_last_segment || !self.must_seal())
     }
 
-    /// Returns whether `count` more entries of together `bytes` can be written although the disk is
-    /// [full](super::Room::Full). Records leave a quarter of the disk's reserve for the trim that
-    /// frees it.
-    pub fn has_space_for(&self, count: usize, bytes: usize, has_records: bool) -> bool {
-        let need = space(self.staged_count + count, self.staged_bytes + bytes);
-        let (in_segment, on_disk) = match has_records {
-            true => (VOTES_RESERVE, self.options.reserve_bytes / 4),
-            false => (VOTES_RESERVE / 4, 0),
-        };
-        let fits = self.newest().room() >= need + in_segment;
-        fits || self.free_bytes.saturating_sub(on_disk) >= self.smallest_segment(need)
+    /// Lets a write divide the staged entries between segments. A crash can then keep only the first entries of a
+    /// batch. In return, large batches make no segments that are half empty or huge.
+    pub const fn fill_segments(&mut self) {
+        self.fills_segments = true;
+    }
+
+    /// Returns the frames that may take the first staged entries, each as their number and its space.
+    fn partial_frames(&self) -> impl Iterator<Item = (usize, u64)> {
+        let has_only_entries = self.staged_hard_state.is_none()
+            && self.staged_head.is_none()
+            && self.staged_truncate.is_none();
+        let count = if self.fills_segments && has_only_entries { self.staged_count } else { 0 };
+        self.tail.range(self.tail.len() - count..).zip(1..).scan(0, |bytes, (entry, count)| {
+            *bytes += entry.frame.len();
+            Some((count, space(count, *bytes)))
+        })
+    }
+
+    /// Returns how many staged entries fit in the newest segment, if they are worth a sync of their own.
+    fn count_that_fills(&self) -> Option<usize> {
+        let newest = self.segments.last().filter(|_| !self.must_seal())?;
+        let (count, need) = self
+            .partial_frames()
+            .take_while(|(_, need)| need + VOTES_RESERVE <= newest.room())
+            .last()?;
+        (need > newest.bytes / 64).then_some(count)
+    }
+
+    /// Returns the number of entries and the space of the frame that a new segment is made for.
+    fn first_frame(&self) -> (usize, u64) {
+        let enough = self.options.segment_bytes.max(SMALL_SEGMENT_BYTES);
+        self.partial_frames()
+            .find(|(_, need)| *need >= enough)
+            .unwrap_or((self.staged_count, space(self.staged_count, self.staged_bytes)))
     }
 
     /// Takes what is staged out as a frame, up to `count` entries, and records where they will be.
@@ -231,6 +259,7 @@ impl<D: Disk> Wal<D> {
         self.staged_count -= count;
         self.staged_bytes -= bytes;
         (self.staged, self.segment_made_for) = (self.staged_count > 0, None);
+        self.partial_writes = if self.staged { self.partial_writes + 1 } else { 0 };
         let prepare = self.plan_next_file();
         let Segment { file, name, ids: ids_offset, .. } = self.newest();
         let (file, name, header) = (Arc::clone(file), name.clone(), header.encode());
@@ -265,18 +294,13 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Returns the free space of the disk beyond its reserve.
-    pub const fn spare_bytes(&self) -> u64 {
-        self.free_bytes.saturating_sub(self.options.reserve_bytes)
-    }
-
-    fn smallest_segment(&self, need: u64) -> u64 {
+    pub(super) fn smallest_segment(&self, need: u64) -> u64 {
         self.options.segment_bytes.min(SMALL_SEGMENT_BYTES).max(segment_for(need))
     }
 
-    /// Plans the next segment, with room for what is staged.
+    /// Plans the next segment, with room for its first frame.
     pub(super) fn plan_segment(&self) -> SegmentWrite<D::File> {
-        let need = if self.staged { space(self.staged_count, self.staged_bytes) } else { 0 };
+        let need = if self.staged { self.first_frame().1 } else { 0 };
         let bytes_min = self.smallest_segment(need);
         // A whole segment could take the reserve, without which a full disk cannot be trimmed.
         let (mut whole, spare) = (self.options.segment_bytes, self.spare_bytes());

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -247,18 +247,24 @@ fn use_up_reserve(cluster: &Cluster) -> anyhow::Result<()> {
             .fold(client.atomic(), |request, it| request.position(&client.stream("ballast"), it));
         cluster.run(request.timeout(Duration::from_millis(500)).send())
     };
-    ensure!(
-        (0..5_000).any(|_| commit().is_err_and(|it| it.reason == Reason::DiskFull)),
-        "commits go on"
-    );
-    let address = format!("http://{}", cluster.address(cluster.await_leader()?));
-    let mut log = cluster.run(v1::log_client::LogClient::connect(address))?;
-    let mut open = || cluster.run(log.open_session(v1::OpenSessionRequest {}));
-    ensure!(
-        (0..1_000).any(|_| open().is_err_and(|it| it.message().contains("disk is full"))),
-        "sessions go on"
-    );
-    Ok(())
+    let deadline = Instant::now() + Duration::from_mins(2);
+    loop {
+        ensure!(Instant::now() < deadline, "commits or sessions go on");
+        // Cleaning frees the space of old commits, so records must take it again.
+        let records = client.atomic().append(&client.stream("ballast"), [vec![b'x'; 200 << 10]]);
+        if cluster.run(records.timeout(Duration::from_millis(100)).send()).is_ok()
+            || (0..50).all(|_| commit().is_ok())
+        {
+            continue;
+        }
+        let address = format!("http://{}", cluster.address(cluster.await_leader()?));
+        let mut log = cluster.run(v1::log_client::LogClient::connect(address))?;
+        let refusal =
+            (0..100).find_map(|_| cluster.run(log.open_session(v1::OpenSessionRequest {})).err());
+        if refusal.is_some_and(|it| it.message().contains("disk is full")) {
+            return Ok(());
+        }
+    }
 }
 
 /// Full disks refuse records and lose none. A deletion frees them, though the oldest segment is live.

@@ -204,7 +204,7 @@ async fn hand_on<S: AsyncRead + Unpin>(
                 Body::Forward(frame)
             }
             Kind::Raft | Kind::Form => match wire::decode(frame) {
-                Ok((message, spare_bytes)) => Body::Replica(message, spare_bytes),
+                Ok((message, free_space)) => Body::Replica(message, free_space),
                 Err(error) => return Some(error.to_string()),
             },
             Kind::Hello | Kind::HelloReply => return Some("a second HELLO".to_owned()),

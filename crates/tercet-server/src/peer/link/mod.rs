@@ -20,6 +20,7 @@ use bytes::Bytes;
 use socket2::SockRef;
 use tercet_raft::NodeId;
 use tercet_replica::{PeerMessage, Route, Routes};
+use tercet_wal::FreeSpace;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -72,8 +73,8 @@ pub(crate) struct ReceivedMessage {
 /// The content of a [`ReceivedMessage`].
 #[derive(Debug)]
 pub(crate) enum Body {
-    /// A message for the replica, and the free space of its sender above the reserve.
-    Replica(PeerMessage, Option<u64>),
+    /// A message for the replica, and the free space of its sender.
+    Replica(PeerMessage, Option<FreeSpace>),
     /// A forwarded request, or the answer to one. The driver decodes it.
     Forward(Frame),
     /// The peer's link has ended. This comes after all messages of the link. Otherwise a heartbeat
@@ -84,8 +85,8 @@ pub(crate) enum Body {
 /// All links of a node. They are closed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Links {
-    /// The free space of this node above its reserve. Each message of Raft states it.
-    pub(crate) spare_bytes: Option<u64>,
+    /// The free space of this node. Each message of Raft states it.
+    pub(crate) free_space: Option<FreeSpace>,
     local: Rc<Local>,
     events: mpsc::UnboundedSender<LinkEvent>,
     outgoing: BTreeMap<(NodeId, Channel), Rc<DialledLink>>,
@@ -123,7 +124,7 @@ impl Links {
         tasks.spawn_local(accept(listener, Rc::clone(local), inbox, Rc::clone(&accepted)));
         let mailbox = Mailbox { control: control_rx, bulk: bulk_rx, events: events_rx };
         let (local, outgoing) = (Rc::clone(local), BTreeMap::new());
-        (Self { spare_bytes: None, local, events, outgoing, accepted, tasks }, mailbox)
+        (Self { free_space: None, local, events, outgoing, accepted, tasks }, mailbox)
     }
 
     /// Dials these peers from now on, and closes the links to all others.
@@ -162,7 +163,7 @@ impl Links {
     /// Sends one message to a node that may live elsewhere than the member in its slot.
     pub(crate) fn send_to(&mut self, to: NodeId, address: String, message: &PeerMessage) {
         let mut pieces = Vec::with_capacity(2);
-        wire::encode(message, self.spare_bytes, &mut pieces);
+        wire::encode(message, self.free_space, &mut pieces);
         let local = Rc::clone(&self.local);
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn_local(async move {
@@ -189,7 +190,7 @@ impl Links {
             return false;
         };
         let mut pieces = Vec::with_capacity(2);
-        wire::encode(message, self.spare_bytes, &mut pieces);
+        wire::encode(message, self.free_space, &mut pieces);
         link.send(pieces)
     }
 
