@@ -355,7 +355,15 @@ fn a_large_batch_fills_one_segment_after_the_other() {
     let mut wal = Wal::create(&mut disk, options.clone()).unwrap();
     wal.fill_segments();
     let entries = Vec::from_iter((1..=100).map(|index| entry(1, index, &vec![7; 50_000])));
-    write(&mut wal, &mut disk, append(entries.clone()));
+    wal.stage(append(entries.clone()));
+    let mut partial_writes = Vec::new();
+    while let Some(pending) = wal.begin_write().unwrap() {
+        let written = wal.end_write(pending.write(&mut disk).sync()).unwrap();
+        assert_eq!(written == Written::Frame, !wal.is_staged(), "only the last write acknowledges");
+        partial_writes.push(wal.partial_writes());
+    }
+    partial_writes.dedup();
+    assert_eq!(partial_writes, [1, 2, 3, 4, 0]);
     assert_eq!(Vec::from_iter(wal.segment_ends().iter().map(|end| end.index)), [19, 41, 63, 85]);
     drop(wal);
     let (wal, _) = Wal::open(&mut disk, options).unwrap();

@@ -586,7 +586,7 @@ pub(crate) fn encode(message: &PeerMessage, free_space: Option<FreeSpace>, out: 
     }
 }
 
-/// Decodes the message in a frame and verifies every entry. Also returns the sender's spare bytes.
+/// Decodes the message in a frame and verifies every entry. Also returns the sender's free space.
 pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<FreeSpace>), WireError> {
     let unreadable = |error: prost::DecodeError| bad(error.to_string());
     match frame.kind {
