@@ -363,8 +363,11 @@ fn a_large_batch_fills_one_segment_after_the_other() {
         partial_writes.push(wal.partial_writes());
     }
     partial_writes.dedup();
-    assert_eq!(partial_writes, [1, 2, 3, 4, 0]);
-    assert_eq!(Vec::from_iter(wal.segment_ends().iter().map(|end| end.index)), [19, 41, 63, 85]);
+    assert_eq!(partial_writes, [1, 2, 3, 4, 5, 6, 7, 8, 9, 0]);
+    assert_eq!(
+        Vec::from_iter(wal.segment_ends().iter().map(|end| end.index)),
+        [19, 38, 57, 76, 95]
+    );
     drop(wal);
     let (wal, _) = Wal::open(&mut disk, options).unwrap();
     for entry in entries {

@@ -170,7 +170,7 @@ impl<D: Disk> Log<D> {
                 Some(free) => {
                     (free.total().saturating_sub(backlog), Followers::Fullest { free, backlog })
                 }
-                None if has_space => (u64::MAX, Followers::Unlimited),
+                None if has_space => (0, Followers::Unlimited),
                 None => (0, Followers::Full),
             };
             ((has_space, bytes), peer.node, follower)
@@ -288,6 +288,13 @@ impl<D: Disk> Replica<D> {
         if let Phase::Running(log) = &mut self.phase {
             log.space.free.insert(peer, free);
         }
+    }
+
+    /// Returns whether this node leads, and needs a follower that may have no space for the rest of the log.
+    pub fn needs_exhausted_follower(&self) -> bool {
+        self.log().is_some_and(|log| {
+            log.refuses_records() && !log.streams.has_space_for_copies(&log.wal, false, 0)
+        })
     }
 
     /// Returns the number of the log's segments.

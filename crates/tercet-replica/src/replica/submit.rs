@@ -285,7 +285,15 @@ impl<D: Disk> Log<D> {
         }
         let lead = self.lead().expect("only a leader decides");
         match self.streams.decide(&self.wal, &lead, origin, write) {
-            Ok(Proposal::Entry(entry)) => Ok(Decision::Propose(entry)),
+            Ok(Proposal::Entry(entry)) => {
+                if self.streams.exceeds_reserves(&self.wal, entry.bytes())
+                    && let Some(append) = write.operations().iter().find(|it| it.record_count() > 0)
+                {
+                    self.streams.take_back(&self.wal, &entry);
+                    return Err(SubmitError::Outrun(append.stream.clone()));
+                }
+                Ok(Decision::Propose(entry))
+            }
             Ok(Proposal::Trim { last, .. }) if last < self.wal.first_index() => {
                 let first_seq = self.streams.first_in_log();
                 Ok(Decision::Known(RequestRecord {

@@ -63,6 +63,10 @@ impl Driver<'_> {
         if reserve == 0 {
             return MAKE_SPACE.to_owned();
         }
+        if self.replica.needs_exhausted_follower() {
+            return "Deletions may fail or free nothing, because a majority must first store the whole log: make \
+                    space there, or start any node that is down".to_owned();
+        }
         // A node that is behind does not know what the streams hold.
         let or = if self.catching_up().is_some() { String::new() } else { or_delete(&cleaning) };
         let mib = reserve.div_ceil(1 << 20);

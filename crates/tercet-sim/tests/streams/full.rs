@@ -368,3 +368,64 @@ fn copies_take_no_more_segments_than_their_originals() {
         }
     }
 }
+
+/// The deleted stream is smaller than the cleaning reserve, and lies behind live records.
+#[test]
+fn a_small_deletion_is_enough_if_the_rest_fits() {
+    for kept in [1, 25, 60, 95] {
+        let mut cluster = Cluster::new(WorldConfig { segment_bytes: 4 << 20, ..config(78) });
+        cluster.write("kept", kept, 5 * LARGE);
+        let reserve = cluster.cleaning().reserve_bytes;
+        cluster.limit_disks(reserve + (6 << 20));
+        while cluster.try_write("large", 5 * LARGE).is_ok() {}
+        cluster.delete("large");
+        cluster.settle();
+        cluster.write("kept", 1, LARGE);
+    }
+}
+
+#[test]
+fn records_leave_space_for_the_copy_of_a_batch_that_exceeds_the_reserves() {
+    for spare_mib in [30, 33, 36] {
+        let mut cluster = Cluster::new(WorldConfig { segment_bytes: 1 << 20, ..config(79) });
+        let batch = |stream| vec![append(stream, "x".repeat(1_000_000).into(), None); 7];
+        (0..2).for_each(|_| cluster.ask_unnamed(batch("kept")).unwrap());
+        cluster.limit_disks(spare_mib << 20);
+        while cluster.ask_unnamed(batch("large")).is_ok() {}
+        cluster.delete("large");
+        cluster.settle();
+        cluster.write("other", 1, LARGE);
+    }
+}
+
+/// Two of three nodes have failed in a way, so nothing can commit.
+#[test]
+fn a_leader_knows_when_the_follower_that_it_needs_cannot_catch_up() {
+    let mut cluster = Cluster::new(config(80));
+    let (leader, small) = (await_leader(&mut cluster.world), cluster.follower());
+    let other = node(6 - leader.slot() - small.slot());
+    cluster.world.disk(small).limit_free_bytes(4 << 20);
+    cluster.write("large", 300, LARGE);
+    assert!(!cluster.world.replica(leader).unwrap().needs_exhausted_follower());
+    cluster.world.crash(other, CrashSurvival::All);
+    run_ms(&mut cluster.world, 3_000);
+    assert!(cluster.world.replica(leader).unwrap().needs_exhausted_follower());
+    start(&mut cluster.world, other);
+    cluster.delete("large");
+    cluster.settle();
+}
+
+#[test]
+fn one_request_cannot_take_all_of_small_reserves() {
+    for (spare_mib, with_leader) in [(5, true), (6, true), (5, false), (6, false)] {
+        let mut cluster = Cluster::new(WorldConfig { segment_bytes: 1 << 20, ..config(81) });
+        cluster.write("kept", 20, 5 * LARGE);
+        cluster.limit_followers(spare_mib << 20, with_leader);
+        cluster.settle();
+        let batch = vec![append("large", "x".repeat(1_000_000).into(), None); 7];
+        assert_eq!(cluster.ask_unnamed(batch), Err(SubmitError::Outrun(name("large"))));
+        cluster.write("kept", 1, LARGE);
+        cluster.settle();
+        cluster.check("kept", 1);
+    }
+}

@@ -26,6 +26,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const UNUSED_BYTES: u64 = 320 << 10;
 /// The most that counts as in flight: the requests of four Kafka connections.
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
+/// The sizes from which an entry is large, and up to which the reserve grows with it.
+const LARGE_BYTES: (u64, u64) = (1 << 20, 16 << 20);
 /// What an entry that is not stored yet may take for each of its bytes. Large ones leave half of a segment unused.
 const SPACE_PER_BYTE: u64 = 2;
 
@@ -39,6 +41,8 @@ pub(crate) struct Sizes {
     /// That part, with the ends of segments that stay unused.
     pub(crate) occupied: u64,
     pub(crate) segment: u64,
+    /// What large entries need beyond the usual reserves.
+    pub(crate) oversize: u64,
     /// The free space above the reserve of the configuration.
     pub(crate) spare: u64,
     /// By how much the log may grow. It includes the rest of the newest segment, and counts full peers.
@@ -61,7 +65,7 @@ impl Sizes {
     /// Returns the free space that cleaning needs: for the copies of one step, for the heads of one round,
     /// and for the segments that it cannot fill.
     pub(crate) const fn reserve(&self) -> u64 {
-        self.files / PART + PART * self.head + 4 * self.segment
+        self.files / PART + PART * self.head + 4 * self.segment + self.oversize
     }
 
     /// Returns the free space that records must leave.
@@ -186,6 +190,12 @@ fn needed_by(catalog: &Catalog, stream: &Stream) -> u64 {
     (bytes - tail).max(latest_max(bytes)).min(tail).saturating_sub(written)
 }
 
+/// Returns what small reserves lack for three large entries: the last one of a client, and two copies before a trim.
+fn oversize<D: Disk>(wal: &Wal<D>) -> u64 {
+    let usual = 4 * wal.segment_bytes().max(LARGE_BYTES.0) + wal.reserve_bytes() / 4 * 3;
+    (3 * wal.largest_segment_bytes().min(LARGE_BYTES.1)).saturating_sub(usual)
+}
+
 impl Account {
     pub(crate) fn refresh(&mut self, catalog: &Catalog, now: Duration) {
         if now < self.search_at {
@@ -240,6 +250,7 @@ impl<F: DiskFile> Streams<F> {
             used: wal.used_bytes(),
             occupied: wal.occupied_bytes(),
             segment: wal.segment_bytes(),
+            oversize: oversize(wal),
             spare: wal.spare_bytes(),
             room: wal.spare_bytes().saturating_add(wal.unused_bytes()),
             shortfall: account.shortfall.min(wal.spare_bytes()),
@@ -296,6 +307,13 @@ impl<F: DiskFile> Streams<F> {
             Followers::Unlimited | Followers::Full => true,
         };
         fits_on_followers && (!is_full || wal.has_space_for(1, bytes, true))
+    }
+
+    /// Returns whether one entry with records would leave no space for copies. Only small reserves allow that.
+    pub fn exceeds_reserves<D: Disk>(&self, wal: &Wal<D>, bytes: usize) -> bool {
+        bytes as u64 > LARGE_BYTES.0.max(wal.reserve_bytes() / 4)
+            && self.catalog.has_had_named_streams()
+            && !self.has_space_for_copies(wal, true, bytes + bytes / 2)
     }
 
     /// Returns whether a leader that refuses records still takes requests that neither have any nor free space.

@@ -45,7 +45,7 @@ use crate::catalog::Catalog;
 use crate::format::plain::Plain;
 use crate::format::{Batch, Body, Content, Span};
 
-/// The size of the copies in one entry, unless one request was larger.
+/// The most bytes of copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
 /// A member that is far behind counts as catching up for this long after its last progress.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,6 +79,8 @@ pub(crate) struct Cleaner {
     is_paused: bool,
     /// The space that the next entry with copies needs.
     pub(super) copy_bytes: usize,
+    /// The size of the copies in one entry. Large ones would leave much of a small segment unused.
+    entry_bytes: usize,
     /// The last index at the last moment at which records were refused.
     refused_at: u64,
     plain: PlainSizes,
@@ -103,6 +105,7 @@ impl Cleaner {
             slowest: (0, Duration::ZERO),
             is_paused: false,
             copy_bytes: RELOCATE_BYTES,
+            entry_bytes: RELOCATE_BYTES,
             refused_at: 0,
             plain: PlainSizes::NONE,
             wanted: 0,
@@ -186,6 +189,11 @@ impl Cleaner {
             self.secured = self.scanned;
         }
         self.secured = self.secured.max(catalog.cleaned);
+        self.entry_bytes = match usize::try_from(view.sizes.segment) {
+            Ok(segment) if segment > RELOCATE_BYTES => RELOCATE_BYTES.min(segment / 32),
+            // An entry that exceeds a segment gets one of its own size.
+            Ok(_) | Err(_) => RELOCATE_BYTES,
+        };
         if node.refuses_records {
             self.refused_at = view.log.last_index();
         }
@@ -261,12 +269,12 @@ impl Cleaner {
     /// While records are refused, fewer dead bytes than usual are worth one round through the log.
     fn plan_rescue(&mut self, view: &View<'_>, tally: &Tally) {
         let (dead, sizes) = (self.dead_bytes(view, tally), &view.sizes);
-        let least = sizes.files / PART / 2 + 2 * sizes.segment;
+        let least = sizes.files / PART / 2 + sizes.segment / 2;
         let has_ended =
             self.rescue.take_if(|end| *end < view.log.first_index() || dead < least).is_some();
         self.dead_min = if has_ended { dead } else { self.dead_min.min(dead) };
         if view.node.refuses_records && self.rescue.is_none() && dead > self.dead_min + least {
-            self.rescue = view.segments.last().map(|end| end.index);
+            self.rescue = Some(view.catalog.index());
         }
     }
 
@@ -338,7 +346,7 @@ impl Cleaner {
                 self.stage = Stage::Blocked(*span);
                 break;
             }
-            if bytes + size(&live) > RELOCATE_BYTES {
+            if bytes + size(&live) > self.entry_bytes {
                 proposals.extend(relocate(self.scanned, std::mem::take(&mut waiting)));
                 bytes = 0;
             }

@@ -1,6 +1,6 @@
 //! What a log can still store. A leader asks the same of its followers' logs.
 
-use super::write::{VOTES_RESERVE, space};
+use super::write::{VOTES_RESERVE, segment_for, space};
 use super::{Segment, Wal};
 use crate::disk::Disk;
 
@@ -51,12 +51,24 @@ impl<D: Disk> Wal<D> {
         free.newest + free.prepared
     }
 
+    /// Returns the length of the largest segment before the newest. One with a large entry exceeds the configured size.
+    pub fn largest_segment_bytes(&self) -> u64 {
+        self.segments.iter().rev().skip(1).map(|segment| segment.bytes).max().unwrap_or(0)
+    }
+
     /// Returns whether `count` more entries of together `bytes` can be written although the disk is
     /// [full](super::Room::Full). Records leave a quarter of the disk's reserve for the trim that
     /// frees it.
     pub fn has_space_for(&self, count: usize, bytes: usize, has_records: bool) -> bool {
         let need = space(self.staged_count + count, self.staged_bytes + bytes);
-        has_space(self.free_space(), need, self.smallest_segment(need), has_records)
+        // Other entries leave the space to begin anew with the leader's head, which may have grown.
+        let head = self.head.as_ref().map_or(0, |head| head.content.len() as u64);
+        let kept = if has_records {
+            0
+        } else {
+            segment_for(VOTES_RESERVE + 2 * head).min(self.options.reserve_bytes / 4)
+        };
+        has_space(self.free_space(), need, self.smallest_segment(need) + kept, has_records)
     }
 
     /// Returns whether another node can store an entry with so many `bytes` of records, after the `backlog` of bytes

@@ -179,7 +179,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Lets a write divide the staged entries between segments. A crash can then keep only the first entries of a
-    /// batch. In return, large batches make no segments that are half empty or huge.
+    /// batch. In return, the size of the files hardly depends on the batches.
     pub const fn fill_segments(&mut self) {
         self.fills_segments = true;
     }
@@ -208,10 +208,11 @@ impl<D: Disk> Wal<D> {
 
     /// Returns the number of entries and the space of the frame that a new segment is made for.
     fn first_frame(&self) -> (usize, u64) {
-        let enough = self.options.segment_bytes.max(SMALL_SEGMENT_BYTES);
-        self.partial_frames()
-            .find(|(_, need)| *need >= enough)
-            .unwrap_or((self.staged_count, space(self.staged_count, self.staged_bytes)))
+        let usual = self.options.segment_bytes.max(SMALL_SEGMENT_BYTES);
+        let fitting = self
+            .partial_frames()
+            .take_while(|(count, need)| *count == 1 || segment_for(*need) <= usual);
+        fitting.last().unwrap_or((self.staged_count, space(self.staged_count, self.staged_bytes)))
     }
 
     /// Takes what is staged out as a frame, up to `count` entries, and records where they will be.
@@ -301,7 +302,12 @@ impl<D: Disk> Wal<D> {
     /// Plans the next segment, with room for its first frame.
     pub(super) fn plan_segment(&self) -> SegmentWrite<D::File> {
         let need = if self.staged { self.first_frame().1 } else { 0 };
-        let bytes_min = self.smallest_segment(need);
+        // A new head deletes all other segments, so it must work with very little space.
+        let bytes_min = if self.staged_head.is_some() {
+            segment_for(need)
+        } else {
+            self.smallest_segment(need)
+        };
         // A whole segment could take the reserve, without which a full disk cannot be trimmed.
         let (mut whole, spare) = (self.options.segment_bytes, self.spare_bytes());
         if self.must_seal() && !self.is_next_prepared {
@@ -441,7 +447,7 @@ impl<D: Disk> Wal<D> {
 }
 
 /// Returns the least size of a segment whose first frame and its descriptors take `need` bytes.
-const fn segment_for(need: u64) -> u64 {
+pub(super) const fn segment_for(need: u64) -> u64 {
     SEGMENT_HEADER_BYTES + need + 2 * VOTES_RESERVE
 }
 
