@@ -28,7 +28,7 @@ const UNUSED_BYTES: u64 = 320 << 10;
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
 /// The sizes from which an entry is large, and up to which the reserve grows with it.
 const LARGE_BYTES: (u64, u64) = (1 << 20, 16 << 20);
-/// What an entry that is not stored yet may take for each of its bytes. Large ones leave half of a segment unused.
+/// An entry in flight counts for this many times its size. Large ones leave half of a segment unused.
 const SPACE_PER_BYTE: u64 = 2;
 
 /// The sizes of a log, in bytes.
@@ -41,7 +41,7 @@ pub(crate) struct Sizes {
     /// That part, with the ends of segments that stay unused.
     pub(crate) occupied: u64,
     pub(crate) segment: u64,
-    /// What large entries need beyond the usual reserves.
+    /// The space that large entries need beyond the usual reserves.
     pub(crate) oversize: u64,
     /// The free space above the reserve of the configuration.
     pub(crate) spare: u64,
@@ -160,7 +160,7 @@ pub(crate) struct Account {
     allowance: Option<u64>,
 }
 
-/// What a leader knows of the disks of the followers that its commits need.
+/// The free space of the followers that a leader needs for a majority.
 #[derive(Clone, Copy, Default, Debug)]
 pub enum Followers {
     /// None is known to limit the log.
@@ -294,7 +294,7 @@ impl<F: DiskFile> Streams<F> {
             self.account.allowance.map(|it| it.saturating_sub(SPACE_PER_BYTE * bytes));
     }
 
-    /// Returns whether the entries that are on their way to the disks are going to fill them.
+    /// Returns whether the entries in flight are going to fill the disks.
     pub fn is_filling(&self) -> bool {
         self.account.allowance == Some(0)
     }

@@ -1,4 +1,4 @@
-//! What a log can still store. A leader asks the same of its followers' logs.
+//! Decides whether entries fit in a log. A leader asks the same of its followers' logs.
 
 use super::write::{VOTES_RESERVE, segment_for, space};
 use super::{Segment, Wal};
