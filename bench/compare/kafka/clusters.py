@@ -1,0 +1,224 @@
+"""Three nodes of Tercet or of Apache Kafka on loopback, and what Linux counts for a process."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import time
+from abc import ABC, abstractmethod
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, Callable
+
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
+
+NODES = (1, 2, 3)
+# Tercet allows no more in one topic.
+PARTITIONS_MAX = 100
+
+
+class Process(subprocess.Popen[str]):
+    """A child with its own process group, so that `end` takes its children along."""
+
+    def __init__(self, command: list[str], **streams: Any) -> None:
+        plain = {key: value for key, value in os.environ.items() if not key.startswith("TERCET_")}
+        super().__init__(command, env=plain, text=True, start_new_session=True, **streams)
+
+    def end(self) -> None:
+        if self.returncode is None:
+            os.killpg(self.pid, signal.SIGKILL)
+            self.wait()
+
+    def seconds(self) -> float:
+        """Returns its processor time, with that of the children that have ended."""
+        # This is `clock_getcpuclockid`, which Python lacks. Ticks are too coarse for light loads.
+        own = time.clock_gettime(~self.pid << 3 | 2)
+        return own + stat_seconds(Path(f"/proc/{self.pid}/stat").read_text(), 16)
+
+    def compiler_seconds(self) -> float:
+        seconds = 0.0
+        for thread in Path(f"/proc/{self.pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                stat = (thread / "stat").read_text()
+                seconds += stat_seconds(stat, 14) if "CompilerThre" in stat else 0
+        return seconds
+
+    def peak_mib(self) -> float:
+        return int(proc_value(f"{self.pid}/status", "VmHWM").split()[0]) / 1024
+
+
+class Cluster(ABC):
+    def __init__(self, directory: Path, program: list[str]) -> None:
+        self.directory, self.program = directory, program
+        self.nodes: dict[int, Process] = {}
+        self.topics: list[str] = []
+        self.names = (f"topic-{number}" for number in itertools.count())
+
+    @abstractmethod
+    def configure(self, node: int) -> list[str]:
+        """Prepares the node's files, and returns the arguments that start it."""
+
+    @abstractmethod
+    def clear(self) -> None:
+        """Removes all topics, and frees their space."""
+
+    def start(self) -> None:
+        self.directory.mkdir()
+        self.listeners, self.peers, self.clients = free_addresses()
+        self.brokers = ",".join(self.listeners.values())
+        self.commands = {node: self.program + self.configure(node) for node in NODES}
+        for node in NODES:
+            self.start_node(node)
+        self.until("all nodes serve", self.is_whole)
+
+    def start_node(self, node: int) -> None:
+        with (self.directory / f"{node}.log").open("a") as log:
+            self.nodes[node] = Process(self.commands[node], stdout=log, stderr=log)
+
+    def stop(self) -> None:
+        for process in self.nodes.values():
+            process.end()
+
+    def create(self, partitions: int, settings: dict[str, str]) -> list[str]:
+        """Creates topics that have so many partitions together."""
+        admin, names = self.admin(), []
+        for left in range(partitions, 0, -PARTITIONS_MAX):
+            names.append(next(self.names))
+            topic = NewTopic(names[-1], min(left, PARTITIONS_MAX), len(NODES), config=settings)
+            admin.create_topics([topic])[names[-1]].result()
+        self.topics += names
+        self.until("the topics exist", self.is_whole)
+        return names
+
+    def leader(self, topic: str) -> int:
+        return int(self.admin().list_topics(timeout=30).topics[topic].partitions[0].leader)
+
+    def is_whole(self) -> bool:
+        """Tells whether each node knows all nodes and topics, with all replicas in sync."""
+        for address in self.listeners.values():
+            known = self.admin(address).list_topics(timeout=1)
+            partitions = [p for topic in known.topics.values() for p in topic.partitions.values()]
+            if len(known.brokers) < len(NODES) or not set(self.topics) <= set(known.topics):
+                return False
+            if any(len(partition.isrs) < len(NODES) for partition in partitions):
+                return False
+        return True
+
+    def disk_bytes(self) -> int:
+        du = subprocess.run(["du", "-sB1", self.directory], capture_output=True, check=False)
+        return int(du.stdout.split()[0])
+
+    def admin(self, address: str | None = None) -> AdminClient:
+        return AdminClient({"bootstrap.servers": address or self.brokers, "log_level": 0})
+
+    def check(self) -> None:
+        for node, process in self.nodes.items():
+            if process.poll() is not None:
+                log = (self.directory / f"{node}.log").read_text()[-2000:]
+                raise RuntimeError(f"node {node} of {self.directory.name} has ended:\n{log}")
+
+    def until(self, what: str, holds: Callable[[], bool]) -> None:
+        deadline = time.monotonic() + 300
+        while time.monotonic() < deadline:
+            self.check()
+            with suppress(KafkaException):
+                if holds():
+                    return
+            time.sleep(0.2)
+        raise RuntimeError(f"{self.directory.name}: waited in vain until {what}")
+
+
+class Tercet(Cluster):
+    def configure(self, node: int) -> list[str]:
+        text = f'[node]\nid = {node}\nkafka_listen = "{self.listeners[node]}"\n'
+        for each in NODES:
+            text += f'[[cluster.node]]\nid = {each}\npeer = "{self.peers[each]}"\n'
+            text += f'client = "{self.clients[each]}"\n'
+        file = self.directory / f"{node}.toml"
+        file.write_text(text)
+        return ["serve", "--config", str(file)]
+
+    def clear(self) -> None:
+        # After a deletion, cleaning would run during the turns of other systems.
+        self.stop()
+        shutil.rmtree(self.directory)
+        self.topics = []
+        self.start()
+
+
+class Kafka(Cluster):
+    # The flags of Kafka's start script.
+    FLAGS = (
+        "-Xms1G",
+        "-Xmx1G",
+        "-XX:+UseG1GC",
+        "-XX:MaxGCPauseMillis=20",
+        "-XX:InitiatingHeapOccupancyPercent=35",
+    )
+
+    def configure(self, node: int) -> list[str]:
+        settings = {
+            "node.id": node,
+            "process.roles": "broker,controller",
+            "controller.quorum.voters": ",".join(f"{each}@{self.peers[each]}" for each in NODES),
+            "controller.listener.names": "CONTROLLER",
+            "listeners": f"PLAINTEXT://{self.listeners[node]},CONTROLLER://{self.peers[node]}",
+            "log.dirs": self.directory / str(node),
+            "min.insync.replicas": 2,
+            # By default, deleted topics would stay on the disk for a minute.
+            "log.segment.delete.delay.ms": 1000,
+        }
+        file = self.directory / f"{node}.properties"
+        file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+        tool = ["kafka.tools.StorageTool", "format", "--cluster-id=compare", f"--config={file}"]
+        subprocess.check_output([*self.program, "-XX:TieredStopAtLevel=1", *tool])
+        return [*self.FLAGS, "kafka.Kafka", str(file)]
+
+    def clear(self) -> None:
+        admin = self.admin()
+        for deletion in admin.delete_topics(self.topics).values():
+            deletion.result()
+        self.topics = []
+        self.until("the topics are gone", lambda: not any(self.directory.glob("?/topic-*")))
+
+
+def java(jars: Path, directory: Path) -> list[str]:
+    """Returns the start of a command that has Kafka's classes and those in the directory."""
+    return [
+        "java",
+        f"--class-path={jars}/*:{directory}",
+        "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+        # HotSpot would end idle compiler threads, and their time would drop out of the count.
+        "-XX:-UseDynamicNumberOfCompilerThreads",
+        # A killed JVM would leave files in the system's temporary directory.
+        "-XX:+PerfDisableSharedMem",
+        f"-Djava.io.tmpdir={directory}",
+    ]
+
+
+def free_addresses() -> list[dict[int, str]]:
+    """Returns an address for each node, three times."""
+    with ExitStack() as held:
+
+        def address() -> str:
+            listener = held.enter_context(socket.create_server(("127.0.0.1", 0)))
+            return f"127.0.0.1:{listener.getsockname()[1]}"
+
+        return [{node: address() for node in NODES} for _ in range(3)]
+
+
+def stat_seconds(stat: str, field: int) -> float:
+    """Adds a user time and the system time after it. Fields have their numbers of proc(5)."""
+    user, system = stat.rsplit(")", 1)[1].split()[field - 3 : field - 1]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
+def proc_value(file: str, key: str) -> str:
+    lines = Path("/proc", file).read_text().splitlines()
+    return next((line.split(":")[1].strip() for line in lines if line.startswith(key)), "")
