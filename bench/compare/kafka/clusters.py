@@ -93,7 +93,6 @@ class Cluster(ABC):
             topic = NewTopic(names[-1], min(left, PARTITIONS_MAX), len(NODES), config=settings)
             admin.create_topics([topic])[names[-1]].result()
         self.topics += names
-        self.until("the topics exist", self.is_whole)
         return names
 
     def leader(self, topic: str) -> int:
@@ -179,6 +178,16 @@ class Kafka(Cluster):
         tool = ["kafka.tools.StorageTool", "format", "--cluster-id=compare", f"--config={file}"]
         subprocess.check_output([*self.program, "-XX:TieredStopAtLevel=1", *tool])
         return [*self.FLAGS, "kafka.Kafka", str(file)]
+
+    def create(self, partitions: int, settings: dict[str, str]) -> list[str]:
+        names = super().create(partitions, settings)
+
+        # The metadata calls a replica in sync before its broker has made it.
+        def replicas() -> int:
+            return sum(1 for name in names for _ in self.directory.glob(f"?/{name}-*"))
+
+        self.until("all replicas exist", lambda: replicas() == partitions * len(NODES))
+        return names
 
     def clear(self) -> None:
         admin = self.admin()

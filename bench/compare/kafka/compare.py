@@ -127,6 +127,7 @@ class Trial:
         if not set(self.topics) & set(self.cluster.topics):
             settings = {"flush.messages": "1"} if self.system == "kafka-synced" else {}
             self.topics = self.cluster.create(self.row.partitions, settings)
+        self.cluster.until("all replicas are in sync", self.cluster.is_whole)
         # What one system has left in the page cache must not slow the syncs of the next.
         os.sync()
 
@@ -138,18 +139,17 @@ class Trial:
 
     def warm(self, client: Client, most: float) -> float:
         """Repeats the load until the nodes and the client are warm. Returns the seconds taken."""
-        began = time.monotonic()
-        while time.monotonic() - began < most and not self.row.kills:
-            sample = self.measure(client)
-            if max(sample["compiling"], sample["client_compiling"]) < WARM:
-                break
+        began, needed = time.monotonic(), 0 if self.row.kills else 1
+        while needed and time.monotonic() - began < most:
+            # Compilers work in bursts, so one quiet turn after a cold one proves little.
+            needed = 2 if is_cold(self.measure(client)) else needed - 1
         return time.monotonic() - began
 
     def turn(self, client: Client, may_repeat: bool) -> dict[str, float]:
         if self.row.kills:
             return self.kill(client)
         sample = self.measure(client)
-        return self.measure(client) if may_repeat and sample["compiling"] >= WARM else sample
+        return self.measure(client) if may_repeat and is_cold(sample) else sample
 
     def measure(self, client: Client) -> dict[str, float]:
         self.prepare()
@@ -361,6 +361,10 @@ def print_table(results: list[Result]) -> None:
         lines.append(cells("peak memory of a node", "", system, by_round, "MiB"))
     for line in lines:
         print("|", " | ".join(line + [""] * (len(head) - len(line))), "|")
+
+
+def is_cold(sample: dict[str, float]) -> bool:
+    return max(sample["compiling"], sample["client_compiling"]) >= WARM
 
 
 def number(value: float) -> str:

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from threading import Thread
 from typing import Any, Callable
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 SMALL = bytes(256)
 
@@ -149,7 +149,14 @@ class Loads:
         consumer = Consumer({**self.settings, "group.id": "unused", "enable.auto.commit": False})
         known = consumer.list_topics().topics
         ends = [TopicPartition(t, p, -1) for t in self.topics for p in known[t].partitions]
-        consumer.assign(consumer.offsets_for_times(ends))
+        while not consumer.assignment():
+            try:
+                consumer.assign(consumer.offsets_for_times(ends))
+            except KafkaException as error:
+                # Unlike Java's client, the library does not wait for a leader that is not ready.
+                print(f"  asking again: {error}", file=sys.stderr)
+                time.sleep(1)
+                consumer.list_topics()
         # The first fetch may lack partitions, and waits for half a second.
         consumer.poll(1.1)
         return producer, consumer
