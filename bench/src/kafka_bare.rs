@@ -32,8 +32,12 @@ pub(crate) fn ask(
     socket.write_all(&[&frame, body].concat())?;
     let mut head = [0; 8];
     socket.read_exact(&mut head)?;
-    let mut response = vec![0; (&head[..]).get_u32() as usize - 4];
-    socket.read_exact(&mut response)?;
+    let length = (&head[..]).get_u32() as usize - 4;
+    let mut response = Vec::with_capacity(length);
+    ensure!(
+        socket.take(length as u64).read_to_end(&mut response)? == length,
+        "the response to {api:?} is cut short"
+    );
     Ok(response.into())
 }
 
@@ -85,6 +89,18 @@ pub(crate) fn produce(
     tercet_kafka::encode_batch(&mut batch, &[record]);
     batch[22] |= if id.is_empty() { 0 } else { 0x10 };
     batch[43..57].copy_from_slice(&[&producer[..], &sequence.to_be_bytes()].concat());
+    send_batch(socket, id, batch, partitions)
+}
+
+/// Writes a batch to each of so many partitions, with its length and checksum set.
+pub(crate) fn send_batch(
+    socket: &mut TcpStream,
+    id: &str,
+    mut batch: Vec<u8>,
+    partitions: usize,
+) -> anyhow::Result<()> {
+    let length = u32::try_from(batch.len() - 12)?;
+    batch[8..12].copy_from_slice(&length.to_be_bytes());
     let checksum = crc32c::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&checksum.to_be_bytes());
     let (mut body, mut each) = (Vec::new(), Vec::new());
@@ -94,4 +110,48 @@ pub(crate) fn produce(
     // acks=all, and a timeout.
     body.put_slice(b"\xff\xff\0\0\x75\x30");
     ask_all(socket, (Api::Produce, 3, 16), body, (&each, partitions))
+}
+
+/// Topics with the next offset of each partition.
+pub(crate) type Offsets = Vec<(String, Vec<u64>)>;
+
+/// Fetches with the default limits of Java's client and without a wait, and moves the offsets on. Returns the size of
+/// the batches, and whether all partitions are at their ends.
+pub(crate) fn fetch(socket: &mut TcpStream, topics: &mut Offsets) -> anyhow::Result<(u64, bool)> {
+    let mut body = [-1, 0, 1, 50 << 20].map(i32::to_be_bytes).concat();
+    body.put_u8(0);
+    put_count(&mut body, topics.len());
+    for (topic, offsets) in topics.iter() {
+        put_text(&mut body, topic);
+        put_count(&mut body, offsets.len());
+        for (partition, offset) in offsets.iter().enumerate() {
+            put_count(&mut body, partition);
+            body.put_u64(*offset);
+            body.put_u32(1 << 20);
+        }
+    }
+    let response = ask(socket, Api::Fetch, 4, &body)?;
+    let (mut rest, mut bytes, mut is_at_end) = (&response[8..], 0, true);
+    for (topic, offsets) in topics {
+        rest.advance(2 + topic.len() + 4);
+        for offset in offsets {
+            let (partition, code, end) = (rest.get_u32(), rest.get_i16(), rest.get_u64());
+            ensure!(code == 0, "partition {partition} of {topic} gets the code {code}");
+            rest.advance(8 + 4);
+            let length = rest.get_u32();
+            let mut batches = &rest[..length as usize];
+            rest.advance(batches.len());
+            while !batches.is_empty() {
+                let field = |at: usize| (&batches[at..]).get_u32();
+                ensure!(
+                    { batches }.get_u64() == *offset,
+                    "partition {partition} of {topic} skips offset {offset}"
+                );
+                *offset += u64::from(field(23)) + 1;
+                batches.advance(12 + field(8) as usize);
+            }
+            (bytes, is_at_end) = (bytes + u64::from(length), is_at_end && *offset == end);
+        }
+    }
+    Ok((bytes, is_at_end))
 }

@@ -55,7 +55,7 @@ struct Args {
     /// Print each figure as a JSON object on a line of its own
     #[arg(long)]
     json: bool,
-    /// For `memory`: only the crowds whose names contain this. For `aged`: only the cluster `old`, `disk` or `keys`
+    /// For `memory`: only the crowds whose names contain this. For `aged`: only the cluster `old`, `disk`, `keys` or `quiet`
     #[arg(long, default_value = "")]
     crowd: String,
     /// For `fanout`: the batches of 100 records that are written per second

@@ -2,7 +2,7 @@
 //! records at one node and at all.
 
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -20,7 +20,7 @@ use crate::{Filling, cluster, fill, mib, per_second, started, write_back};
 const MIB: u64 = 1 << 20;
 
 /// Returns the segments of a node's log, in order.
-fn segments(cluster: &Cluster, id: usize) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn segments(cluster: &Cluster, id: usize) -> anyhow::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(cluster.data(id).join("wal"))? {
         paths.push(entry?.path());
@@ -30,10 +30,18 @@ fn segments(cluster: &Cluster, id: usize) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Opens the files that cleaning has not deleted meanwhile.
+fn opened(paths: &[PathBuf]) -> impl Iterator<Item = io::Result<File>> {
+    paths
+        .iter()
+        .map(File::open)
+        .filter(|file| !matches!(file, Err(error) if error.kind() == io::ErrorKind::NotFound))
+}
+
 /// Drops the files' pages from the page cache, so that the next read comes from the disk.
-fn forget(paths: &[PathBuf]) -> anyhow::Result<()> {
-    for path in paths {
-        let file = File::open(path)?;
+pub(crate) fn forget(paths: &[PathBuf]) -> anyhow::Result<()> {
+    for file in opened(paths) {
+        let file = file?;
         // Only clean pages can be dropped.
         file.sync_all()?;
         fadvise(&file, 0, None, Advice::DontNeed)?;
@@ -42,10 +50,10 @@ fn forget(paths: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 /// Reads files from beginning to end.
-fn read_files(paths: &[PathBuf]) -> anyhow::Result<()> {
+pub(crate) fn read_files(paths: &[PathBuf]) -> anyhow::Result<()> {
     let mut piece = vec![0; 1 << 20];
-    for path in paths {
-        let mut file = File::open(path)?;
+    for file in opened(paths) {
+        let mut file = file?;
         fadvise(&file, 0, None, Advice::Sequential)?;
         while file.read(&mut piece)? > 0 {}
     }
@@ -71,7 +79,7 @@ fn read_node(cluster: &Cluster, id: usize) -> anyhow::Result<u64> {
 }
 
 /// Returns the number of bytes that a process has read from the disk since it started.
-fn from_disk(pid: u32) -> anyhow::Result<u64> {
+pub(crate) fn from_disk(pid: u32) -> anyhow::Result<u64> {
     let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
     let line = io.lines().find_map(|line| line.strip_prefix("read_bytes:"));
     Ok(line.map_or(Ok(0), |number| number.trim().parse())?)

@@ -27,7 +27,7 @@ WARM = 0.05
 # A cluster with more is cleared before the next turn, which adds less than 2 GB.
 DISK_BYTES_MAX = 5e9
 # The seconds that a load may take beyond its own, before the missing records count as lost.
-PATIENCE = 300
+TIMEOUT = 300
 UNITS = {"per_second": "records/s", "nodes_us": "µs", "p50_ms": "ms", "longest_ms": "ms"}
 ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM)
 
@@ -103,7 +103,7 @@ class Client(Process):
 
     def line(self, seconds: float) -> str:
         assert self.stdout
-        signal.alarm(int(seconds) + PATIENCE)
+        signal.alarm(int(seconds) + TIMEOUT)
         line = self.stdout.readline()
         signal.alarm(0)
         if not line:
@@ -133,8 +133,8 @@ class Trial:
 
     def fill(self, client: Client) -> None:
         self.prepare()
-        client.begin(self.cluster, self.topics, PATIENCE, self.row.fill)
-        client.line(PATIENCE)
+        client.begin(self.cluster, self.topics, TIMEOUT, self.row.fill)
+        client.line(TIMEOUT)
         client.line(0)
 
     def warm(self, client: Client, most: float) -> float:
@@ -252,7 +252,7 @@ def parse_options() -> argparse.Namespace:
 
 def interrupt(ending: int, _frame: object) -> None:
     if ending == signal.SIGALRM:
-        raise RuntimeError(f"the client still waits for records or answers after {PATIENCE} s")
+        raise RuntimeError(f"the client still waits for records or answers after {TIMEOUT} s")
     sys.exit(128 + ending)
 
 

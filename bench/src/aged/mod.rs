@@ -3,6 +3,7 @@
 //! A refused write, and a record that is lost or changed, are errors. Times are only printed with their targets.
 
 mod events;
+mod replays;
 mod tables;
 mod topics;
 mod witness;
@@ -98,6 +99,7 @@ fn old_cluster(program: &Path) -> anyhow::Result<()> {
     subject.watch("ageing", "5 GiB; 256 MiB throughout", |it| topics.age(it))?;
     subject.watch("all topics for 600 clients", "no election; 0.5 s", events::ask_for_all)?;
     tables::reload(&mut subject, "a table is reloaded on the old log")?;
+    replays::replay(&subject, "the aged log", &Topics::kept(), "0.5 of the files; p99 3×")?;
     subject.watch("a rolling restart", "1 s", events::restart)?;
     subject.watch("tercet clean", "", |it| {
         let before = it.log_bytes();
@@ -110,12 +112,18 @@ fn old_cluster(program: &Path) -> anyhow::Result<()> {
 }
 
 pub(crate) fn run(program: &Path, only: &str) -> anyhow::Result<()> {
-    ensure!(matches!(only, "" | "old" | "disk" | "keys"), "the clusters are old, disk and keys");
+    ensure!(
+        matches!(only, "" | "old" | "disk" | "keys" | "quiet"),
+        "the clusters are old, disk, keys and quiet"
+    );
     if "disk".contains(only) {
         tables::on_planned_disks(program)?;
     }
     if "keys".contains(only) {
         tables::many_keys(program)?;
+    }
+    if "quiet".contains(only) {
+        replays::quiet_topic(program)?;
     }
     if "old".contains(only) {
         old_cluster(program)?;

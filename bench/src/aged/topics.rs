@@ -10,6 +10,7 @@ use tercet_client::{Client, Start, StreamSettings, v1};
 use tercet_testkit::Cluster;
 
 use super::Subject;
+use crate::kafka_bare::Offsets;
 use crate::streams::drive;
 
 const PARTITIONS: u64 = 100;
@@ -71,6 +72,12 @@ impl Topics {
             }
         }
         Ok(Self([0; 3]))
+    }
+
+    /// Returns the beginnings of the kept topics.
+    pub(super) fn kept() -> Offsets {
+        let firsts = Kind::Kept.partitions().filter(|it| it % PARTITIONS == 0);
+        firsts.map(|first| (Kind::Kept.name(first), (0..PARTITIONS).map(|_| 0).collect())).collect()
     }
 
     pub(super) fn write(

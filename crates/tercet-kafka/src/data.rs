@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tercet_streams::Isolation;
 
-pub use crate::requests::fetch::{Fetch, Fetched};
+pub use crate::fetch_session::FetchSession;
+pub use crate::requests::fetch::{Answers, Fetch, Fetched};
 pub use crate::requests::list_offsets::{Found, Seek};
 pub use crate::requests::produce::{Produce, Produced};
 use crate::wire::Reader;

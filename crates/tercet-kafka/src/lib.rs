@@ -17,6 +17,7 @@ pub mod coordinator;
 pub mod data;
 mod expected;
 mod failure;
+mod fetch_session;
 mod fetched;
 mod frame;
 pub mod groups;
@@ -37,4 +38,4 @@ pub use requests::{Api, Request, Response};
 pub use tercet_streams::format::kafka::{
     HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN, is_padded,
 };
-pub use wire::{ELEMENTS_MAX, Topic, TopicId, Topics};
+pub use wire::{ELEMENTS_MAX, PIECE_BYTES_MIN, Topic, TopicId, Topics};

@@ -21,8 +21,8 @@ const STRING_BYTES_MAX: usize = i16::MAX as usize;
 /// as its part of the request.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-/// From this size on, copying records costs more than a write of their own.
-const SHARED_BYTES_MIN: usize = 64 << 10;
+/// From this size on, copying records costs more than a further piece in a vectored write.
+pub const PIECE_BYTES_MIN: usize = 2 << 10;
 
 /// The id of a topic. A topic that is created again gets another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -326,7 +326,7 @@ impl Writer {
     pub(crate) fn joined(&mut self, parts: &[Bytes]) -> &mut Self {
         self.length(Some(parts.iter().map(Bytes::len).sum()));
         for part in parts {
-            if part.len() < SHARED_BYTES_MIN {
+            if part.len() < PIECE_BYTES_MIN {
                 self.out.put_slice(part);
             } else {
                 self.shared.push((self.out.len(), part.clone()));

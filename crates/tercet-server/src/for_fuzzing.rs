@@ -236,6 +236,7 @@ pub(crate) fn answer(command: Command) {
         Command::SubmitHere { .. }
         | Command::Suspect { .. }
         | Command::Topology { .. }
+        | Command::ReadMany { .. }
         | Command::Partitions { .. } => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }

@@ -7,6 +7,7 @@ mod corrupt;
 mod full;
 mod large;
 mod outages;
+mod reads;
 mod scripts;
 mod times;
 mod transactions;

@@ -113,7 +113,7 @@ impl<F: DiskFile> Batches<'_, F> {
         if self.catalog.is_plain() {
             return Ok(plain);
         }
-        let rows = index.lookup(bounds, 1).run().map_err(|_| Unknown)?;
+        let rows = index.lookup(bounds).run().map_err(|_| Unknown)?;
         let found = earliest(plain, rows.first().map(|row| row.span));
         // An entry without rows may hold an earlier batch, unless this one has the first wanted record.
         let is_first = index.is_complete() || found.is_some_and(|it| it.first_seq <= bounds.seq);

@@ -71,7 +71,8 @@ pub use machine::{Failure, Streams, Ticked};
 pub use model::*;
 pub use offline::{EntryEffects, Replay, StreamLoss, batches_of, copied_values, salvage};
 pub use read::{
-    FoundRecords, PendingRecords, ReadError, Reading, RecordPage, Start, StoredBatch, Undecoded,
+    EncodedRecords, Encoder, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan, Reading,
+    RecordPage, Start, StoredBatch, Undecoded,
 };
 
 /// The id of the stream `default`.

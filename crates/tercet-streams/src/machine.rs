@@ -25,6 +25,7 @@ use crate::jobs::{SLICE, Schedule};
 use crate::leader::Leader;
 use crate::leader::account::Account;
 use crate::leader::view::MemberWait;
+use crate::read::bookmarks::Bookmarks;
 use crate::read::zones::Zones;
 use crate::{DEFAULT_ID, Ends, InconsistentEntry, Lead, ReadError, StreamInfo, Unsupported};
 
@@ -50,6 +51,7 @@ pub struct Streams<F> {
     pub(crate) compacted: (u64, u64),
     /// Reads fill it, too.
     pub(crate) zones: RefCell<Zones>,
+    pub(crate) bookmarks: RefCell<Bookmarks>,
     incarnation: u128,
     touched: Touched,
 }
@@ -98,6 +100,7 @@ impl<F: DiskFile> Streams<F> {
             relocated_bytes: 0,
             compacted: (0, 0),
             zones: RefCell::default(),
+            bookmarks: RefCell::default(),
             touched: Touched::All,
             incarnation,
         }
@@ -262,6 +265,7 @@ impl<F: DiskFile> Streams<F> {
         self.check(wal);
         self.keep_leader(lead.map(|lead| lead.term));
         self.account.refresh(&self.catalog, now);
+        self.bookmarks.get_mut().expire(now);
         Ticked {
             corrupt_file: self.refresh(wal.first_index(), wal),
             has_checkpoint: self.checkpoint_early(wal, now, is_full, false),

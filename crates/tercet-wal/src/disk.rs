@@ -13,6 +13,17 @@ pub trait DiskFile: fmt::Debug {
     /// # Errors
     /// Returns the file system's error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Returns so many bytes from `offset` on, or `None` if the file ends before that.
+    ///
+    /// # Errors
+    /// Returns the file system's error.
+    fn read_vec(&self, length: usize, offset: u64) -> io::Result<Option<Vec<u8>>>
+    where
+        Self: Sized,
+    {
+        let mut buffer = vec![0; length];
+        Ok(crate::entry_range::read_full(self, &mut buffer, offset)?.then_some(buffer))
+    }
     /// Writes all of `bytes` at `offset`. They are not durable before [`Self::sync`] returns.
     ///
     /// # Errors
@@ -32,6 +43,8 @@ pub trait DiskFile: fmt::Debug {
     fn sync(&self) -> io::Result<()>;
     /// Begins to write these bytes to the disk, and does not wait for it. This makes nothing durable.
     fn write_back(&self, _bytes: Range<u64>) {}
+    /// Begins to read these bytes into the page cache, and does not wait for it.
+    fn prefetch(&self, _bytes: Range<u64>) {}
     /// Returns the length in bytes.
     ///
     /// # Errors

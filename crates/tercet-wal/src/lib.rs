@@ -51,7 +51,7 @@ pub use head::Head;
 #[cfg(feature = "lab")]
 pub use mem_disk::{CrashSurvival, MemDisk, MemFile};
 pub use wal::{
-    Batch, CompletedWrite, EntryPlace, FreeSpace, LoadedScrub, PendingScrub, PendingSync,
-    PendingWrite, Recovered, Room, ScatteredEntries, SegmentEnd, TornEntries, TornTail, Wal,
-    WalError, WalOptions, Written,
+    Batch, CompletedWrite, EntryPlace, Extent, FreeSpace, LoadedExtent, LoadedScrub, PendingScrub,
+    PendingSync, PendingWrite, Recovered, Room, SegmentEnd, SegmentFiles, TornEntries, TornTail,
+    Wal, WalError, WalOptions, Written,
 };

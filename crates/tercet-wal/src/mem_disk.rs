@@ -53,6 +53,7 @@ struct MemState {
     syncs_until_error: Option<u64>,
     astray: Option<MisdirectedWrite>,
     gone_astray: u64,
+    read_bytes: u64,
 }
 
 /// The settings of a write that gets lost; see [`MemDisk::lose_write`].
@@ -249,6 +250,11 @@ impl MemDisk {
     /// Returns how many writes [`Self::lose_write`] has lost so far.
     pub fn gone_astray(&self) -> u64 {
         self.state().gone_astray
+    }
+
+    /// Returns how many bytes were asked for by reads.
+    pub fn read_bytes(&self) -> u64 {
+        self.state().read_bytes
     }
 
     /// Sets the free space of the disk in bytes.
@@ -474,6 +480,7 @@ impl MemFile {
 impl DiskFile for MemFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut state = self.state();
+        state.read_bytes += buffer.len() as u64;
         let MemContent { cache, unreadable, .. } = state.content(self.id);
         let end = offset.saturating_add(buffer.len() as u64);
         if unreadable.iter().any(|bad| bad.start < end && offset < bad.end) {

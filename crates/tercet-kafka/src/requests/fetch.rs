@@ -36,13 +36,16 @@ pub struct Fetch {
     pub bytes_max: usize,
     /// The records of transactions that the client wants.
     pub isolation: Isolation,
-    /// The fetch session that the client continues or closes, or 0. No response opens one.
+    /// The fetch session that the client continues or closes, or 0.
     pub session_id: i32,
-    /// 0 or -1 if the request names all its partitions. Otherwise it names only those that changed.
+    /// With 0 the client wants a new session, and with -1 none. Otherwise it names only the partitions that changed.
     pub session_epoch: i32,
-    /// The first offset to read in each partition, and the size of its records. Topics are named by
-    /// their ids from version 13 on.
+    /// Whether topics are named by their ids, as they are from version 13 on.
+    pub has_ids: bool,
+    /// The first offset to read in each partition, and the size of its records.
     pub from: Topics<(i64, usize), Topic>,
+    /// The partitions that leave the session.
+    pub forgotten: Topics<(), Topic>,
 }
 
 impl Fetch {
@@ -57,9 +60,11 @@ impl Fetch {
         let isolation = decode_isolation(r, 4)?;
         let (session_id, session_epoch) =
             if r.version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
+        let topic = |r: &mut Reader| {
+            if r.version >= 13 { r.topic_id().map(Topic::Id) } else { r.string().map(Topic::Name) }
+        };
         let from = r.structs(|r| {
-            let topic =
-                if r.version >= 13 { Topic::Id(r.topic_id()?) } else { Topic::Name(r.string()?) };
+            let topic = topic(r)?;
             let partitions = r.partitions(|r| {
                 let (_leader_epoch, offset) = (r.since(9, Reader::i32)?, r.i64()?);
                 let (_last_epoch, _first_offset) =
@@ -68,9 +73,26 @@ impl Fetch {
             })?;
             Some((topic, partitions))
         })?;
-        Some(Self { wait, bytes_min, bytes_max, isolation, session_id, session_epoch, from })
+        let forgotten = match session_id != 0 && session_epoch > 0 {
+            true => r.structs(|r| Some((topic(r)?, r.array(|r| Some((r.i32()?, ())))?)))?,
+            false => Vec::new(),
+        };
+        Some(Self {
+            wait,
+            bytes_min,
+            bytes_max,
+            isolation,
+            session_id,
+            session_epoch,
+            has_ids: r.version >= 13,
+            from,
+            forgotten,
+        })
     }
 }
+
+/// The result for each partition of a request.
+pub type Answers = Topics<Result<Fetched, Refusal>, Topic>;
 
 /// Records of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,10 +114,11 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 /// Session 0 tells the client to name all partitions in each request.
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    result: &Result<Topics<Result<Fetched, Refusal>, Topic>, Code>,
+    result: &Result<(i32, Answers), Code>,
 ) -> &'w mut Writer {
-    let w = w.throttle(1).since(7, |w| w.code(code_of(result)).i32(0));
-    w.structs(result.as_deref().unwrap_or_default(), |w, (topic, partitions)| {
+    let (session_id, answers) = result.as_ref().map_or((0, &[][..]), |(id, all)| (*id, all));
+    let w = w.throttle(1).since(7, |w| w.code(code_of(result)).i32(session_id));
+    w.structs(answers, |w, (topic, partitions)| {
         let w = match topic {
             Topic::Name(name) => w.string(name),
             Topic::Id(id) => w.topic_id(*id),

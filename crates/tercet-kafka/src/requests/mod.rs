@@ -49,7 +49,7 @@ pub mod txn_offset_commit;
 use tercet_streams::{Isolation, ProducerEpoch};
 
 use crate::code::{Code, Refusal};
-use crate::wire::{Topic, Topics};
+use crate::wire::Topics;
 use crate::{admin, cluster, data, groups, transactions};
 
 /// Stands for the first flexible version of a request that has none.
@@ -61,7 +61,7 @@ requests! {
     Produce = 0, 0..=11, 9, produce
         => [(data::Produce)] -> (topics: Topics<Result<data::Produced, Refusal>>);
     Fetch = 1, 4..=17, 12, fetch
-        => [(data::Fetch)] -> (result: Result<Topics<Result<data::Fetched, Refusal>, Topic>, Code>);
+        => [(data::Fetch)] -> (result: Result<(i32, data::Answers), Code>);
     ListOffsets = 2, 0..=9, 6, list_offsets
         => [(Isolation, Topics<data::Seek>)] -> (topics: Topics<Result<data::Found, Refusal>>);
     Metadata = 3, 0..=12, 9, metadata

@@ -73,6 +73,11 @@ impl Case {
             topic_id: uuid(id),
             partitions: vec![partition; 2]
         });
+        let forgotten = make!(fetch_request::ForgottenTopic {
+            topic: text(name),
+            topic_id: uuid(id),
+            partitions: vec![5]
+        });
         let theirs = make!(FetchRequest {
             max_wait_ms: 500,
             min_bytes: 7,
@@ -80,6 +85,7 @@ impl Case {
             isolation_level: 1,
             session_id,
             session_epoch,
+            forgotten_topics_data: self.since(7, vec![forgotten], vec![]),
             topics: vec![data; 2]
         });
         let (wait, from) =
@@ -93,7 +99,9 @@ impl Case {
                 isolation: Isolation::Committed,
                 session_id,
                 session_epoch,
+                has_ids: self.since(13, true, false),
                 from,
+                forgotten: self.since(7, vec![(named.clone(), vec![(5, ())])], vec![]),
             }),
         );
 
@@ -123,8 +131,8 @@ impl Case {
             (4, Err(refusal())),
         ];
         self.writes(
-            Response::Fetch(Ok(vec![(named, ours)])),
-            make!(FetchResponse { responses: vec![data] }),
+            Response::Fetch(Ok((8, vec![(named, ours)]))),
+            make!(FetchResponse { session_id, responses: vec![data] }),
         );
         self.writes(
             Response::Fetch(Err(Code::FetchSessionIdNotFound)),

@@ -475,7 +475,7 @@ fn only_codes_that_clients_expect_are_sent() {
     }
     let timed_out =
         vec![(Topic::Name("t".into()), vec![(3, Err(Code::RequestTimedOut.because("")))])];
-    let mut body = Case::new(Api::Fetch, 11).body_of(&Response::Fetch(Ok(timed_out)));
+    let mut body = Case::new(Api::Fetch, 11).body_of(&Response::Fetch(Ok((0, timed_out))));
     let theirs = k::FetchResponse::decode(&mut body, 11).unwrap();
     assert_eq!(theirs.responses[0].partitions[0].error_code, 6);
 }
@@ -508,7 +508,7 @@ fn large_batches_are_sent_without_a_copy() {
     let fetched =
         Ok(Fetched { first_offset: 0, end_offset: 9, stable_offset: 9, records: records.to_vec() });
     let partitions = vec![(0, fetched.clone()), (1, fetched)];
-    let response = Response::Fetch(Ok(vec![(Topic::Name("t".into()), partitions)]));
+    let response = Response::Fetch(Ok((0, vec![(Topic::Name("t".into()), partitions)])));
     let case = Case::new(Api::Fetch, 11);
     let theirs = k::FetchResponse::decode(&mut case.body_of(&response), 11).unwrap();
     let found = theirs.responses[0].partitions.iter().map(|it| it.records.clone().unwrap());

@@ -26,7 +26,10 @@ impl Raft {
         // The caller has decided on each proposal as if the earlier ones were in the log.
         let mut too_much = false;
         for bytes in sizes.iter().copied() {
-            too_much |= leader.uncommitted_bytes > 0 && leader.uncommitted_bytes + bytes > limit;
+            // A proposal of size 0 is accepted whenever the one before it is.
+            too_much |= bytes > 0
+                && leader.uncommitted_bytes > 0
+                && leader.uncommitted_bytes + bytes > limit;
             if leader.transfer.is_some() {
                 self.outputs.push_back(Output::Refused { reason: Refusal::Transferring });
             } else if too_much {

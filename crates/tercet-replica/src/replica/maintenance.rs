@@ -154,20 +154,27 @@ impl<D: Disk> Log<D> {
         host: &mut Host<'_, D>,
         proposals: Vec<Proposal>,
     ) -> Result<(), Fatal> {
+        let mut group = Vec::new();
         for proposal in proposals {
             let entry = match proposal {
+                Proposal::Entry(entry) if entry.is_continued() => {
+                    group.push(entry);
+                    continue;
+                }
                 Proposal::Entry(entry) => entry,
                 Proposal::Trim { last, .. } if last < self.wal.first_index() => break,
                 Proposal::Trim { last, corrupt } => return self.plan_trim(host, last, corrupt),
             };
-            let body_bytes = entry.bytes() - tercet_wal::ENTRY_HEADER_BYTES;
+            let body_bytes = group.iter().fold(entry.bytes(), |sum, it| sum + it.bytes())
+                - tercet_wal::ENTRY_HEADER_BYTES;
             if entry.kind == KIND_RELOCATE
                 && !self.streams.has_space_for_copies(&self.wal, self.space.is_full(), body_bytes)
             {
                 self.streams.take_back(&self.wal, &entry);
                 break;
             }
-            if !self.propose_own(host, entry)? {
+            group.push(entry);
+            if !self.propose_together(host, std::mem::take(&mut group))? {
                 break;
             }
         }

@@ -371,8 +371,18 @@ impl<D: Disk> Log<D> {
         host: &mut Host<'_, D>,
         entry: NewEntry,
     ) -> Result<bool, Fatal> {
+        self.propose_together(host, vec![entry])
+    }
+
+    /// Does the same for several entries, of which all or none are appended.
+    pub(super) fn propose_together(
+        &mut self,
+        host: &mut Host<'_, D>,
+        entries: Vec<NewEntry>,
+    ) -> Result<bool, Fatal> {
         let (mut group, before) = (Group::default(), self.wal.last_index());
-        group.push(entry, None);
+        entries.into_iter().for_each(|entry| group.push(entry, None));
+        group.sizes[0] = group.sizes.iter_mut().map(std::mem::take).sum();
         self.propose(host, &mut group)?;
         Ok(self.wal.last_index() > before)
     }

@@ -34,8 +34,8 @@ pub(crate) use self::errors::{
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
-    Bounds, EntriesPage, Found, LIST_BYTES, Page, PartitionsQuery, PartitionsReply, Query, Range,
-    ReadReply, Source, TopicBounds, TopicKey, TopicQuery, described_memory, listed_bytes,
+    Bounds, EntriesPage, Found, LIST_BYTES, Page, Pages, PartitionsQuery, PartitionsReply, Query,
+    Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery, described_memory, listed_bytes,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;
@@ -61,6 +61,8 @@ pub(crate) enum Command {
     Barrier { reply: oneshot::Sender<Result<(), ApiError>> },
     /// Read committed records, after a read barrier if the read is to be linearizable.
     Read { range: Range, linearizable: bool, reply: ReadReply },
+    /// Read the applied records of many streams, which share `bytes_max`.
+    ReadMany { ranges: Vec<Range>, bytes_max: usize, reply: ReadReply },
     /// Make a view of the catalog, after a read barrier if it is to be linearizable.
     View { linearizable: bool, reply: ViewReply },
     /// Find the bounds of streams as this node has applied them. `None` stands for an unknown one.

@@ -3,15 +3,15 @@
 //! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation that the
 //! driver enlarges. Without room it answers [`Found::Needs`], and the reader waits and asks again.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Weak};
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    CommittedEntries, Ends, Isolation, Name, Reading, RecordPage, Start, StoredBatch, StreamInfo,
-    StreamRecord, Undecoded,
+    CommittedEntries, EncodedRecords, Encoder, Ends, Isolation, Name, Reading, RecordPage, Start,
+    StoredBatch, StreamInfo, StreamRecord, Undecoded,
 };
 use tercet_wal::RealFile;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::{Claim, text_memory};
 use crate::budget::Reservation;
@@ -43,12 +43,14 @@ pub(crate) struct Range {
     /// instead, because it could take a short page for the end of the stream.
     pub(crate) up_to_damage: bool,
     pub(crate) undecoded: Undecoded,
+    pub(crate) encoder: Option<Encoder>,
     pub(crate) isolation: Isolation,
 }
 
 /// A [`RecordPage`] with its memory.
 #[derive(Debug)]
 pub(crate) struct Page {
+    pub(crate) encoded: EncodedRecords,
     pub(crate) records: Vec<StreamRecord>,
     pub(crate) batches: Vec<StoredBatch>,
     pub(crate) stream_id: u64,
@@ -60,7 +62,8 @@ pub(crate) struct Page {
     pub(crate) compacted_seq: u64,
     pub(crate) purged_seq: u64,
     pub(crate) aborted_seq: u64,
-    /// The memory of the records; `None` until [`ReadReply::send`] sets it.
+    pub(crate) has_append_time: bool,
+    /// The memory of the records; `None` if it is counted elsewhere.
     pub(crate) taken: Option<Reservation>,
 }
 
@@ -84,17 +87,27 @@ impl Page {
     /// Returns the number of its last record, or the last one of its last batch, or 0.
     pub(crate) fn last_seq(&self) -> u64 {
         let of_batches = self.batches.last().map_or(0, |last| last.seqs().end - 1);
-        self.records.last().map_or(0, |last| last.seq).max(of_batches)
+        self.records.last().map_or(0, |last| last.seq).max(of_batches).max(self.encoded.last_seq)
     }
 
     pub(crate) fn memory(&self) -> usize {
-        let records = self.records.iter().map(Reading::memory_of);
+        let records = self
+            .records
+            .iter()
+            .map(Reading::memory_of)
+            .chain(self.encoded.pieces.iter().map(|it| it.len()));
         records.chain(self.batches.iter().map(StoredBatch::memory)).sum()
     }
 
     /// Returns the bounds without the records.
     pub(crate) const fn empty(&self) -> Self {
-        Self { records: Vec::new(), batches: Vec::new(), taken: None, ..*self }
+        Self {
+            encoded: EncodedRecords::NONE,
+            records: Vec::new(),
+            batches: Vec::new(),
+            taken: None,
+            ..*self
+        }
     }
 
     /// Returns the page that a read from `seq` on would get within its limits, unless that is inside a batch.
@@ -125,6 +138,7 @@ impl Page {
 impl From<RecordPage> for Page {
     fn from(page: RecordPage) -> Self {
         Self {
+            encoded: page.encoded,
             records: page.records,
             batches: page.batches,
             stream_id: page.stream_id,
@@ -135,15 +149,20 @@ impl From<RecordPage> for Page {
             compacted_seq: page.compacted_seq,
             purged_seq: page.purged_seq,
             aborted_seq: page.aborted_seq,
+            has_append_time: page.has_append_time,
             taken: None,
         }
     }
 }
 
+/// The result for each range of a read.
+pub(crate) type Pages = Vec<Result<Page, ApiError>>;
+
 /// The driver's answer to a read.
 #[derive(Debug)]
 pub(crate) enum Found {
-    Page(Page),
+    /// The pages, and the memory of all.
+    Pages(Pages, Reservation),
     /// The reader must reserve so many bytes, and ask again.
     Needs(usize),
 }
@@ -175,13 +194,21 @@ impl ReadReply {
         None
     }
 
-    /// Sends the records to the reader, if there is room for them.
+    /// Sends the only page, or an error for all.
     pub(crate) fn send(self, page: Result<Page, ApiError>) {
-        let bytes = page.as_ref().map_or(0, Page::memory).max(self.bytes_min);
+        match page {
+            Ok(page) => self.send_all(vec![Ok(page)]),
+            Err(error) => drop(self.reply.send(Err(error))),
+        }
+    }
+
+    /// Sends the records to the reader, if there is room for them.
+    pub(crate) fn send_all(self, pages: Pages) {
+        let bytes = pages.iter().flatten().map(Page::memory).sum::<usize>().max(self.bytes_min);
         let Some(Self { reply, mut taken, .. }) = self.reserve(bytes) else { return };
         taken.resize_anyway(bytes);
         // The reader may have gone away.
-        let _ = reply.send(page.map(|page| Found::Page(Page { taken: Some(taken), ..page })));
+        let _ = reply.send(Ok(Found::Pages(pages, taken)));
     }
 }
 
@@ -260,6 +287,8 @@ pub(crate) type TopicQuery = (Option<TopicKey>, Vec<i32>);
 #[derive(Debug)]
 pub(crate) struct PartitionsQuery {
     pub(crate) topics: Vec<TopicQuery>,
+    /// It is notified when one of them changes or is deleted, and when this node stops leading.
+    pub(crate) wake: Weak<Notify>,
     pub(crate) isolation: Isolation,
 }
 
@@ -267,8 +296,6 @@ pub(crate) struct PartitionsQuery {
 #[derive(Debug)]
 pub(crate) struct TopicBounds {
     pub(crate) name: Name,
-    /// Whether its `message.timestamp.type` is `LogAppendTime`.
-    pub(crate) has_append_time: bool,
     /// `None` stands for a partition that it does not have.
     pub(crate) partitions: Vec<Option<Bounds>>,
 }
@@ -281,7 +308,6 @@ pub(crate) type PartitionsReply = oneshot::Sender<Result<Vec<Option<TopicBounds>
 pub(crate) struct Bounds {
     pub(crate) stream_id: u64,
     pub(crate) ends: Ends,
-    /// The latest ends. The channel reports a change of what the reader sees, and that this node stops leading. It
-    /// is closed when the stream is deleted.
+    /// The latest ends. The channel is closed when the stream is deleted.
     pub(crate) changes: watch::Receiver<Ends>,
 }

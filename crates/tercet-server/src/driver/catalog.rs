@@ -1,12 +1,13 @@
 //! Questions about the catalog of streams, and the readers that wait for it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_replica::{Catalog, Ends, Isolation, Name, ReadError, Touched, VERSION_STREAMS};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::Driver;
 use super::errors::upgrade_needed;
@@ -14,7 +15,30 @@ use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
 use crate::command::{Bounds, View, read_error};
 
-type Published = watch::Sender<Ends>;
+/// The ends of a stream that has followers.
+#[derive(Debug)]
+struct Published {
+    name: Name,
+    ends: watch::Sender<Ends>,
+    /// It comes after `ends`, so that it wakes them when that channel is closed.
+    consumers: Consumers,
+}
+
+/// The consumers of Kafka that follow a stream. Each waits for all its partitions at once.
+#[derive(Default, Debug)]
+struct Consumers(Vec<Weak<Notify>>);
+
+impl Consumers {
+    fn wake(&mut self) {
+        self.0.retain(|consumer| consumer.upgrade().inspect(|it| it.notify_one()).is_some());
+    }
+}
+
+impl Drop for Consumers {
+    fn drop(&mut self) {
+        self.wake();
+    }
+}
 
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +50,7 @@ pub(super) struct CatalogWaiters {
     /// deadline. Both rise from front to back.
     requests: VecDeque<(u64, Instant, BarrierWaiter)>,
     /// The ends of each stream that has followers, by its id and by what they see.
-    bounds: BTreeMap<(u64, Isolation), (Name, Published)>,
+    bounds: BTreeMap<(u64, Isolation), Published>,
     /// Whether this node led when they were last published.
     has_led: bool,
     pub(super) partitions: PartitionWaiters,
@@ -90,7 +114,7 @@ impl Driver<'_> {
         let leads = self.leads();
         if std::mem::replace(&mut self.catalog.has_led, leads) && !leads {
             // Kafka's consumers must look for the next leader.
-            self.catalog.bounds.values().for_each(|(_, known)| known.send_modify(|_| ()));
+            self.catalog.bounds.values_mut().for_each(|known| known.consumers.wake());
         }
     }
 
@@ -109,13 +133,17 @@ impl Driver<'_> {
     /// Publishes the ends of the streams with these ids, and forgets those that are gone or have no reader.
     fn publish_ends(&mut self, first: u64, last: u64) {
         let ids = (first, Isolation::Committed)..=(last, Isolation::Uncommitted);
-        let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), (name, known)| {
-            let found = self.replica.ends_of(name).ok().flatten();
+        let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), known| {
+            let found = self.replica.ends_of(&known.name).ok().flatten();
             let Some((_, ends)) = found.filter(|(found, _)| found == id) else { return true };
-            known.send_if_modified(|known| {
-                std::mem::replace(known, ends).visible(*isolation) != ends.visible(*isolation)
-            });
-            known.is_closed()
+            let before = *known.ends.borrow();
+            if before != ends {
+                known.ends.send_replace(ends);
+            }
+            if before.visible(*isolation) != ends.visible(*isolation) {
+                known.consumers.wake();
+            }
+            known.ends.is_closed()
         });
         ended.for_each(drop);
     }
@@ -124,11 +152,23 @@ impl Driver<'_> {
         &mut self,
         name: Name,
         isolation: Isolation,
+        consumer: Option<&Weak<Notify>>,
     ) -> Result<Option<Bounds>, ApiError> {
         Ok(self.replica.ends_of(&name).map_err(read_error)?.map(|(stream_id, ends)| {
             let entry = self.catalog.bounds.entry((stream_id, isolation));
-            let (_, known) = entry.or_insert_with(|| (name, watch::Sender::new(ends)));
-            Bounds { stream_id, ends, changes: known.subscribe() }
+            let known = entry.or_insert_with(|| Published {
+                name,
+                ends: watch::Sender::new(ends),
+                consumers: Consumers::default(),
+            });
+            if let Some(consumer) = consumer {
+                known
+                    .consumers
+                    .0
+                    .retain(|other| other.strong_count() > 0 && !other.ptr_eq(consumer));
+                known.consumers.0.push(Weak::clone(consumer));
+            }
+            Bounds { stream_id, ends, changes: known.ends.subscribe() }
         }))
     }
 }

@@ -45,7 +45,7 @@ use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
     CompletedJob, CompletedRead, Effect, Fatal, Identity, Isolation, Migration, Notice, OpenError,
-    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request, Submitted,
+    PendingJob, PendingRead, Replica, ReplicaConfig, Request, Submitted,
 };
 use tercet_wal::{FileDisk, RealFile, WalOptions};
 use tokio::net::TcpListener;
@@ -54,13 +54,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::busy_poll::BusyPoll;
 use self::catalog::CatalogWaiters;
 use self::peers::{Forwarded, PeerLink};
-use self::reads::{BarrierWaiter, read_records};
+use self::reads::{BarrierWaiter, DECODERS, READERS, ReadJob};
 use self::stopwatch::Stopwatch;
 use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
 use self::worker::Worker;
 use crate::budget::{Budget, Reservation};
-use crate::command::{Answered, Command, Condition, Memory, Progress, ReadReply, read_error};
+use crate::command::{Answered, Command, Condition, Memory, Progress, read_error};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
@@ -163,7 +163,9 @@ struct Driver<'a> {
     /// Reads entries from the disk for followers that lag far behind.
     reader: Worker<PendingRead<RealFile>, CompletedRead>,
     /// Reads records from the disk for clients.
-    record_reader: Worker<(PendingRecords<RealFile>, ReadReply), (Reading, ReadReply)>,
+    record_readers: Worker<ReadJob, ReadJob>,
+    /// Decompresses records in memory, so that a live reader does not wait behind reads of the disk.
+    decoders: Worker<ReadJob, ReadJob>,
     replica: Replica<FileDisk>,
     links: Links,
     local: Rc<Local>,
@@ -269,7 +271,9 @@ pub(crate) async fn run(
         jobs: Worker::start("tercet-files", move |job: PendingJob<RealFile>| job.run(&mut disk))
             .map_err(failed)?,
         reader: Worker::start("tercet-read", PendingRead::read).map_err(failed)?,
-        record_reader: Worker::start("tercet-records", read_records).map_err(failed)?,
+        record_readers: Worker::start_all("tercet-records", [ReadJob::run; READERS])
+            .map_err(failed)?,
+        decoders: Worker::start_all("tercet-decode", [ReadJob::run; DECODERS]).map_err(failed)?,
         replica,
         links,
         peers: BTreeMap::new(),
@@ -367,7 +371,8 @@ impl Driver<'_> {
         let timer = tokio::time::sleep_until(Instant::now().into());
         tokio::pin!(timer);
         let (sync_ended, job_ended) = (self.syncer.ended(), self.jobs.ended());
-        let (read_ended, records_ended) = (self.reader.ended(), self.record_reader.ended());
+        let (read_ended, records_ended) = (self.reader.ended(), self.record_readers.ended());
+        let decoding_ended = self.decoders.ended();
         let mut busy_poll = BusyPoll::new(self.config.busy_poll);
         loop {
             // Let the links read what has arrived, so that it joins this turn's batch.
@@ -393,7 +398,8 @@ impl Driver<'_> {
                     () = sync_ended.notified() => {}
                     () = job_ended.notified() => is_arrival = false,
                     () = read_ended.notified() => {}
-                    () = records_ended.notified() => {}
+                    () = records_ended.notified() => is_arrival = false,
+                    () = decoding_ended.notified() => is_arrival = false,
                     () = &mut timer => is_arrival = false,
                     changed = stop.changed(), if stop_at.is_none() => {
                         if changed.is_err() || *stop.borrow() {
@@ -519,9 +525,7 @@ impl Driver<'_> {
             let now = self.now();
             self.replica.end_read(now, was_read)?;
         }
-        while let Some((reading, reply)) = self.record_reader.take() {
-            self.go_on_reading(reading, reply);
-        }
+        self.collect_reads();
         self.append_submits()?;
         let now = self.now();
         if now >= self.replica.poll_timeout() {
@@ -568,6 +572,9 @@ impl Driver<'_> {
             Command::Read { range, linearizable: false, reply } => {
                 self.read(range, reply);
             }
+            Command::ReadMany { ranges, bytes_max, reply } => {
+                self.read_many(ranges, Some(bytes_max), reply);
+            }
             Command::View { linearizable: true, reply } => {
                 self.read_barrier(BarrierWaiter::View(reply))?;
             }
@@ -576,7 +583,7 @@ impl Driver<'_> {
                 let _ = reply.send(
                     streams
                         .into_iter()
-                        .map(|name| self.bounds(name, Isolation::Committed))
+                        .map(|name| self.bounds(name, Isolation::Committed, None))
                         .collect(),
                 );
             }

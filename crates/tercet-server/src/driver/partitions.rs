@@ -4,10 +4,12 @@
 //! see it. An answer therefore waits until the catalog has reached the commit index of the moment of the question.
 
 use std::collections::VecDeque;
+use std::sync::Weak;
 use std::time::Instant;
 
 use tercet_client::ApiError;
 use tercet_replica::{Fatal, Isolation, Name, SubmitError};
+use tokio::sync::Notify;
 
 use super::reads::BarrierWaiter;
 use super::{Driver, TURN_TIME};
@@ -33,6 +35,7 @@ impl PartitionWaiters {
 struct Question {
     topics: std::vec::IntoIter<TopicQuery>,
     isolation: Isolation,
+    wake: Weak<Notify>,
     found: Vec<Option<TopicBounds>>,
     reply: PartitionsReply,
 }
@@ -56,7 +59,7 @@ impl Driver<'_> {
     pub(super) fn await_commit_index(&mut self, query: PartitionsQuery, reply: PartitionsReply) {
         let commit = self.replica.raft().map_or(0, |raft| raft.commit().0);
         let (topics, isolation) = (query.topics.into_iter(), query.isolation);
-        let question = Question { topics, isolation, found: Vec::new(), reply };
+        let question = Question { topics, isolation, wake: query.wake, found: Vec::new(), reply };
         self.catalog.partitions.waiting.push_back((commit, question));
     }
 
@@ -74,11 +77,9 @@ impl Driver<'_> {
             .pop_front_if(|_| begun.get_or_insert_with(Instant::now).elapsed() < TURN_TIME)
         {
             let next = match leads {
-                true => question
-                    .topics
-                    .next()
-                    .map(|it| self.topic_bounds(it, question.isolation))
-                    .transpose(),
+                true => {
+                    question.topics.next().map(|it| self.topic_bounds(it, &question)).transpose()
+                }
                 false => Err(self.submit_error(SubmitError::NotLeader)),
             };
             match next.map(|next| question.found.extend(next)) {
@@ -93,20 +94,18 @@ impl Driver<'_> {
     fn topic_bounds(
         &mut self,
         (topic, numbers): TopicQuery,
-        isolation: Isolation,
+        Question { isolation, wake, .. }: &Question,
     ) -> Result<Option<TopicBounds>, ApiError> {
-        let found = self.replica.inspect(|catalog| {
-            let name = match topic? {
-                TopicKey::Name(name) => name,
-                TopicKey::Id(id) => catalog.topic_name(id)?.clone(),
-            };
-            Some((catalog.has_append_time(&name), name))
+        let found = self.replica.inspect(|catalog| match topic? {
+            TopicKey::Name(name) => Some(name),
+            TopicKey::Id(id) => catalog.topic_name(id).cloned(),
         });
-        let Some((has_append_time, name)) = found.map_err(read_error)? else { return Ok(None) };
+        let Some(name) = found.map_err(read_error)? else { return Ok(None) };
         let stream = |number| -> Option<Name> { name.partition(u32::try_from(number).ok()?) };
-        let bounds =
-            |number| stream(number).map_or(Ok(None), |stream| self.bounds(stream, isolation));
+        let bounds = |number| {
+            stream(number).map_or(Ok(None), |stream| self.bounds(stream, *isolation, Some(wake)))
+        };
         let partitions = numbers.into_iter().map(bounds).collect::<Result<_, _>>()?;
-        Ok(Some(TopicBounds { name, has_append_time, partitions }))
+        Ok(Some(TopicBounds { name, partitions }))
     }
 }

@@ -1,20 +1,67 @@
 //! Reads of records for clients, and the barriers that make them linearizable.
 
+use std::time::{Duration, Instant};
+
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
+use tercet_replica::{Fatal, Needs, ReadError, ReadPlan, Reading};
 use tercet_wal::RealFile;
 use tokio::sync::oneshot;
 
-use super::Driver;
+use super::{Driver, TURN_TIME};
 use crate::command::{
     EntriesPage, Page, PartitionsQuery, PartitionsReply, Range, ReadReply, ViewReply, read_error,
 };
 
-/// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
-/// are likely to be in the page cache, and reading them takes no longer than handing the read over.
-const READ_BESIDE_BYTES: u64 = 64 << 10;
-/// A read whose next entries have more than this many bytes will probably fill its page.
-const LONG_READ_BYTES: usize = 512 << 10;
+/// The numbers of threads that read records from the disk, and that decompress those in memory.
+pub(super) const READERS: usize = 4;
+pub(super) const DECODERS: usize = 2;
+/// After this time on a thread, a read goes to the end of the queue.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+/// After this time, a read lets other threads run. On a busy machine, a write would otherwise wait for it at each hop.
+const YIELD_TIME: Duration = Duration::from_micros(250);
+/// After this time on threads, a read of many streams ends with the records that it has.
+const READ_TIME: Duration = Duration::from_millis(100);
+
+/// A read on its way between the driver and the worker threads.
+#[derive(Debug)]
+pub(super) struct ReadJob {
+    plan: ReadPlan<RealFile>,
+    reply: ReadReply,
+    is_single: bool,
+    took: Duration,
+}
+
+impl ReadJob {
+    pub(super) fn run(mut self) -> Self {
+        let begun = Instant::now();
+        let mut yield_at = YIELD_TIME;
+        while self.plan.step()
+            && let took = begun.elapsed()
+            && took < TIME_SLICE
+        {
+            if took >= yield_at {
+                std::thread::yield_now();
+                yield_at = begun.elapsed() + YIELD_TIME;
+            }
+        }
+        self.took += begun.elapsed();
+        if self.took >= READ_TIME && !self.is_single {
+            self.plan.hurry();
+        }
+        self
+    }
+}
+
+fn reading_of(range: Range) -> Reading {
+    let Range { source, start, limit, bytes_max, up_to_damage, undecoded, encoder, isolation } =
+        range;
+    let [limit, bytes_max] = [limit, bytes_max].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let reading = Reading::of(source.name, source.id, start, limit, bytes_max)
+        .leaving(undecoded)
+        .with_encoder(encoder)
+        .with_isolation(isolation);
+    if up_to_damage { reading.up_to_damage() } else { reading }
+}
 
 /// The receiver of the answer to a read barrier.
 #[derive(Debug)]
@@ -115,51 +162,62 @@ impl Driver<'_> {
     }
 
     pub(super) fn read(&self, range: Range, reply: ReadReply) {
-        if let Some(error) = self.blocked_by_damage() {
-            return reply.send(Err(error));
-        }
-        let limit = usize::try_from(range.limit).unwrap_or(usize::MAX);
-        let bytes_max = usize::try_from(range.bytes_max).unwrap_or(usize::MAX);
-        let Range { source, start, up_to_damage, undecoded, isolation, .. } = range;
-        if !source.name.is_default()
-            && let Err(error) = self.check_streams()
+        self.read_many(vec![range], None, reply);
+    }
+
+    /// Begins reads that share `bytes_max`, or a single one.
+    pub(super) fn read_many(&self, ranges: Vec<Range>, bytes_max: Option<usize>, reply: ReadReply) {
+        let is_named = ranges.iter().any(|range| !range.source.name.is_default());
+        if let Some(error) =
+            self.blocked_by_damage().or_else(|| is_named.then(|| self.check_streams())?.err())
         {
             return reply.send(Err(error));
         }
-        let reading = Reading::of(source.name, source.id, start, limit, bytes_max)
-            .leaving(undecoded)
-            .with_isolation(isolation);
-        self.go_on_reading(if up_to_damage { reading.up_to_damage() } else { reading }, reply);
+        let plan = ReadPlan::new(
+            ranges.into_iter().map(reading_of).collect(),
+            bytes_max.unwrap_or(usize::MAX),
+        );
+        self.go_on_reading(ReadJob {
+            plan,
+            reply,
+            is_single: bytes_max.is_none(),
+            took: Duration::ZERO,
+        });
     }
 
-    /// Continues a read until it has enough records for an answer. Long reads from the disk, and
-    /// decompression, are handed to a worker thread, which returns them to [`Self::settle`]. Their memory is reserved first.
-    pub(super) fn go_on_reading(&self, mut reading: Reading, reply: ReadReply) {
-        let records = loop {
-            let (held, page) = (reading.memory(), reading.bytes_min());
-            match self.replica.find(reading) {
-                Ok(FoundRecords::OnDisk(unread)) if unread.bytes() >= READ_BESIDE_BYTES => {
-                    // A long read reserves its whole page, so that it is seldom dropped half done.
-                    let step = usize::try_from(unread.entry_bytes()).expect("it fits into memory");
-                    let bytes = step + if step > LONG_READ_BYTES { held.max(page) } else { held };
-                    if !reply.is_closed()
-                        && let Some(reply) = reply.reserve(bytes)
-                    {
-                        self.record_reader.begin((unread, reply));
-                    }
-                    return;
+    /// Continues the reads that the worker threads have returned, for a short time.
+    pub(super) fn collect_reads(&self) {
+        for workers in [&self.decoders, &self.record_readers] {
+            let mut begun = None;
+            while let Some(job) = workers.take() {
+                let begun = begun.get_or_insert_with(Instant::now);
+                self.go_on_reading(job);
+                if begun.elapsed() >= TURN_TIME {
+                    workers.ended().notify_one();
+                    break;
                 }
-                Ok(FoundRecords::OnDisk(unread)) => reading = unread.read(),
-                Ok(FoundRecords::All(records)) => break Ok(records),
-                Err(error) => break Err(error),
+            }
+        }
+    }
+
+    /// Answers a read, or reserves the memory for its next steps and hands it to a worker thread.
+    fn go_on_reading(&self, mut job: ReadJob) {
+        let workers = match job.plan.advance(|reading| self.replica.find(reading)) {
+            Needs::Disk => &self.record_readers,
+            Needs::Processor => &self.decoders,
+            Needs::Nothing => {
+                let mut pages =
+                    job.plan.take_pages().map(|(_, page)| page.map(Page::from).map_err(read_error));
+                return match job.is_single {
+                    true => job.reply.send(pages.next().expect("it has one read")),
+                    false => job.reply.send_all(pages.collect()),
+                };
             }
         };
-        reply.send(records.map(Page::from).map_err(read_error));
+        if !job.reply.is_closed()
+            && let Some(reply) = job.reply.reserve(job.plan.memory())
+        {
+            workers.begin(ReadJob { reply, ..job });
+        }
     }
-}
-
-pub(super) fn read_records(
-    (unread, reply): (PendingRecords<RealFile>, ReadReply),
-) -> (Reading, ReadReply) {
-    (unread.read(), reply)
 }

@@ -1,22 +1,23 @@
 //! A worker thread for jobs that wait for the disk, so that the driver can handle inputs meanwhile.
 
 use std::io;
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use tokio::sync::Notify;
 
-/// A handle to a worker thread that turns each job `T` into a result `R`, in FIFO order.
+/// A handle to worker threads that turn each job `T` into a result `R`. They begin the jobs in FIFO order.
 #[derive(Debug)]
 pub(crate) struct Worker<T, R> {
     /// The queue of jobs. It is `None` once the thread must end.
     work: Option<Sender<T>>,
-    /// The results that were not taken yet.
-    done: Receiver<R>,
+    /// The results that were not taken yet. A panic is passed on, or other threads would hide it.
+    done: Receiver<std::thread::Result<R>>,
     /// Notified after each job.
     ended: Arc<Notify>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
@@ -24,23 +25,29 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
-    pub(crate) fn start(
+    pub(crate) fn start(name: &str, does: impl FnMut(T) -> R + Send + 'static) -> io::Result<Self> {
+        Self::start_all(name, [does])
+    }
+
+    /// Starts a thread for each function. They share one queue.
+    pub(crate) fn start_all(
         name: &str,
-        mut does: impl FnMut(T) -> R + Send + 'static,
+        functions: impl IntoIterator<Item = impl FnMut(T) -> R + Send + 'static>,
     ) -> io::Result<Self> {
-        let (work, works) = channel();
-        let (dones, done) = channel();
-        let ended = Arc::new(Notify::new());
-        let tells = Arc::clone(&ended);
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            for next in works {
-                if dones.send(does(next)).is_err() {
-                    return;
+        let ((work, works), (dones, done)) = (channel(), channel());
+        let (works, ended) = (Arc::new(Mutex::new(works)), Arc::new(Notify::new()));
+        let threads = functions.into_iter().map(|mut does| {
+            let (works, dones, tells) = (Arc::clone(&works), dones.clone(), Arc::clone(&ended));
+            std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+                for next in std::iter::from_fn(|| works.lock().ok()?.recv().ok()) {
+                    if dones.send(catch_unwind(AssertUnwindSafe(|| does(next)))).is_err() {
+                        return;
+                    }
+                    tells.notify_one();
                 }
-                tells.notify_one();
-            }
-        })?;
-        Ok(Self { work: Some(work), done, ended, thread: Some(thread) })
+            })
+        });
+        Ok(Self { work: Some(work), done, threads: threads.collect::<io::Result<_>>()?, ended })
     }
 
     /// Queues a job.
@@ -57,12 +64,15 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
 
     /// Returns the next result, if a job has ended.
     pub(crate) fn take(&self) -> Option<R> {
-        self.done.try_recv().ok()
+        Some(self.done.try_recv().ok()?.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Blocks until the next job has ended. At least one must be pending.
     pub(crate) fn wait(&self) -> R {
-        self.done.recv().expect("the thread answers whatever it was given")
+        self.done
+            .recv()
+            .expect("the thread answers whatever it was given")
+            .unwrap_or_else(|panic| resume_unwind(panic))
     }
 }
 
@@ -71,7 +81,7 @@ impl<T, R> Drop for Worker<T, R> {
     /// node has already released.
     fn drop(&mut self) {
         self.work = None;
-        if let Some(thread) = self.thread.take() {
+        for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
     }

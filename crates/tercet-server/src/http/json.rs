@@ -336,6 +336,7 @@ mod tests {
                 start: tercet_replica::Start::First,
                 limit: 1,
                 bytes_max: 1,
+                encoder: None,
                 up_to_damage: false,
                 isolation: tercet_replica::Isolation::Committed,
                 undecoded: tercet_replica::Undecoded::Nothing,

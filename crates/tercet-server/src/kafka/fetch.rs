@@ -1,25 +1,18 @@
-//! Answers `Fetch`: finds the partitions, waits until they have enough records, and reads them in turn.
-//!
-//! The leader shows a partition with all that it has acknowledged. It may be deposed without knowing it, though,
-//! and a consumer that gets `OFFSET_OUT_OF_RANGE` jumps to the end. So such an answer comes after a read barrier.
+//! Answers `Fetch`: finds the partitions, waits until they have enough records, and reads them together.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures_util::future::select_all;
-use tercet_client::{ApiError, Reason};
-use tercet_kafka::data::{Fetch, Fetched};
-use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, Topic, Topics};
-use tercet_replica::{Isolation, Name, Undecoded};
+use tercet_client::{ApiError, Reason, random_u64};
+use tercet_kafka::data::{Answers, Fetch, FetchSession, Fetched};
+use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, Topic};
+use tercet_replica::Undecoded;
 
+use super::ahead::ReadAhead;
 use super::errors::refusal_of;
-use super::fill::{Filling, Part, Partition, Span};
-use super::topic_id::TopicIds;
+use super::fill::{Filling, LARGE_BYTES, PARTITIONS_MAX, Part, READ_BYTES_MAX, Span};
+use super::locate::{Followed, Form, Located, Wanted, unknown};
 use super::turns::Turns;
 use super::{Client, no_such_partition, remove_repeated_partitions};
-use crate::command::{Command, PartitionsQuery, Source, TopicBounds, TopicKey};
-use crate::security::Right;
-use crate::service::Subscription;
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -31,28 +24,19 @@ const VERSION_WITH_ZSTD: i16 = 10;
 /// The state that a connection keeps from one `Fetch` to the next.
 #[derive(Default, Debug)]
 pub(super) struct Consumer {
-    /// Its subscriptions to the partitions of its last request. Subscribers share the pages that are read.
-    subscriptions: Vec<Arc<Subscription>>,
+    session: Option<FetchSession>,
+    /// The following fields hold only for requests of this form.
+    form: Option<Form>,
+    followed: Followed,
     turns: Turns,
-    /// Whether that request may get compressed batches.
-    takes_compressed: bool,
+    ahead: ReadAhead,
 }
 
-/// A partition of a request.
-struct Wanted {
-    partition: Partition,
-    span: Span,
-    /// The rest of `span` that the wait for `min_bytes` has not counted; `None` if nothing more fits.
-    uncounted: Option<Span>,
-}
-
-/// The partitions of a request, in its order.
-type Located = Vec<Result<Wanted, Refusal>>;
-
-/// A response that could be sent. It has a part for each partition that was read.
+/// A response that could be sent. It has a part for partitions that had records, in the order of the request.
 struct Draft {
     filling: Filling,
-    parts: Vec<Option<Result<Part, ApiError>>>,
+    parts: Vec<Part>,
+    has_lacked_room: bool,
 }
 
 /// Returns the refusal of a read. Java's consumer ends at a code that it does not expect, such as a timeout.
@@ -90,51 +74,57 @@ impl Client {
         &self,
         mut request: Fetch,
         version: i16,
-    ) -> Result<Topics<Result<Fetched, Refusal>, Topic>, Code> {
-        // No response opens a session. With these two epochs, a request names all its partitions anyway.
-        if request.session_id != 0 && !matches!(request.session_epoch, 0 | -1) {
-            return Err(Code::FetchSessionIdNotFound);
+    ) -> Result<(i32, Answers), Code> {
+        let takes_compressed = self.port.options.serve_compressed && version >= VERSION_WITH_ZSTD;
+        let form = (
+            if takes_compressed { Undecoded::Sent } else { Undecoded::Uncompressed },
+            request.isolation,
+        );
+        let consumer = &mut *self.consumer.lock().await;
+        if consumer.form != Some(form) {
+            *consumer = Consumer {
+                form: Some(form),
+                session: consumer.session.take(),
+                ..Consumer::default()
+            };
         }
-        self.consumer().takes_compressed =
-            self.port.options.serve_compressed && version >= VERSION_WITH_ZSTD;
         remove_repeated_partitions(&mut request.from);
-        let mut located = self.locate_for_certain(&request).await;
-        let draft = match self.await_records(&request, &mut located).await {
+        let session = FetchSession::begin(consumer.session.take(), &mut request, random_u64)?;
+        let mut located = self.locate(&request, form, &mut consumer.followed).await;
+        let draft = match self.await_records(&request, (consumer, form), &mut located).await {
             Some(draft) => draft,
-            None => self.fill(&request, request.bytes_min, &located, |it| Some(it.span)).await,
+            None => {
+                self.fill((request.bytes_min, request.bytes_max), consumer, &located, |it| {
+                    Some(it.span)
+                })
+                .await
+            }
         };
-        let Filling { served, has_lacked_room, .. } = &draft.filling;
-        self.consumer().turns.note(&stream_ids(&located), served, *has_lacked_room);
-        let mut results = located.into_iter().zip(draft.parts);
-        let mut next_result = |topic: &Topic| {
-            let (wanted, part) = results.next().expect("each partition was located");
-            wanted?;
-            let part = part.expect("each partition was read").map_err(refusal_of_read);
-            let is_gone = |refusal: &Refusal| refusal.code == Code::UnknownTopicOrPartition;
-            let part = part.map_err(|it| if is_gone(&it) { unknown(topic) } else { it })?;
-            Ok(Fetched {
-                first_offset: part.ends.first_seq() - 1,
-                end_offset: part.ends.next_seq() - 1,
-                stable_offset: part.ends.stable_seq() - 1,
-                records: part.batches,
-            })
-        };
-        let of_topic = |(topic, partitions): (Topic, Vec<(i32, _)>)| {
-            let results = partitions.iter().map(|(number, _)| (*number, next_result(&topic)));
-            let results = results.collect();
-            (topic, results)
-        };
-        Ok(request.from.into_iter().map(of_topic).collect())
-    }
-
-    fn consumer(&self) -> MutexGuard<'_, Consumer> {
-        self.consumer.lock().unwrap_or_else(PoisonError::into_inner)
+        let ids = Vec::from_iter(located.iter().flatten().map(|it| it.partition.bounds.stream_id));
+        consumer.turns.note(&ids, &draft.filling.served, draft.has_lacked_room);
+        if draft.filling.bytes >= LARGE_BYTES {
+            self.read_ahead(&request, consumer, &located, &draft.parts);
+        }
+        let mut answers = respond(&request, &located, draft.parts);
+        let has_room = consumer.followed.reserve(&self.port.followed, ids.len());
+        if has_room {
+            consumer.followed.keep(&request, located);
+        }
+        let id;
+        (id, consumer.session) =
+            session.map_or((0, None), |it| it.end(request, &mut answers, has_room));
+        Ok((id, answers))
     }
 
     /// Waits until the response is due. Returns it if the first records were enough.
     ///
     /// Records are read to learn their size, and dropped, so the wait holds no memory. Each is counted once.
-    async fn await_records(&self, request: &Fetch, located: &mut Located) -> Option<Draft> {
+    async fn await_records(
+        &self,
+        request: &Fetch,
+        (consumer, form): (&mut Consumer, Form),
+        located: &mut Located,
+    ) -> Option<Draft> {
         let (until, mut lacking) = (Instant::now() + request.wait.min(WAIT_MAX), request.bytes_min);
         if lacking == 0
             || located.iter().all(Result::is_err)
@@ -144,32 +134,30 @@ impl Client {
         }
         let mut is_first = true;
         while Instant::now() < until {
-            // The driver wakes waiting requests when this node stops leading, and when a stream is deleted.
-            // `refresh` consumes that signal, so it comes first.
-            if !located.iter_mut().flatten().all(Wanted::refresh) || !self.leads() {
-                *located = self.locate_for_certain(request).await;
-                break;
-            }
             if !located.iter().flatten().any(Wanted::has_uncounted) {
-                let changes = (located.iter_mut().flatten())
-                    .map(|wanted| Box::pin(wanted.partition.bounds.changes.changed()));
-                let _ = tokio::time::timeout_at(until.into(), select_all(changes)).await;
+                let _ =
+                    tokio::time::timeout_at(until.into(), consumer.followed.wake.notified()).await;
+                if !located.iter_mut().flatten().all(|it| it.partition.refresh()) || !self.leads() {
+                    *located = self.locate(request, form, &mut consumer.followed).await;
+                    break;
+                }
                 continue;
             }
-            let draft = self.fill(request, lacking, located, |wanted| wanted.uncounted).await;
-            let has_failed = draft.parts.iter().flatten().any(Result::is_err);
+            let draft = self
+                .fill((lacking, request.bytes_max), consumer, located, |wanted| wanted.uncounted)
+                .await;
+            let has_failed = draft.parts.iter().any(|part| part.error.is_some());
             let is_enough = is_first && draft.filling.bytes >= lacking;
-            for (wanted, part) in located.iter_mut().zip(&draft.parts) {
-                if let (Ok(wanted), Some(Ok(part))) = (wanted, part) {
-                    lacking = lacking.saturating_sub(wanted.count(part));
-                }
+            for part in &draft.parts {
+                lacking = lacking
+                    .saturating_sub(located[part.at].as_mut().map_or(0, |it| it.count(part)));
             }
             let counted = request.bytes_min - lacking;
             if is_enough
                 || lacking == 0
                 || has_failed
                 || draft.filling.is_full
-                || counted >= draft.filling.bytes_max
+                || counted >= request.bytes_max.min(READ_BYTES_MAX)
             {
                 return is_first.then_some(draft);
             }
@@ -178,136 +166,98 @@ impl Client {
         None
     }
 
-    /// Reads the partitions for which `span_of` returns something.
+    /// Reads the partitions that have records in the span that `span_of` returns.
     async fn fill(
         &self,
-        request: &Fetch,
-        bytes_min: usize,
+        (bytes_min, bytes_max): (usize, usize),
+        consumer: &Consumer,
         located: &Located,
         span_of: fn(&Wanted) -> Option<Span>,
     ) -> Draft {
-        let mut filling = Filling::new(bytes_min, request.bytes_max, Instant::now() + READ_TIMEOUT);
-        let mut parts: Vec<_> = located.iter().map(|_| None).collect();
-        let order = self.consumer().turns.order(&stream_ids(located));
-        for at in order {
-            if let Ok(wanted) = &located[at]
-                && let Some(span) = span_of(wanted)
-            {
-                parts[at] = Some(filling.add(self.node(), (at, &wanted.partition), span).await);
-            }
-        }
-        Draft { filling, parts }
-    }
-
-    /// Finds the partitions, and makes the client their follower.
-    async fn locate_for_certain(&self, request: &Fetch) -> Located {
-        let is_doubtful = |refusal: &Refusal| {
-            matches!(
-                refusal.code,
-                Code::OffsetOutOfRange | Code::UnknownTopicOrPartition | Code::UnknownTopicId
-            )
+        let mut filling = Filling::new(bytes_min, bytes_max, Instant::now() + READ_TIMEOUT);
+        let ready = |at: usize| {
+            let wanted @ Wanted { partition, .. } = located[at].as_ref().ok()?;
+            span_of(wanted)
+                .filter(|span| span.seq < partition.end_seq())
+                .map(|span| (&**partition, span))
         };
-        let mut located = self.locate(request).await;
-        if located.iter().any(|wanted| wanted.as_ref().is_err_and(is_doubtful)) {
-            match self.barrier().await.map_err(refusal_of_read) {
-                Ok(()) => located = self.locate(request).await,
-                Err(refusal) => (located.iter_mut())
-                    .filter(|wanted| wanted.as_ref().is_err_and(is_doubtful))
-                    .for_each(|wanted| *wanted = Err(refusal.clone())),
-            }
-        }
-        let subscriptions = located.iter().flatten().map(|it| it.partition.subscription.clone());
-        self.consumer().subscriptions = subscriptions.flatten().collect();
-        located
-    }
-
-    async fn locate(&self, request: &Fetch) -> Located {
-        let ids = TopicIds::of(self.node());
-        let query = |(topic, partitions): &(Topic, Vec<(i32, _)>)| {
-            let key = match topic {
-                Topic::Name(name) => name.parse().ok().map(TopicKey::Name),
-                Topic::Id(id) => ids.stream_id(*id).map(TopicKey::Id),
-            };
-            (key, partitions.iter().map(|(number, _)| *number).collect())
-        };
-        let (topics, isolation) = (request.from.iter().map(query).collect(), request.isolation);
-        let command =
-            |reply| Command::Partitions { query: PartitionsQuery { topics, isolation }, reply };
-        let found = self.node().ask(Instant::now() + READ_TIMEOUT, command).await.flatten();
-        let found = found.and_then(|found| self.node().check_reader().map(|()| found));
-        let (mut located, found) = (Vec::new(), found.map_err(refusal_of_read));
-        for (at, (topic, partitions)) in request.from.iter().enumerate() {
-            let found = found.as_ref().map_err(Refusal::clone);
-            let found = found.and_then(|found| found[at].as_ref().ok_or_else(|| unknown(topic)));
-            let wanted = |(at, (number, from)): (_, &(i32, _))| {
-                // Only a client that may read a topic learns whether it exists.
-                let name = match topic {
-                    Topic::Name(name) => name,
-                    Topic::Id(_) => found.clone()?.name.as_str(),
-                };
-                self.wanted(
-                    self.stream(Right::Read, name, *number)?,
-                    (found.clone()?, at),
-                    *from,
-                    isolation,
-                )
-            };
-            located.extend(partitions.iter().enumerate().map(wanted));
-        }
-        located
-    }
-
-    fn wanted(
-        &self,
-        name: Name,
-        (topic, at): (&TopicBounds, usize),
-        (offset, bytes_max): (i64, usize),
-        isolation: Isolation,
-    ) -> Result<Wanted, Refusal> {
-        let bounds = topic.partitions[at].clone().ok_or_else(no_such_partition)?;
-        let seq = u64::try_from(offset).map_or(0, |offset| offset + 1);
-        if !(bounds.ends.first_seq()..=bounds.ends.next_seq()).contains(&seq) {
-            return Err(Code::OffsetOutOfRange.because("the partition does not have this offset"));
-        }
-        let source = Source { name, id: Some(bounds.stream_id) };
-        let undecoded = if self.consumer().takes_compressed {
-            Undecoded::Sent
-        } else {
-            Undecoded::Uncompressed
-        };
-        let subscription = self.context.fanout.subscribe(
-            &source,
-            self.node().present_generation(),
-            (undecoded, isolation),
+        // During a replay, only the partitions of this response and of the next one matter.
+        let is_replay = consumer.ahead.is_active() && bytes_min <= 1;
+        let count = if is_replay { 2 * PARTITIONS_MAX } else { usize::MAX };
+        let order = consumer.turns.first(
+            count,
+            (0..located.len()).filter_map(|at| Some((at, ready(at)?.0.bounds.stream_id))),
         );
-        let (span, has_append_time) = (Span { seq, bytes_max }, topic.has_append_time);
-        let partition =
-            Partition { source, bounds, has_append_time, undecoded, isolation, subscription };
-        Ok(Wanted { partition, span, uncounted: Some(span) })
+        let part =
+            |at| ready(at).map(|(partition, span)| (partition, Part::new(at, partition, span)));
+        let mut parts = Vec::from_iter(order.into_iter().filter_map(part));
+        filling.fill(self.node(), &consumer.ahead, &mut parts).await;
+        parts.sort_by_cached_key(|(_, part)| part.at);
+        let has_lacked_room = filling.served.len() < parts.len() || parts.len() == count;
+        Draft { filling, has_lacked_room, parts: parts.into_iter().map(|(_, part)| part).collect() }
+    }
+
+    /// Begins the read that the same request would cause after these parts.
+    fn read_ahead(
+        &self,
+        request: &Fetch,
+        consumer: &mut Consumer,
+        located: &Located,
+        parts: &[Part],
+    ) {
+        let next = Vec::from_iter(parts.iter().filter_map(|part| {
+            let Wanted { partition, span, .. } = located[part.at].as_ref().ok()?;
+            (part.resume_seq < partition.end_seq())
+                .then_some((partition, Span { seq: part.resume_seq, ..*span }))
+        }));
+        // Each partition costs the driver time, so not many more take part than have found room this time.
+        let count = parts.iter().filter(|part| part.bytes > 0).count() * 5 / 4 + 16;
+        let order =
+            consumer.turns.first(count, next.iter().map(|(it, _)| it.bounds.stream_id).enumerate());
+        let ranges = order.into_iter().map(|at| next[at].0.range(next[at].1));
+        consumer.ahead.begin(
+            self.node(),
+            ranges,
+            request.bytes_max.min(READ_BYTES_MAX),
+            Instant::now() + READ_TIMEOUT,
+        );
     }
 }
 
-fn unknown(topic: &Topic) -> Refusal {
-    match topic {
-        Topic::Name(_) => no_such_partition(),
-        Topic::Id(_) => Code::UnknownTopicId.because("no topic has this id"),
-    }
-}
-
-/// A partition that is refused takes no turn, so its id does not matter.
-fn stream_ids(located: &Located) -> Vec<u64> {
-    let id = |wanted: &Wanted| wanted.partition.bounds.stream_id;
-    located.iter().map(|wanted| wanted.as_ref().map_or(u64::MAX, id)).collect()
+fn respond(request: &Fetch, located: &Located, parts: Vec<Part>) -> Answers {
+    let (mut located, mut parts) = (located.iter().enumerate(), parts.into_iter());
+    let mut next_result = |topic: &Topic| {
+        let (at, wanted) = located.next().expect("each partition was located");
+        let (mut ends, mut records) =
+            (wanted.as_ref().map_err(Refusal::clone)?.partition.bounds.ends, Vec::new());
+        if parts.as_slice().first().is_some_and(|part| part.at == at)
+            && let Some(part) = parts.next()
+        {
+            match part.error.map(|error| refusal_of_read(*error)) {
+                Some(refusal) if refusal.code == Code::UnknownTopicOrPartition => {
+                    return Err(unknown(topic));
+                }
+                Some(refusal) => return Err(refusal),
+                None => (ends, records) = (part.ends, part.pieces),
+            }
+        }
+        Ok(Fetched {
+            first_offset: ends.first_seq() - 1,
+            end_offset: ends.next_seq() - 1,
+            stable_offset: ends.stable_seq() - 1,
+            records,
+        })
+    };
+    let of_topic = |(topic, partitions): &(Topic, Vec<(i32, _)>)| {
+        (
+            topic.clone(),
+            partitions.iter().map(|(number, _)| (*number, next_result(topic))).collect(),
+        )
+    };
+    request.from.iter().map(of_topic).collect()
 }
 
 impl Wanted {
-    /// Takes over the latest bounds. Returns whether the stream still exists.
-    fn refresh(&mut self) -> bool {
-        let bounds = &mut self.partition.bounds;
-        bounds.ends = bounds.ends.later(*bounds.changes.borrow_and_update());
-        bounds.changes.has_changed().is_ok()
-    }
-
     fn has_uncounted(&self) -> bool {
         self.uncounted.is_some_and(|span| span.seq < self.partition.end_seq())
     }
@@ -320,7 +270,7 @@ impl Wanted {
             return bytes_max.max(part.bytes);
         }
         // The response may have these records in one batch with earlier ones.
-        let bytes = part.bytes - part.batches.len() * BATCH_HEAD_BYTES;
+        let bytes = part.bytes - part.pages * BATCH_HEAD_BYTES;
         self.uncounted = Some(Span { seq: part.resume_seq, bytes_max: bytes_max - bytes });
         bytes
     }

@@ -1,47 +1,42 @@
 //! Fills the response to a `Fetch`, within limits that count bytes on the wire.
 //!
-//! A cursor counts only the content of records, so a page may be too long once it is encoded, and is then cut.
-//! Only the first record of the response may exceed the limits, with its batch if that is compressed. Otherwise
-//! its consumer could never pass it.
+//! The records were read ahead, or are pages that followers share, or come from one read for all partitions. A read
+//! only estimates their encoded size, so a page may be too long, and is then cut. Only the first record of the response
+//! may exceed the limits, with its batch if that is compressed. Otherwise its consumer could never pass it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tercet_client::ApiError;
-use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN, cut_batches, encode_marker, encode_page};
+use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN};
 use tercet_replica::{Ends, Isolation, Start, Undecoded};
 
+use super::ahead::ReadAhead;
+use super::chunk::{Chunk, FORMAT, encode_unless_large};
 use crate::budget::{self, Reservation};
-use crate::command::{Bounds, Page, Source};
-use crate::service::{Cursor, Encoded, Format, Mode, NodeHandle, Subscription};
+use crate::command::{Bounds, Range, Source};
+use crate::service::{Mode, NodeHandle, PAGE_RECORDS, Subscription, shared_page};
 
 /// No further page is read for a response after so many bytes, whether they were kept or cut off.
-const READ_BYTES_MAX: usize = 4 << 20;
-/// The most records in a response. Empty ones take memory, too. A batch that is not decoded counts as one.
-const RECORDS_MAX: usize = 1 << 16;
-
-const CREATE_TIME: Format = Format { name: "Kafka", encode: |page| encode(&page, false) };
-const APPEND_TIME: Format =
-    Format { name: "Kafka, LogAppendTime", encode: |page| encode(&page, true) };
-
-fn encode(page: &Page, has_append_time: bool) -> Vec<u8> {
-    let mut batches = Vec::new();
-    encode_page(&mut batches, &page.records, &page.batches, has_append_time);
-    // Otherwise the consumer would ask for the aborted records again, and never reach the end.
-    if (page.last_seq() + 2..=page.aborted_seq).contains(&page.resume_seq) {
-        encode_marker(&mut batches, page.resume_seq - 1);
-    }
-    batches
-}
+pub(super) const READ_BYTES_MAX: usize = 4 << 20;
+/// The same for records, because empty ones take memory, too. A batch that is not decoded counts as one.
+const RECORDS_MAX: u64 = 1 << 16;
+/// The most partitions of one read. The driver handles them in one piece.
+pub(super) const PARTITIONS_MAX: usize = 256;
+/// A response of this size is worth its round trip. It does not wait for a further read, and the next is read ahead.
+pub(super) const LARGE_BYTES: usize = 256 << 10;
+/// No further read begins after this time, if the response has the least size that its client wants.
+const READ_TIME: Duration = Duration::from_millis(100);
 
 /// A partition that exists, and that the client may read.
+#[derive(Debug)]
 pub(super) struct Partition {
     pub(super) source: Source,
     pub(super) bounds: Bounds,
-    pub(super) has_append_time: bool,
     pub(super) undecoded: Undecoded,
     pub(super) isolation: Isolation,
+    /// Subscribers share the pages that are read.
     pub(super) subscription: Option<Arc<Subscription>>,
 }
 
@@ -49,6 +44,20 @@ impl Partition {
     /// Returns the number at which it ends for the consumer.
     pub(super) const fn end_seq(&self) -> u64 {
         self.bounds.ends.visible(self.isolation).end
+    }
+
+    pub(super) fn range(&self, Span { seq, bytes_max }: Span) -> Range {
+        let bytes_max = bytes_max.saturating_sub(BATCH_HEAD_BYTES).clamp(1, READ_BYTES_MAX) as u64;
+        Range {
+            source: self.source.clone(),
+            start: Start::Seq(seq),
+            limit: (bytes_max / RECORD_BYTES_MIN as u64).clamp(1, RECORDS_MAX),
+            bytes_max,
+            up_to_damage: true,
+            undecoded: self.undecoded,
+            encoder: Some(encode_unless_large),
+            isolation: self.isolation,
+        }
     }
 }
 
@@ -62,33 +71,56 @@ pub(super) struct Span {
 /// The records that a partition adds to a response.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) batches: Vec<Bytes>,
+    /// The place of the partition in its request.
+    pub(super) at: usize,
+    pub(super) pieces: Vec<Bytes>,
     pub(super) bytes: usize,
+    bytes_max: usize,
+    /// The number of pages that they come from.
+    pub(super) pages: usize,
     /// The sequence number after these records.
     pub(super) resume_seq: u64,
     /// The ends of the stream, which no record of this part exceeds.
     pub(super) ends: Ends,
     /// Whether the next record has not fitted.
     pub(super) is_cut: bool,
+    /// Whether it is not read any further.
+    is_closed: bool,
+    pub(super) error: Option<Box<ApiError>>,
+}
+
+impl Part {
+    pub(super) const fn new(at: usize, partition: &Partition, span: Span) -> Self {
+        Self {
+            at,
+            pieces: Vec::new(),
+            bytes: 0,
+            bytes_max: span.bytes_max,
+            pages: 0,
+            resume_seq: span.seq,
+            ends: partition.bounds.ends,
+            is_cut: false,
+            is_closed: false,
+            error: None,
+        }
+    }
 }
 
 /// A response that is being filled.
 pub(super) struct Filling {
     /// The size of its records.
     pub(super) bytes: usize,
-    /// Whether it takes no more records.
+    /// Whether no more is read for it.
     pub(super) is_full: bool,
     /// The partitions that had their turn, by the ids of their streams.
     pub(super) served: Vec<u64>,
-    /// Whether a partition got less than it would have got as the first one.
-    pub(super) has_lacked_room: bool,
-    pub(super) bytes_max: usize,
+    bytes_max: usize,
     bytes_min: usize,
-    records: usize,
+    records: u64,
     read_bytes: usize,
     /// The place in the request of the partition whose record exceeds its limit.
     oversized_at: Option<usize>,
-    taken: Vec<Reservation>,
+    taken: Vec<Arc<Reservation>>,
     deadline: Instant,
 }
 
@@ -99,9 +131,8 @@ impl Filling {
             bytes: 0,
             is_full: false,
             served: Vec::new(),
-            has_lacked_room: false,
             bytes_min,
-            bytes_max: if bytes_max < READ_BYTES_MAX { bytes_max } else { READ_BYTES_MAX },
+            bytes_max,
             records: 0,
             read_bytes: 0,
             oversized_at: None,
@@ -110,103 +141,162 @@ impl Filling {
         }
     }
 
-    /// Adds the partition that has the place `at` in its request.
-    pub(super) async fn add(
+    /// Fills the parts of partitions that have records. Earlier ones are preferred.
+    pub(super) async fn fill(
         &mut self,
         node: &NodeHandle,
-        (at, partition): (usize, &Partition),
-        span: Span,
-    ) -> Result<Part, ApiError> {
-        let end_seq = partition.end_seq();
-        let mut part = Part {
-            batches: Vec::new(),
-            bytes: 0,
-            resume_seq: span.seq,
-            ends: partition.bounds.ends,
-            is_cut: false,
-        };
-        if span.seq >= end_seq {
-            return Ok(part);
+        ahead: &ReadAhead,
+        parts: &mut [(&Partition, Part)],
+    ) {
+        let mut chunks = ahead.chunks().await;
+        for (partition, part) in parts.iter_mut() {
+            if let Some((start, chunk)) = chunks.remove(&partition.bounds.stream_id)
+                && start == Start::Seq(part.resume_seq)
+            {
+                self.add(part, Ok(chunk));
+            }
         }
-        // A client expects the oversized record before all others.
-        if self.is_full || self.oversized_at.is_some_and(|oversized| at < oversized) {
-            self.has_lacked_room = true;
-            return Ok(part);
+        drop(chunks);
+        if self.bytes < LARGE_BYTES.max(self.bytes_min) {
+            let backlog = parts
+                .iter()
+                .map(|(partition, part)| partition.end_seq().saturating_sub(part.resume_seq));
+            if backlog.fold(0, u64::saturating_add) <= PAGE_RECORDS {
+                self.add_shared(node, parts).await;
+            }
+            self.read(node, parts).await;
         }
-        let (is_first, room) = (self.records == 0, self.bytes_max.saturating_sub(self.bytes));
-        match self.read(node, partition, span.bytes_max.min(room), &mut part).await {
-            Err(error) if error == budget::no_room() => self.is_full = true,
-            // The next request meets the error again.
-            Err(error) if part.bytes == 0 => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        if part.bytes > span.bytes_max {
-            self.oversized_at = Some(at);
-        }
-        let is_crowded = room < span.bytes_max && part.resume_seq < end_seq;
-        self.is_full |= is_crowded && part.is_cut || self.bytes >= self.bytes_max;
-        if part.bytes > 0 && (is_first || !is_crowded) {
-            self.served.push(partition.bounds.stream_id);
-        } else {
-            self.has_lacked_room = true;
-        }
-        Ok(part)
+        self.finish(parts);
     }
 
-    async fn read(
-        &mut self,
-        node: &NodeHandle,
-        partition: &Partition,
-        bytes_max: usize,
-        part: &mut Part,
-    ) -> Result<(), ApiError> {
-        let Partition { source, bounds, has_append_time, undecoded, isolation, subscription } =
-            partition;
-        let format = if *has_append_time { APPEND_TIME } else { CREATE_TIME };
-        let mut cursor = Cursor::new(node.clone(), source.clone(), Start::Seq(part.resume_seq))
-            .leaving(*undecoded)
-            .with_isolation(*isolation)
-            .with_subscription(subscription.clone(), bounds.clone());
-        while part.resume_seq < partition.end_seq() && !part.is_cut && !self.is_full {
-            let (room, is_first) = (bytes_max.saturating_sub(part.bytes), self.records == 0);
-            let fitting = room.saturating_sub(BATCH_HEAD_BYTES) / RECORD_BYTES_MIN;
-            if fitting == 0 && !is_first {
-                part.is_cut = true;
-                break;
-            }
-            let limit = fitting.clamp(1, RECORDS_MAX - self.records);
-            cursor = cursor.with_pages(limit as u64, room.max(1) as u64);
-            // Only the first page waits for memory: the others would hold it meanwhile.
-            let is_ahead = !self.taken.is_empty();
-            let mode = Mode { is_linearizable: false, is_ahead, deadline: self.deadline };
-            let Encoded { mut body, page, size, is_shared } =
-                cursor.read_shared(mode, format).await?;
-            let mut resume_seq =
-                Some(page.resume_seq).filter(|seq| *seq > part.resume_seq && !body.is_empty());
-            self.read_bytes += body.len();
-            if body.len() > room {
-                // This copies only a page that other followers have, too.
-                let mut batches = Vec::from(body);
-                resume_seq = cut_batches(&mut batches, room, is_first);
-                (body, part.is_cut) = (batches.into(), true);
-            }
-            let count = resume_seq.map_or(0, |seq| size.0.max(1).min(seq - part.resume_seq));
-            self.records += usize::try_from(count).expect("a page is in memory");
-            self.bytes += body.len();
-            self.is_full = self.records >= RECORDS_MAX || self.read_bytes >= READ_BYTES_MAX;
-            let Some(resume_seq) = resume_seq else { break };
-            self.taken.extend(page.taken);
-            part.bytes += body.len();
-            part.resume_seq = resume_seq;
-            part.ends = part.ends.later(page.ends);
-            part.batches.push(body);
+    async fn add_shared(&mut self, node: &NodeHandle, parts: &mut [(&Partition, Part)]) {
+        for (partition, part) in parts {
             // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
-            // A page without records has taken long: it has skipped the most that one may.
-            if !is_shared && (self.bytes >= self.bytes_min || size.0 == 0) {
-                break;
+            while let Some(subscription) = &partition.subscription
+                && let Some(range) = self.next_range(partition, part)
+                && let Some(page) = shared_page(
+                    node,
+                    (subscription, &partition.bounds),
+                    &range,
+                    self.mode(),
+                    FORMAT,
+                )
+                .await
+                .transpose()
+            {
+                let seq = part.resume_seq;
+                self.add(part, page.map(Chunk::from));
+                part.is_closed |= part.resume_seq == seq;
+            }
+            // The first partition must come first, or a record above the limits would never be sent.
+            if self.bytes == 0 {
+                return;
             }
         }
-        Ok(())
+    }
+
+    async fn read(&mut self, node: &NodeHandle, parts: &mut [(&Partition, Part)]) {
+        let begun = Instant::now();
+        loop {
+            let open =
+                parts.iter_mut().filter(|(_, part)| part.pages == 0 || self.bytes < self.bytes_min);
+            let open = open
+                .filter_map(|(partition, part)| Some((self.next_range(partition, part)?, part)));
+            let (ranges, mut open): (Vec<_>, Vec<_>) = open.take(PARTITIONS_MAX).unzip();
+            let Some(first_seq) = open.first().map(|part| part.resume_seq) else { return };
+            let room = self.room().min(READ_BYTES_MAX - self.read_bytes);
+            match Chunk::read(node, &ranges, room, self.mode()).await {
+                Ok(chunks) => {
+                    open.iter_mut().zip(chunks).for_each(|(part, chunk)| self.add(part, chunk));
+                }
+                Err(error) => open.iter_mut().for_each(|part| self.add(part, Err(error.clone()))),
+            }
+            open[0].is_closed |= open[0].resume_seq == first_seq;
+            if self.bytes >= self.bytes_min
+                && (self.bytes >= READ_BYTES_MAX / 2 || begun.elapsed() >= READ_TIME)
+            {
+                return;
+            }
+        }
+    }
+
+    const fn room(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+
+    /// Only the first page waits for memory: the others would hold it meanwhile.
+    const fn mode(&self) -> Mode {
+        Mode { is_linearizable: false, is_ahead: !self.taken.is_empty(), deadline: self.deadline }
+    }
+
+    /// A client expects the oversized record before all others.
+    fn precedes_oversized(&self, part: &Part) -> bool {
+        self.oversized_at.is_some_and(|oversized| part.at < oversized)
+    }
+
+    /// Returns the next page of a part, if there may be room for one.
+    fn next_range(&self, partition: &Partition, part: &mut Part) -> Option<Range> {
+        if self.is_full
+            || part.is_closed
+            || part.resume_seq >= partition.end_seq()
+            || self.precedes_oversized(part)
+        {
+            return None;
+        }
+        let bytes_max = part.bytes_max.saturating_sub(part.bytes).min(self.room());
+        part.is_cut |= self.bytes > 0 && bytes_max < BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
+        (!part.is_cut).then(|| partition.range(Span { seq: part.resume_seq, bytes_max }))
+    }
+
+    /// Adds as much of a page to a part as fits.
+    fn add(&mut self, part: &mut Part, chunk: Result<Chunk, ApiError>) {
+        let chunk = match chunk {
+            Ok(chunk) if chunk.resume_seq > part.resume_seq && chunk.bytes > 0 => chunk,
+            Ok(_) => return,
+            Err(error) if error == budget::no_room() => return self.is_full = true,
+            // After some records, the next request meets the error again.
+            Err(error) => {
+                return (part.is_closed, part.error) =
+                    (true, (part.bytes == 0).then(|| error.into()));
+            }
+        };
+        self.read_bytes += chunk.bytes;
+        self.is_full |= self.read_bytes >= READ_BYTES_MAX || chunk.bytes >= self.room();
+        let room = part.bytes_max.saturating_sub(part.bytes).min(self.room());
+        part.is_cut = chunk.bytes > room;
+        let chunk = if part.is_cut { chunk.cut(room, self.bytes == 0) } else { Some(chunk) };
+        let Some(chunk) = chunk.filter(|_| !self.precedes_oversized(part)) else { return };
+        if chunk.bytes > part.bytes_max {
+            self.oversized_at = Some(part.at);
+        }
+        self.bytes += chunk.bytes;
+        self.records += chunk.count.min(chunk.resume_seq - part.resume_seq);
+        self.is_full |= self.records >= RECORDS_MAX;
+        if self.taken.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.taken)) {
+            self.taken.push(chunk.taken);
+        }
+        (part.bytes, part.pages) = (part.bytes + chunk.bytes, part.pages + 1);
+        (part.resume_seq, part.ends) = (chunk.resume_seq, part.ends.later(chunk.ends));
+        part.pieces.extend(chunk.pieces);
+        // A page without records has taken long: it has skipped the most that one may.
+        part.is_closed = chunk.count == 0;
+    }
+
+    fn finish(&mut self, parts: &mut [(&Partition, Part)]) {
+        // Only the response counts in the budget from now on, so it must not keep much larger buffers.
+        if self.taken.iter().map(|it| it.bytes()).sum::<usize>() > 2 * self.bytes + LARGE_BYTES / 4
+        {
+            parts.iter_mut().for_each(|(_, part)| part.pieces = vec![part.pieces.concat().into()]);
+        }
+        let mut served = Vec::from_iter(parts.iter().filter(|(_, part)| part.bytes > 0));
+        // The partition that has only got the rest of the room keeps its turn.
+        let room = self.bytes_max.min(READ_BYTES_MAX).saturating_sub(self.bytes);
+        if served.len() > 1 {
+            served.pop_if(|(it, part)| {
+                part.resume_seq < it.end_seq() && part.bytes + room < part.bytes_max
+            });
+        }
+        self.served = served.iter().map(|(partition, _)| partition.bounds.stream_id).collect();
     }
 }
 

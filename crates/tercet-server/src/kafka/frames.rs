@@ -1,7 +1,7 @@
 //! The frames of a connection: a length of four bytes, and so many bytes. They are counted in the budget,
 //! and a client that stalls within one is noticed.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 const FIRST_BYTES: usize = 4 << 10;
 /// The memory of a decoded request for each byte on the wire. That of `Produce` is counted exactly.
 const DECODED_WEIGHT: usize = 16;
+/// After so many bytes of a response, the other connections of its thread get a turn.
+const WRITE_BYTES: usize = 256 << 10;
 /// How long a connection that ends waits for the client to read the last responses.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -122,12 +124,22 @@ impl Output {
 
     async fn send_in(&mut self, pieces: Vec<Bytes>, mut taken: Reservation) -> io::Result<()> {
         taken.resize_anyway(pieces.iter().map(Bytes::len).sum());
-        for mut rest in pieces {
-            while !rest.is_empty() {
-                let _awaited = PeerWait::new(&self.connection);
-                if self.socket.write_buf(&mut rest).await? == 0 {
-                    return Err(io::ErrorKind::WriteZero.into());
-                }
+        let mut slices =
+            Vec::from_iter(pieces.iter().flat_map(|it| it.chunks(WRITE_BYTES)).map(IoSlice::new));
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let last = rest.iter().position(|it| {
+                bytes += it.len();
+                bytes >= WRITE_BYTES
+            });
+            let _awaited = PeerWait::new(&self.connection);
+            match self.socket.write_vectored(last.map_or(rest, |last| &rest[..=last])).await? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                written => IoSlice::advance_slices(&mut rest, written),
+            }
+            if last.is_some() {
+                tokio::task::yield_now().await;
             }
         }
         let _awaited = PeerWait::new(&self.connection);

@@ -7,7 +7,9 @@
 //! A client shares the budget, the places and the rights with those of the client port.
 
 mod admin;
+mod ahead;
 mod assignments;
+mod chunk;
 mod cluster;
 mod configs;
 mod dispatch;
@@ -19,6 +21,7 @@ mod frames;
 mod groups;
 mod host;
 mod listener;
+mod locate;
 mod memory;
 mod metadata;
 mod nodes;
@@ -35,7 +38,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use tercet_client::ApiError;
@@ -43,7 +46,7 @@ use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
 use tercet_kafka::pipeline::Gaps;
 use tercet_kafka::{Code, Refusal, Response, Topics};
 use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;
 use self::host::ServerNode;
@@ -67,6 +70,8 @@ pub(crate) struct Port {
     options: KafkaOptions,
     host: Arc<Host<ServerNode>>,
     gaps: Gaps,
+    /// The room for the partitions that connections keep between two fetches.
+    followed: Arc<Semaphore>,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
     /// The connections from before this index end. See [`transactions::end_old_connections`].
@@ -81,6 +86,7 @@ impl Port {
             options,
             host,
             gaps: Gaps::default(),
+            followed: Semaphore::new(locate::FOLLOWED_MAX).into(),
             is_open,
             old_before: watch::Sender::new(0),
         });
@@ -109,7 +115,7 @@ struct Client {
     connection: Connection,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
-    consumer: Mutex<fetch::Consumer>,
+    consumer: tokio::sync::Mutex<fetch::Consumer>,
 }
 
 /// The result of a request.
@@ -230,6 +236,15 @@ fn distinct<T: Ord + Clone>(mut names: Vec<T>) -> Vec<T> {
 
 /// Keeps only the last mention of each partition, which is the one that Kafka obeys.
 fn remove_repeated_partitions<T, N: Ord>(topics: &mut Topics<T, N>) {
+    // Few requests repeat any, and sorting is much cheaper than the sets.
+    let mut numbers = BTreeMap::<&N, Vec<i32>>::new();
+    for (topic, partitions) in topics.iter() {
+        numbers.entry(topic).or_default().extend(partitions.iter().map(|(number, _)| *number));
+    }
+    numbers.values_mut().for_each(|numbers| numbers.sort_unstable());
+    if numbers.values().all(|numbers| numbers.is_sorted_by(|a, b| a < b)) {
+        return;
+    }
     let mut seen = BTreeMap::<&N, BTreeSet<i32>>::new();
     for (topic, partitions) in topics.iter_mut().rev() {
         let seen = seen.entry(topic).or_default();

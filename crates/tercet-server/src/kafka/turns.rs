@@ -3,7 +3,7 @@
 //! It is the order of the request, until a response lacks room for a partition. From then on the least recently
 //! served one goes first, so that a backlog in one partition cannot starve the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 /// The most partitions that are remembered besides those of the latest request.
 const ABSENT_MAX: usize = 1024;
@@ -12,18 +12,26 @@ const ABSENT_MAX: usize = 1024;
 #[derive(Default, Debug)]
 pub(super) struct Turns {
     /// The number of each partition's latest turn. It is empty while responses have room for all.
-    latest: BTreeMap<u64, u64>,
+    latest: HashMap<u64, u64>,
     count: u64,
 }
 
 impl Turns {
-    /// Returns the indexes of these partitions, in the order in which they are read.
-    pub(super) fn order(&self, ids: &[u64]) -> Vec<usize> {
-        let mut order: Vec<_> = (0..ids.len()).collect();
-        if !self.latest.is_empty() {
-            order.sort_by_cached_key(|at| self.latest.get(&ids[*at]));
+    /// Returns the first `count` of these partitions, in the order in which they are read. Each has its place and its id.
+    pub(super) fn first(
+        &self,
+        count: usize,
+        partitions: impl Iterator<Item = (usize, u64)>,
+    ) -> Vec<usize> {
+        let mut order = Vec::from_iter(
+            partitions.map(|(at, id)| (self.latest.get(&id).map_or(0, |turn| *turn), at)),
+        );
+        if count < order.len() {
+            order.select_nth_unstable(count);
+            order.truncate(count);
         }
-        order
+        order.sort_unstable();
+        order.into_iter().map(|(_, at)| at).collect()
     }
 
     /// Records a response to a request for `ids`. `served` had their turn, in this order.
@@ -49,7 +57,9 @@ mod tests {
 
     /// Returns the partitions of a response that has room for `count`.
     fn serve(turns: &mut Turns, ids: &[u64], count: usize) -> Vec<u64> {
-        let served: Vec<_> = turns.order(ids).into_iter().take(count).map(|at| ids[at]).collect();
+        let served = Vec::from_iter(
+            turns.first(count, ids.iter().copied().enumerate()).into_iter().map(|at| ids[at]),
+        );
         turns.note(ids, &served, count < ids.len());
         served
     }

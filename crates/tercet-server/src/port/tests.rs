@@ -131,6 +131,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         Command::Audit { .. } => {}
         Command::Forward { .. }
         | Command::Members { .. }
+        | Command::ReadMany { .. }
         | Command::Partitions { .. }
         | Command::Topology { .. }
         | Command::FirstSince { .. }

@@ -21,7 +21,7 @@ use super::handle::LEAST_TIME;
 use super::{Context, NodeHandle, Subscription};
 use crate::budget::{self, Reservation};
 use crate::command::{
-    Bounds, Command, Found, Page, Range, ReadReply, Source, invalid, lost_state, of_stream,
+    Bounds, Command, Found, Page, Pages, Range, ReadReply, Source, invalid, lost_state, of_stream,
 };
 
 /// The most records in a page, unless the reader sets another size.
@@ -72,8 +72,6 @@ pub(crate) struct Encoded<T = Bytes> {
     pub(crate) page: Page,
     /// See [`Page::size`].
     pub(crate) size: (u64, u64),
-    /// Whether the fan-out has cut the page. More records may then have been there.
-    pub(crate) is_shared: bool,
 }
 
 /// A reader of a stream.
@@ -104,6 +102,7 @@ impl Cursor {
             bytes_max: PAGE_BYTES,
             up_to_damage: false,
             undecoded: Undecoded::Nothing,
+            encoder: None,
             isolation: Isolation::Committed,
         };
         let [left, until] = [u64::MAX; 2];
@@ -150,15 +149,6 @@ impl Cursor {
         let limit = |given| if given == 0 { u64::MAX } else { given };
         (self.left, self.range.bytes_max) = (limit(records), limit(page_bytes).min(PAGE_BYTES));
         self
-    }
-
-    /// Shares pages as a follower does, for a reader that waits for records by itself.
-    pub(crate) fn with_subscription(
-        self,
-        subscription: Option<Arc<Subscription>>,
-        bounds: Bounds,
-    ) -> Self {
-        Self { subscription, bounds: Some(bounds), ..self }
     }
 
     pub(crate) const fn start(&self) -> Start {
@@ -224,7 +214,7 @@ impl Cursor {
             bytes = body.1;
             if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
                 self.advance(&page, size.0, first_seq)?;
-                return Ok(Encoded { body: body.0, page, size, is_shared: false });
+                return Ok(Encoded { body: body.0, page, size });
             }
         }
     }
@@ -236,24 +226,13 @@ impl Cursor {
         format: Format,
     ) -> Result<Encoded, ApiError> {
         self.range.up_to_damage = true;
-        let mut taken = self.node.budget.nothing();
-        while let (Some(subscription), Some(bounds)) = (&self.subscription, &self.bounds)
-            && let Some(mut shared) = subscription.page(&self.range(), bounds, format).await
+        if let Some(follower) = self.subscription.as_deref().zip(self.bounds.as_ref())
+            && let Some(shared) =
+                shared_page(&self.node, follower, &self.range(), mode, format).await?
         {
-            // The bytes are shared, but a slow client can keep them for longer than the fan-out does.
-            let bytes = shared.body.len();
-            let resize =
-                if mode.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
-            if resize(&mut taken, bytes) {
-                self.node.check_reader()?;
-                self.advance(&shared.page, shared.size.0, None)?;
-                shared.page.taken = Some(taken);
-                return Ok(shared);
-            }
-            drop((shared, taken));
-            taken = reserve(&self.node, bytes, mode).await?;
+            self.advance(&shared.page, shared.size.0, None)?;
+            return Ok(shared);
         }
-        drop(taken);
         let encode = |page| {
             let body = Bytes::from((format.encode)(page));
             (body.clone(), body.len())
@@ -403,7 +382,42 @@ async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservat
     Box::pin(budget::within(Some(timeout), node.budget.reserve(bytes))).await
 }
 
-/// Asks the driver for a page, with a reservation of at least `bytes_min`. Without room, waits and asks again.
+/// Returns the page that all followers get, or `None` if this one must read by itself.
+pub(crate) async fn shared_page(
+    node: &NodeHandle,
+    (subscription, bounds): (&Subscription, &Bounds),
+    range: &Range,
+    mode: Mode,
+    format: Format,
+) -> Result<Option<Encoded>, ApiError> {
+    let resize =
+        if mode.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
+    let mut taken = node.budget.nothing();
+    while let Some(mut shared) = subscription.page(range, bounds, format).await {
+        // The bytes are shared, but a slow client can keep them for longer than the fan-out does.
+        let bytes = shared.body.len();
+        if resize(&mut taken, bytes) {
+            shared.page.taken = Some(taken);
+            return node.check_reader().map(|()| Some(shared));
+        }
+        drop((shared, taken));
+        taken = reserve(node, bytes, mode).await?;
+    }
+    Ok(None)
+}
+
+/// Reads a page of each range, with about `bytes_max` in all. Only the first is certain to get records.
+pub(crate) async fn read_many(
+    node: &NodeHandle,
+    ranges: &[Range],
+    bytes_max: usize,
+    mode: Mode,
+) -> Result<(Pages, Reservation), ApiError> {
+    ask(node, mode, 0, |reply| Command::ReadMany { ranges: ranges.to_vec(), bytes_max, reply })
+        .await
+}
+
+/// Reads a page, with a reservation of at least `bytes_min`.
 async fn fetch(
     node: &NodeHandle,
     range: &Range,
@@ -417,17 +431,29 @@ async fn fetch(
         }
         error
     };
+    let command =
+        |reply| Command::Read { range: range.clone(), linearizable: mode.is_linearizable, reply };
+    let (mut pages, taken) = ask(node, mode, bytes_min, command).await.map_err(as_released)?;
+    Ok(Page { taken: Some(taken), ..pages.pop().expect("a read has a page")? })
+}
+
+/// Asks the driver for pages. Without room for them, waits and asks again.
+async fn ask(
+    node: &NodeHandle,
+    mode: Mode,
+    bytes_min: usize,
+    command: impl Fn(ReadReply) -> Command,
+) -> Result<(Pages, Reservation), ApiError> {
     let mut needed = bytes_min;
     loop {
         let mut taken = if needed > 0 { Some(reserve(node, needed, mode).await?) } else { None };
         let read = |reply| {
             let taken = taken.take().unwrap_or_else(|| node.budget.nothing());
-            let reply = ReadReply { reply, taken, bytes_min, is_ahead: mode.is_ahead };
-            Command::Read { range: range.clone(), linearizable: mode.is_linearizable, reply }
+            command(ReadReply { reply, taken, bytes_min, is_ahead: mode.is_ahead })
         };
-        needed = match node.ask_again(mode.deadline, read).await.map_err(as_released)? {
+        needed = match node.ask_again(mode.deadline, read).await? {
             // The check comes last, because the node may have got another log in the meantime.
-            Found::Page(page) => return node.check_reader().map(|()| page),
+            Found::Pages(pages, taken) => return node.check_reader().map(|()| (pages, taken)),
             Found::Needs(bytes) => bytes,
         };
     }

@@ -210,12 +210,7 @@ impl Subscription {
         if seq > seqs.start || size.0 > range.limit || size.1 - last >= range.bytes_max {
             let part = page.part(seq, range)?;
             let (page, size) = (part.empty(), part.size());
-            return Some(Encoded {
-                page,
-                body: (format.encode)(part).into(),
-                size,
-                is_shared: true,
-            });
+            return Some(Encoded { page, body: (format.encode)(part).into(), size });
         }
         let mut encodings = lock(encodings);
         let known = encodings.iter().find(|(name, _)| *name == format.name).map(|it| it.1.clone());
@@ -227,7 +222,7 @@ impl Subscription {
             encodings.push((format.name, body.clone()));
             body
         });
-        Some(Encoded { body, page: page.empty(), size: *size, is_shared: true })
+        Some(Encoded { body, page: page.empty(), size: *size })
     }
 }
 

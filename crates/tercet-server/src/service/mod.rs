@@ -34,7 +34,9 @@ use self::readiness::Freshness;
 use crate::config::Limits;
 use crate::security::Principal;
 
-pub(crate) use self::cursor::{Cursor, Encoded, Format, Mode, PAGE_RECORDS};
+pub(crate) use self::cursor::{
+    Cursor, Encoded, Format, Mode, PAGE_RECORDS, read_many, shared_page,
+};
 pub(crate) use self::fanout::{SHARED_BYTES, Subscription};
 pub use self::handle::{NodeHandle, Shared};
 

@@ -43,6 +43,7 @@ impl Page {
             records,
             stream_id,
             batches: Vec::new(),
+            encoded: Default::default(),
             ends: Ends::new(1..next_seq, None),
             isolation: range.isolation,
             resume_seq,
@@ -50,6 +51,7 @@ impl Page {
             compacted_seq: 0,
             purged_seq: 0,
             aborted_seq: 0,
+            has_append_time: false,
             taken: None,
         }
     }

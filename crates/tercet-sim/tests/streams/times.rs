@@ -49,8 +49,7 @@ fn a_trimmed_time_in_2100_does_not_make_searches_scan() {
             match cluster.world.replica(node(1)).unwrap().find(reading).unwrap() {
                 FoundRecords::All(page) => return (page.resume_seq, bytes > 7_500_000),
                 FoundRecords::OnDisk(pending) => {
-                    // A search in the index counts as exactly 1 MiB.
-                    bytes += pending.bytes() % (1 << 20);
+                    bytes += pending.entry_bytes();
                     reading = pending.read();
                 }
             }

@@ -189,7 +189,7 @@ pub(crate) struct Body<'a> {
     /// The encoded [`Receipt`] of an Append.
     pub(super) receipt: &'a [u8],
     changes: &'a [u8],
-    /// The index up to which each live batch has a later copy, if the entry is a Relocate.
+    /// The index up to which each live batch has a later copy, if the entry is a Relocate. It may be 0.
     pub(crate) cleaned: Option<u64>,
     batches: &'a [u8],
 }

@@ -36,7 +36,7 @@ pub(crate) use self::fields::{
 };
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};
-pub(crate) use self::records::RecordRef;
+pub(crate) use self::records::{OwnedRecords, RecordRef, Records};
 pub(crate) use self::transaction::{Marker, TransactionPart};
 
 /// The kind of the entry that begins the catalog.

@@ -96,11 +96,49 @@ pub(crate) struct Records<'a> {
     pub(super) rest: &'a [u8],
     pub(super) count: u32,
     /// The numbers that these may have.
-    pub(super) seqs: Range<u64>,
+    pub(crate) seqs: Range<u64>,
     pub(super) encoding: Encoding,
 }
 
+/// [`Records`] that own their bytes.
+#[derive(Debug)]
+pub(crate) struct OwnedRecords {
+    pub(crate) bytes: Bytes,
+    count: u32,
+    seqs: Range<u64>,
+    encoding: Encoding,
+}
+
+impl OwnedRecords {
+    pub(crate) fn records(&self) -> Records<'_> {
+        Records {
+            rest: &self.bytes,
+            count: self.count,
+            seqs: self.seqs.clone(),
+            encoding: self.encoding,
+        }
+    }
+}
+
 impl Records<'_> {
+    /// Returns the records that are left, as a slice of `owner`.
+    pub(crate) fn into_owned(self, owner: &Bytes) -> OwnedRecords {
+        let Self { rest, count, seqs, encoding } = self;
+        OwnedRecords { bytes: owner.slice_ref(rest), count, seqs, encoding }
+    }
+
+    /// Moves past the records before a number, and returns how many there were.
+    pub(crate) fn skip_to(&mut self, seq: u64) -> u64 {
+        let count = self.count;
+        while self.seqs.start < seq {
+            let before = (self.rest, self.count);
+            if self.next().is_none_or(|record| record.seq >= seq) {
+                ((self.rest, self.count), self.seqs.start) = (before, seq);
+            }
+        }
+        (count - self.count).into()
+    }
+
     /// Returns whether all records have come, and all bytes were theirs.
     pub(crate) const fn is_complete(&self) -> bool {
         self.count == 0 && self.rest.is_empty()

@@ -6,10 +6,11 @@
 //! A search bisects the blocks, and verifies each one that it reads. The file never changes, so any thread
 //! may read it. docs/internals/data-format.md specifies the bytes.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_wal::{Disk, DiskFile, EntryPlace};
@@ -24,6 +25,8 @@ const ROW_BYTES: usize = Span::BYTES + 16;
 /// The number of rows under one checksum. They fill about a page.
 const BLOCK_ROWS: u64 = 78;
 const BLOCK_BYTES: u64 = BLOCK_ROWS * ROW_BYTES as u64 + 4;
+/// The first steps of a bisection, whose blocks are remembered: at most 1,023 for each file.
+const FENCED_STEPS: u32 = 10;
 /// The number of rows that a merge writes in one job.
 const SLICE_ROWS: u64 = 1024 * BLOCK_ROWS;
 
@@ -123,6 +126,8 @@ pub(crate) struct IndexFile<F> {
     pub(crate) label: Label,
     pub(super) file: F,
     is_corrupt: AtomicBool,
+    /// The last rows of the blocks with which searches begin. They save reading these blocks again.
+    fences: Mutex<BTreeMap<u64, Row>>,
 }
 
 impl<F: DiskFile> IndexFile<F> {
@@ -133,7 +138,12 @@ impl<F: DiskFile> IndexFile<F> {
         let is_whole = label.name() == name && file.len().ok()? == label.bytes();
         // While a lost index is made again, there is a file for each segment.
         file.allow_close();
-        is_whole.then(|| Self { label, file, is_corrupt: AtomicBool::new(false) })
+        is_whole.then(|| Self {
+            label,
+            file,
+            is_corrupt: AtomicBool::new(false),
+            fences: Mutex::default(),
+        })
     }
 
     pub(crate) fn is_corrupt(&self) -> bool {
@@ -164,20 +174,21 @@ impl<F: DiskFile> IndexFile<F> {
         self: &Arc<Self>,
         is_before: impl Fn(&Row) -> bool,
     ) -> Result<Cursor<F>, Corrupt> {
-        let mut cursor = Cursor::new(Arc::clone(self));
-        let (mut low, mut high) = (0, self.block_count());
-        cursor.next_block = high;
+        let fences = || self.fences.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut low, mut high, mut steps) = (0, self.block_count(), 0);
         while low < high {
             let middle = low + (high - low) / 2;
-            let rows = self.block(middle)?;
-            let at = rows.partition_point(&is_before);
-            if at == rows.len() {
-                low = middle + 1;
-                continue;
+            let known = fences().get(&middle).copied();
+            let last = known.map_or_else(|| self.block(middle)?.pop().ok_or(Corrupt), Ok)?;
+            if known.is_none() && steps < FENCED_STEPS {
+                fences().insert(middle, last);
             }
-            (cursor.rows, cursor.at, cursor.next_block) = (rows, at, middle + 1);
-            high = if at == 0 { middle } else { low };
+            (low, high) = if is_before(&last) { (middle + 1, high) } else { (low, middle) };
+            steps += 1;
         }
+        let mut cursor = Cursor { next_block: low, ..Cursor::new(Arc::clone(self)) };
+        cursor.peek()?;
+        cursor.at = cursor.rows.partition_point(is_before);
         Ok(cursor)
     }
 }

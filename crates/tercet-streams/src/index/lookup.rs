@@ -40,14 +40,12 @@ pub(crate) struct Lookup<F> {
     bounds: Bounds,
     /// The number of records from `bounds.seq` on for which rows are wanted.
     record_count: u64,
+    rows_max: usize,
     first_index: u64,
     /// The best row so far, and those that continue it.
     rows: Vec<Row>,
     files: Vec<Arc<IndexFile<F>>>,
 }
-
-/// The most rows that a lookup returns.
-const LOOKUP_ROWS: usize = 4096;
 
 impl<F: DiskFile> Lookup<F> {
     /// Returns whether no file can have a better row.
@@ -59,54 +57,76 @@ impl<F: DiskFile> Lookup<F> {
         self.rows.first().is_some_and(|row| row.span.first_seq <= self.bounds.seq)
     }
 
-    /// Considers the rows of one source, from the first that is not before the bounds.
-    fn offer(
-        &mut self,
-        mut next: impl FnMut() -> Result<Option<Row>, Corrupt>,
-    ) -> Result<(), Corrupt> {
-        let mut rows: Vec<Row> = Vec::new();
-        while let Some(row) = next()?.filter(|row| row.span.stream == self.bounds.stream) {
-            // A live batch of a trimmed entry has a copy elsewhere.
-            let is_trimmed = row.place.index < self.first_index;
-            match rows.last() {
-                None if self.rows.first().is_some_and(|best| best.key() < row.key()) => break,
-                None if is_trimmed => continue,
-                Some(last) if is_trimmed || last.span.next_seq() != row.span.first_seq => break,
-                None | Some(_) => rows.push(row),
-            }
-            let found = row.span.next_seq().saturating_sub(self.bounds.seq);
-            if found >= self.record_count || rows.len() >= LOOKUP_ROWS {
-                break;
-            }
+    /// Considers a row as the first one. Returns `false` if its entry is trimmed: a live batch then has a copy.
+    fn offer(&mut self, row: Row) -> bool {
+        let is_kept = row.place.index >= self.first_index;
+        if is_kept && self.rows.first().is_none_or(|best| row.key() <= best.key()) {
+            self.rows = vec![row];
         }
-        if !rows.is_empty() {
-            self.rows = rows;
-        }
-        Ok(())
+        is_kept
     }
 
-    /// Searches the files, the newest first.
+    /// Adds a row if it is the next one. Returns whether the row after it may be of use.
+    fn extend(&mut self, row: Row) -> bool {
+        let Some(next_seq) = self.rows.last().map(|last| last.span.next_seq()) else {
+            return false;
+        };
+        let is_of_use = row.span.stream == self.bounds.stream
+            && row.span.first_seq <= next_seq
+            && next_seq.saturating_sub(self.bounds.seq) < self.record_count
+            && self.rows.len() < self.rows_max;
+        if is_of_use && row.span.first_seq == next_seq && row.place.index >= self.first_index {
+            self.rows.push(row);
+        }
+        is_of_use
+    }
+
+    /// Searches the files, the newest first, and follows the stream through those that it has searched.
     pub(crate) fn run(mut self) -> Result<Vec<Row>, Corrupt> {
+        let mut cursors = Vec::new();
         while let Some(file) = self.files.pop().filter(|_| !self.has_first()) {
             let mut cursor = file.seek(|row| self.bounds.is_before(row))?;
-            self.offer(|| Ok(cursor.peek()?.inspect(|_| cursor.advance())))?;
+            while let Some(row) = cursor.peek()?.filter(|row| row.span.stream == self.bounds.stream)
+            {
+                if self.offer(row) {
+                    cursors.push(cursor);
+                    break;
+                }
+                cursor.advance();
+            }
+        }
+        for mut cursor in cursors.into_iter().rev() {
+            while cursor.peek()?.is_some_and(|row| self.extend(row)) {
+                cursor.advance();
+            }
         }
         Ok(self.rows)
     }
 }
 
 impl<F: DiskFile> Index<F> {
-    /// Begins a search for a batch, and for those after it that have `record_count` records. Unless the index
-    /// is complete, it may find a later batch, or none.
-    pub(crate) fn lookup(&self, bounds: Bounds, record_count: u64) -> Lookup<F> {
-        let first_index = self.first_index;
-        let mut lookup =
-            Lookup { bounds, record_count, first_index, rows: Vec::new(), files: Vec::new() };
-        for run in self.tables().filter_map(|table| table.runs.get(&bounds.stream)).flatten() {
-            let mut rows = run[run.partition_point(|row| bounds.is_before(row))..].iter().copied();
-            lookup.offer(|| Ok(rows.next())).expect("memory can be read");
-        }
-        if !lookup.has_first() {
+    /// Begins a search for a batch. Unless the index is complete, it may find a later one, or none.
+    pub(crate) fn lookup(&self, bounds: Bounds) -> Lookup<F> {
+        self.lookup_many(bounds, 1, 1)
+    }
+
+    /// Does the same, and adds following batches, up to so many records and rows.
+    pub(crate) fn lookup_many(
+        &self,
+        bounds: Bounds,
+        record_count: u64,
+        rows_max: usize,
+    ) -> Lookup<F> {
+        let (first_index, rows, files) = (self.first_index, Vec::new(), Vec::new());
+        let mut lookup = Lookup { bounds, record_count, rows_max, first_index, rows, files };
+        let runs = || {
+            let runs = self.tables().filter_map(|table| table.runs.get(&bounds.stream)).flatten();
+            runs.map(|run| run[run.partition_point(|row| bounds.is_before(row))..].iter())
+        };
+        runs().for_each(|mut run| _ = run.any(|row| lookup.offer(*row)));
+        if lookup.has_first() || self.files.is_empty() {
+            runs().rev().for_each(|mut run| _ = run.all(|row| lookup.extend(*row)));
+        } else {
             lookup.files.clone_from(&self.files);
         }
         lookup

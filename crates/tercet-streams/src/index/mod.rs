@@ -208,7 +208,7 @@ impl<F: DiskFile> Index<F> {
         corrupt
     }
 
-    fn tables(&self) -> impl Iterator<Item = &Table> {
+    fn tables(&self) -> impl DoubleEndedIterator<Item = &Table> {
         self.frozen.iter().map(Arc::as_ref).chain(&self.filling).chain([&self.recent])
     }
 

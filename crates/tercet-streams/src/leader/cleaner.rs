@@ -33,25 +33,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tercet_wal::{Entry, KIND_RELOCATE};
+use tercet_wal::Entry;
 
+use super::Proposal;
 use super::census::Tally;
+use super::copies::{Copies, Duplicates, bytes_of, live_batches, relocate};
 use super::plain_sizes::PlainSizes;
 use super::view::{HEAD_TIMES, MemberWait, PART, View};
-use super::{NewEntry, Proposal};
-use crate::NewRecord;
 use crate::catalog::Catalog;
-use crate::format::plain::Plain;
-use crate::format::{Batch, Body, Content, Span};
+use crate::format::{Body, Span};
 
 /// The most bytes of copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
+/// The most bytes of copies that are sorted together. A write of a client may have to wait for them all.
+const GROUP_BYTES: usize = 2 << 20;
 /// A member that is far behind counts as catching up for this long after its last progress.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Encoded batches with their spans.
-type Copies = Vec<(Span, Bytes)>;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
@@ -81,6 +78,9 @@ pub(crate) struct Cleaner {
     pub(super) copy_bytes: usize,
     /// The size of the copies in one entry. Large ones would leave much of a small segment unused.
     entry_bytes: usize,
+    /// The size of a group; `None` while space is short, because a group takes more, and may be copied twice.
+    group_bytes: Option<usize>,
+    duplicates: Duplicates,
     /// The last index at the last moment at which records were refused.
     refused_at: u64,
     plain: PlainSizes,
@@ -106,6 +106,8 @@ impl Cleaner {
             is_paused: false,
             copy_bytes: RELOCATE_BYTES,
             entry_bytes: RELOCATE_BYTES,
+            group_bytes: None,
+            duplicates: Duplicates::NONE,
             refused_at: 0,
             plain: PlainSizes::NONE,
             wanted: 0,
@@ -147,7 +149,7 @@ impl Cleaner {
         let next = self.next_slice(catalog, view.log.first_index()).map(|(next, _)| next);
         if let Some(next) = next.filter(|next| corrupt.contains(next)) {
             let passed = (next..).take_while(|index| corrupt.binary_search(index).is_ok());
-            return self.pass(catalog, passed.map(|index| (index, Vec::new())));
+            return self.pass(catalog, passed.map(|index| (index, None)));
         }
         if view.node.is_trimming {
             return Vec::new();
@@ -194,6 +196,9 @@ impl Cleaner {
             // An entry that exceeds a segment gets one of its own size.
             Ok(_) | Err(_) => RELOCATE_BYTES,
         };
+        let quarter = usize::try_from(view.sizes.segment / 4).unwrap_or(usize::MAX);
+        self.group_bytes =
+            (!self.is_short_of_space(view)).then(|| quarter.clamp(self.entry_bytes, GROUP_BYTES));
         if node.refuses_records {
             self.refused_at = view.log.last_index();
         }
@@ -205,6 +210,7 @@ impl Cleaner {
             // Without room for copies, the scan still passes the batches that die.
             Stage::Copying { .. } => {
                 self.stage = Stage::Skipping;
+                self.duplicates = Duplicates::NONE;
                 self.scanned = if has_copies { self.secured } else { self.scanned };
             }
             Stage::Skipping | Stage::Blocked(_) => {}
@@ -323,47 +329,54 @@ impl Cleaner {
         if next.is_none() || next != entries.first().map(|entry| entry.header.index) {
             return Vec::new();
         }
-        self.pass(catalog, entries.iter().map(|it| (it.header.index, live_batches(catalog, it))))
+        self.pass(catalog, entries.iter().map(|it| (it.header.index, Some(it))))
     }
 
-    /// Moves the scan over the next entries, each with its live batches.
-    fn pass(
+    /// Moves the scan over the next entries. `None` stands for one that holds nothing live.
+    fn pass<'a>(
         &mut self,
         catalog: &Catalog,
-        entries: impl Iterator<Item = (u64, Copies)>,
+        entries: impl Iterator<Item = (u64, Option<&'a Entry>)>,
     ) -> Vec<Proposal> {
-        let size = |copies: &Copies| copies.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+        let entry_bytes = self.group_bytes.map(|_| self.entry_bytes);
         let (until, mut waiting) = match std::mem::replace(&mut self.stage, Stage::Skipping) {
             Stage::Copying { until, waiting } => (until, waiting),
             Stage::Skipping | Stage::Blocked(_) => (0, Vec::new()),
         };
         // A record that was deleted meanwhile must not get a later copy, which `tercet clean` would miss.
         waiting.retain(|(span, _)| catalog.is_live(span));
-        let (mut proposals, mut bytes) = (Vec::new(), size(&waiting));
-        for (index, live) in entries {
+        let (mut proposals, mut bytes) = (Vec::new(), bytes_of(&waiting));
+        for (index, entry) in entries {
+            let mut live = entry.map_or_else(Vec::new, |entry| live_batches(catalog, entry));
+            live.retain(|(span, _)| !self.duplicates.is_copied(index, span));
             self.scanned = index - 1;
             if let Some((span, _)) = live.first().filter(|_| index > until) {
                 self.stage = Stage::Blocked(*span);
                 break;
             }
-            if bytes + size(&live) > self.entry_bytes {
-                proposals.extend(relocate(self.scanned, std::mem::take(&mut waiting)));
+            if bytes + bytes_of(&live) > self.group_bytes.unwrap_or(self.entry_bytes) {
+                proposals.extend(relocate(self.scanned, std::mem::take(&mut waiting), entry_bytes));
                 bytes = 0;
             }
-            bytes += size(&live);
+            bytes += bytes_of(&live);
             for (span, bytes) in &live {
                 self.plain.note(catalog, span, bytes.len());
                 if span.first_seq < catalog.extent(span.stream).cut.first_seq {
                     self.partly_deleted.insert(span.stream, *span);
                 }
             }
+            self.duplicates.note(
+                entry.and_then(|it| Body::of(it)?.cleaned),
+                &live,
+                catalog.index(),
+            );
             waiting.extend(live);
             self.scanned = index;
         }
         if self.scanned < until {
             self.stage = Stage::Copying { until, waiting };
         } else {
-            proposals.extend(relocate(self.scanned, waiting));
+            proposals.extend(relocate(self.scanned, waiting, entry_bytes));
         }
         self.check(catalog);
         proposals
@@ -394,30 +407,4 @@ impl Cleaner {
 fn step_bytes(View { sizes, .. }: &View<'_>) -> u64 {
     let room = (sizes.spare - sizes.shortfall).min(sizes.room).saturating_sub(2 * sizes.segment);
     (sizes.files / PART).min(room).max(HEAD_TIMES * sizes.head)
-}
-
-/// Returns the entry with these copies, which complete those up to the entry `cleaned`.
-fn relocate(cleaned: u64, mut copies: Copies) -> Option<Proposal> {
-    copies.sort_by_key(|(span, _)| (span.stream, span.first_seq));
-    let mut body = cleaned.to_le_bytes().to_vec();
-    copies.iter().for_each(|(_, bytes)| body.extend_from_slice(bytes));
-    (!copies.is_empty()).then(|| Proposal::Entry(NewEntry::new(KIND_RELOCATE, body)))
-}
-
-/// Returns copies of the live batches of an entry. They share no memory with it, as they may wait for long.
-fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
-    if let Some(body) = Body::of(entry) {
-        let live = body.batches().filter(|batch| catalog.is_live(&batch.span));
-        return live.map(|batch| (batch.span, Bytes::copy_from_slice(batch.bytes))).collect();
-    }
-    let span = Span::plain(&entry.header, catalog.plain_bytes);
-    if span.count == 0 || !catalog.is_live(&span) {
-        return Vec::new();
-    }
-    let plain = Plain::of(entry).expect("checked when it arrived");
-    let records: Vec<NewRecord> =
-        plain.values(0).map(|it| entry.frame.slice_ref(it).into()).collect();
-    let (mut copy, times) = (Vec::new(), (plain.time_of_day_ms, plain.time_of_day_ms));
-    Batch::encode(&mut copy, &span, times, &plain.client, &Content::List(records.into()));
-    vec![(span, copy.into())]
 }

@@ -89,8 +89,8 @@ impl<F: DiskFile> Expiry<F> {
                 bounds,
                 extent,
                 plain: find_plain(catalog, view.log, bounds).ok()?,
-                lookup: index.lookup(bounds, 1),
-                newest: keeps_newest.then(|| index.lookup(of_newest, 1)),
+                lookup: index.lookup(bounds),
+                newest: keeps_newest.then(|| index.lookup(of_newest)),
             })
         });
         let searches: Vec<_> = searches.take(STREAMS_MAX).collect();

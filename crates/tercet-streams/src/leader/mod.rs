@@ -15,6 +15,7 @@ pub(crate) mod account;
 pub(crate) mod census;
 pub(crate) mod cleaner;
 pub(crate) mod compactor;
+pub(crate) mod copies;
 pub(crate) mod draft;
 pub(crate) mod expiry;
 mod plain_sizes;

@@ -38,8 +38,8 @@ impl<F: DiskFile> Streams<F> {
         } else {
             let entries = wal.in_memory(self.catalog.index + 1, wal.last_index(), u64::MAX);
             let mut batches = entries.iter().filter_map(Body::of).flat_map(Body::new_batches);
-            let bytes = batches.find(is_original).ok_or(Refusal::NotReady)?.bytes.to_vec().into();
-            Some(StoredBatch { bytes, is_aborted: false })
+            let batch = batches.find(is_original).ok_or(Refusal::NotReady)?;
+            Some(StoredBatch::new(&batch, batch.bytes.to_vec().into(), false))
         };
         if original.is_some_and(|it| differs(&it, retry)) {
             let why = StreamRefusal::SequenceReused;

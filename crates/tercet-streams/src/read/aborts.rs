@@ -76,6 +76,11 @@ impl Aborts {
         }
     }
 
+    /// Returns about how many bytes it takes.
+    pub(super) fn memory(&self) -> usize {
+        32 * self.markers.len()
+    }
+
     /// Returns the number before which the read may take batches.
     pub(super) fn known_seq(&self) -> u64 {
         let known_seq = self.proven_seq.min(self.dropped_seq);

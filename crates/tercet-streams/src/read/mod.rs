@@ -10,20 +10,28 @@
 //! ```
 //! Recent entries and rows are in memory, so a reader at the end of its stream needs one call. Each call
 //! looks at the catalog again, so it notices a trim, a compaction or a deletion in between.
+//!
+//! A [`ReadPlan`] does this for many reads at once.
 
 mod aborts;
+pub(crate) mod bookmarks;
 mod last;
 mod page;
+mod plan;
 mod reading;
+mod scan;
 mod take;
 pub(crate) mod zones;
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use tercet_wal::{Disk, DiskFile, EntryRange, ScatteredEntries, StoredEntries, Wal, WalError};
+use tercet_wal::{Disk, DiskFile, EntryRange, SegmentFiles, StoredEntries, Wal, WalError};
 
-pub use self::page::{RecordPage, Start, StoredBatch, Undecoded};
+pub use self::page::{EncodedRecords, Encoder, RecordPage, Start, StoredBatch, Undecoded};
+pub use self::plan::{Needs, ReadPlan};
 pub use self::reading::Reading;
+use self::scan::Scan;
 use crate::index::{Bounds, Lookup};
 use crate::{RecordsError, StreamError, StreamRefusal, Streams};
 
@@ -101,29 +109,23 @@ pub struct PendingRecords<F> {
 #[derive(Debug)]
 enum Source<F> {
     Range(EntryRange<F>),
-    /// Entries that the index has named, with the index of the first.
-    Scattered(u64, ScatteredEntries<F>),
+    /// The entries that the rows of the read name.
+    Rows(Arc<SegmentFiles<F>>),
     Index(Lookup<F>),
+    /// A search for the rows after those of the read.
+    MoreRows(Lookup<F>),
     /// The compressed batches in the queue of the read.
     Queue,
 }
 
 impl<F: DiskFile> PendingRecords<F> {
-    /// Returns about how many bytes must be read. Decompression always counts as a long read.
-    pub fn bytes(&self) -> u64 {
-        match &self.source {
-            Source::Range(range) => range.bytes(),
-            Source::Scattered(_, entries) => entries.disk_bytes(),
-            Source::Index(_) | Source::Queue => READ_BYTES,
-        }
-    }
-
     /// Returns about how many bytes of entries the read brings into memory.
     pub fn entry_bytes(&self) -> u64 {
-        match self.source {
-            Source::Index(_) => 0,
+        match &self.source {
+            Source::Index(_) | Source::MoreRows(_) => 0,
             Source::Queue => self.reading.queued_bytes as u64,
-            Source::Range(_) | Source::Scattered(..) => self.bytes(),
+            Source::Range(range) => range.bytes(),
+            Source::Rows(_) => self.reading.places().map(|(_, bytes)| bytes).sum(),
         }
     }
 
@@ -139,30 +141,37 @@ impl<F: DiskFile> PendingRecords<F> {
 
 impl<F: DiskFile> Source<F> {
     fn read(self, reading: &mut Reading) {
-        let entries = match self {
-            Self::Range(range) => range.read().map_err(ReadError::from),
-            Self::Queue => return reading.failed = reading.take_queued().err(),
-            Self::Scattered(first, entries) => {
-                let entries = entries.read();
-                reading.misplaced = entries.is_empty().then_some(first);
-                Ok(entries)
+        match self {
+            Self::Range(range) => {
+                let taken = range.read().map_err(ReadError::from).and_then(|it| reading.take(&it));
+                reading.failed = taken.and_then(|()| reading.take_queued()).err();
+            }
+            Self::Queue => {
+                reading.failed = reading.take_queued().err();
+                reading.encode();
+            }
+            Self::Rows(files) => {
+                let readings = std::slice::from_mut(reading);
+                let mut scan = Scan::new(&files, readings, READ_BYTES);
+                while scan.step(readings, usize::MAX) {}
             }
             Self::Index(lookup) => {
                 // A corrupt file has no rows, and is made again.
                 reading.rows = lookup.run().unwrap_or_default().into();
                 reading.looked_up = Some(reading.wanted().0);
-                return;
             }
-        };
-        reading.failed = entries.and_then(|entries| reading.take(&entries)).err();
+            Self::MoreRows(lookup) => {
+                let (rows, last) = (lookup.run().unwrap_or_default(), reading.rows.back());
+                if rows.first().map(|it| it.span.first_seq) == last.map(|it| it.span.next_seq()) {
+                    reading.rows.reserve_exact(rows.len());
+                    reading.rows.extend(rows);
+                }
+            }
+        }
     }
 
     fn is_in_memory(&self) -> bool {
-        match self {
-            Self::Range(_) | Self::Queue => false,
-            Self::Scattered(_, entries) => entries.disk_bytes() == 0,
-            Self::Index(lookup) => lookup.is_done(),
-        }
+        matches!(self, Self::Index(lookup) | Self::MoreRows(lookup) if lookup.is_done())
     }
 }
 
@@ -176,12 +185,20 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         mut reading: Reading,
     ) -> Result<FoundRecords<F>, ReadError> {
+        let mut known = None;
         loop {
             let is_cut_short = match reading.failed.take() {
                 Some(error) if !reading.ends_before(&error) => return Err(error),
                 failed => failed.is_some(),
             };
-            let (held, may_go_on) = self.held_records(&mut reading)?;
+            let (held, may_go_on) =
+                known.take().map_or_else(|| self.held_records(&mut reading), Ok)?;
+            known = Some((held.clone(), may_go_on));
+            if reading.next_seq.is_none() {
+                self.bookmarks.borrow_mut().resume(&mut reading);
+                reading.has_append_time = reading.undecoded.is_for_kafka()
+                    && self.catalog.has_append_time(reading.stream());
+            }
             reading.resolve(&held);
             self.skip_zones(&mut reading);
             let next_seq = reading.resolve(&held);
@@ -196,6 +213,9 @@ impl<F: DiskFile> Streams<F> {
                 });
             }
             if is_cut_short || !may_go_on || reading.is_enough() || next_seq >= held.end {
+                if !is_cut_short {
+                    self.bookmarks.borrow_mut().leave(&mut reading);
+                }
                 return Ok(FoundRecords::All(reading.into_page(&held)));
             }
             match self.next_source(wal, &mut reading) {
@@ -264,11 +284,17 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         reading: &mut Reading,
     ) -> Result<Option<Source<F>>, ReadError> {
+        if reading.remainder.is_some() {
+            return reading.take_remainder().map(|()| None);
+        }
         if !reading.queue.is_empty() {
             return Ok(Some(Source::Queue));
         }
         let (seq, count) = reading.wanted();
-        let stream = reading.id_at(seq);
+        let (stream, rows_max) = (reading.id_at(seq), reading.rows_max);
+        let lookup = |seq| {
+            self.index.lookup_many(Bounds { stream, seq, ..Bounds::default() }, count, rows_max)
+        };
         let (looked_up, misplaced) = (reading.looked_up.take(), reading.misplaced.take());
         if self.has_catalog() {
             let passed = reading.rows.partition_point(|row| row.span.next_seq() <= seq);
@@ -287,14 +313,27 @@ impl<F: DiskFile> Streams<F> {
                 Some(index) if index >= wal.first_index() && misplaced == Some(index) => {
                     return entries_for(wal, reading, index, index);
                 }
+                Some(index) if index >= wal.first_index() && wal.cached(index).is_some() => {
+                    let mut left = READ_BYTES;
+                    let mut entries =
+                        Vec::from_iter(reading.places().map_while(|(place, bytes)| {
+                            wal.cached(place.index)
+                                .filter(|_| left > 0)
+                                .inspect(|_| left = left.saturating_sub(bytes))
+                        }));
+                    entries.dedup_by_key(|entry| entry.header.index);
+                    return reading.take(entries).map(|()| None);
+                }
                 Some(index) if index >= wal.first_index() => {
-                    let entries = wal.find_at(reading.places(READ_BYTES));
-                    return Ok(Some(Source::Scattered(index, entries)));
+                    let Some(next) = reading.lacks_rows_from() else {
+                        return Ok(Some(Source::Rows(wal.files())));
+                    };
+                    reading.has_extended_rows = true;
+                    return Ok(Some(Source::MoreRows(lookup(next))));
                 }
                 // The entry may have been trimmed since the lookup, and then the batch has a copy.
                 found if found.is_some() || looked_up != Some(seq) => {
-                    let bounds = Bounds { stream, seq, ..Bounds::default() };
-                    return Ok(Some(Source::Index(self.index.lookup(bounds, count))));
+                    return Ok(Some(Source::Index(lookup(seq))));
                 }
                 Some(_) | None => {}
             }

@@ -33,6 +33,33 @@ pub enum Undecoded {
     All,
 }
 
+impl Undecoded {
+    /// Returns whether the reader is a consumer of Kafka, whose limits count bytes on the wire.
+    pub(super) const fn is_for_kafka(self) -> bool {
+        matches!(self, Self::Uncompressed | Self::Sent)
+    }
+}
+
+/// Encodes records and the batches between them for a protocol. The flag is [`RecordPage::has_append_time`]. It returns
+/// `None` if the batches are better sent as they are.
+pub type Encoder = fn(&[StreamRecord], &[StoredBatch], bool) -> Option<Vec<u8>>;
+
+/// The beginning of a page, after its [`Encoder`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct EncodedRecords {
+    /// The results of the encoder, in order.
+    pub pieces: Vec<Bytes>,
+    /// The number of records and batches in them.
+    pub count: usize,
+    /// The last sequence number that they cover.
+    pub last_seq: u64,
+}
+
+impl EncodedRecords {
+    /// No records.
+    pub const NONE: Self = Self { pieces: Vec::new(), count: 0, last_seq: 0 };
+}
+
 /// The result of a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordPage {
@@ -52,6 +79,8 @@ pub struct RecordPage {
     pub aborted_seq: u64,
     /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start was.
     pub resume_seq: u64,
+    /// The records before `records` and `batches`, if the read has an [`Encoder`].
+    pub encoded: EncodedRecords,
     /// Records in order. Compaction and aborts leave holes between their numbers. Among very many aborted
     /// records, a page may have none although the stream goes on.
     pub records: Vec<StreamRecord>,
@@ -66,6 +95,11 @@ pub struct RecordPage {
     /// See [`CompactionInfo::purged_seq`](crate::CompactionInfo::purged_seq). If it has risen beyond a reader's
     /// position since its last page, that reader may have missed a tombstone.
     pub purged_seq: u64,
+    /// Whether `records` are for a consumer of Kafka, and their topic has `LogAppendTime`.
+    pub has_append_time: bool,
+    /// The size of `records` and `batches` as the limit counts it, and their memory.
+    pub(super) bytes: usize,
+    pub(super) memory: usize,
 }
 
 /// A batch as the log has it.
@@ -74,21 +108,35 @@ pub struct StoredBatch {
     pub(crate) bytes: Bytes,
     /// Whether it is a marker, or has records that were aborted. Only compaction gets such batches.
     pub(crate) is_aborted: bool,
+    seqs: Range<u64>,
+    /// The length of [`Self::sent`], with which `bytes` end.
+    sent_bytes: usize,
 }
 
 impl StoredBatch {
+    /// Keeps a batch. `bytes` are equal to its own.
+    pub(crate) fn new(batch: &Batch<'_>, bytes: Bytes, is_aborted: bool) -> Self {
+        let sent_bytes = batch.embedded().map_or(0, |embedded| embedded.bytes.len());
+        Self { bytes, is_aborted, seqs: batch.span.seqs(), sent_bytes }
+    }
+
     pub(crate) fn batch(&self) -> Batch<'_> {
         Batch::decode(&mut &self.bytes[..]).expect("it was decoded before")
     }
 
     /// Returns the sequence numbers that it covers.
     pub fn seqs(&self) -> Range<u64> {
-        self.batch().span.seqs()
+        self.seqs.clone()
     }
 
     /// Returns the record batch of Kafka, as a consumer gets it. It is empty if the records are a list.
     pub fn sent(&self) -> &[u8] {
-        self.batch().embedded().map_or(&[], |embedded| embedded.bytes)
+        &self.bytes[self.bytes.len() - self.sent_bytes..]
+    }
+
+    /// Returns [`Self::sent`] without copying it.
+    pub fn into_sent(mut self) -> Bytes {
+        self.bytes.split_off(self.bytes.len() - self.sent_bytes)
     }
 
     /// Returns the memory that it takes, in bytes.

@@ -12,13 +12,18 @@ use tercet_wal::EntryPlace;
 
 use super::aborts::Aborts;
 use super::last::Window;
-use super::{ReadError, RecordPage, Start, StoredBatch, Undecoded};
+use super::take::Remainder;
+use super::{
+    EncodedRecords, Encoder, READ_BYTES, ReadError, RecordPage, Start, StoredBatch, Undecoded,
+};
 use crate::catalog::Base;
-use crate::format::Marker;
+use crate::format::{BATCH_BYTES_MIN, Marker, OVERHEAD_BYTES};
 use crate::index::Row;
 use crate::model::DEFAULT_NAME;
 use crate::{DEFAULT_ID, Ends, Header, Isolation, Name, RecordsError, StreamRecord};
 
+/// The most rows that a read takes from the index at a time.
+const ROWS_MAX: usize = 4096;
 /// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
 const HEADERS_MAX: usize = 1 << 16;
 /// A page ends when it has skipped aborted batches of this size. Otherwise its reader could time out again and again.
@@ -43,7 +48,7 @@ pub struct Reading {
     /// `None` stands for `default`, whose name a `const fn` cannot make.
     stream: Option<Name>,
     pub(super) stream_id: Option<u64>,
-    start: Start,
+    pub(super) start: Start,
     /// The next record to find; `None` until the start is resolved.
     pub(super) next_seq: Option<u64>,
     /// The end of the applied records. After a start, the index may name later ones.
@@ -67,10 +72,19 @@ pub struct Reading {
     /// The batches that a search by time has read in vain: their records, latest time and size.
     pub(super) passed: Vec<(Range<u64>, u64, usize)>,
     limit: usize,
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
+    /// Whether the page ends before its limits: the next record would exceed one, or other reads need the room.
+    pub(super) is_closed: bool,
+    pub(super) encoder: Option<Encoder>,
+    pub(super) encoded: EncodedRecords,
+    /// The part of `bytes` that is in `encoded`.
+    pub(super) encoded_bytes: usize,
+    pub(super) has_append_time: bool,
     pub(super) records: Vec<StreamRecord>,
     pub(super) undecoded: Undecoded,
     pub(super) batches: Vec<StoredBatch>,
+    /// How many of `records` and `batches` [`Self::release`] has seen.
+    pub(super) released: (usize, usize),
     /// The size of `records` and `batches`, in bytes.
     pub(super) bytes: usize,
     /// The number of headers in `records`.
@@ -79,12 +93,17 @@ pub struct Reading {
     pub(super) queue: Vec<(StoredBatch, RecordsError)>,
     /// Their size without compression.
     pub(super) queued_bytes: usize,
+    /// The large batch in which this page has ended, or the one before it.
+    pub(super) remainder: Option<Box<Remainder>>,
     /// Whether the read may return trimmed records that the log still holds.
     pub(super) reads_trimmed: bool,
     /// Whether the records before an unreadable entry are a result.
     may_end_early: bool,
     /// The next batches, as the index has named them.
     pub(super) rows: VecDeque<Row>,
+    pub(super) rows_max: usize,
+    /// Whether the index was asked for rows after these.
+    pub(super) has_extended_rows: bool,
     /// The record for which the index was searched last, until the result is used.
     pub(super) looked_up: Option<u64>,
     /// An entry that was not at the place that the index names.
@@ -145,6 +164,12 @@ impl Reading {
             passed: Vec::new(),
             limit,
             bytes_max,
+            is_closed: false,
+            encoder: None,
+            encoded: EncodedRecords::NONE,
+            encoded_bytes: 0,
+            has_append_time: false,
+            released: (0, 0),
             records: Vec::new(),
             undecoded: Undecoded::Nothing,
             batches: Vec::new(),
@@ -152,9 +177,12 @@ impl Reading {
             headers: 0,
             queue: Vec::new(),
             queued_bytes: 0,
+            remainder: None,
             reads_trimmed: false,
             may_end_early: false,
             rows: VecDeque::new(),
+            rows_max: ROWS_MAX,
+            has_extended_rows: false,
             looked_up: None,
             misplaced: None,
             failed: None,
@@ -172,6 +200,12 @@ impl Reading {
     #[must_use]
     pub fn leaving(self, undecoded: Undecoded) -> Self {
         Self { undecoded, ..self }
+    }
+
+    /// Lets the thread that reads records encode them, too, while they are in the processor's cache.
+    #[must_use]
+    pub fn with_encoder(self, encoder: Option<Encoder>) -> Self {
+        Self { encoder, ..self }
     }
 
     /// Sets which records of transactions the read finds. The default is the committed ones.
@@ -192,11 +226,11 @@ impl Reading {
 
     /// Returns the memory of the records that were found so far, in bytes.
     pub const fn memory(&self) -> usize {
-        memory(self.bytes, self.found(), self.headers)
+        memory(self.bytes, self.found() - self.encoded.count, self.headers)
     }
 
     /// Returns the size of records at which the read needs no further entries.
-    pub const fn bytes_min(&self) -> usize {
+    const fn bytes_min(&self) -> usize {
         self.bytes_max.div_ceil(2)
     }
 
@@ -212,8 +246,8 @@ impl Reading {
         self.start == Start::Seq(seqs.start) && self.limit as u64 <= seqs.end - seqs.start
     }
 
-    const fn found(&self) -> usize {
-        self.records.len() + self.batches.len()
+    pub(super) const fn found(&self) -> usize {
+        self.encoded.count + self.records.len() + self.batches.len()
     }
 
     /// Goes on with the present base of the stream. Returns whether it can: if tombstones have gone since the
@@ -223,6 +257,7 @@ impl Reading {
             (self.rank, self.looked_up, self.queued_bytes) = (None, None, 0);
             self.rows.clear();
             self.queue.clear();
+            self.remainder = None;
             if self.goal.take_if(|goal| !matches!(goal, Goal::Time(_))).is_some() {
                 (self.next_seq, self.candidates, self.aborts) = (None, 0..0, Aborts::new());
             }
@@ -305,6 +340,8 @@ impl Reading {
         };
         let ends = self.ends.unwrap_or_else(|| Ends::new(held.clone(), None));
         RecordPage {
+            bytes: self.bytes,
+            memory: self.memory(),
             stream_id: self.stream_id.unwrap_or(DEFAULT_ID),
             ends,
             isolation: self.isolation,
@@ -318,6 +355,8 @@ impl Reading {
             records_left,
             compacted_seq: self.base.map_or(0, |base| base.horizon),
             purged_seq: self.purged_seq,
+            has_append_time: self.has_append_time,
+            encoded: self.encoded,
         }
     }
 
@@ -356,24 +395,46 @@ impl Reading {
     #[inline]
     pub(super) const fn is_full(&self) -> bool {
         self.goal.is_none()
-            && (self.found() >= self.limit
+            && (self.is_closed
+                || self.found() >= self.limit
                 || self.headers >= HEADERS_MAX
                 || self.skipped_bytes >= SKIPPED_BYTES_MAX
                 || self.bytes >= self.bytes_max && self.found() > 0)
     }
 
-    /// Returns the places of the next entries, with at most `bytes_max` bytes after the first.
-    pub(super) fn places(&self, bytes_max: u64) -> Vec<EntryPlace> {
-        let (mut places, mut bytes): (Vec<EntryPlace>, _) = (Vec::new(), 0);
-        for Row { place, .. } in &self.rows {
-            if places.last() != Some(place) {
-                bytes += u64::from(place.bytes);
-                if bytes > bytes_max && !places.is_empty() {
-                    break;
-                }
-                places.push(*place);
-            }
-        }
-        places
+    /// Returns whether the next batches go into the page. Otherwise their size does not show how many are needed.
+    pub(super) const fn is_filling(&self) -> bool {
+        self.goal.is_none() && !self.wants_markers() && self.skipped_bytes == 0
+    }
+
+    /// Returns the places of the batches that the page probably needs, each with about the size of its records.
+    pub(super) fn places(&self) -> impl Iterator<Item = (EntryPlace, u64)> {
+        let ((seq, count), is_filling) = (self.wanted(), self.is_filling());
+        let mut left = if is_filling { self.bytes_left() } else { READ_BYTES };
+        self.rows.iter().enumerate().map_while(move |(at, Row { span, place })| {
+            let next = self.rows.get(at + 1).filter(|_| is_filling);
+            let size = next.and_then(|next| next.span.bytes_before.checked_sub(span.bytes_before));
+            let bytes = size.unwrap_or(u64::MAX).saturating_sub(OVERHEAD_BYTES + BATCH_BYTES_MIN);
+            let bytes = bytes.min(place.bytes.into()).max(1);
+            let fits = if self.undecoded.is_for_kafka() { bytes <= left } else { left > 0 };
+            left = left.saturating_sub(bytes);
+            (at == 0 || fits && span.first_seq.saturating_sub(seq) < count)
+                .then_some((*place, bytes))
+        })
+    }
+
+    /// Returns the record after the rows, if they are few and end before the page does. Without more, the read would
+    /// fall behind those of its plan, and their entries would be read twice.
+    pub(super) fn lacks_rows_from(&self) -> Option<u64> {
+        let ((seq, count), first, last) =
+            (self.wanted(), self.rows.front()?.span, self.rows.back()?.span);
+        let bytes = last.bytes_before.saturating_sub(first.bytes_before);
+        let lacks = self.is_filling()
+            && !self.has_extended_rows
+            && self.rows.len() < self.rows_max / 2
+            && bytes < self.bytes_left()
+            && last.next_seq() - seq < count
+            && self.id_at(last.next_seq()) == last.stream;
+        lacks.then(|| last.next_seq())
     }
 }

@@ -11,11 +11,34 @@ use tercet_wal::{Entry, KIND_RECORDS};
 use super::reading::Goal;
 use super::{ReadError, Reading, StoredBatch, Undecoded};
 use crate::format::plain::Plain;
-use crate::format::{Batch, Body, RecordRef, check_kind};
+use crate::format::{Batch, Body, OwnedRecords, RecordRef, Records, check_kind};
 use crate::{DEFAULT_ID, RecordsError, StreamRecord};
 
 /// The queue takes no further batch when those in it have this size without compression.
 const QUEUED_BYTES_MAX: u64 = 4 << 20;
+
+/// A batch of this size is kept for the next page, if one ends within it.
+const LARGE_BATCH_BYTES: usize = 64 << 10;
+/// Fewer bytes are not worth a call of the encoder.
+const ENCODED_BYTES_MIN: usize = 8 << 10;
+/// Kafka's encoding seldom adds more to a record.
+const FRAMING_BYTES: usize = 16;
+
+/// The end of a batch, without compression. It may begin before the next record of its read.
+#[derive(Debug)]
+pub(super) struct Remainder {
+    records: OwnedRecords,
+    /// The number of records before these, if they belong to a base.
+    rank: Option<u64>,
+    error: RecordsError,
+    /// The size of the buffer that holds the records.
+    pub(super) bytes: usize,
+}
+
+/// Returns whether so little of a buffer is used that it must not be kept. Only that part counts in the budget of memory.
+pub(super) const fn is_sparse(buffer_bytes: usize, used_bytes: usize) -> bool {
+    buffer_bytes > 3 * used_bytes
+}
 
 /// Copies the bytes of a record out of its entry.
 fn detach(StreamRecord { value, key, headers, .. }: &mut StreamRecord) {
@@ -27,51 +50,101 @@ fn detach(StreamRecord { value, key, headers, .. }: &mut StreamRecord) {
 
 impl Reading {
     /// Adds the wanted records of these entries. The first entry must have the batch that is needed next.
-    pub(super) fn take(&mut self, entries: &[Entry]) -> Result<(), ReadError> {
+    pub(super) fn take<'a>(
+        &mut self,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> Result<(), ReadError> {
+        let (held, mut shared) = (self.memory(), 0);
+        let result = entries.into_iter().enumerate().try_for_each(|(at, entry)| {
+            shared += entry.frame.len();
+            if at == 0 { self.take_first(entry) } else { self.take_entry(entry) }
+        });
+        self.release(is_sparse(shared, self.memory() - held));
+        result
+    }
+
+    /// Takes an entry that must have the next batch. If it has not, it would come again and again.
+    pub(super) fn take_first(&mut self, entry: &Entry) -> Result<(), ReadError> {
         let progress = |it: &Self| (it.wanted(), it.goal, it.candidates.clone(), it.queue.len());
         let before = progress(self);
-        let shared = entries.iter().map(|entry| entry.frame.len()).sum();
-        self.sharing(shared, |own| entries.iter().try_for_each(|entry| own.take_entry(entry)))?;
-        // The same entries would come again and again.
-        let is_stuck = before == progress(self) && !entries.is_empty();
-        if is_stuck { Err(ReadError::Repairing) } else { Ok(()) }
+        self.take_entry(entry)?;
+        if before == progress(self) && !self.is_full() { Err(ReadError::Repairing) } else { Ok(()) }
     }
 
     /// Decompresses the batches in the queue, and adds their wanted records.
     pub(super) fn take_queued(&mut self) -> Result<(), ReadError> {
+        if self.queue.is_empty() {
+            return Ok(());
+        }
         self.queued_bytes = 0;
         for (stored, error) in std::mem::take(&mut self.queue) {
             let batch = stored.batch();
             if self.needs(&batch) {
-                let shared = batch.decompressed_bytes().unwrap_or(usize::MAX);
-                self.sharing(shared, |own| own.take_batch(&stored).ok_or(error.into()))?;
+                self.release(true);
+                let (held, shared) =
+                    (self.memory(), batch.decompressed_bytes().unwrap_or(usize::MAX));
+                self.take_batch(&batch, stored.bytes.clone(), stored.is_aborted, error)?;
+                self.release(is_sparse(shared, self.memory() - held));
             }
         }
         Ok(())
     }
 
-    /// Lets `take` add slices of a buffer with `shared` bytes. Only the records count in the budget of memory,
-    /// so a few of them must not keep a large buffer.
-    fn sharing(
-        &mut self,
-        shared: usize,
-        take: impl FnOnce(&mut Self) -> Result<(), ReadError>,
-    ) -> Result<(), ReadError> {
-        let (records, batches, held) = (self.records.len(), self.batches.len(), self.memory());
-        let result = take(self);
-        if shared > 3 * (self.memory() - held) {
+    /// Goes on within the batch in which the page before has ended.
+    pub(super) fn take_remainder(&mut self) -> Result<(), ReadError> {
+        let Some(mut rest) = self.remainder.take() else { return Ok(()) };
+        let (held, mut records) = (self.memory(), rest.records.records());
+        let is_through =
+            self.take_from(&mut records, &mut rest.rank, &rest.records.bytes).ok_or(rest.error)?;
+        self.release(is_sparse(rest.bytes, self.memory() - held));
+        rest.records = records.into_owned(&rest.records.bytes);
+        self.remainder = Some(rest).filter(|_| !is_through && self.is_full());
+        Ok(())
+    }
+
+    /// Passes the records so far to the encoder, if there is one. Returns the memory that they had.
+    pub(super) fn encode(&mut self) -> usize {
+        let (held, bytes) = (self.memory(), self.bytes - self.encoded_bytes);
+        let encoder = self.encoder.filter(|_| bytes >= ENCODED_BYTES_MIN);
+        let Some(piece) =
+            encoder.and_then(|encode| encode(&self.records, &self.batches, self.has_append_time))
+        else {
+            return 0;
+        };
+        let last_seq = self
+            .records
+            .last()
+            .map(|it| it.seq)
+            .max(self.batches.last().map(|it| it.seqs().end - 1));
+        self.encoded.last_seq = last_seq.expect("they have bytes");
+        self.encoded.count += self.records.drain(..).len() + self.batches.drain(..).len();
+        let freed = held - self.memory() + bytes;
+        // The encoding may be shorter than its estimate, but a page that was full must stay so.
+        self.is_closed |= self.is_full();
+        self.bytes = self.encoded_bytes + piece.len();
+        (self.encoded_bytes, self.released) = (self.bytes, (0, 0));
+        self.encoded.pieces.push(piece.into());
+        freed
+    }
+
+    /// Ends the use of a buffer. If it [is sparse](is_sparse), copies the records that were taken since the last call.
+    pub(super) fn release(&mut self, is_sparse: bool) {
+        let (records, batches) =
+            std::mem::replace(&mut self.released, (self.records.len(), self.batches.len()));
+        if is_sparse {
             self.records[records..].iter_mut().for_each(detach);
             self.batches[batches..]
                 .iter_mut()
                 .for_each(|it| it.bytes = Bytes::copy_from_slice(&it.bytes));
         }
-        result
     }
 
-    fn take_entry(&mut self, entry: &Entry) -> Result<(), ReadError> {
+    /// Adds the wanted records of an entry. They share its buffer until [`Self::release`].
+    pub(super) fn take_entry(&mut self, entry: &Entry) -> Result<(), ReadError> {
         check_kind(entry)?;
         let Some(body) = Body::of(entry) else { return self.take_plain(entry) };
-        for batch in body.batches() {
+        let ids = [self.stream_id, self.base.map(|base| base.id)];
+        for batch in body.batches().filter(|batch| ids.contains(&Some(batch.span.stream))) {
             if self.wants_markers() && Some(batch.span.stream) == self.stream_id {
                 self.aborts.take(&batch, self.next_seq.unwrap_or(1));
             }
@@ -93,19 +166,15 @@ impl Reading {
             if self.count(&batch.span.seqs()) {
                 continue;
             }
-            // A few records must not keep a large entry in memory.
-            let is_dense = batch.bytes.len() * 2 + 1024 >= entry.frame.len();
-            let bytes = match is_dense {
-                true => entry.frame.slice_ref(batch.bytes),
-                false => Bytes::copy_from_slice(batch.bytes),
-            };
-            let stored = StoredBatch { bytes, is_aborted };
+            let (bytes, error) = (entry.frame.slice_ref(batch.bytes), RecordsError::of(entry));
             let plain_bytes = batch.decompressed_bytes().filter(|_| !self.leaves(&batch));
             if plain_bytes.is_none() && self.queue.is_empty() {
-                self.take_batch(&stored).ok_or(RecordsError::of(entry))?;
+                self.take_batch(&batch, bytes, is_aborted, error)?;
             } else {
                 self.queued_bytes += plain_bytes.unwrap_or(batch.bytes.len());
-                self.queue.push((stored, RecordsError::of(entry)));
+                let is_sparse = is_sparse(entry.frame.len(), bytes.len());
+                let bytes = if is_sparse { Bytes::copy_from_slice(&bytes) } else { bytes };
+                self.queue.push((StoredBatch::new(&batch, bytes, is_aborted), error));
             }
         }
         Ok(())
@@ -170,7 +239,7 @@ impl Reading {
 
     /// Returns whether a batch goes into the page as it is.
     fn leaves(&self, batch: &Batch<'_>) -> bool {
-        if matches!(self.undecoded, Undecoded::Nothing | Undecoded::All) {
+        if !self.undecoded.is_for_kafka() {
             return self.leaves_all();
         }
         // The wanted part of a batch is decoded, so that no trimmed record leaves the node.
@@ -181,34 +250,68 @@ impl Reading {
         sent.is_some_and(|it| self.undecoded == Undecoded::Sent || !it.head.is_compressed())
     }
 
-    /// Takes the batch that is needed next. Returns `None` if its records are malformed.
-    fn take_batch(&mut self, stored: &StoredBatch) -> Option<()> {
-        let (batch, wanted) = (stored.batch(), self.wanted().0);
-        if stored.is_aborted && !self.leaves_all() {
-            self.skip(&batch);
-            return Some(());
+    /// Counts a record or a batch, and returns whether it fits. Only the first may exceed the limit of a consumer of
+    /// Kafka: any other would be cut off, and read again.
+    const fn admit(&mut self, bytes: usize) -> bool {
+        self.is_closed |=
+            self.undecoded.is_for_kafka() && self.found() > 0 && bytes as u64 > self.bytes_left();
+        self.bytes += if self.is_closed { 0 } else { bytes };
+        !self.is_closed
+    }
+
+    /// Takes the batch that is needed next, which has these bytes. Returns `error` if its records are malformed.
+    fn take_batch(
+        &mut self,
+        batch: &Batch<'_>,
+        bytes: Bytes,
+        is_aborted: bool,
+        error: RecordsError,
+    ) -> Result<(), RecordsError> {
+        if is_aborted && !self.leaves_all() {
+            self.skip(batch);
+            return Ok(());
         }
-        if self.leaves(&batch) {
+        if self.leaves(batch) {
+            let stored = StoredBatch::new(batch, bytes, is_aborted);
             // Compaction has to decompress what it gets.
-            let work = batch.decompressed_bytes().filter(|_| self.leaves_all());
-            self.bytes += work.unwrap_or(stored.bytes.len());
-            self.batches.push(stored.clone());
-            self.next_seq = Some(batch.span.next_seq());
-            return Some(());
+            let work = || batch.decompressed_bytes().unwrap_or(batch.bytes.len());
+            if self.admit(if self.leaves_all() { work() } else { stored.sent().len() }) {
+                self.batches.push(stored);
+                self.next_seq = Some(batch.span.next_seq());
+            }
+            return Ok(());
         }
-        let unpacked = batch.unpack(&stored.bytes)?;
-        let (mut records, mut skipped) = (batch.records(&unpacked), 0);
-        let first = records.find(|record| {
-            skipped += u64::from(record.seq < wanted);
-            record.seq >= wanted
-        });
-        self.rank = batch.embedded().and_then(|it| Some(it.records_before? + skipped));
-        let is_through = self.take_records(
-            batch.span.next_seq(),
-            first.into_iter().chain(&mut records),
-            &unpacked,
-        );
-        (!is_through || records.is_complete()).then_some(())
+        let unpacked = batch.unpack(&bytes).ok_or(error)?;
+        let (mut records, mut rank) =
+            (batch.records(&unpacked), batch.embedded().and_then(|it| it.records_before));
+        let is_through = self.take_from(&mut records, &mut rank, &unpacked).ok_or(error)?;
+        let is_begun =
+            self.next_seq > Some(batch.span.first_seq) || batch.decompressed_bytes().is_some();
+        if !is_through && is_begun && self.is_full() && unpacked.len() >= LARGE_BATCH_BYTES {
+            let mut records = records.into_owned(&unpacked);
+            if batch.decompressed_bytes().is_none() {
+                records.bytes = Bytes::copy_from_slice(&records.bytes);
+            }
+            self.remainder =
+                Some(Box::new(Remainder { records, rank, error, bytes: unpacked.len() }));
+        }
+        Ok(())
+    }
+
+    /// Moves `records` and their `rank` to the wanted record, and takes them from there. Returns whether it has seen
+    /// them all, or `None` if they are malformed.
+    fn take_from(
+        &mut self,
+        records: &mut Records<'_>,
+        rank: &mut Option<u64>,
+        owner: &Bytes,
+    ) -> Option<bool> {
+        let skipped = records.skip_to(self.wanted().0);
+        *rank = rank.map(|rank| rank + skipped);
+        self.rank = *rank;
+        let mut records = records.clone();
+        let is_through = self.take_records(records.seqs.end, &mut records, owner);
+        (!is_through || records.is_complete()).then_some(is_through)
     }
 
     /// Takes the records of a batch that ends before `next_seq`, from the wanted one on. Returns whether it has
@@ -220,6 +323,7 @@ impl Reading {
         owner: &Bytes,
     ) -> bool {
         let (wanted, mut latest_ms) = (self.wanted().0, 0);
+        let framing = if self.undecoded.is_for_kafka() { FRAMING_BYTES } else { 0 };
         for record in records {
             if record.seq >= self.end_seq {
                 return false;
@@ -236,15 +340,18 @@ impl Reading {
             if self.is_full() {
                 return false;
             }
-            (self.next_seq, self.rank) = (Some(record.seq + 1), self.rank.map(|rank| rank + 1));
+            let seq = record.seq;
             if self.goal.is_some() {
                 latest_ms = latest_ms.max(record.time_ms);
-                continue;
+            } else {
+                let record = record.into_record(owner);
+                if !self.admit(record.bytes() + framing) {
+                    return false;
+                }
+                self.headers += record.headers.len();
+                self.records.push(record);
             }
-            let record = record.into_record(owner);
-            self.bytes += record.bytes();
-            self.headers += record.headers.len();
-            self.records.push(record);
+            (self.next_seq, self.rank) = (Some(seq + 1), self.rank.map(|rank| rank + 1));
         }
         if !self.is_full() {
             self.next_seq = Some(next_seq.min(self.end_seq).max(wanted));

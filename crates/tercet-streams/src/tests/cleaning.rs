@@ -7,8 +7,10 @@ use tercet_wal::KIND_RELOCATE;
 
 use super::situation::{SEGMENT, Situation, Tweak};
 use super::*;
+use crate::format::Body;
 use crate::leader::census::Tally;
 use crate::leader::cleaner::{Cleaner, Stage};
+use crate::leader::copies::{Duplicates, live_batches};
 use crate::leader::view::MemberWait;
 
 fn situation(log: &str) -> Situation {
@@ -139,4 +141,43 @@ fn an_operator_gets_a_live_log_cleaned_and_waits_little_for_a_paused_member() {
     assert_eq!(clean(&mut at, &mut cleaner), "copying until 2");
     at.node.now += Duration::from_secs(10);
     assert_eq!(clean(&mut at, &mut cleaner), "copy 1, trim 3");
+}
+
+#[test]
+fn the_copies_of_an_incomplete_group_are_not_kept_twice() {
+    let mut at = situation("ABAB");
+    // Copies the next step as a new leader, and returns the number of batches in each entry.
+    let step = |at: &mut Situation, until: u64, appended: usize| {
+        let mut cleaner = Cleaner::new(0);
+        cleaner.plan(&at.view(), &Tally::default(), &mut MemberWait::default());
+        cleaner.stage = Stage::Copying { until, waiting: Vec::new() };
+        let from = usize::try_from(at.catalog.cleaned).unwrap();
+        let proposals = cleaner.scan(&at.catalog, 1, &at.entries[from..]);
+        let mut counts = Vec::new();
+        for proposal in proposals.into_iter().take(appended) {
+            let Proposal::Entry(new) = proposal else { panic!("a scan only copies") };
+            let copies =
+                entry(at.catalog.index + 1, KIND_RELOCATE, (1, 0), &Vec::from_iter(new.pieces()));
+            at.catalog.apply(&copies).unwrap();
+            counts.push(batches_of(&copies).len());
+            at.entries.push(copies);
+        }
+        let noop = entry(at.catalog.index + 1, 1, (1, 0), &[]);
+        at.catalog.apply(&noop).unwrap();
+        at.entries.push(noop);
+        counts
+    };
+    assert_eq!((step(&mut at, 6, 1), at.catalog.cleaned), (vec![2], 0));
+    assert_eq!((step(&mut at, 6, 2), at.catalog.cleaned), (vec![2, 2], 6));
+
+    let mut duplicates = Duplicates::NONE;
+    let copied = at.entries[6..].iter().map(|entry| {
+        let mut live = live_batches(&at.catalog, entry);
+        live.retain(|(span, _)| !duplicates.is_copied(entry.header.index, span));
+        duplicates.note(Body::of(entry).and_then(|it| it.cleaned), &live, at.catalog.index);
+        live.len()
+    });
+    assert_eq!(Vec::from_iter(copied), [2, 0, 0, 2, 0]);
+    let (span, _) = live_batches(&at.catalog, &at.entries[6]).remove(0);
+    assert!(!duplicates.is_copied(at.catalog.index + 1, &span), "that may be the only copy");
 }

@@ -62,7 +62,7 @@ fn the_index_finds_what_a_list_has() {
             let by_seq =
                 Bounds { stream: span.stream, seq: span.next_seq() - 1, ..Bounds::default() };
             for bounds in [by_seq, Bounds { seq: 1, log_ms: span.log_ms, ..by_seq }] {
-                let rows = index.lookup(bounds, 20).run().unwrap();
+                let rows = index.lookup_many(bounds, 20, 20).run().unwrap();
                 assert_eq!((rows[0].span, rows[0].place.index), (*span, last), "{bounds:?}");
                 assert!(rows.is_sorted_by(|a, b| a.span.next_seq() == b.span.first_seq));
             }
@@ -76,7 +76,9 @@ fn the_index_finds_what_a_list_has() {
     disk.damage(&format!("streams/{oldest}"), 100, &[1]);
     let mut index: Index<MemFile> = Index::new(7, catalog.index());
     index.open_files(&mut disk, None, |_| true);
-    let all = |stream| index.lookup(Bounds { stream, seq: 1, ..Bounds::default() }, u64::MAX).run();
+    let all = |stream| {
+        index.lookup_many(Bounds { stream, seq: 1, ..Bounds::default() }, u64::MAX, 4096).run()
+    };
     assert!((0..5).any(|stream| all(stream).is_err()));
     assert_eq!(index.refresh(2, [].into()), Some(format!("streams/{oldest}")));
     while let Some(gap) = index.gap() {

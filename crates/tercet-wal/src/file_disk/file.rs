@@ -139,6 +139,21 @@ impl DiskFile for RealFile {
         self.open()?.map_or(Ok(0), |file| file.read_at(buffer, offset))
     }
 
+    /// It does not fill the buffer with zeros first, which would take as long as a read from the page cache.
+    fn read_vec(&self, length: usize, offset: u64) -> io::Result<Option<Vec<u8>>> {
+        let (Some(file), mut buffer) = (self.open()?, Vec::with_capacity(length)) else {
+            return Ok(None);
+        };
+        while buffer.len() < length {
+            let at = offset + buffer.len() as u64;
+            if rustix::io::pread(&*file, rustix::buffer::spare_capacity(&mut buffer), at)? == 0 {
+                return Ok(None);
+            }
+        }
+        buffer.truncate(length);
+        Ok(Some(buffer))
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.pin()?.write_at(bytes, offset)
     }
@@ -154,6 +169,10 @@ impl DiskFile for RealFile {
             state.pinned = None;
         }
         Ok(())
+    }
+
+    fn prefetch(&self, bytes: Range<u64>) {
+        self.advise(File::prefetch, bytes);
     }
 
     fn write_back(&self, bytes: Range<u64>) {

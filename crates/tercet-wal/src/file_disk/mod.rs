@@ -435,6 +435,13 @@ impl DiskFile for File {
         self.sync_data()
     }
 
+    #[cfg(not(target_vendor = "apple"))]
+    fn prefetch(&self, bytes: Range<u64>) {
+        if let length @ Some(_) = std::num::NonZeroU64::new(bytes.end - bytes.start) {
+            let _ = rustix::fs::fadvise(self, bytes.start, length, rustix::fs::Advice::WillNeed);
+        }
+    }
+
     fn write_back(&self, bytes: Range<u64>) {
         page_cache::write_back(self, &bytes);
     }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub use self::free_space::FreeSpace;
 pub use self::pending::{CompletedWrite, PendingSync, PendingWrite};
 use self::pending::{FrameWrite, Job};
-pub use self::places::{EntryPlace, ScatteredEntries};
+pub use self::places::{EntryPlace, Extent, LoadedExtent, SegmentFiles};
 use self::read::LocationCache;
 pub use self::scrub::{LoadedScrub, PendingScrub};
 pub use self::write::Written;
@@ -274,6 +274,8 @@ pub struct Wal<D: Disk> {
     /// The content of the newest segment, without staged changes.
     pub(crate) contents: SegmentContents,
     blocks: RefCell<LocationCache>,
+    /// The last result of [`Self::files`].
+    files: RefCell<Option<Arc<SegmentFiles<D::File>>>>,
     /// The headers of the entries whose bytes on disk are known to be corrupt, as their descriptors
     /// have them. Entries that a staged truncation removes are not included.
     pub(crate) faulty: BTreeMap<u64, EntryHeader>,
@@ -357,6 +359,7 @@ impl<D: Disk> Wal<D> {
             segments: Vec::new(),
             contents: SegmentContents::new(1),
             blocks: RefCell::default(),
+            files: RefCell::default(),
             faulty: BTreeMap::new(),
             last_on_disk: 0,
             hard_state: HardState::default(),

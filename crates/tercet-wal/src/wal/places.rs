@@ -1,17 +1,15 @@
 //! Reads of scattered entries whose places the caller has kept. They need no descriptors, so a reader of
 //! one entry in a thousand does not pay for the others.
 
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
 use super::{Wal, WalError, to_usize};
 use crate::disk::{BLOCK, Disk, DiskFile};
-use crate::entry::Entry;
-use crate::entry_range::{STRETCH_BYTES_MAX, read_full};
-
-/// Entries with at most this many bytes between them are read together.
-const DISTANCE_MAX: u64 = 1024;
+use crate::entry::{ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry};
+use crate::entry_range::STRETCH_BYTES_MAX;
 
 /// The place of a durable entry in its segment. It holds until the entry is truncated or trimmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,57 +28,81 @@ impl EntryPlace {
     }
 }
 
-/// The result of [`Wal::find_at`]. Any thread can read it.
+/// The files of a log at one moment, each with its first entry. Any thread can read the entries that were committed
+/// by then. It keeps no file from being deleted.
 #[derive(Debug)]
-pub struct ScatteredEntries<F>(Vec<Part<F>>);
+pub struct SegmentFiles<F>(Vec<(u64, Weak<F>)>);
 
-#[derive(Debug)]
-enum Part<F> {
-    InMemory(Entry),
-    /// Entries that one read returns.
-    OnDisk(Arc<F>, Vec<EntryPlace>),
+impl<F> SegmentFiles<F> {
+    /// Returns the extent of one entry.
+    pub fn extent(&self, place: EntryPlace) -> Extent<F> {
+        let after = self.0.partition_point(|(first, _)| *first <= place.index);
+        let is_entry = place.bytes as usize <= ENTRY_HEADER_BYTES + ENTRY_BODY_BYTES_MAX;
+        let segment = self.0[..after].last().filter(|_| is_entry);
+        Extent {
+            file: segment.map(|(_, file)| Weak::clone(file)).unwrap_or_default(),
+            indexes: place.index..self.0.get(after).map_or(u64::MAX, |(first, _)| *first),
+            bytes: place.offset.into()..place.end(),
+        }
+    }
 }
 
-impl<F: DiskFile> ScatteredEntries<F> {
-    /// Returns about how many bytes a read takes from the disk.
-    pub fn disk_bytes(&self) -> u64 {
-        let bytes = |part: &Part<F>| match part {
-            Part::InMemory(_) => 0,
-            Part::OnDisk(_, places) => {
-                BLOCK.max(places[places.len() - 1].end() - u64::from(places[0].offset))
-            }
-        };
-        self.0.iter().map(bytes).sum()
+/// Neighbouring entries of one segment, which one system call reads.
+#[derive(Debug)]
+pub struct Extent<F> {
+    file: Weak<F>,
+    /// The entries from its first one to the end of the segment.
+    indexes: Range<u64>,
+    bytes: Range<u64>,
+}
+
+impl<F: DiskFile> Extent<F> {
+    /// Adds an entry if it is near enough, and returns whether it was. The disk reads whole blocks anyway.
+    pub fn extend(&mut self, place: EntryPlace) -> bool {
+        let Range { start, end } = self.bytes;
+        let is_near = self.indexes.contains(&place.index)
+            && (start..=end + BLOCK).contains(&place.offset.into())
+            && place.end() <= end.max(start + STRETCH_BYTES_MAX);
+        if is_near {
+            self.bytes.end = end.max(place.end());
+        }
+        is_near
     }
 
-    /// Reads and verifies the entries, up to the first one that is not at its place. [`Wal::read`] then
-    /// shows whether that one is corrupt.
-    pub fn read(self) -> Vec<Entry> {
-        let mut entries = Vec::new();
-        for part in self.0 {
-            let (file, places) = match part {
-                Part::InMemory(entry) => {
-                    entries.push(entry);
-                    continue;
-                }
-                Part::OnDisk(file, places) => (file, places),
-            };
-            let start = u64::from(places[0].offset);
-            let mut buffer = vec![0; to_usize(places[places.len() - 1].end() - start)];
-            if !read_full(&*file, &mut buffer, start).unwrap_or(false) {
-                break;
-            }
-            let buffer = Bytes::from(buffer);
-            for place in places {
-                let range =
-                    to_usize(u64::from(place.offset) - start)..to_usize(place.end() - start);
-                match Entry::parse(buffer.slice(range)) {
-                    Ok(entry) if entry.header.index == place.index => entries.push(entry),
-                    Ok(_) | Err(_) => return entries,
-                }
-            }
+    /// Returns its length in bytes.
+    pub fn bytes(&self) -> usize {
+        to_usize(self.bytes.end - self.bytes.start)
+    }
+
+    /// Lets the disk begin to read it, so that several extents can be in flight.
+    pub fn prefetch(&self) {
+        if let Some(file) = self.file.upgrade() {
+            file.prefetch(self.bytes.clone());
         }
-        entries
+    }
+
+    /// Reads it. After an error the result has no entries.
+    pub fn read(&self) -> LoadedExtent {
+        let offset = self.bytes.start;
+        let buffer =
+            self.file.upgrade().and_then(|file| file.read_vec(self.bytes(), offset).ok()?);
+        LoadedExtent { offset, buffer: buffer.unwrap_or_default().into() }
+    }
+}
+
+/// The bytes of an [`Extent`], which are not verified yet.
+#[derive(Debug)]
+pub struct LoadedExtent {
+    offset: u64,
+    buffer: Bytes,
+}
+
+impl LoadedExtent {
+    /// Verifies and returns an entry. If it is not at its place, [`Wal::read`] shows whether it is corrupt.
+    pub fn entry(&self, place: EntryPlace) -> Option<Entry> {
+        let start = to_usize(u64::from(place.offset).checked_sub(self.offset)?);
+        let frame = self.buffer.get(start..start + place.bytes as usize)?;
+        Entry::parse(self.buffer.slice_ref(frame)).ok().filter(|it| it.header.index == place.index)
     }
 }
 
@@ -102,34 +124,22 @@ impl<D: Disk> Wal<D> {
         Ok(found)
     }
 
-    /// Looks up the entries at these places, in this order, up to the first that is not on the disk.
-    pub fn find_at(
-        &self,
-        places: impl IntoIterator<Item = EntryPlace>,
-    ) -> ScatteredEntries<D::File> {
-        let mut parts = Vec::new();
-        let (on_disk, tail_first) = (self.first_index()..=self.kept(), self.tail_first());
-        for place in places.into_iter().take_while(|place| on_disk.contains(&place.index)) {
-            if let Some(at) = place.index.checked_sub(tail_first) {
-                parts.push(Part::InMemory(self.tail[to_usize(at)].clone()));
-                continue;
-            }
-            let segment = &self.segments[self.position_of(place.index)];
-            let is_near = |places: &[EntryPlace]| {
-                let distance = u64::from(place.offset).checked_sub(places[places.len() - 1].end());
-                distance.is_some_and(|distance| distance <= DISTANCE_MAX)
-                    && place.end() - u64::from(places[0].offset) <= STRETCH_BYTES_MAX
-            };
-            match parts.last_mut() {
-                _ if place.end() > segment.end => break,
-                Some(Part::OnDisk(file, places))
-                    if Arc::ptr_eq(file, &segment.file) && is_near(places) =>
-                {
-                    places.push(place);
-                }
-                Some(_) | None => parts.push(Part::OnDisk(Arc::clone(&segment.file), vec![place])),
-            }
-        }
-        ScatteredEntries(parts)
+    /// Returns an entry if it is durable and still in memory.
+    pub fn cached(&self, index: u64) -> Option<&Entry> {
+        let at = index.checked_sub(self.tail_first()).filter(|_| index <= self.kept())?;
+        self.tail.get(to_usize(at))
+    }
+
+    /// Returns the files of the log. Calls share the list until it changes.
+    pub fn files(&self) -> Arc<SegmentFiles<D::File>> {
+        let all = || self.segments.iter().map(|it| (it.first, Arc::downgrade(&it.file)));
+        let mut known = self.files.borrow_mut();
+        // A truncation that moves the beginning of any segment moves that of the newest, too.
+        known.take_if(|known| {
+            let newest = known.0.last().zip(all().next_back());
+            known.0.len() != self.segments.len()
+                || newest.is_none_or(|(old, new)| old.0 != new.0 || !old.1.ptr_eq(&new.1))
+        });
+        Arc::clone(known.get_or_insert_with(|| Arc::new(SegmentFiles(all().collect()))))
     }
 }

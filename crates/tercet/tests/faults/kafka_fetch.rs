@@ -486,3 +486,31 @@ fn a_batch_is_checked_and_stored_as_it_came() {
         Ok(())
     });
 }
+
+#[test]
+fn a_replay_gets_the_records_that_it_asks_for_whatever_was_read_ahead() {
+    const END: i64 = 4000;
+    on_nodes("a_replay_gets_the_records_that_it_asks_for", (1, 0), &[], |cluster, _| {
+        let mut client = Connection::start(cluster, 3, &[])?;
+        // Each record's time is its offset. Most of them are no longer in memory afterwards.
+        for first in (0..END.cast_unsigned()).step_by(40) {
+            client.produce(0, &batch(4000, first..first + 40))?;
+            client.produce(1, &batch(10, first..first + 40))?;
+            client.produce(2, &gzipped(&batch(2000, first..first + 40), 40)?)?;
+        }
+        let (mut offsets, mut random) = ([0; 3], tercet_raft::Random::new(1));
+        while offsets != [END; 3] {
+            let partition_bytes = if random.chance(20) { 30_000 } else { 400_000 };
+            let count = if random.chance(20) { 1 } else { 3 };
+            let fetched =
+                client.fetch(Fetch { offsets: &offsets[..count], partition_bytes, ..AT_ONCE })?;
+            for (offset, fetched) in offsets.iter_mut().zip(fetched) {
+                let times = fetched.times()?;
+                ensure!(fetched.code == 0 && fetched.batches.len() <= partition_bytes.try_into()?);
+                ensure!(times.iter().zip(*offset..).all(|(time, at)| time.cast_signed() == at));
+                *offset += i64::try_from(times.len())? / if random.chance(15) { 2 } else { 1 };
+            }
+        }
+        Ok(())
+    });
+}

@@ -1,10 +1,8 @@
-use std::time::Duration;
-
 use tercet_raft::Random;
 use tokio::sync::{mpsc, watch};
 
 use super::*;
-use crate::command::{Command, Progress};
+use crate::command::{Command, Page, Progress};
 use crate::kafka::turns::Turns;
 
 /// The sequence number after the last record of each stream.
@@ -14,10 +12,19 @@ const END: u64 = 1_000_000;
 fn node() -> NodeHandle {
     let (commands, mut inbox) = mpsc::unbounded_channel();
     tokio::spawn(async move {
-        while let Some(Command::Read { range, reply, .. }) = inbox.recv().await {
-            let value = Bytes::from(vec![0; range.source.id.unwrap().try_into().unwrap()]);
-            let stream_id = range.source.id.unwrap();
-            reply.send(Ok(Page { stream_id, ..Page::of_stand_in(&range, END, |_| value.clone()) }));
+        while let Some(Command::ReadMany { ranges, bytes_max, reply }) = inbox.recv().await {
+            let mut room = bytes_max.max(1) as u64;
+            let pages = ranges.into_iter().map(|range| {
+                let value = Bytes::from(vec![0; range.source.id.unwrap().try_into().unwrap()]);
+                let page = Page::of_stand_in(
+                    &Range { bytes_max: range.bytes_max.min(room), ..range },
+                    END,
+                    |_| value.clone(),
+                );
+                room = room.saturating_sub(page.size().1);
+                Ok(page)
+            });
+            reply.send_all(pages.collect());
         }
     });
     NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1)
@@ -30,7 +37,7 @@ fn partition(value_bytes: u64) -> Partition {
         source: Source { id: Some(value_bytes), ..Source::default() },
         bounds: Bounds { stream_id: value_bytes, ends, changes },
         isolation: Isolation::Committed,
-        has_append_time: false,
+
         undecoded: Undecoded::Nothing,
         subscription: None,
     }
@@ -44,13 +51,14 @@ async fn respond(
     bytes_max: usize,
 ) -> Vec<Part> {
     let mut filling = Filling::new(1, bytes_max, Instant::now() + Duration::from_secs(60));
-    let (ids, mut parts): (Vec<_>, _) = (request.iter().map(|it| it.0).collect(), Vec::new());
-    for at in turns.order(&ids) {
-        let span = Span { seq: 1, bytes_max: request[at].1 };
-        parts.push((at, filling.add(node, (at, &partition(ids[at])), span).await.unwrap()));
-    }
-    turns.note(&ids, &filling.served, filling.has_lacked_room);
-    parts.sort_by_key(|(at, _)| *at);
+    let ids = Vec::from_iter(request.iter().map(|it| it.0));
+    let partitions = Vec::from_iter(ids.iter().copied().map(partition));
+    let part = |(at, it)| (it, Part::new(at, it, Span { seq: 1, bytes_max: request[at].1 }));
+    let order = turns.first(usize::MAX, ids.iter().copied().enumerate());
+    let mut parts = Vec::from_iter(order.into_iter().map(|at| part((at, &partitions[at]))));
+    filling.fill(node, &ReadAhead::default(), &mut parts).await;
+    turns.note(&ids, &filling.served, filling.served.len() < parts.len());
+    parts.sort_by_key(|(_, part)| part.at);
     parts.into_iter().map(|(_, part)| part).collect()
 }
 
@@ -69,7 +77,7 @@ async fn only_the_first_record_exceeds_a_limit_and_no_partition_starves() {
             let parts = respond(&node, &mut turns, &request, bytes_max).await;
             let first = parts.iter().position(|part| part.bytes > 0).expect("there are records");
             for (at, (part, (_, limit))) in parts.iter().zip(&request).enumerate() {
-                assert_eq!(part.bytes, part.batches.iter().map(Bytes::len).sum::<usize>());
+                assert_eq!(part.bytes, part.pieces.iter().map(Bytes::len).sum::<usize>());
                 let may_exceed = at == first && part.resume_seq == 2;
                 assert!(part.bytes <= *limit || may_exceed, "seed {seed}");
                 totals[at] += part.resume_seq - 1;
@@ -95,9 +103,9 @@ async fn a_partition_with_the_rest_of_the_room_keeps_its_turn() {
 async fn records_that_do_not_fit_are_not_read_without_end() {
     let node = node();
     let mut filling = Filling::new(1, usize::MAX, Instant::now() + Duration::from_secs(60));
-    for at in 0..100 {
-        let span = Span { seq: 1, bytes_max: 1000 };
-        filling.add(&node, (at, &partition(1 << 20)), span).await.unwrap();
-    }
+    let (partition, span) = (partition(1 << 20), Span { seq: 1, bytes_max: 1000 });
+    let mut parts =
+        Vec::from_iter((0..100).map(|at| (&partition, Part::new(at, &partition, span))));
+    filling.fill(&node, &ReadAhead::default(), &mut parts).await;
     assert!(filling.records == 1 && filling.read_bytes < 2 * READ_BYTES_MAX);
 }

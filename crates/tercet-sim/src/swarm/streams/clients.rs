@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Random, Time, Violation};
 use tercet_replica::{
-    Command, FoundRecords, Numbered, PendingRecords, Reading, Replica, Request, RequestId,
-    StreamRefusal, SubmitError, VERSION_GROUPS, VERSION_STREAMS, session_id,
+    Command, Needs, Numbered, ReadPlan, Reading, Replica, Request, RequestId, Start, StreamRefusal,
+    SubmitError, VERSION_GROUPS, VERSION_STREAMS, session_id,
 };
 use tercet_wal::{Disk as _, MemFile};
 
@@ -44,7 +44,8 @@ struct Writer {
 /// A read in progress.
 #[derive(Debug)]
 struct Read {
-    query: Query,
+    /// They share a plan.
+    queries: Vec<Query>,
     /// The node, and how often it had been started.
     at: (NodeId, u64),
     /// The index that a linearizable read must see.
@@ -58,7 +59,7 @@ enum Stage {
     Barrier(OpId),
     /// The read waits until the catalog has seen this index.
     Catalog(u64),
-    Disk(Moment, PendingRecords<MemFile>),
+    Disk(Moment, Box<ReadPlan<MemFile>>),
 }
 
 #[derive(Debug)]
@@ -71,6 +72,8 @@ pub(in crate::swarm) struct Clients {
     transactions: Transactions,
     pub(super) groups: Option<Groups>,
     readers: Vec<(Time, Option<Read>)>,
+    /// The page after the last one that each node has served. It may find a bookmark.
+    next_pages: BTreeMap<NodeId, Query>,
     /// The attempts without an answer, each with its writer and the index that was committed before it.
     attempts: BTreeMap<OpId, (usize, RequestId, u64)>,
     /// The acknowledged requests that have keys.
@@ -99,6 +102,7 @@ impl Clients {
             transactions: Transactions::new(options.seed, now.after(own.plain_for)),
             groups: Groups::new(options.seed, now.after(own.plain_for)),
             readers: (0..options.clients.min(2)).map(|_| (now, None)).collect(),
+            next_pages: BTreeMap::new(),
             attempts: BTreeMap::new(),
             keyed: Vec::new(),
             floor: 0,
@@ -363,8 +367,10 @@ impl Clients {
     fn begin_read(&mut self, world: &mut World) -> Read {
         let (at, now) = (self.any_node(world), world.now());
         let is_linearizable = self.requests.random.chance(50);
+        let new = (0..=self.requests.random.below(2))
+            .map(|_| self.requests.query(&self.oracle, now.0 / 1_000));
         Read {
-            query: self.requests.query(&self.oracle, now.0 / 1_000),
+            queries: new.chain(self.next_pages.remove(&at)).collect(),
             at: (at, world.life(at)),
             floor: is_linearizable.then_some(self.floor),
             timeout_at: now.after(TIMEOUT),
@@ -398,35 +404,43 @@ impl Clients {
         }
         let Some(replica) = world.replica(id).filter(|_| !is_lost) else { return Ok(None) };
         let now = Moment::of(replica);
-        let (begun, reading) = match read.stage {
-            Stage::Disk(begun, pending) => (begun, pending.read()),
+        let (begun, mut plan) = match read.stage {
+            Stage::Disk(begun, mut plan) => {
+                while plan.step() && self.requests.random.chance(90) {}
+                (begun, plan)
+            }
             Stage::Catalog(index) if now.catalog >= index => {
                 if read.floor.is_some_and(|floor| now.catalog < floor) {
                     let text = format!("{id} confirms a stale read at {now:?}: {read:?}");
                     return Err(Violation::new(Invariant::Linearizability, text));
                 }
-                (now, reading_of(&read.query))
+                (
+                    now,
+                    ReadPlan::new(read.queries.iter().map(reading_of).collect(), usize::MAX).into(),
+                )
             }
             Stage::Catalog(_) | Stage::Barrier(_) => return Ok(Some(read).filter(|_| !is_late)),
         };
-        let result = match replica.find(reading) {
-            Ok(FoundRecords::OnDisk(pending)) => {
-                return Ok(Some(Read { stage: Stage::Disk(begun, pending), ..read }));
+        let needs = plan.advance(|reading| replica.find(reading));
+        for (at, result) in plan.take_pages() {
+            let query = read.queries[at].clone();
+            if result.as_ref().is_ok_and(|page| !page.records.is_empty()) {
+                watch.count("a read of a stream");
+                if read.floor.is_some() {
+                    watch.count("a linearizable read");
+                    self.floor = self.floor.max(now.catalog);
+                }
             }
-            Ok(FoundRecords::All(page)) => Ok(page),
-            Err(error) => Err(error),
-        };
-        if result.as_ref().is_ok_and(|page| !page.records.is_empty()) {
-            watch.count("a read of a stream");
-            if read.floor.is_some() {
-                watch.count("a linearizable read");
-                self.floor = self.floor.max(now.catalog);
+            if let Ok(page) = &result {
+                self.oracle.rare_reads(&query, [begun, now], page).for_each(|it| watch.count(it));
+                if page.resume_seq < page.next_seq && query.limit > 0 {
+                    self.next_pages
+                        .insert(id, Query { start: Start::Seq(page.resume_seq), ..query.clone() });
+                }
             }
+            self.oracle.check(Seen::Read(id, query, [begun, now], result))?;
         }
-        if let Ok(page) = &result {
-            self.oracle.rare_reads(&read.query, [begun, now], page).for_each(|it| watch.count(it));
-        }
-        self.oracle.check(Seen::Read(id, read.query, [begun, now], result)).map(|()| None)
+        Ok((needs != Needs::Nothing).then_some(Read { stage: Stage::Disk(begun, plan), ..read }))
     }
 
     /// Checks the new entries, the streams of each node that has moved, and the new answers.

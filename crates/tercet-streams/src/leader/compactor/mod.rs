@@ -185,7 +185,7 @@ impl<F: DiskFile> Compactor<F> {
                     _ => (subject.tail.cut.first_seq, node.log_ms.saturating_sub(lag_ms)),
                 };
                 let bounds = Bounds { stream: subject.id, seq, log_ms, bytes_before: 0 };
-                Phase::Bounding(index.lookup(bounds, 1), *bytes_min)
+                Phase::Bounding(index.lookup(bounds), *bytes_min)
             }
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);

@@ -1,0 +1,123 @@
+//! The entries with a cleaner's copies.
+//!
+//! A checksum covers a whole entry, so a reader pays for all streams in it. The cleaner therefore collects copies, and
+//! appends them as a *group* in which each stream has entries of its own:
+//!
+//! ```text
+//!  entries 1 to 6    [a1] [b1] [a2] [c1] [b2] [a3]
+//!  their copies      [0: a1 a2 a3] [0: b1 b2] [6: c1]
+//! ```
+//! Only the last entry says how far the log is cleaned. If a leader fails within a group, the next one copies all of it
+//! again. [`Duplicates`] lets the following round drop the batches that the log then has twice.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tercet_wal::{Entry, KIND_RELOCATE};
+
+use super::{NewEntry, Proposal};
+use crate::NewRecord;
+use crate::catalog::Catalog;
+use crate::format::plain::Plain;
+use crate::format::{Batch, Body, Content, Span};
+
+/// In a group with more streams, the small ones share entries of this size, which a disk reads whole anyway.
+const STREAMS_MAX: usize = 512;
+const BLOCK_BYTES: usize = 4096;
+/// The most duplicates that are remembered.
+const DUPLICATES_MAX: usize = 1 << 17;
+
+/// Encoded batches with their spans.
+pub(crate) type Copies = Vec<(Span, Bytes)>;
+
+pub(crate) fn bytes_of(copies: &[(Span, Bytes)]) -> usize {
+    copies.iter().map(|(_, bytes)| bytes.len()).sum()
+}
+
+/// Returns the entries with these copies, which complete those up to the entry `cleaned`. They are a group with up to
+/// `entry_bytes` in each, or else one entry.
+pub(crate) fn relocate(
+    cleaned: u64,
+    mut copies: Copies,
+    entry_bytes: Option<usize>,
+) -> Vec<Proposal> {
+    copies.sort_by_key(|(span, _)| (span.stream, span.first_seq));
+    copies.dedup_by_key(|(span, _)| *span);
+    let streams = || copies.chunk_by(|(a, _), (b, _)| a.stream == b.stream);
+    let shared_max = entry_bytes
+        .map_or(usize::MAX, |_| if streams().count() > STREAMS_MAX { BLOCK_BYTES } else { 0 });
+    let mut bodies: Vec<Vec<u8>> = Vec::new();
+    for stream in streams() {
+        for (at, (_, bytes)) in stream.iter().enumerate() {
+            let (needed, most) = match at {
+                0 => (bytes_of(stream), shared_max),
+                _ => (bytes.len(), entry_bytes.unwrap_or(usize::MAX)),
+            };
+            match bodies.last_mut().filter(|body| body.len() + needed <= most) {
+                Some(body) => body.extend_from_slice(bytes),
+                None => bodies.push([&[0; 8], &bytes[..]].concat()),
+            }
+        }
+    }
+    if let Some(last) = bodies.last_mut() {
+        last[..8].copy_from_slice(&cleaned.to_le_bytes());
+    }
+    bodies.into_iter().map(|body| Proposal::Entry(NewEntry::new(KIND_RELOCATE, body))).collect()
+}
+
+impl NewEntry {
+    /// Returns whether it has copies, and must be appended together with the next entry.
+    pub fn is_continued(&self) -> bool {
+        self.kind == KIND_RELOCATE && self.body.starts_with(&[0; 8])
+    }
+}
+
+/// The batches that the scan has copied from incomplete groups, by stream and first record. Each has an index after
+/// which its copy lies.
+#[derive(Debug)]
+pub(crate) struct Duplicates {
+    copied: BTreeMap<(u64, u64), u64>,
+    /// Those of the group that is being scanned.
+    group: Vec<((u64, u64), u64)>,
+}
+
+impl Duplicates {
+    pub(crate) const NONE: Self = Self { copied: BTreeMap::new(), group: Vec::new() };
+
+    /// Returns whether a batch of the entry with this index has got a later copy already.
+    pub(crate) fn is_copied(&self, index: u64, span: &Span) -> bool {
+        self.copied.get(&(span.stream, span.first_seq)).is_some_and(|after| index <= *after)
+    }
+
+    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is from its [`Body`].
+    pub(crate) fn note(&mut self, cleaned: Option<u64>, copies: &Copies, last_index: u64) {
+        match cleaned {
+            Some(0) => self
+                .group
+                .extend(copies.iter().map(|(it, _)| ((it.stream, it.first_seq), last_index))),
+            Some(_) => self.group.clear(),
+            None => self.copied.extend(self.group.drain(..)),
+        }
+        if self.copied.len() + self.group.len() > DUPLICATES_MAX {
+            *self = Self::NONE;
+        }
+    }
+}
+
+/// Returns copies of the live batches of an entry. They share no memory with it, as they may wait for long.
+pub(crate) fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
+    if let Some(body) = Body::of(entry) {
+        let live = body.batches().filter(|batch| catalog.is_live(&batch.span));
+        return live.map(|batch| (batch.span, Bytes::copy_from_slice(batch.bytes))).collect();
+    }
+    let span = Span::plain(&entry.header, catalog.plain_bytes);
+    if span.count == 0 || !catalog.is_live(&span) {
+        return Vec::new();
+    }
+    let plain = Plain::of(entry).expect("checked when it arrived");
+    let records: Vec<NewRecord> =
+        plain.values(0).map(|it| entry.frame.slice_ref(it).into()).collect();
+    let (mut copy, times) = (Vec::new(), (plain.time_of_day_ms, plain.time_of_day_ms));
+    Batch::encode(&mut copy, &span, times, &plain.client, &Content::List(records.into()));
+    vec![(span, copy.into())]
+}

@@ -1,0 +1,107 @@
+//! A cache that lets the next page go on where the last one has ended.
+//!
+//! A read learns more than its page needs: the places of later batches, the aborts ahead, and the rest of a batch that
+//! it has decompressed. It leaves these as a *bookmark*, for whichever read begins at its next record. So a client
+//! needs no session to profit, and a lost bookmark only costs time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::aborts::Aborts;
+use super::take::Remainder;
+use super::{Reading, Start, Undecoded};
+use crate::Isolation;
+use crate::catalog::Base;
+use crate::index::Row;
+
+/// The most memory of all bookmarks. Beyond it, the oldest are dropped.
+const BYTES_MAX: usize = 16 << 20;
+/// How long a bookmark waits for its reader.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The id of the stream, the next record, and the kind of the read.
+type Key = (u64, u64, Isolation, Undecoded);
+
+#[derive(Debug)]
+struct Bookmark {
+    number: u64,
+    /// The rest holds only while the stream has this base.
+    base: Option<Base>,
+    rows: VecDeque<Row>,
+    aborts: Aborts,
+    remainder: Option<Box<Remainder>>,
+}
+
+impl Bookmark {
+    fn memory(&self) -> usize {
+        2 * size_of::<(Key, Self)>()
+            + self.rows.capacity() * size_of::<Row>()
+            + self.aborts.memory()
+            + self.remainder.as_ref().map_or(0, |it| it.bytes)
+    }
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Bookmarks {
+    all: BTreeMap<Key, Bookmark>,
+    /// The key and the time of each, by its number.
+    by_age: BTreeMap<u64, (Key, Duration)>,
+    bytes: usize,
+    now: Duration,
+}
+
+fn key_of(reading: &Reading, seq: u64) -> Option<Key> {
+    Some((reading.stream_id?, seq, reading.isolation, reading.undecoded))
+}
+
+impl Bookmarks {
+    /// Keeps what a read that has ended knows of the following records.
+    pub(super) fn leave(&mut self, reading: &mut Reading) {
+        let seq = reading.next_seq.filter(|seq| *seq < reading.end_seq && reading.goal.is_none());
+        let Some(key) = seq.and_then(|seq| key_of(reading, seq)) else { return };
+        if reading.rows.is_empty() {
+            return;
+        }
+        self.remove(&key);
+        let bookmark = Bookmark {
+            number: self.by_age.last_key_value().map_or(0, |(last, _)| last + 1),
+            base: reading.base,
+            rows: std::mem::take(&mut reading.rows),
+            aborts: std::mem::replace(&mut reading.aborts, Aborts::new()),
+            remainder: reading.remainder.take().filter(|it| it.bytes <= BYTES_MAX / 4 * 3),
+        };
+        self.bytes += bookmark.memory();
+        self.by_age.insert(bookmark.number, (key, self.now));
+        self.all.insert(key, bookmark);
+        self.expire(self.now);
+    }
+
+    /// Gives a read that is about to begin the bookmark for its start, if there is one.
+    pub(super) fn resume(&mut self, reading: &mut Reading) {
+        if let Start::Seq(seq) = reading.start
+            && let Some(found) = key_of(reading, seq).and_then(|key| self.remove(&key))
+            && found.base == reading.base
+        {
+            (reading.rows, reading.aborts, reading.remainder) =
+                (found.rows, found.aborts, found.remainder);
+        }
+    }
+
+    /// Drops the bookmarks that are too old or too many.
+    pub(crate) fn expire(&mut self, now: Duration) {
+        self.now = now;
+        while let Some((_, &(key, left_at))) = self.by_age.first_key_value()
+            && (self.bytes > BYTES_MAX || left_at + TIMEOUT < now)
+        {
+            self.remove(&key).expect("both maps have each bookmark");
+        }
+        assert_eq!(self.all.is_empty(), self.bytes == 0, "only bookmarks are counted");
+    }
+
+    fn remove(&mut self, key: &Key) -> Option<Bookmark> {
+        self.all.remove(key).inspect(|bookmark| {
+            self.by_age.remove(&bookmark.number);
+            self.bytes -= bookmark.memory();
+        })
+    }
+}
