@@ -1,6 +1,7 @@
 //! Generates docs/reference/cli.md. It reads the definitions of the commands, and not their rendered help,
 //! which depends on the terminal's width and shows the values of environment variables.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use clap::{Arg, Command, CommandFactory as _};
@@ -9,6 +10,9 @@ use super::Args;
 use super::help::{EXIT_CODES, GROUPS};
 
 const UPDATE: &str = "TERCET_UPDATE=1 cargo test the_reference_is_current";
+
+/// For the row of each option, the first command that has it.
+type Described = BTreeMap<String, String>;
 
 #[test]
 fn the_reference_is_current() {
@@ -42,17 +46,18 @@ fn page() -> String {
     for (code, meaning) in EXIT_CODES {
         page += &format!("| {code} | {} |\n", markdown(meaning));
     }
+    let mut described = Described::new();
     for (heading, names) in GROUPS {
         page += &format!("\n## {heading}\n");
         for name in names {
-            page += &section(program.find_subcommand_mut(name).unwrap());
+            page += &section(program.find_subcommand_mut(name).unwrap(), &mut described);
         }
     }
     page
 }
 
-/// Describes a command, and then its subcommands.
-fn section(command: &mut Command) -> String {
+/// Describes a command, and then its subcommands. An option that is described already gets a link.
+fn section(command: &mut Command, described: &mut Described) -> String {
     let usage = command.render_usage().to_string();
     let mut text = format!(
         "\n### {}\n\n{}.\n{}",
@@ -60,9 +65,26 @@ fn section(command: &mut Command) -> String {
         markdown(&command.get_about().expect("every command is described").to_string()),
         code_block(usage.trim_start_matches("Usage:")),
     );
-    text += &table(
-        command.get_arguments().filter(|arg| !arg.is_global_set() && arg.get_id() != "help"),
-    );
+    let mut own = Vec::new();
+    let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for arg in command.get_arguments() {
+        if arg.is_global_set() || arg.is_hide_set() || arg.get_id() == "help" {
+            continue;
+        }
+        let name = command.get_bin_name().unwrap();
+        let first = described.entry(row(arg)).or_insert_with(|| name.to_owned()).clone();
+        match arg.get_long() {
+            Some(long) if first != name => {
+                shared.entry(first).or_default().push(format!("`--{long}`"));
+            }
+            _ => own.push(arg),
+        }
+    }
+    text += &table(own.into_iter());
+    for (first, options) in shared {
+        let (name, anchor) = (first.trim_start_matches("tercet "), first.replace(' ', "-"));
+        text += &format!("\nIt shares {} with [{name}](#{anchor}).\n", options.join(", "));
+    }
     let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     for paragraph in notes.split_terminator("\n\n") {
         text += &match paragraph.split_once(":\n  ") {
@@ -70,7 +92,7 @@ fn section(command: &mut Command) -> String {
             None => format!("\n{}\n", markdown(paragraph)),
         };
     }
-    text.extend(command.get_subcommands_mut().map(section));
+    text.extend(command.get_subcommands_mut().map(|command| section(command, described)));
     text
 }
 
@@ -106,7 +128,9 @@ fn row(arg: &Arg) -> String {
                 format!("`{}`{help}", value.get_name())
             })
             .collect();
-        if !values.is_empty() {
+        if arg.get_long() == Some("allow") {
+            meaning += ". Values: [the rules](../teach/grading.md#the-rules)";
+        } else if !values.is_empty() {
             meaning += &format!(". Values: {}", values.join(", "));
         }
     }
