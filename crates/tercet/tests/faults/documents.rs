@@ -20,7 +20,8 @@ const ELSEWHERE: [(&str, &str); 3] = [
 ];
 
 /// Pages that need more than `tercet dev`. recipes.rs and runbook.rs run them.
-const STAGED: [&str; 3] = ["docs/recipes", "docs/operate/runbook.md", "docs/operate/members.md"];
+const STAGED: [&str; 4] =
+    ["docs/concepts", "docs/recipes", "docs/operate/runbook.md", "docs/operate/members.md"];
 
 /// The pages for a newcomer. All their commands are run; on other pages, those of `tercet` and `curl`.
 const FIRST_STEPS: [&str; 2] = ["README.md", "tour.md"];

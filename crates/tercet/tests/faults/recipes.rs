@@ -1,4 +1,5 @@
-//! The programs of docs/recipes: each page shows its program, and its commands print what it shows.
+//! The programs of docs/recipes and docs/concepts: each page shows its program, and its commands print
+//! what it shows.
 
 use std::ffi::OsString;
 use std::fs;
@@ -17,15 +18,18 @@ use crate::documents::{Example, examples};
 use crate::streams_rust::records;
 use crate::{TERCET, eventually, not_run, on_cluster, on_three};
 
-/// Each page in docs/recipes, and its program in examples/recipes.
-const RECIPES: [(&str, &str); 7] = [
-    ("consumer.md", "consumer.py"),
-    ("exactly-once.md", "exactly_once.py"),
-    ("grpc-from-python.md", "grpc_client.py"),
-    ("moving-a-kafka-program.md", "kafka_client.py"),
-    ("safe-retries.md", "safe_retries.py"),
-    ("state-from-a-log.md", "state.py"),
-    ("testing.md", "test_shop.py"),
+/// Each page in docs/ that has a program, and its program in examples/recipes.
+const RECIPES: [(&str, &str); 10] = [
+    ("concepts/retention.md", "table.py"),
+    ("concepts/topics.md", "group.py"),
+    ("concepts/transactions.md", "transaction.py"),
+    ("recipes/consumer.md", "consumer.py"),
+    ("recipes/exactly-once.md", "exactly_once.py"),
+    ("recipes/grpc-from-python.md", "grpc_client.py"),
+    ("recipes/moving-a-kafka-program.md", "kafka_client.py"),
+    ("recipes/safe-retries.md", "safe_retries.py"),
+    ("recipes/state-from-a-log.md", "state.py"),
+    ("recipes/testing.md", "test_shop.py"),
 ];
 
 /// How long a program may take. It outlasts a failover on a busy machine.
@@ -36,7 +40,7 @@ fn root() -> PathBuf {
 }
 
 fn page(name: &str) -> String {
-    fs::read_to_string(root().join("docs/recipes").join(name)).expect("the page is there")
+    fs::read_to_string(root().join("docs").join(name)).expect("the page is there")
 }
 
 fn program(name: &str) -> PathBuf {
@@ -76,8 +80,15 @@ fn each_page_shows_its_program() {
         let code = fs::read_to_string(program(file)).expect("the program is there");
         assert!(page(name).contains(&format!("```python\n{code}```\n")), "{name} lacks {file}");
     }
-    let pages = fs::read_dir(root().join("docs/recipes")).expect("the pages are there");
-    assert_eq!(pages.count(), RECIPES.len(), "each page must be in RECIPES");
+    for folder in ["concepts", "recipes"] {
+        for entry in fs::read_dir(root().join("docs").join(folder)).expect("the pages are there") {
+            let file = entry.expect("an entry").file_name();
+            let name = format!("{folder}/{}", file.to_string_lossy());
+            let is_run = RECIPES.iter().any(|(listed, _)| *listed == name);
+            let is_prose = folder == "concepts" && examples(&page(&name)).is_empty();
+            assert!(is_run || is_prose, "{name} must be in RECIPES");
+        }
+    }
 }
 
 #[test]
