@@ -12,7 +12,8 @@ import tercet
 class Settings:
     def __init__(self, client: tercet.Client) -> None:
         self.values: dict[str, Any] = {}
-        self.changes = client.stream("settings").read(1)
+        self.stream = client.stream("settings")
+        self.changes = self.stream.read(1)
 
     def apply(self, change: Any) -> None:
         if isinstance(change, dict):
@@ -22,10 +23,22 @@ class Settings:
                 else:
                     self.values[name] = value
 
+    def end(self) -> int:
+        try:
+            self.stream.read(2**62)  # The refusal names the end of the stream.
+        except tercet.Error as error:
+            if error.reason == "FUTURE" and error.next_seq:
+                return error.next_seq
+            raise
+        raise AssertionError("no stream is that long")
+
     def current(self) -> dict[str, Any]:
+        end = self.end()
         for record in self.changes:  # Each loop continues where the last one ended.
             with suppress(ValueError):  # All processes skip what is not JSON.
                 self.apply(json.loads(record.value))
+        if (self.changes.next_seq or 1) < end:
+            raise RuntimeError("an open transaction holds changes back: try again")
         return self.values
 
 

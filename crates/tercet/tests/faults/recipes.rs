@@ -119,6 +119,37 @@ fn the_commands_of_the_recipes_run() {
     }
 }
 
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_state_is_not_stale_behind_an_open_transaction() {
+    const NAME: &str = "the_state_is_not_stale_behind_an_open_transaction";
+    const STEPS: &str = r#"```console
+$ sed -i s/invoices/settings/ transaction.py
+$ tercet submit --stream orders book > /dev/null
+$ tercet submit --stream settings '{"a":1}' > /dev/null
+$ python3 transaction.py 1 --crash
+$ tercet submit --stream settings '{"a":2}' > /dev/null
+$ python3 state.py
+RuntimeError: an open transaction holds changes back: try again
+$ tercet transactions abort billing-1 > /dev/null
+$ python3 state.py
+{'a': 2}
+```"#;
+    if !has_modules(NAME, "confluent_kafka") {
+        return;
+    }
+    let options = Options { nodes: 1, ..Options::three("") };
+    on_cluster(NAME, 1, &memory_root(), options, |cluster, _| {
+        let brokers = cluster.enable_kafka()?.join(",");
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        for file in ["state.py", "transaction.py"] {
+            fs::copy(program(file), cluster.dir().join(file))?;
+        }
+        examples(STEPS).iter().try_for_each(|example| run_example(cluster, &brokers, example))
+    });
+}
+
 /// Runs a command in a shell. The page must show its output, and its error if it fails.
 fn run_example(cluster: &Cluster, brokers: &str, example: &Example<'_>) -> anyhow::Result<()> {
     let programs = r#"python3() { command "$PYTHON" "$@"; }"#;
