@@ -2,7 +2,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package tercet --features s3
+RUN cargo build --profile packaged --locked --package tercet --features s3
 
 FROM debian:bookworm-slim
 # curl makes the health check of compose.yaml, and the certificates are those of object stores.
@@ -11,7 +11,7 @@ RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates curl \
     && rm -r /var/lib/apt/lists/* \
     && install --directory --owner 65532 --group 65532 --mode 0700 /var/lib/tercet
-COPY --from=build /source/target/release/tercet /usr/local/bin/tercet
+COPY --from=build /source/target/packaged/tercet /usr/local/bin/tercet
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/tercet/
 # Kubernetes can tell only from a number that this is not root.
 USER 65532:65532

@@ -284,7 +284,7 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         reading: &mut Reading,
     ) -> Result<Option<Source<F>>, ReadError> {
-        if reading.remainder.is_some() {
+        if reading.remainder.is_some() && !reading.wants_markers() {
             return reading.take_remainder().map(|()| None);
         }
         if !reading.queue.is_empty() {

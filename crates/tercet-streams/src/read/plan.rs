@@ -157,7 +157,7 @@ impl<F: DiskFile> ReadPlan<F> {
         }
         self.files.take_if(|_| !may_scan || !self.steps.is_empty());
         self.steps.reverse();
-        self.expected = size.1 + expected;
+        self.expected = size.1 + expected.min(2 * MEMORY_MAX);
         self.needs()
     }
 
@@ -172,6 +172,9 @@ impl<F: DiskFile> ReadPlan<F> {
             return !self.steps.is_empty();
         }
         let Some(files) = &self.files else { return false };
+        // The first read may have to pass many aborted batches, whatever the others have taken.
+        let is_last = self.positions == [0] && self.readings[0].found() == 0;
+        let room = if is_last { MEMORY_MAX } else { room };
         let bytes_max = if self.pages.len() > 1 { room.min(MEMORY_MAX) as u64 } else { READ_BYTES };
         let may_go_on = room > 0 || self.scan.is_none();
         let scan = self.scan.get_or_insert_with(|| Scan::new(files, &self.readings, bytes_max));
