@@ -15,6 +15,7 @@
 //! instead.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 
@@ -134,7 +135,7 @@ pub(crate) struct SparseIndex {
     pub(crate) step: u64,
     /// The offset of the entry and the offset of its descriptor, for the entries `first`, `first +
     /// step`, …
-    pub(crate) at: Vec<(u32, u32)>,
+    pub(crate) at: Arc<[(u32, u32)]>,
 }
 
 impl SparseIndex {
@@ -242,7 +243,7 @@ impl SegmentIndex {
             out.put_u64_le(*index);
             out.put_u8(*kind);
         }
-        for (offset, id) in &points.at {
+        for (offset, id) in points.at.iter() {
             out.put_u32_le(*offset);
             out.put_u32_le(*id);
         }

@@ -24,6 +24,19 @@ fn check(wal: &Wal<MemDisk>, label: &str) {
         let EntryHeader { index, first_seq, record_count, .. } = entry.header;
         for seq in first_seq..first_seq + u64::from(record_count) {
             assert_eq!(wal.index_of_record(seq).unwrap(), index, "{label}: record {seq}");
+            if wal.is_record_sealed(seq) {
+                let found = wal.files().find_record(
+                    seq,
+                    &(wal.first_index()..=wal.last_index()),
+                    (3, 1000),
+                );
+                let found = found.expect(label).read().unwrap();
+                assert_eq!(
+                    found,
+                    wal.read(index, index + found.len() as u64 - 1, u64::MAX).unwrap(),
+                    "{label}"
+                );
+            }
         }
     }
 }

@@ -25,7 +25,7 @@ pub type Load<S> = fn(&[u8]) -> Result<S, Box<dyn std::error::Error + Send + Syn
 /// same function gets the same state.
 ///
 /// To change the state, submit a record. Reads are linearizable: they see every record that was
-/// acknowledged before they began, by any node and to any client.
+/// acknowledged before they began, by any node and to any client, up to the oldest open transaction.
 ///
 /// ```no_run
 /// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {
@@ -240,7 +240,7 @@ impl<S> Replicated<S> {
         }
     }
 
-    /// Applies all that was acknowledged before the call.
+    /// Applies all that was acknowledged before the call, up to the oldest open transaction.
     async fn catch_up(&self, source: &StreamHandle) -> Result<(), ApiError> {
         self.load_snapshot(source, 0).await?;
         loop {

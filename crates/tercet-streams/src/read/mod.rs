@@ -23,7 +23,7 @@ mod scan;
 mod take;
 pub(crate) mod zones;
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use tercet_wal::{Disk, DiskFile, EntryRange, SegmentFiles, StoredEntries, Wal, WalError};
@@ -109,6 +109,8 @@ pub struct PendingRecords<F> {
 #[derive(Debug)]
 enum Source<F> {
     Range(EntryRange<F>),
+    /// A search among these applied entries for old records of `default` that have no rows.
+    Sealed(Arc<SegmentFiles<F>>, RangeInclusive<u64>),
     /// The entries that the rows of the read name.
     Rows(Arc<SegmentFiles<F>>),
     Index(Lookup<F>),
@@ -125,6 +127,12 @@ impl<F: DiskFile> PendingRecords<F> {
             Source::Index(_) | Source::MoreRows(_) => 0,
             Source::Queue => self.reading.queued_bytes as u64,
             Source::Range(range) => range.bytes(),
+            // Their size is unknown, and a small read must not queue for memory behind large ones.
+            Source::Sealed(..) => self
+                .reading
+                .bytes_left()
+                .min(self.reading.wanted().1.saturating_mul(1024))
+                .min(READ_BYTES),
             Source::Rows(_) => self.reading.places().map(|(_, bytes)| bytes).sum(),
         }
     }
@@ -145,6 +153,13 @@ impl<F: DiskFile> Source<F> {
             Self::Range(range) => {
                 let taken = range.read().map_err(ReadError::from).and_then(|it| reading.take(&it));
                 reading.failed = taken.and_then(|()| reading.take_queued()).err();
+            }
+            Self::Sealed(files, indexes) => {
+                let (seq, count) = reading.wanted();
+                match files.find_record(seq, &indexes, (count, reading.bytes_left().max(1))) {
+                    Some(range) => Self::Range(range).read(reading),
+                    None => reading.misplaced = Some(*indexes.start()),
+                }
             }
             Self::Queue => {
                 reading.failed = reading.take_queued().err();
@@ -341,6 +356,10 @@ impl<F: DiskFile> Streams<F> {
         // The headers of the entries count the records of `default`, so its originals need no index.
         if !reading.stream().is_default() || seq < self.first_seq {
             return Err(ReadError::Repairing);
+        }
+        if misplaced.is_none() && wal.is_record_sealed(seq) {
+            reading.looked_up = looked_up;
+            return Ok(Some(Source::Sealed(wal.files(), wal.first_index()..=self.applied)));
         }
         let index = wal.index_of_record(seq)?;
         // Nearly every entry has records, so this many entries contain most of the wanted records.

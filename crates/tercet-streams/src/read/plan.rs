@@ -143,6 +143,7 @@ impl<F: DiskFile> ReadPlan<F> {
                 match pending.source {
                     Source::Rows(files) => self.files = Some(files),
                     step @ (Source::Range(_)
+                    | Source::Sealed(..)
                     | Source::Index(_)
                     | Source::MoreRows(_)
                     | Source::Queue) => {

@@ -1,6 +1,7 @@
 //! The log itself. [`Wal::stage`] collects changes, [`Wal::begin_write`] plans their frame
 //! (`write.rs`), and [`Wal::read`] returns entries (`read.rs`). This file has the state and the staging.
 
+mod files;
 mod free_space;
 mod pending;
 mod places;
@@ -16,10 +17,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::files::SegmentFiles;
 pub use self::free_space::FreeSpace;
 pub use self::pending::{CompletedWrite, PendingSync, PendingWrite};
 use self::pending::{FrameWrite, Job};
-pub use self::places::{EntryPlace, Extent, LoadedExtent, SegmentFiles};
+pub use self::places::{EntryPlace, Extent, LoadedExtent};
 use self::read::LocationCache;
 pub use self::scrub::{LoadedScrub, PendingScrub};
 pub use self::write::Written;

@@ -2,7 +2,7 @@
 //! one entry in a thousand does not pay for the others.
 
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
 use bytes::Bytes;
 
@@ -28,25 +28,6 @@ impl EntryPlace {
     }
 }
 
-/// The files of a log at one moment, each with its first entry. Any thread can read the entries that were committed
-/// by then. It keeps no file from being deleted.
-#[derive(Debug)]
-pub struct SegmentFiles<F>(Vec<(u64, Weak<F>)>);
-
-impl<F> SegmentFiles<F> {
-    /// Returns the extent of one entry.
-    pub fn extent(&self, place: EntryPlace) -> Extent<F> {
-        let after = self.0.partition_point(|(first, _)| *first <= place.index);
-        let is_entry = place.bytes as usize <= ENTRY_HEADER_BYTES + ENTRY_BODY_BYTES_MAX;
-        let segment = self.0[..after].last().filter(|_| is_entry);
-        Extent {
-            file: segment.map(|(_, file)| Weak::clone(file)).unwrap_or_default(),
-            indexes: place.index..self.0.get(after).map_or(u64::MAX, |(first, _)| *first),
-            bytes: place.offset.into()..place.end(),
-        }
-    }
-}
-
 /// Neighbouring entries of one segment, which one system call reads.
 #[derive(Debug)]
 pub struct Extent<F> {
@@ -57,6 +38,13 @@ pub struct Extent<F> {
 }
 
 impl<F: DiskFile> Extent<F> {
+    /// Returns the extent of one entry, in a segment that ends before `end_index`.
+    pub(super) fn new(file: Weak<F>, place: EntryPlace, end_index: u64) -> Self {
+        let is_entry = place.bytes as usize <= ENTRY_HEADER_BYTES + ENTRY_BODY_BYTES_MAX;
+        let file = if is_entry { file } else { Weak::new() };
+        Self { file, indexes: place.index..end_index, bytes: place.offset.into()..place.end() }
+    }
+
     /// Adds an entry if it is near enough, and returns whether it was. The disk reads whole blocks anyway.
     pub fn extend(&mut self, place: EntryPlace) -> bool {
         let Range { start, end } = self.bytes;
@@ -128,18 +116,5 @@ impl<D: Disk> Wal<D> {
     pub fn cached(&self, index: u64) -> Option<&Entry> {
         let at = index.checked_sub(self.tail_first()).filter(|_| index <= self.kept())?;
         self.tail.get(to_usize(at))
-    }
-
-    /// Returns the files of the log. Calls share the list until it changes.
-    pub fn files(&self) -> Arc<SegmentFiles<D::File>> {
-        let all = || self.segments.iter().map(|it| (it.first, Arc::downgrade(&it.file)));
-        let mut known = self.files.borrow_mut();
-        // A truncation that moves the beginning of any segment moves that of the newest, too.
-        known.take_if(|known| {
-            let newest = known.0.last().zip(all().next_back());
-            known.0.len() != self.segments.len()
-                || newest.is_none_or(|(old, new)| old.0 != new.0 || !old.1.ptr_eq(&new.1))
-        });
-        Arc::clone(known.get_or_insert_with(|| Arc::new(SegmentFiles(all().collect()))))
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Segment, SparseSpan, Wal, WalError, io_error, to_usize};
-use crate::disk::{Disk, is_unreadable};
+use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::entry::{ENTRY_HEADER_BYTES, Entry, EntryHeader};
 use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX, StoredEntries, fill, read_full};
 use crate::format::{Descriptor, ID_BYTES};
@@ -187,23 +187,7 @@ impl<D: Disk> Wal<D> {
         to: usize,
     ) -> Result<Option<ScannedDescriptors>, WalError> {
         let segment = &self.segments[position];
-        let points = &segment.points;
-        let contents = match from {
-            0 => SegmentContents::new(segment.last_before + 1),
-            _ => SegmentContents::new(points.index_of(from)),
-        };
-        let SparseSpan { frames, ids: Range { start: bottom, end: top } } = segment.span(from, to);
-        let mut ids = vec![0; to_usize(top - bottom)];
-        match read_full(&*segment.file, &mut ids, bottom) {
-            Ok(true) => {}
-            Ok(false) => return Err(WalError::Lost { path: segment.name.clone() }),
-            Err(error) if is_unreadable(&error) => return Ok(None),
-            Err(error) => return Err(io_error("read", &segment.name)(error)),
-        }
-        let expected = points.index_of(from)..points.index_of(to);
-        Ok(walk(&ids, top, frames, contents).filter(|ScannedDescriptors { contents, .. }| {
-            (contents.first, contents.next_index()) == (expected.start, expected.end)
-        }))
+        segment.walk(&*segment.file, from, to)
     }
 
     /// Looks up entries on disk, within one segment.
@@ -262,6 +246,12 @@ impl<D: Disk> Wal<D> {
         Ok(low - 1)
     }
 
+    /// Returns whether [`Self::index_of_record`] may have to read descriptors from the disk.
+    pub fn is_record_sealed(&self, seq: u64) -> bool {
+        self.tail.front().is_none_or(|it| seq < it.header.first_seq)
+            && self.contents.places.first().is_none_or(|it| seq < it.first_seq)
+    }
+
     /// Returns the entry with a record, if the cache has its location and that of the next entry.
     fn index_in_cache(&self, seq: u64) -> Option<u64> {
         self.blocks.borrow().walked.iter().find_map(|block| {
@@ -289,16 +279,9 @@ impl<D: Disk> Wal<D> {
     /// segment, this reads only its descriptor.
     fn first_seq(&self, index: u64) -> Result<u64, WalError> {
         let segment = &self.segments[self.position_of(index)];
-        let point = segment.points.at.get(segment.points.before(index));
-        let mut slot = [0; ID_BYTES];
-        if let Some((_, id)) = point
-            && matches!(read_full(&*segment.file, &mut slot, u64::from(*id)), Ok(true))
-            && let Some(Descriptor::Entry(id)) = Descriptor::decode(&slot)
-            && id.index == index
-        {
-            return Ok(id.first_seq);
-        }
-        self.header(index).map(|header| header.first_seq)
+        segment
+            .first_seq(&*segment.file, index)
+            .map_or_else(|| Ok(self.header(index)?.first_seq), Ok)
     }
 
     fn header_on_disk(&self, index: u64) -> Result<EntryHeader, WalError> {
@@ -328,9 +311,52 @@ impl<D: Disk> Wal<D> {
     }
 }
 
+impl<T> Segment<T> {
+    /// Does the work of [`Wal::walk`] in the file of this segment.
+    pub(super) fn walk<F: DiskFile>(
+        &self,
+        file: &F,
+        from: usize,
+        to: usize,
+    ) -> Result<Option<ScannedDescriptors>, WalError> {
+        let points = &self.points;
+        let contents = match from {
+            0 => SegmentContents::new(self.last_before + 1),
+            _ => SegmentContents::new(points.index_of(from)),
+        };
+        let SparseSpan { frames, ids: Range { start: bottom, end: top } } = self.span(from, to);
+        let mut ids = vec![0; to_usize(top - bottom)];
+        match read_full(file, &mut ids, bottom) {
+            Ok(true) => {}
+            Ok(false) => return Err(WalError::Lost { path: self.name.clone() }),
+            Err(error) if is_unreadable(&error) => return Ok(None),
+            Err(error) => return Err(io_error("read", &self.name)(error)),
+        }
+        let expected = points.index_of(from)..points.index_of(to);
+        Ok(walk(&ids, top, frames, contents).filter(|ScannedDescriptors { contents, .. }| {
+            (contents.first, contents.next_index()) == (expected.start, expected.end)
+        }))
+    }
+
+    /// Returns the sequence number at which an entry begins, if it is a point and its descriptor is intact.
+    pub(super) fn first_seq<F: DiskFile>(&self, file: &F, index: u64) -> Option<u64> {
+        let (_, at) = self.points.at.get(self.points.before(index))?;
+        let Descriptor::Entry(id) =
+            Descriptor::decode(&file.read_vec(ID_BYTES, u64::from(*at)).ok()??)?
+        else {
+            return None;
+        };
+        (id.index == index).then_some(id.first_seq)
+    }
+}
+
 /// Returns the first locations, at most `count_max` and no more than fit into `bytes_max`, but at
 /// least one. Also returns whether `places` ended before one of these limits was reached.
-fn fitting(places: &[EntryLocation], count_max: u64, bytes_max: u64) -> (&[EntryLocation], bool) {
+pub(super) fn fitting(
+    places: &[EntryLocation],
+    count_max: u64,
+    bytes_max: u64,
+) -> (&[EntryLocation], bool) {
     let mut bytes = 0;
     let fits = |place: &&EntryLocation| {
         bytes += u64::from(place.bytes);

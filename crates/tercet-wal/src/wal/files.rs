@@ -1,0 +1,123 @@
+//! A snapshot of the list of segments, with which other threads find and read old entries.
+
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Weak};
+
+use super::read::fitting;
+use super::{EntryPlace, Extent, Segment, Wal};
+use crate::disk::{Disk, DiskFile};
+use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX};
+
+/// The files of a log at one moment. It holds for the entries that were committed by then, and keeps no file from being
+/// deleted.
+#[derive(Debug)]
+pub struct SegmentFiles<F>(Vec<Segment<Weak<F>>>);
+
+impl<F: DiskFile> SegmentFiles<F> {
+    /// Returns the segment with an entry, and the index after that segment.
+    fn segment(&self, index: u64) -> Option<(&Segment<Weak<F>>, u64)> {
+        let (before, after) = self.0.split_at(self.0.partition_point(|it| it.first <= index));
+        Some((before.last()?, after.first().map_or(u64::MAX, |next| next.first)))
+    }
+
+    /// Returns the extent of one entry.
+    pub fn extent(&self, place: EntryPlace) -> Extent<F> {
+        let found = self.segment(place.index).map(|(it, end)| (Weak::clone(&it.file), end));
+        let (file, end_index) = found.unwrap_or_default();
+        Extent::new(file, place, end_index)
+    }
+
+    /// Searches the sealed entries among `indexes` for the one with a record. Returns it with the following ones, at
+    /// most so many and about `bytes_max`. After `None`, [`Wal::index_of_record`] shows what is wrong.
+    pub fn find_record(
+        &self,
+        seq: u64,
+        indexes: &RangeInclusive<u64>,
+        (count, bytes_max): (u64, u64),
+    ) -> Option<EntryRange<F>> {
+        // This bisects for the last point that begins at or before the record.
+        let (mut low, mut high) = (*indexes.start(), self.0.last()?.first.min(indexes.end() + 1));
+        let mut found = None;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let (segment, end) = self.segment(middle)?;
+            let (file, point) = (segment.file.upgrade()?, segment.points.before(middle));
+            let index = segment.points.index_of(point);
+            if index <= *indexes.start() || segment.first_seq(&*file, index)? <= seq {
+                (found, low) = (
+                    Some((segment, end, file, point)),
+                    segment.points.index_of(point + 1).min(end).max(middle + 1),
+                );
+            } else {
+                high = index;
+            }
+        }
+        let (segment, end, file, from) = found?;
+        let (points, bytes_max) = (&segment.points, bytes_max.min(STRETCH_BYTES_MAX));
+        let later =
+            points.at.get(from + 1..)?.iter().zip(0..).take_while(|((offset, _), steps)| {
+                steps * points.step + 1 < count
+                    && u64::from(offset - points.at[from + 1].0) < bytes_max
+            });
+        let mut contents = segment.walk(&*file, from, from + 1 + later.count()).ok()??.contents;
+        contents.cut(end.min(indexes.end() + 1));
+        let at = contents.places.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
+        let (first, places) = (
+            contents.first + at as u64,
+            fitting(&contents.places[at..], count, bytes_max).0.to_vec(),
+        );
+        indexes.contains(&first).then(|| EntryRange {
+            file,
+            path: segment.name.clone(),
+            first,
+            places,
+        })
+    }
+}
+
+impl<F> Segment<F> {
+    fn downgrade(&self) -> Segment<Weak<F>> {
+        let Self {
+            number,
+            bytes,
+            end,
+            ids,
+            first_frame,
+            last_before,
+            hard_state,
+            first,
+            has_summary,
+            ..
+        } = *self;
+        let (name, file, points) =
+            (self.name.clone(), Arc::downgrade(&self.file).into(), self.points.clone());
+        Segment {
+            number,
+            name,
+            file,
+            bytes,
+            end,
+            ids,
+            first_frame,
+            last_before,
+            hard_state,
+            first,
+            points,
+            has_summary,
+        }
+    }
+}
+
+impl<D: Disk> Wal<D> {
+    /// Returns the files of the log. Calls share the list until it changes.
+    pub fn files(&self) -> Arc<SegmentFiles<D::File>> {
+        // A truncation that moves the beginning of any segment moves that of the newest, too.
+        fn version<T>(segments: &[Segment<T>]) -> (usize, Option<(u32, u64)>) {
+            (segments.len(), segments.last().map(|newest| (newest.number, newest.first)))
+        }
+        let mut known = self.files.borrow_mut();
+        known.take_if(|known| version(&known.0) != version(&self.segments));
+        let list = || SegmentFiles(self.segments.iter().map(Segment::downgrade).collect()).into();
+        Arc::clone(known.get_or_insert_with(list))
+    }
+}
