@@ -34,7 +34,7 @@ def image():
     text = (DEPLOY / "Dockerfile").read_text()
     user, group = re.search(r"^USER (\d+):(\d+)$", text, re.MULTILINE).groups()
     entry = json.loads(re.search(r"^ENTRYPOINT (.*)$", text, re.MULTILINE)[1])
-    assert f"/release/tercet {INSTALLED}\n" in text
+    assert f"/packaged/tercet {INSTALLED}\n" in text
     return int(user), int(group), entry
 
 

@@ -7,7 +7,11 @@ from confluent_kafka import Consumer, KafkaException, Producer
 
 BROKERS = os.getenv("KAFKA_BROKERS", "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094")
 
-producer = Producer({"bootstrap.servers": BROKERS, "transactional.id": "billing-1"})
+producer = Producer({
+    "bootstrap.servers": BROKERS,
+    "transactional.id": "billing-1",
+    "metadata.recovery.strategy": "none",  # Otherwise it can hang after all nodes were down.
+})
 producer.init_transactions()  # This aborts what an earlier run left open.
 consumer = Consumer({
     "bootstrap.servers": BROKERS,
