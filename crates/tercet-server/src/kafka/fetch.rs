@@ -91,6 +91,7 @@ impl Client {
         remove_repeated_partitions(&mut request.from);
         let session = FetchSession::begin(consumer.session.take(), &mut request, random_u64)?;
         let mut located = self.locate(&request, form, &mut consumer.followed).await;
+        yield_if_wide(&located).await;
         let draft = match self.await_records(&request, (consumer, form), &mut located).await {
             Some(draft) => draft,
             None => {
@@ -105,6 +106,7 @@ impl Client {
         if draft.filling.bytes >= LARGE_BYTES {
             self.read_ahead(&request, consumer, &located, &draft.parts);
         }
+        yield_if_wide(&located).await;
         let mut answers = respond(&request, &located, draft.parts);
         let has_room = consumer.followed.reserve(&self.port.followed, ids.len());
         if has_room {
@@ -221,6 +223,13 @@ impl Client {
             request.bytes_max.min(READ_BYTES_MAX),
             Instant::now() + READ_TIMEOUT,
         );
+    }
+}
+
+/// Lets the other connections of this thread, and the read ahead, run between two passes over many partitions.
+async fn yield_if_wide(located: &Located) {
+    if located.len() > 4 * PARTITIONS_MAX {
+        tokio::task::yield_now().await;
     }
 }
 
