@@ -1,4 +1,4 @@
-//! Replays topics that are in no cache, beside a consumer that follows compressed batches.
+//! Replays topics that are in no cache, while a consumer follows compressed batches.
 
 use std::io::Write as _;
 use std::net::TcpStream;

@@ -22,7 +22,7 @@ const YIELD_TIME: Duration = Duration::from_micros(250);
 /// After this time on threads, a read of many streams ends with the records that it has.
 const READ_TIME: Duration = Duration::from_millis(100);
 
-/// A read on its way between the driver and the worker threads.
+/// A read that passes between the driver and the worker threads.
 #[derive(Debug)]
 pub(super) struct ReadJob {
     plan: ReadPlan<RealFile>,

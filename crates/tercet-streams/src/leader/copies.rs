@@ -77,7 +77,7 @@ impl NewEntry {
 #[derive(Debug)]
 pub(crate) struct Duplicates {
     copied: BTreeMap<(u64, u64), u64>,
-    /// Those of the group that is being scanned.
+    /// The batches of the group that is being scanned.
     group: Vec<((u64, u64), u64)>,
 }
 

@@ -40,7 +40,7 @@ pub struct ReadPlan<F> {
     /// The size and the memory of the complete pages.
     complete: (usize, usize),
     bytes_max: usize,
-    /// The steps that single reads need, the next one last. The scan waits until there are none.
+    /// The steps that single reads need, the next one last. They all run before the scan.
     steps: Vec<(usize, Source<F>)>,
     files: Option<Arc<SegmentFiles<F>>>,
     scan: Option<Scan<F>>,
