@@ -145,11 +145,14 @@ class Trial:
             needed = 2 if is_cold(self.measure(client)) else needed - 1
         return time.monotonic() - began
 
-    def turn(self, client: Client, may_repeat: bool) -> dict[str, float]:
+    def turn(self, client: Client, most: float) -> dict[str, float]:
+        """Returns the first warm sample, or the last one after `most` seconds."""
         if self.row.kills:
             return self.kill(client)
-        sample = self.measure(client)
-        return self.measure(client) if may_repeat and is_cold(sample) else sample
+        began, sample = time.monotonic(), self.measure(client)
+        while is_cold(sample) and time.monotonic() - began < most:
+            sample = self.measure(client)
+        return sample
 
     def measure(self, client: Client) -> dict[str, float]:
         self.prepare()
@@ -323,7 +326,7 @@ def compare(
         say(f"{name}, {kind}: measuring")
         for _ in range(options.rounds):
             for trial, result in zip(trials, found):
-                result.samples.append(trial.turn(clients[kind], may_repeat=options.warm > 0))
+                result.samples.append(trial.turn(clients[kind], options.warm))
         results += found
     return results
 
