@@ -223,6 +223,44 @@ impl Connection {
         Ok(if of_all == 0 { (&response[33..]).get_i16() } else { of_all })
     }
 
+    /// Sends a `Fetch` 7 with these partitions and their offsets.
+    fn send_in_session(
+        &mut self,
+        (id, epoch): (i32, i32),
+        wait_ms: i32,
+        changed: &[(i32, i64)],
+    ) -> anyhow::Result<()> {
+        let mut body = [-1, wait_ms, 1, MIB].map(i32::to_be_bytes).concat();
+        body.extend([&[0][..], &id.to_be_bytes(), &epoch.to_be_bytes(), TOPIC].concat());
+        put_count(&mut body, changed.len());
+        for (partition, offset) in changed {
+            body.put_i32(*partition);
+            body.extend([*offset, -1].map(i64::to_be_bytes).concat());
+            body.put_i32(MIB);
+        }
+        put_count(&mut body, 0);
+        self.send(Api::Fetch, 7, &body)
+    }
+
+    /// Returns the id of the session, and the partitions that the response names.
+    fn fetched_in_session(&mut self) -> anyhow::Result<(i32, Vec<(i32, Fetched)>)> {
+        let mut response = self.receive()?.slice(4..);
+        let (code, id, mut partitions) = (response.get_i16(), response.get_i32(), Vec::new());
+        ensure!(code == 0, "the session gets {code}");
+        for _ in 0..response.get_u32() {
+            response.advance(TOPIC.len() - 4);
+            for _ in 0..response.get_u32() {
+                let (number, code, end_offset) =
+                    (response.get_i32(), response.get_i16(), response.get_i64());
+                response.advance(8 + 8 + 4);
+                let size = response.get_u32() as usize;
+                partitions
+                    .push((number, Fetched { code, end_offset, batches: response.split_to(size) }));
+            }
+        }
+        Ok((id, partitions))
+    }
+
     /// Returns the code, the time and the offset for each place in partition 0, by `ListOffsets` 7.
     fn seek(&mut self, places: &[i64]) -> anyhow::Result<Vec<(i16, i64, i64)>> {
         let mut body = b"\0\xff\xff\xff\xff\0\x02\x02t".to_vec();
@@ -511,6 +549,35 @@ fn a_replay_gets_the_records_that_it_asks_for_whatever_was_read_ahead() {
                 *offset += i64::try_from(times.len())? / if random.chance(15) { 2 } else { 1 };
             }
         }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_session_gets_the_news_of_partitions_that_it_does_not_name() {
+    on_three("a_session_gets_the_news_of_partitions_that_it_does_not_name", 1, |cluster, _| {
+        let mut client = Connection::start(cluster, 40, &[])?;
+        let mut consumer = client.another()?;
+        consumer.send_in_session((0, 0), 0, &Vec::from_iter((0..40).map(|number| (number, 0))))?;
+        let (id, all) = consumer.fetched_in_session()?;
+        ensure!(id != 0 && all.len() == 40, "session {id} begins with {all:?}");
+        for (epoch, changed, written) in
+            [(1, &[][..], 17), (2, &[(17, 1)], 39), (3, &[(39, 1)], 17)]
+        {
+            let time = u64::try_from(epoch)?;
+            consumer.send_in_session((id, epoch), LONG_WAIT_MS, changed)?;
+            client.produce(written, &batch(1, [time]))?;
+            let (_, news) = consumer.fetched_in_session()?;
+            ensure!(
+                news.len() == 1 && news[0].0 == written && news[0].1.times()? == [time],
+                "{news:?}"
+            );
+        }
+        client.delete()?;
+        consumer.send_in_session((id, 4), LONG_WAIT_MS, &[(17, 2)])?;
+        let codes = Vec::from_iter(consumer.fetched_in_session()?.1.iter().map(|(_, it)| it.code));
+        ensure!(codes == [Code::UnknownTopicOrPartition as i16; 40], "{codes:?}");
         Ok(())
     });
 }
