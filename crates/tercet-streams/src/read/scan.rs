@@ -20,8 +20,10 @@ use super::take::is_sparse;
 
 /// The most batches of a scan.
 const BATCHES_MAX: u64 = 1 << 15;
-/// The most extents that the disk is asked for at a time. The writes of the log wait in the same queue.
+/// The disk is asked for no further extent while so many, or so many bytes, are in flight. The writes of the log wait
+/// in the same queue.
 const IN_FLIGHT_MAX: usize = 32;
+const IN_FLIGHT_BYTES: usize = 512 << 10;
 
 /// An entry for the read with this position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,9 +106,18 @@ impl<F: DiskFile> Scan<F> {
         let is_open = |it: &Reading| !it.is_full() && it.failed.is_none() && it.misplaced.is_none();
         let is_needed = |picks: &[Pick]| picks.iter().any(|pick| is_open(&readings[pick.reading]));
         if self.extents.len() > 1 {
-            let next = self.extents.iter().take(IN_FLIGHT_MAX).skip(self.prefetched);
-            next.filter(|(_, picks)| is_needed(picks)).for_each(|(extent, _)| extent.prefetch());
-            self.prefetched = IN_FLIGHT_MAX - 1;
+            let mut bytes = 0;
+            let window = self.extents.iter().take(IN_FLIGHT_MAX).take_while(|(extent, _)| {
+                bytes += extent.bytes();
+                bytes - extent.bytes() < IN_FLIGHT_BYTES
+            });
+            for (extent, picks) in window.skip(self.prefetched) {
+                self.prefetched += 1;
+                if is_needed(picks) {
+                    extent.prefetch();
+                }
+            }
+            self.prefetched -= 1;
         }
         let Some((extent, picks)) = self.extents.pop_front() else { return false };
         if !is_needed(&picks) {
