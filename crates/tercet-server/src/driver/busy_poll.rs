@@ -32,14 +32,15 @@ impl BusyPoll {
         self.looks = Looks::Begins;
     }
 
-    /// Returns whether to poll again at once if nothing has arrived.
-    pub(crate) fn looks_again(&mut self, now: Instant) -> bool {
+    /// Returns whether to poll again at once if nothing has arrived. While a write runs, the next input is
+    /// mostly its end, so a `write_end` after the polling time makes polling useless.
+    pub(crate) fn looks_again(&mut self, now: Instant, write_end: Option<Instant>) -> bool {
         let until = match self.looks {
             Looks::Rests => return false,
             Looks::Begins => now + self.time,
             Looks::Until(until) => until,
         };
-        let again = now < until;
+        let again = now < until && write_end.is_none_or(|end| end <= until);
         self.looks = if again { Looks::Until(until) } else { Looks::Rests };
         again
     }
@@ -55,24 +56,32 @@ mod tests {
     fn it_looks_for_a_while_after_an_arrival_and_then_sleeps() {
         let mut now = Instant::now();
         let mut busy_poll = BusyPoll::new(50 * MICRO);
-        assert!(!busy_poll.looks_again(now), "nothing has come yet");
+        assert!(!busy_poll.looks_again(now, None), "nothing has come yet");
         busy_poll.note_arrival();
         // The time that it takes to handle the input does not count.
         now += 300 * MICRO;
-        assert!(busy_poll.looks_again(now));
+        assert!(busy_poll.looks_again(now, None));
         now += 49 * MICRO;
-        assert!(busy_poll.looks_again(now));
+        assert!(busy_poll.looks_again(now, None));
         now += MICRO;
-        assert!(!busy_poll.looks_again(now));
-        assert!(!busy_poll.looks_again(now), "once is over, over");
+        assert!(!busy_poll.looks_again(now, None));
+        assert!(!busy_poll.looks_again(now, None), "once is over, over");
         busy_poll.note_arrival();
-        assert!(busy_poll.looks_again(now), "until the next");
+        assert!(busy_poll.looks_again(now, None), "until the next");
+    }
+
+    #[test]
+    fn it_does_not_poll_for_a_write_that_ends_later() {
+        let (now, mut busy_poll) = (Instant::now(), BusyPoll::new(50 * MICRO));
+        busy_poll.note_arrival();
+        assert!(busy_poll.looks_again(now, Some(now + 50 * MICRO)));
+        assert!(!busy_poll.looks_again(now, Some(now + 51 * MICRO)));
     }
 
     #[test]
     fn without_time_it_never_looks() {
         let mut busy_poll = BusyPoll::new(Duration::ZERO);
         busy_poll.note_arrival();
-        assert!(!busy_poll.looks_again(Instant::now()));
+        assert!(!busy_poll.looks_again(Instant::now(), None));
     }
 }

@@ -7,7 +7,7 @@
 //!   wait ─► drain ─► step ─► send and answer ─► begin a flush (one write, one sync) ─► wait …
 //! ```
 //! One round of this loop is a turn. A batch is what arrived while the previous one was written.
-//! Nothing is delayed to make a batch bigger. The end of a flush is an input like any other.
+//! No write is delayed to make a batch bigger. The end of a flush is an input like any other.
 //!
 //! This file has the loop. The files beside it have what the loop calls: each adds methods to
 //! [`Driver`] for one subject.
@@ -386,7 +386,7 @@ impl Driver<'_> {
                 if due < timer.deadline() || timer.is_elapsed() {
                     timer.as_mut().reset(due);
                 }
-                let looks_again = busy_poll.looks_again(Instant::now());
+                let looks_again = busy_poll.looks_again(Instant::now(), self.syncer.expected_end());
                 // A timer does not mean that more inputs will follow, so it starts no busy polling.
                 let mut is_arrival = true;
                 tokio::select! {
@@ -482,6 +482,7 @@ impl Driver<'_> {
             .chain(unreported)
             .chain(self.catalog.due())
             .chain(stop_at)
+            .chain(self.batch_due())
             .chain(self.values_due.filter(|_| self.job_began.is_none()))
             .fold(due, Instant::min)
     }

@@ -1,5 +1,7 @@
 //! The submits that wait for the replica. A turn takes only so many that heartbeats are not late.
 
+use std::time::{Duration, Instant};
+
 use tercet_kafka::Failure;
 use tercet_replica::{
     Action, Fatal, NewRecord, Operation, PARTITIONS_MAX, Request, SubmitError, Submitted,
@@ -15,13 +17,34 @@ const STAGED_BYTES_MAX: usize = 4 << 20;
 /// A change of one partition takes about as long as so many bytes of records.
 const CHANGE_BYTES: usize = 1024;
 
+/// Submits stop waiting for the running write when they are so many, have so many bytes, or it has taken so long. A
+/// large batch is better prepared and sent during the write, and followers can commit without a slow leader.
+const BATCH_COUNT: usize = 32;
+const BATCH_BYTES: usize = 64 << 10;
+const BATCH_TIMEOUT: Duration = Duration::from_millis(5);
+
 impl Driver<'_> {
+    /// Returns until when the submits wait for the running write, if they do (group commit).
+    ///
+    /// No node could write them sooner, because the followers are writing the same entries. Together they need one
+    /// message, and one sync on each follower.
+    pub(super) fn batch_due(&self) -> Option<Instant> {
+        let (raft, due) = (self.replica.raft()?, self.syncer.begun()? + BATCH_TIMEOUT);
+        let is_replicating = self.leads() && raft.commit() < raft.last().index;
+        (is_replicating && is_small_batch(&self.submits) && !self.is_outrun()).then_some(due)
+    }
+
     /// Returns whether submits wait that the replica can take now.
     pub(super) fn has_submits(&self) -> bool {
-        let is_outrun = self.leads()
+        !self.submits.is_empty()
+            && !self.is_outrun()
+            && self.batch_due().is_none_or(|due| due <= Instant::now())
+    }
+
+    fn is_outrun(&self) -> bool {
+        self.leads()
             && (self.replica.is_draining()
-                || self.syncer.is_busy() && self.replica.staged_bytes() >= STAGED_BYTES_MAX);
-        !self.submits.is_empty() && !is_outrun
+                || self.syncer.is_busy() && self.replica.staged_bytes() >= STAGED_BYTES_MAX)
     }
 
     /// Gives the replica's answer to whoever waits for it.
@@ -62,6 +85,12 @@ impl Driver<'_> {
     }
 }
 
+fn is_small_batch(submits: &[(u64, Request)]) -> bool {
+    let operations = submits.iter().flat_map(|(_, request)| request.operations());
+    (1..BATCH_COUNT).contains(&submits.len())
+        && operations.map(bytes_of).sum::<usize>() < BATCH_BYTES
+}
+
 /// Removes the first submits, up to the one with which they have [`DRAIN_BYTES`].
 fn take_for_turn(submits: &mut Vec<(u64, Request)>) -> Vec<(u64, Request)> {
     let mut bytes = 0;
@@ -91,6 +120,24 @@ fn bytes_of(operation: &Operation) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_few_small_submits_wait_for_the_running_write() {
+        for (count, bytes, waits) in [
+            (0, 1, false),
+            (1, 1, true),
+            (BATCH_COUNT - 1, 256, true),
+            (BATCH_COUNT, 1, false),
+            (2, BATCH_BYTES / 2, false),
+        ] {
+            let request = |tag| (tag, Request::of_values(vec![vec![0; bytes].into()], None));
+            assert_eq!(
+                is_small_batch(&Vec::from_iter((0..).map(request).take(count))),
+                waits,
+                "{count} of {bytes} bytes"
+            );
+        }
+    }
 
     #[test]
     fn a_turn_takes_small_submits_together_and_large_ones_singly() {

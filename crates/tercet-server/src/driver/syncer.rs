@@ -21,7 +21,10 @@ pub(crate) struct Synced {
 #[derive(Debug)]
 pub(crate) struct Syncer {
     thread: Worker<(PendingWrite<RealFile>, Instant, Duration), Synced>,
-    is_busy: bool,
+    /// When the running write was begun.
+    begun: Option<Instant>,
+    /// The time that the last frame took.
+    latest: Duration,
 }
 
 impl Syncer {
@@ -37,11 +40,24 @@ impl Syncer {
             let completed = unsynced.sync();
             Synced { completed, took: is_frame.then(|| begun.elapsed()) }
         };
-        Ok(Self { thread: Worker::start("tercet-sync", sync)?, is_busy: false })
+        Ok(Self {
+            thread: Worker::start("tercet-sync", sync)?,
+            begun: None,
+            latest: Duration::ZERO,
+        })
     }
 
     pub(crate) const fn is_busy(&self) -> bool {
-        self.is_busy
+        self.begun.is_some()
+    }
+
+    pub(crate) const fn begun(&self) -> Option<Instant> {
+        self.begun
+    }
+
+    /// Returns when the running write ends if it takes as long as the last one.
+    pub(crate) fn expected_end(&self) -> Option<Instant> {
+        Some(self.begun? + self.latest)
     }
 
     /// Begins a write. No other one may be running. The lab adds `delay` to its sync.
@@ -52,7 +68,7 @@ impl Syncer {
         delay: Duration,
     ) {
         self.thread.begin((pending, begun, delay));
-        self.is_busy = true;
+        self.begun = Some(begun);
     }
 
     /// Returns a notification that fires when a write has ended. It may also fire for one that was
@@ -63,11 +79,13 @@ impl Syncer {
 
     /// Returns the running write if it has ended.
     pub(crate) fn take(&mut self) -> Option<Synced> {
-        self.thread.take().inspect(|_| self.is_busy = false)
+        self.thread
+            .take()
+            .inspect(|it| (self.begun, self.latest) = (None, it.took.unwrap_or(self.latest)))
     }
 
     /// Blocks until the running write has ended, if there is one.
     pub(crate) fn wait(&mut self) -> Option<Synced> {
-        std::mem::take(&mut self.is_busy).then(|| self.thread.wait())
+        self.begun.take().map(|_| self.thread.wait())
     }
 }
