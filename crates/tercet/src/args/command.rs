@@ -157,10 +157,10 @@ The exit code is 4 if some node has not confirmed it."
     Transactions(TransactionsArgs),
     /// Restore a backup into the empty data directory of a node
     #[command(
-        after_help = "Examples, on each machine:\n  tercet restore /backups/demo --data /var/lib/tercet\n  \
-tercet restore /backups/demo --data /var/lib/tercet --until 60000\n  \
-tercet restore /backups/demo --data /var/lib/tercet --until-entry 812\n  \
-tercet restore /backups/demo --data /var/lib/tercet --until 2026-12-24T18:00:00Z\n\n\
+        after_help = "Examples, on each machine:\n  tercet restore /backups/demo --data /var/lib/tercet/data\n  \
+tercet restore /backups/demo --data /var/lib/tercet/data --until 60000\n  \
+tercet restore /backups/demo --data /var/lib/tercet/data --until-entry 812\n  \
+tercet restore /backups/demo --data /var/lib/tercet/data --until 2026-12-24T18:00:00Z\n\n\
 Then start all nodes, on any addresses. They begin a new generation of the cluster: docs/operate/backups.md."
     )]
     Restore(RestoreArgs),
