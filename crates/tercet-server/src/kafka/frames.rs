@@ -9,7 +9,7 @@ use bytes::{BufMut as _, Bytes};
 use tercet_kafka::{Api, Header, Response};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf};
 
-use crate::budget::{self, Reservation, SMALL_BYTES};
+use crate::budget::{self, Budget, Reservation, SMALL_BYTES};
 use crate::net::Socket;
 use crate::net::connection::{Connection, PeerWait};
 
@@ -45,11 +45,15 @@ pub(super) fn split(socket: Box<dyn Socket>, connection: &Arc<Connection>) -> (I
 }
 
 impl Input {
-    /// Returns the next frame without its length.
+    /// Returns the next frame without its length. A large request that reads records counts in `of_reads`.
     ///
     /// # Errors
     /// `InvalidData` with a sentence if it is longer than `bytes_max`; another kind at the end.
-    pub(super) async fn next(&mut self, bytes_max: usize) -> io::Result<(Bytes, Reservation)> {
+    pub(super) async fn next(
+        &mut self,
+        bytes_max: usize,
+        of_reads: Option<&Budget>,
+    ) -> io::Result<(Bytes, Reservation)> {
         let length = tokio::time::timeout(IDLE_TIMEOUT, self.socket.read_u32()).await?? as usize;
         if length > bytes_max {
             let why = match &(length as u64).to_be_bytes()[4..] {
@@ -71,9 +75,11 @@ impl Input {
         }
         let mut frame = Vec::new();
         self.fill(&mut frame, length.min(FIRST_BYTES)).await?;
-        let is_produce = frame.starts_with(&(Api::Produce as i16).to_be_bytes());
-        let bytes = if is_produce { length } else { length * DECODED_WEIGHT };
-        let taken = self.connection.budget().reserve(bytes).await;
+        let is = |api: Api| frame.starts_with(&(api as i16).to_be_bytes());
+        let bytes = if is(Api::Produce) { length } else { length * DECODED_WEIGHT };
+        let of_reads =
+            of_reads.filter(|_| bytes > SMALL_BYTES && (is(Api::Fetch) || is(Api::ListOffsets)));
+        let taken = of_reads.unwrap_or(self.connection.budget()).reserve(bytes).await;
         self.fill(&mut frame, length).await?;
         Ok((frame.into(), taken))
     }
@@ -168,7 +174,8 @@ mod tests {
         for (bytes_max, advice) in [(LOGIN_BYTES_MAX, "password"), (1 << 20, "smaller batches")] {
             let (ours, mut theirs) = tokio::io::duplex(4);
             theirs.write_u32(2 << 20).await.unwrap();
-            let error = split(Box::new(ours), &connection).0.next(bytes_max).await.unwrap_err();
+            let error =
+                split(Box::new(ours), &connection).0.next(bytes_max, None).await.unwrap_err();
             assert!(error.to_string().ends_with(advice), "{error}");
         }
     }

@@ -50,6 +50,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;
 use self::host::ServerNode;
+use crate::budget::Budget;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
 use crate::security::{Principal, Right};
@@ -72,6 +73,9 @@ pub(crate) struct Port {
     gaps: Gaps,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
+    /// The memory of large requests that read records. They keep it while they wait for the memory of those records,
+    /// so in one budget a crowd of them would deadlock.
+    read_requests: Budget,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
     /// The connections from before this index end. See [`transactions::end_old_connections`].
@@ -82,6 +86,10 @@ impl Port {
     fn start(context: Context, options: KafkaOptions, is_open: watch::Receiver<bool>) -> Arc<Self> {
         let host = Host::start(ServerNode::of(&context), options.initial_rebalance_delay);
         let port = Arc::new(Self {
+            read_requests: Budget::new(
+                Default::default(),
+                context.intake.limits.inflight_bytes_max,
+            ),
             context,
             options,
             host,
@@ -111,6 +119,8 @@ struct Client {
     /// The context with the client's name and rights.
     context: Context,
     principal: Arc<Principal>,
+    /// Its share of [`Port::read_requests`].
+    read_requests: Budget,
     from: IpAddr,
     connection: Connection,
     /// A client that waits for a topic asks again and again, and is logged once.

@@ -92,8 +92,9 @@ fn decoded(frame: Bytes) -> io::Result<(Header, Request)> {
     })
 }
 
-async fn next_request(input: &mut Input, bytes_max: usize) -> io::Result<Arrived> {
-    let (frame, taken) = input.next(bytes_max).await?;
+async fn next_request(input: &mut Input, client: Option<&Client>) -> io::Result<Arrived> {
+    let bytes_max = client.map_or(LOGIN_BYTES_MAX, Client::frame_bytes_max);
+    let (frame, taken) = input.next(bytes_max, client.map(|it| &it.read_requests)).await?;
     let (header, request) = decoded(frame)?;
     Ok((header, request, taken))
 }
@@ -117,6 +118,7 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError
     // A client sends no request for a transaction before this, because it waits for the versions or its login.
     let opened_at = context.node.catalog_index.load(Ordering::Relaxed);
     Ok(Arc::new(Client {
+        read_requests: port.read_requests.share_of(&principal.name),
         port,
         listener,
         context,
@@ -137,8 +139,7 @@ async fn log_in(
 ) -> io::Result<(Arc<Client>, Arrived)> {
     let mut client = admit(endpoint, arrival);
     loop {
-        let bytes_max = client.as_ref().map_or(LOGIN_BYTES_MAX, |client| client.frame_bytes_max());
-        let (header, request, taken) = next_request(input, bytes_max).await?;
+        let (header, request, taken) = next_request(input, client.as_deref().ok()).await?;
         if request == Request::ApiVersions {
             output.send(Response::ApiVersions.encode_in_pieces(&header)).await?;
             continue;
@@ -167,7 +168,7 @@ async fn authenticate(
     input: &mut Input,
     output: &mut Output,
 ) -> io::Result<Arc<Client>> {
-    let (frame, _taken) = input.next(LOGIN_BYTES_MAX).await?;
+    let (frame, _taken) = input.next(LOGIN_BYTES_MAX, None).await?;
     let (header, login) = match handshake_version {
         0 => (None, Login(frame)),
         _ => match decoded(frame)? {
@@ -249,7 +250,7 @@ async fn take_requests(
         }
         next = tokio::select! {
             biased;
-            next = next_request(input, client.frame_bytes_max()) => next,
+            next = next_request(input, Some(&client)) => next,
             () = &mut is_old => {
                 let _ = queue.send(None).await;
                 break;

@@ -581,3 +581,24 @@ fn a_session_gets_the_news_of_partitions_that_it_does_not_name() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn wide_fetches_leave_memory_for_their_records_and_for_producers() {
+    on_nodes("wide_fetches_leave_memory", (1, 0), &[], |cluster, _| {
+        let mut client = Connection::start(cluster, 1, &[])?;
+        // Each request counts for 4 MB, so together they would fill the budget.
+        let fetch = Fetch { offsets: &vec![0; 16_000], ..AT_ONCE };
+        let mut consumers = Vec::new();
+        for _ in 0..16 {
+            let mut consumer = client.another()?;
+            consumer.begin_wait(fetch)?;
+            consumers.push(consumer);
+        }
+        client.produce(0, &batch(1_000_000, 0..8))?;
+        for consumer in &mut consumers {
+            ensure!(consumer.fetched()?[0].times()? == [0]);
+        }
+        Ok(())
+    });
+}
