@@ -22,6 +22,7 @@ use crate::service::{Mode, NodeHandle, PAGE_RECORDS, Subscription, shared_page};
 pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 /// The same for records, because empty ones take memory, too. A batch that is not decoded counts as one.
 const RECORDS_MAX: u64 = 1 << 16;
+const BATCH_BYTES_MIN: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 /// The most partitions of one read. The driver handles them in one piece.
 pub(super) const PARTITIONS_MAX: usize = 256;
 /// A response of this size is worth its round trip. It does not wait for a further read, and the next is read ahead.
@@ -202,7 +203,12 @@ impl Filling {
                 parts.iter_mut().filter(|(_, part)| part.pages == 0 || self.bytes < self.bytes_min);
             let open = open
                 .filter_map(|(partition, part)| Some((self.next_range(partition, part)?, part)));
-            let (ranges, mut open): (Vec<_>, Vec<_>) = open.take(PARTITIONS_MAX).unzip();
+            // Below this limit, only the record that may exceed it could be sent.
+            let open = open
+                .enumerate()
+                .filter(|(at, (_, part))| *at == 0 || part.bytes_max >= BATCH_BYTES_MIN);
+            let (ranges, mut open): (Vec<_>, Vec<_>) =
+                open.map(|(_, it)| it).take(PARTITIONS_MAX).unzip();
             let Some(first_seq) = open.first().map(|part| part.resume_seq) else { return };
             let room = self.room().min(READ_BYTES_MAX - self.read_bytes);
             match Chunk::read(node, &ranges, room, self.mode()).await {
@@ -213,7 +219,8 @@ impl Filling {
             }
             open[0].is_closed |= open[0].resume_seq == first_seq;
             if self.bytes >= self.bytes_min
-                && (self.bytes >= READ_BYTES_MAX / 2 || begun.elapsed() >= READ_TIME)
+                && (self.bytes > self.bytes_max.min(READ_BYTES_MAX) / 2
+                    || begun.elapsed() >= READ_TIME)
             {
                 return;
             }
@@ -244,7 +251,7 @@ impl Filling {
             return None;
         }
         let bytes_max = part.bytes_max.saturating_sub(part.bytes).min(self.room());
-        part.is_cut |= self.bytes > 0 && bytes_max < BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
+        part.is_cut |= self.bytes > 0 && bytes_max < BATCH_BYTES_MIN;
         (!part.is_cut).then(|| partition.range(Span { seq: part.resume_seq, bytes_max }))
     }
 
@@ -295,6 +302,16 @@ impl Filling {
             served.pop_if(|(it, part)| {
                 part.resume_seq < it.end_seq() && part.bytes + room < part.bytes_max
             });
+        }
+        // So do those that have reached their ends, or their next records would wait for all backlogs. The first
+        // partition with a backlog must have had its turn, so that they cannot starve it.
+        let has_backlog = |(it, part): &&(&Partition, Part)| part.resume_seq < it.end_seq();
+        if parts
+            .iter()
+            .find(has_backlog)
+            .is_some_and(|(_, first)| served.iter().any(|(_, it)| it.at == first.at))
+        {
+            served.retain(has_backlog);
         }
         self.served = served.iter().map(|(partition, _)| partition.bounds.stream_id).collect();
     }

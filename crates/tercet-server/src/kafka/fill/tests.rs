@@ -8,6 +8,9 @@ use crate::kafka::turns::Turns;
 /// The sequence number after the last record of each stream.
 const END: u64 = 1_000_000;
 
+/// The id of a stream whose consumer lacks only its last record.
+const LIVE: u64 = 7777;
+
 /// Returns a node in which the values of a stream have as many bytes as its id says.
 fn node() -> NodeHandle {
     let (commands, mut inbox) = mpsc::unbounded_channel();
@@ -53,7 +56,8 @@ async fn respond(
     let mut filling = Filling::new(1, bytes_max, Instant::now() + Duration::from_secs(60));
     let ids = Vec::from_iter(request.iter().map(|it| it.0));
     let partitions = Vec::from_iter(ids.iter().copied().map(partition));
-    let part = |(at, it)| (it, Part::new(at, it, Span { seq: 1, bytes_max: request[at].1 }));
+    let span = |(id, bytes_max)| Span { seq: if id == LIVE { END - 1 } else { 1 }, bytes_max };
+    let part = |(at, it)| (it, Part::new(at, it, span(request[at])));
     let order = turns.first(usize::MAX, ids.iter().copied().enumerate());
     let mut parts = Vec::from_iter(order.into_iter().map(|at| part((at, &partitions[at]))));
     filling.fill(node, &ReadAhead::default(), &mut parts).await;
@@ -108,4 +112,29 @@ async fn records_that_do_not_fit_are_not_read_without_end() {
         Vec::from_iter((0..100).map(|at| (&partition, Part::new(at, &partition, span))));
     filling.fill(&node, &ReadAhead::default(), &mut parts).await;
     assert!(filling.records == 1 && filling.read_bytes < 2 * READ_BYTES_MAX);
+}
+
+#[tokio::test]
+async fn of_partitions_whose_limit_allows_no_record_only_one_is_read() {
+    let mut filling = Filling::new(1, usize::MAX, Instant::now() + Duration::from_secs(60));
+    let (partition, span) = (partition(1000), Span { seq: 1, bytes_max: 1 });
+    let mut parts =
+        Vec::from_iter((0..100).map(|at| (&partition, Part::new(at, &partition, span))));
+    filling.fill(&node(), &ReadAhead::default(), &mut parts).await;
+    assert_eq!((filling.records, filling.read_bytes), (1, filling.bytes));
+}
+
+#[tokio::test]
+async fn a_live_partition_does_not_wait_for_backlogs_and_starves_none() {
+    // With the second limit, a response has room for one record.
+    for (bytes_max, expected) in [(20_000, [8, 2, 2, 2, 2]), (1, [2, 2, 2, 1, 1])] {
+        let (node, mut turns, mut counts) = (node(), Turns::default(), [0; 5]);
+        for _ in 0..8 {
+            let request = [LIVE, 9000, 9001, 9002, 9003].map(|id| (id, 10_000));
+            for part in respond(&node, &mut turns, &request, bytes_max).await {
+                counts[part.at] += usize::from(part.bytes > 0);
+            }
+        }
+        assert_eq!(counts, expected, "within {bytes_max} bytes");
+    }
 }
