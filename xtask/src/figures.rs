@@ -1,5 +1,7 @@
-//! Generates the published comparison from `bench/results/compare.json`: the table of
-//! docs/reference/performance.md, its chart, and the headline table of the README.
+//! Generates the published comparisons from `bench/results`: the tables and the chart of
+//! docs/reference/performance.md, and the headline tables of the README.
+
+mod kafka;
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +13,6 @@ const UPDATE: &str = "TERCET_UPDATE=1 cargo test -p xtask figures";
 /// A system's name in the results, and its name in the documents.
 type System = (&'static str, &'static str);
 const TERCET: System = ("tercet", "Tercet");
-const FROM_SOURCE: System = ("other", "Tercet, `--release`");
 const ETCD: System = ("etcd", "etcd 3.5");
 const NATS: System = ("nats", "NATS JetStream 2.15");
 const BASELINE: System = ("floor", "baseline");
@@ -19,7 +20,7 @@ const BASELINE: System = ("floor", "baseline");
 /// A load's kind in the results, and its number of requests in flight.
 type Load = (&'static str, u32);
 
-const LOADS: [(&str, Load); 19] = [
+const LOADS: [(&str, Load); 15] = [
     ("submits, 1 client", ("Append", 1)),
     ("submits, 16 clients", ("Append", 16)),
     ("submits, 64 clients", ("Append", 64)),
@@ -34,10 +35,6 @@ const LOADS: [(&str, Load); 19] = [
     ("linearizable reads, 1 client", ("Read", 1)),
     ("linearizable reads, 64 clients", ("Read", 64)),
     ("linearizable reads, 64 pipelined", ("ReadStream", 64)),
-    ("`tercet read` of 5.6 million records", ("Scan", 1)),
-    ("Kafka's producer", ("Produce", 1)),
-    ("Kafka's idempotent producer", ("ProduceOnce", 1)),
-    ("Kafka's consumer", ("Consume", 1)),
     ("from a submit to a reader", ("Follow", 256)),
 ];
 
@@ -46,6 +43,8 @@ fn the_published_figures_are_current() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |name: &str| fs::read_to_string(root.join(name));
     let results = serde_json::from_str(&read("bench/results/compare.json").unwrap()).unwrap();
+    let kafka: kafka::Report =
+        serde_json::from_str(&read("bench/results/kafka.json").unwrap()).unwrap();
     let page = |name: &'static str, tables: &[(&str, String)]| {
         let mut text = read(name).unwrap();
         for (marker, table) in tables {
@@ -56,8 +55,14 @@ fn the_published_figures_are_current() {
     };
     let mut stale = Vec::new();
     for (name, current) in [
-        page("docs/reference/performance.md", &[("comparison", performance_table(&results))]),
-        page("README.md", &[("figures", headline_table(&results))]),
+        page(
+            "docs/reference/performance.md",
+            &[("comparison", performance_table(&results)), ("kafka", kafka.performance_table())],
+        ),
+        page(
+            "README.md",
+            &[("figures", headline_table(&results)), ("kafka", kafka.headline_table())],
+        ),
         ("docs/images/latency.svg", chart(&results)),
     ] {
         if read(name).is_ok_and(|text| text == current) {
@@ -119,13 +124,22 @@ struct Spread {
     high: f64,
 }
 
+impl Spread {
+    fn of(mut values: Vec<f64>) -> Option<Self> {
+        values.sort_by(f64::total_cmp);
+        let (low, high) = (*values.first()?, *values.last()?);
+        let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
+        Some(Self { low, median, high })
+    }
+}
+
 impl Results {
     /// Returns `None` if this was not measured.
     fn spread(&self, (system, _): System, load: Load, metric: Metric) -> Option<Spread> {
         let rounds = self.0.iter().filter(|round| {
             round.system == system && (round.load.kind.as_str(), round.load.in_flight) == load
         });
-        let mut values: Vec<f64> = rounds
+        let values = rounds
             .filter_map(|round| match metric {
                 Metric::PerSecond | Metric::PerSecondAndLatency => Some(round.per_second),
                 Metric::P99Ms => Some(round.latency_us?.1 / 1e3),
@@ -133,10 +147,7 @@ impl Results {
                 Metric::Amplification => round.amplification,
             })
             .collect();
-        values.sort_by(f64::total_cmp);
-        let (low, high) = (*values.first()?, *values.last()?);
-        let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
-        Some(Spread { low, median, high })
+        Spread::of(values)
     }
 
     fn cell(&self, system: System, load: Load, metric: Metric) -> String {
@@ -187,8 +198,6 @@ fn headline_table(results: &Results) -> String {
     let rows = [
         ("per second, 1 client", ("Append", 1), Metric::PerSecond),
         ("per second, 64 clients", ("Append", 64), Metric::PerSecond),
-        ("median latency, 1 client", ("Append", 1), Metric::LatencyMs),
-        ("median latency, 64 clients", ("Append", 64), Metric::LatencyMs),
     ];
     results.table("submits of 256 bytes", &[TERCET, ETCD, NATS], &rows)
 }
@@ -201,7 +210,7 @@ fn performance_table(results: &Results) -> String {
         ("the same to a named stream", ("LargeNamed", 16), Metric::Amplification),
     ];
     let rows: Vec<_> = loads.chain(others).collect();
-    let systems = [TERCET, FROM_SOURCE, ETCD, NATS, BASELINE];
+    let systems = [TERCET, ETCD, NATS, BASELINE];
     results.table("values per second (median latency)", &systems, &rows)
 }
 
