@@ -78,3 +78,20 @@ fn every_record_is_found() {
         check(&wal, &format!("seed {seed}, opened again"));
     }
 }
+
+#[test]
+fn neighbouring_records_share_one_search() {
+    let mut disk = MemDisk::new();
+    let mut wal = Wal::create(&mut disk, WalOptions { tail_bytes: 0, ..small() }).unwrap();
+    for index in 1..=3000 {
+        wal.stage(Batch { entries: vec![entry(index, index, 1, b"value")], ..Batch::default() });
+        wal.commit(&mut disk).unwrap();
+    }
+    let searches = (1..=1000).filter(|seq| {
+        let before = disk.read_bytes();
+        wal.files().find_record(*seq, &(1..=3000), (1, 1000)).unwrap();
+        disk.read_bytes() > before
+    });
+    let searches = searches.count();
+    assert!(searches < 250, "{searches}");
+}

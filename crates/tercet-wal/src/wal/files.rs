@@ -1,22 +1,29 @@
 //! A snapshot of the list of segments, with which other threads find and read old entries.
 
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
-use super::read::fitting;
+use super::read::{BLOCKS_MAX, fitting};
 use super::{EntryPlace, Extent, Segment, Wal};
 use crate::disk::{Disk, DiskFile};
 use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX};
+use crate::segment_index::SegmentContents;
 
 /// The files of a log at one moment. It holds for the entries that were committed by then, and keeps no file from being
 /// deleted.
 #[derive(Debug)]
-pub struct SegmentFiles<F>(Vec<Segment<Weak<F>>>);
+pub struct SegmentFiles<F> {
+    segments: Vec<Segment<Weak<F>>>,
+    /// The locations that the last searches have read, the latest first.
+    searched: Mutex<VecDeque<SegmentContents>>,
+}
 
 impl<F: DiskFile> SegmentFiles<F> {
     /// Returns the segment with an entry, and the index after that segment.
     fn segment(&self, index: u64) -> Option<(&Segment<Weak<F>>, u64)> {
-        let (before, after) = self.0.split_at(self.0.partition_point(|it| it.first <= index));
+        let (before, after) =
+            self.segments.split_at(self.segments.partition_point(|it| it.first <= index));
         Some((before.last()?, after.first().map_or(u64::MAX, |next| next.first)))
     }
 
@@ -35,8 +42,46 @@ impl<F: DiskFile> SegmentFiles<F> {
         indexes: &RangeInclusive<u64>,
         (count, bytes_max): (u64, u64),
     ) -> Option<EntryRange<F>> {
+        let bytes_max = bytes_max.min(STRETCH_BYTES_MAX);
+        let range_in = |contents: &SegmentContents, is_cached: bool| {
+            let at =
+                contents.places.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
+            let first = Some(contents.first + at as u64).filter(|it| indexes.contains(it))?;
+            let (places, is_short) =
+                fitting(&contents.places[at..], count.min(indexes.end() - first + 1), bytes_max);
+            // Only the next location shows that the record is not in a later entry.
+            if is_cached && (is_short || at + 1 == contents.places.len()) {
+                return None;
+            }
+            let (segment, _) = self.segment(first)?;
+            Some(EntryRange {
+                file: segment.file.upgrade()?,
+                path: segment.name.clone(),
+                first,
+                places: places.to_vec(),
+            })
+        };
+        let cached = self.searched.lock().ok()?.iter().find_map(|it| range_in(it, true));
+        cached.or_else(|| {
+            let contents = self.search(seq, indexes, (count, bytes_max))?;
+            let range = range_in(&contents, false);
+            let mut searched = self.searched.lock().ok()?;
+            searched.truncate(BLOCKS_MAX - 1);
+            searched.push_front(contents);
+            range
+        })
+    }
+
+    /// Reads the locations that [`Self::find_record`] needs, from the descriptors.
+    fn search(
+        &self,
+        seq: u64,
+        indexes: &RangeInclusive<u64>,
+        (count, bytes_max): (u64, u64),
+    ) -> Option<SegmentContents> {
         // This bisects for the last point that begins at or before the record.
-        let (mut low, mut high) = (*indexes.start(), self.0.last()?.first.min(indexes.end() + 1));
+        let (mut low, mut high) =
+            (*indexes.start(), self.segments.last()?.first.min(indexes.end() + 1));
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;
@@ -53,7 +98,7 @@ impl<F: DiskFile> SegmentFiles<F> {
             }
         }
         let (segment, end, file, from) = found?;
-        let (points, bytes_max) = (&segment.points, bytes_max.min(STRETCH_BYTES_MAX));
+        let points = &segment.points;
         let later =
             points.at.get(from + 1..)?.iter().zip(0..).take_while(|((offset, _), steps)| {
                 steps * points.step + 1 < count
@@ -61,17 +106,7 @@ impl<F: DiskFile> SegmentFiles<F> {
             });
         let mut contents = segment.walk(&*file, from, from + 1 + later.count()).ok()??.contents;
         contents.cut(end.min(indexes.end() + 1));
-        let at = contents.places.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
-        let (first, places) = (
-            contents.first + at as u64,
-            fitting(&contents.places[at..], count, bytes_max).0.to_vec(),
-        );
-        indexes.contains(&first).then(|| EntryRange {
-            file,
-            path: segment.name.clone(),
-            first,
-            places,
-        })
+        Some(contents)
     }
 }
 
@@ -116,8 +151,11 @@ impl<D: Disk> Wal<D> {
             (segments.len(), segments.last().map(|newest| (newest.number, newest.first)))
         }
         let mut known = self.files.borrow_mut();
-        known.take_if(|known| version(&known.0) != version(&self.segments));
-        let list = || SegmentFiles(self.segments.iter().map(Segment::downgrade).collect()).into();
+        known.take_if(|known| version(&known.segments) != version(&self.segments));
+        let list = || {
+            let segments = self.segments.iter().map(Segment::downgrade).collect();
+            Arc::new(SegmentFiles { segments, searched: Mutex::default() })
+        };
         Arc::clone(known.get_or_insert_with(list))
     }
 }

@@ -13,7 +13,7 @@ use crate::recover;
 use crate::segment_index::{EntryLocation, ScannedDescriptors, SegmentContents, walk};
 
 /// The number of blocks of locations that are kept. With one, each reader would evict those of the others.
-const BLOCKS_MAX: usize = 8;
+pub(super) const BLOCKS_MAX: usize = 8;
 
 /// The locations of consecutive entries in a sealed segment.
 #[derive(Debug)]
