@@ -5,11 +5,14 @@
 //! compaction has left around it. Only a marker takes a consumer past numbers that it must not see.
 
 use tercet_streams::format::kafka::{
-    APPEND_TIME, BatchWriter, CONTROL, HEAD_BYTES, Head, Record, TRANSACTIONAL,
+    APPEND_TIME, BatchWriter, CONTROL, HEAD_BYTES, Head, Record, TRANSACTIONAL, join_batches,
 };
 use tercet_streams::{StoredBatch, StreamRecord};
 
 use crate::wire::signed;
+
+/// Fewer batches are not worth joining.
+const JOINED_MIN: usize = 16;
 
 /// Appends records to `out` without compression. An empty list appends nothing.
 pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
@@ -26,6 +29,11 @@ pub fn encode_page(
 ) {
     let of_records = records.iter().map(|record| record.bytes() + 16).sum::<usize>();
     out.reserve(HEAD_BYTES + of_records + batches.iter().map(|it| it.sent().len()).sum::<usize>());
+    if records.is_empty() && batches.len() >= JOINED_MIN {
+        join_batches(out, &mut batches.iter().map(StoredBatch::sent));
+        // Only the length counts in the budget of memory.
+        return out.shrink_to_fit();
+    }
     for stored in batches.iter().map(Some).chain([None]) {
         let end_seq = stored.map_or(u64::MAX, |stored| stored.seqs().start);
         while let Some(first) = records.first().filter(|first| first.seq < end_seq) {

@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, cut_batches, encode_batch, encode_page};
+use tercet_streams::format::kafka::{Head, join_batches};
 use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 
 use crate::seeded;
@@ -554,4 +555,50 @@ fn a_mutated_batch_is_refused_or_within_the_limits() {
             }
         }
     });
+}
+
+/// Returns the records of each batch, as the other codec reads them.
+fn foreign_batches(bytes: Vec<u8>) -> Vec<Vec<Record>> {
+    RecordBatchDecoder::decode_all(&mut Bytes::from(bytes))
+        .unwrap()
+        .into_iter()
+        .map(|it| it.records)
+        .collect()
+}
+
+#[test]
+fn joined_batches_have_the_same_records() {
+    proptest!(seeded(), |(sent in vec((records().prop_map(for_other_codec), 0..16), 1..40))| {
+        let (mut batches, mut seq, mut producer) = (Vec::new(), 1, (7, 0, 0));
+        for (mut records, change) in sent {
+            match change {
+                0 => seq += 1,
+                1 => producer.0 += 1,
+                2 => producer.1 += 1,
+                3 => producer.2 += 1,
+                4 => records.iter_mut().for_each(|it| it.time_ms += 1 << 32),
+                _ => {}
+            }
+            records.iter_mut().zip(seq..).for_each(|(record, seq)| record.seq = seq);
+            let mut batch = encoded(&records);
+            let attributes = if matches!(change, 5 | 6) { 8 << (change - 5) } else { 0 };
+            let head = Head { attributes, producer, ..Head::of(&batch).unwrap() };
+            head.seal(&mut batch);
+            (seq, producer.2) = (head.next_seq(), producer.2 + head.count);
+            batches.push(batch);
+        }
+        let (mut joined, apart) = (Vec::new(), batches.concat());
+        join_batches(&mut joined, &mut batches.iter().map(Vec::as_slice));
+        prop_assert!(joined.len() <= apart.len());
+        prop_assert_eq!(foreign_batches(joined).concat(), foreign_batches(apart).concat());
+    });
+}
+
+#[test]
+fn single_records_are_joined_to_the_batch_that_has_them_all() {
+    let timed = |at| StreamRecord { time_ms: at * 37 % 1000, ..record([1; 55].as_slice()) };
+    let records = numbered((0..200).map(timed));
+    let (singles, mut joined) = (Vec::from_iter(records.chunks(1).map(encoded)), Vec::new());
+    join_batches(&mut joined, &mut singles.iter().map(Vec::as_slice));
+    assert_eq!(joined, encoded(&records));
 }

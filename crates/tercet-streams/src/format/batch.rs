@@ -287,6 +287,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the record batch of Kafka, unless the records are a list.
+    #[inline]
     pub(crate) fn embedded(&self) -> Option<Embedded<'a>> {
         let mut rest = self.record_bytes()?;
         let tag = rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS))?;

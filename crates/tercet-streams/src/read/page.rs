@@ -130,6 +130,7 @@ impl StoredBatch {
     }
 
     /// Returns the record batch of Kafka, as a consumer gets it. It is empty if the records are a list.
+    #[inline]
     pub fn sent(&self) -> &[u8] {
         &self.bytes[self.bytes.len() - self.sent_bytes..]
     }

@@ -111,6 +111,7 @@ pub struct Reading {
     pub(super) failed: Option<ReadError>,
 }
 
+#[inline]
 const fn memory(bytes: usize, records: usize, headers: usize) -> usize {
     // The name of a header is an allocation of its own.
     bytes + records * size_of::<StreamRecord>() + headers * (size_of::<Header>() + 24)
@@ -225,6 +226,7 @@ impl Reading {
     }
 
     /// Returns the memory of the records that were found so far, in bytes.
+    #[inline]
     pub const fn memory(&self) -> usize {
         memory(self.bytes, self.found() - self.encoded.count, self.headers)
     }
@@ -246,6 +248,7 @@ impl Reading {
         self.start == Start::Seq(seqs.start) && self.limit as u64 <= seqs.end - seqs.start
     }
 
+    #[inline]
     pub(super) const fn found(&self) -> usize {
         self.encoded.count + self.records.len() + self.batches.len()
     }
@@ -361,6 +364,7 @@ impl Reading {
     }
 
     /// Returns the record whose batch is needed next, and the number of records that are wanted from there.
+    #[inline]
     pub(super) fn wanted(&self) -> (u64, u64) {
         match &self.candidates {
             _ if self.wants_markers() => self.aborts.wanted(),

@@ -13,6 +13,7 @@
 
 #[cfg(not(target_family = "wasm"))]
 mod compression;
+mod join;
 #[cfg(not(target_family = "wasm"))]
 mod lz4;
 mod sent;
@@ -20,6 +21,7 @@ mod write;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
+pub use self::join::join_batches;
 pub use self::sent::{BatchError, RecordBatch};
 pub use self::write::BatchWriter;
 
@@ -67,6 +69,7 @@ pub struct Head {
 
 impl Head {
     /// Reads the beginning of a batch, if that is complete and of this version.
+    #[inline]
     pub fn of(batch: &[u8]) -> Option<Self> {
         let mut rest = batch.get(..HEAD_BYTES).filter(|head| head[VERSION_AT] == VERSION)?;
         let (first_offset, length) = (rest.get_i64(), rest.get_u32() as usize);

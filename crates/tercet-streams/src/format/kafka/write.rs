@@ -87,11 +87,11 @@ const fn zigzag(value: i64) -> u64 {
 }
 
 #[inline]
-fn put_varint(out: &mut Vec<u8>, value: i64) {
+pub(super) fn put_varint(out: &mut Vec<u8>, value: i64) {
     crate::format::put_varint(out, zigzag(value));
 }
 
-const fn varint_bytes(value: i64) -> usize {
+pub(super) const fn varint_bytes(value: i64) -> usize {
     crate::format::varint_bytes(zigzag(value))
 }
 
