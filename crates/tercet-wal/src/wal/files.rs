@@ -10,6 +10,9 @@ use crate::disk::{Disk, DiskFile};
 use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX};
 use crate::segment_index::SegmentContents;
 
+/// The fewest locations that a search reads, so that the next records need none.
+const LOCATIONS_MIN: u64 = 32;
+
 /// The files of a log at one moment. It holds for the entries that were committed by then, and keeps no file from being
 /// deleted.
 #[derive(Debug)]
@@ -101,8 +104,9 @@ impl<F: DiskFile> SegmentFiles<F> {
         let points = &segment.points;
         let later =
             points.at.get(from + 1..)?.iter().zip(0..).take_while(|((offset, _), steps)| {
-                steps * points.step + 1 < count
-                    && u64::from(offset - points.at[from + 1].0) < bytes_max
+                (steps + 1) * points.step < LOCATIONS_MIN
+                    || steps * points.step + 1 < count
+                        && u64::from(offset - points.at[from + 1].0) < bytes_max
             });
         let mut contents = segment.walk(&*file, from, from + 1 + later.count()).ok()??.contents;
         contents.cut(end.min(indexes.end() + 1));
