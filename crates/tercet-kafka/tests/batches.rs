@@ -596,7 +596,7 @@ fn joined_batches_have_the_same_records() {
 
 #[test]
 fn single_records_are_joined_to_the_batch_that_has_them_all() {
-    let timed = |at| StreamRecord { time_ms: at * 37 % 1000, ..record([1; 55].as_slice()) };
+    let timed = |at: u64| StreamRecord { time_ms: at * 37 % 1000, ..record([1; 55].as_slice()) };
     let records = numbered((0..200).map(timed));
     let (singles, mut joined) = (Vec::from_iter(records.chunks(1).map(encoded)), Vec::new());
     join_batches(&mut joined, &mut singles.iter().map(Vec::as_slice));
