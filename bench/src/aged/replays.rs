@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +20,15 @@ use crate::{mib, per_second, write_back};
 
 /// The least time for which the live consumer is measured, and the pause between its records.
 const LIVE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_millis(5));
+
+/// Evicts files from the page cache, and waits 4 s for each GiB. A virtual machine returns the freed memory to its host,
+/// and its disk stalls meanwhile, even without readers.
+fn evict(files: &[PathBuf]) -> anyhow::Result<()> {
+    forget(files)?;
+    let bytes: u64 = files.iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum();
+    std::thread::sleep(Duration::from_secs(bytes >> 28));
+    Ok(())
+}
 
 /// Does something while a consumer follows gzip batches. Also returns the p99 from a write to that consumer.
 fn beside_consumer<T: Send>(
@@ -66,16 +75,17 @@ pub(super) fn replay(
     write_back(cluster)?;
     let leader = cluster.await_leader()?;
     let (files, pid, own) = (segments(cluster, leader)?, cluster.pid(leader)?, std::process::id());
+    evict(&files)?;
     let ((), quiet) = beside_consumer(subject, || {
         std::thread::sleep(LIVE.0);
         Ok(())
     })?;
-    forget(&files)?;
     let (before, begun) = (from_disk(own)?, Instant::now());
     let (took, beside_files) =
         beside_consumer(subject, || read_files(&files).map(|()| begun.elapsed()))?;
     let of_files = per_second(mib(from_disk(own)? - before), took);
 
+    evict(&files)?;
     let (mut bytes, mut took, mut read) = (0, Duration::ZERO, 0);
     let (passes, during) = beside_consumer(subject, || {
         let mut passes = 0;
