@@ -1375,7 +1375,7 @@ pub struct ExplainRequest {}
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainResponse {
-    /// The level of the problems: 0 healthy, 2 degraded, 3 no quorum.
+    /// The level of the problems: 0 healthy, 2 degraded, 3 no record can be appended, or an entry has no intact copy.
     #[prost(uint32, tag = "1")]
     pub level: u32,
     /// A summary in one line.
