@@ -1,5 +1,5 @@
 //! The batches in the response to a `Fetch`: those that are stored as their producers sent them, and new ones
-//! for all other records.
+//! for all other records. In a backlog, small stored batches are joined.
 //!
 //! Many clients have hung at empty batches. So a new batch begins and ends with a record, whatever holes
 //! compaction has left around it. Only a marker takes a consumer past numbers that it must not see.
