@@ -223,9 +223,6 @@ impl<D: Disk> Wal<D> {
         if in_newest > 0 {
             return Ok(self.contents.first + in_newest as u64 - 1);
         }
-        if let Some(index) = self.index_in_cache(seq) {
-            return Ok(index);
-        }
         // Invariant: entry `low` begins at or before the record, entry `high` after it.
         let (mut low, mut high) = (self.first_index(), self.contents.first);
         while let Some(middle) = self.point_between(low, high) {
@@ -250,17 +247,6 @@ impl<D: Disk> Wal<D> {
     pub fn is_record_sealed(&self, seq: u64) -> bool {
         self.tail.front().is_none_or(|it| seq < it.header.first_seq)
             && self.contents.places.first().is_none_or(|it| seq < it.first_seq)
-    }
-
-    /// Returns the entry with a record, if the cache has its location and that of the next entry.
-    fn index_in_cache(&self, seq: u64) -> Option<u64> {
-        self.blocks.borrow().walked.iter().find_map(|block| {
-            let before = block.places.partition_point(|place| place.first_seq <= seq);
-            let next = block.first + before as u64;
-            // A later segment may have cut the last entries of the block.
-            let is_kept = next < self.segments.get(block.segment + 1)?.first;
-            (before > 0 && before < block.places.len() && is_kept).then(|| next - 1)
-        })
     }
 
     /// Returns the index of a point near the middle between `low` and `high`, or `None` if no point
