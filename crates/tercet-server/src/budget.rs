@@ -394,6 +394,12 @@ impl Drop for Reservation {
     }
 }
 
+/// Frees large spare capacity of a response, because the budget counts only its length. With mimalloc,
+/// `shrink_to_fit` keeps an allocation that is at least half full.
+pub(crate) fn shrink(body: Vec<u8>) -> Vec<u8> {
+    if body.capacity() - body.len() > SMALL_BYTES { body.as_slice().to_vec() } else { body }
+}
+
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;

@@ -294,7 +294,7 @@ async fn page(
             body.push(b'\n');
         }
         let bytes = body.len();
-        (body, bytes)
+        (crate::budget::shrink(body), bytes)
     };
     let mut cursor = cursor.with_pages(params.limit.unwrap_or(LIMIT_DEFAULT), READ_BYTES);
     let body = cursor.read_as(Mode::local(), encode).await?.body;

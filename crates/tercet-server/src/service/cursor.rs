@@ -234,7 +234,7 @@ impl Cursor {
             return Ok(shared);
         }
         let encode = |page| {
-            let body = Bytes::from((format.encode)(page));
+            let body = Bytes::from(budget::shrink((format.encode)(page)));
             (body.clone(), body.len())
         };
         self.read_as(mode, encode).await

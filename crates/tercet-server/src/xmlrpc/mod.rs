@@ -553,7 +553,8 @@ fn encode(answer: Result<Value, Fault>) -> String {
         Err(fault) => FaultResponse { fault }.to_xml(),
     };
     let xml = xml.expect("names and texts are checked, and the buffer grows");
-    format!("<?xml version='1.0'?>\n{xml}\n")
+    // `format!` would double the capacity for the last byte.
+    ["<?xml version='1.0'?>\n", &xml, "\n"].concat()
 }
 
 /// Without the feature, no method is added.
