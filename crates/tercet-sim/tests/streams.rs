@@ -358,13 +358,23 @@ fn cleaning_ends_though_sizes_are_underestimated() {
     let relocated_bytes = cluster.cleaning().relocated_bytes;
     assert!(relocated_bytes < 8_000_000, "{relocated_bytes} copied");
     // On full disks the leader trusts no measurement, and copies all once.
-    let free = cluster.world.config().wal().reserve_bytes + cluster.cleaning().reserve_bytes / 2;
+    let free = cluster.world.config().wal().reserve_bytes + cluster.cleaning().reserve_bytes / 4;
     let last = cluster.world.status(node(1)).unwrap().last.index.0;
     for id in cluster.world.node_ids() {
         cluster.world.disk(id).limit_free_bytes(free);
     }
+    let [copied, later] = [10_000, 3_000].map(|ms| {
+        run_ms(&mut cluster.world, ms);
+        cluster.world.status(node(1)).unwrap().last.index.0
+    });
+    assert!(copied > last + 10);
+    assert_eq!(later, copied, "cleaning ends");
+    for id in cluster.world.node_ids() {
+        // Free space would end the copying, too, and hide a cleaner that never stops.
+        assert!(cluster.world.replica(id).unwrap().alarms().disk_full);
+        cluster.world.disk(id).limit_free_bytes(1 << 30);
+    }
     cluster.settle();
-    assert!(cluster.world.status(node(1)).unwrap().last.index.0 > last + 10);
     cluster.check("default", 20_001);
 }
 
