@@ -189,8 +189,8 @@ fn slow_a_disk() {
         return not_run("slow_a_disk", "strace is not installed");
     }
     on_three("slow_a_disk", 1, |cluster, run| {
-        // The disk is slow from the 600th sync on. Half of the syncs before that prepare the log.
-        // The others show the node how long a sync usually takes.
+        // The disk is slow from the 600th sync on. The earlier ones show the node what is usual.
+        // The delay is long, because even on a busy machine the followers must be clearly faster.
         let through = [
             "strace",
             "-D",
@@ -203,7 +203,7 @@ fn slow_a_disk() {
             "-e",
             "trace=fdatasync",
             "-e",
-            "inject=fdatasync:delay_enter=60000:when=600+",
+            "inject=fdatasync:delay_enter=400000:when=600+",
         ];
         let through = through.iter().map(ToString::to_string).collect();
         cluster.start_with(1, &StartOptions { through, ..StartOptions::default() })?;
@@ -217,7 +217,7 @@ fn slow_a_disk() {
 
         let load = Load::start(cluster.addresses(), 1, run.seed);
         // On a slow machine these syncs alone take longer than one wait may.
-        (0..30).for_each(|_| load.await_progress(10, PATIENCE));
+        load.await_progress(600, PATIENCE);
         cluster.await_statuses("n1 says that its disk is slow, and another leads", |statuses| {
             let slow = statuses[0].as_ref().is_some_and(|status| {
                 status.role != "leader"
