@@ -44,8 +44,9 @@ pub(crate) struct Plain {
     /// The nodes of `processes` that are no members any more.
     removed: BTreeSet<usize>,
     voice: Voice,
-    /// The leader and its term when the last prompt appeared. Only for a person, and for nodes that
-    /// this program started.
+    /// Whether a new leader is announced. Only to a person, and for nodes that this program started.
+    announces_leader: bool,
+    /// The leader and its term that the person has last been told of.
     leader: Option<(u32, u64)>,
 }
 
@@ -58,7 +59,7 @@ impl Plain {
         let nodes = u8::try_from(client.api.addresses().count()).unwrap_or(7).min(7);
         let is_removed = |id: &usize| processes.as_mut().is_some_and(|all| all.is_removed(*id));
         let removed = (1..=usize::from(nodes)).filter(is_removed).collect();
-        Self { client, processes, nodes, removed, voice, leader: None }
+        Self { client, processes, nodes, removed, voice, announces_leader: false, leader: None }
     }
 
     /// Returns the processes of the nodes. Fails if they were started elsewhere; `what` is the
@@ -107,8 +108,13 @@ impl Plain {
 
     /// Returns the leader and its term, if the nodes answer at once.
     fn current_leader(&self) -> Option<(u32, u64)> {
-        let statuses =
-            async { tokio::time::timeout(STATUS_TIMEOUT, self.client.api.statuses()).await };
+        let is_paused = |all: &Processes| (1..=all.count()).any(|id| all.is_paused(id));
+        let client = if self.processes.as_ref().is_some_and(is_paused) {
+            &self.unpaused().ok()?
+        } else {
+            &self.client.api
+        };
+        let statuses = async { tokio::time::timeout(STATUS_TIMEOUT, client.statuses()).await };
         let statuses = self.client.runtime.block_on(statuses).ok()?;
         leader_of(&statuses).map(|leader| (leader.node, leader.term))
     }
@@ -287,9 +293,10 @@ impl Plain {
         all.filter(|(id, _)| is_asked(id)).map(|(_, status)| status).collect()
     }
 
-    fn transfer(&self, to: Option<&NodeRef>) -> anyhow::Result<()> {
+    fn transfer(&mut self, to: Option<&NodeRef>) -> anyhow::Result<()> {
         let to = to.map(|node| self.id(node)).transpose()?.map(u32::try_from).transpose()?;
         let leader = self.client.call(|api| api.transfer(to))?;
+        self.leader = self.current_leader().filter(|(node, _)| *node == leader);
         self.voice.say(format!("n{leader} leads"))
     }
 }
@@ -374,7 +381,7 @@ impl World for Plain {
         };
         let leader = self.client.wait(async { tokio::time::timeout(START, confirmed).await })?;
         let why = format!("nobody leads after {} s: explain says why", START.as_secs());
-        leader.map_err(|_| Failure::new(3, why).into())
+        Ok(*self.leader.insert(leader.map_err(|_| Failure::new(3, why))?))
     }
 
     fn status(&mut self) -> anyhow::Result<(Value, String)> {
@@ -393,7 +400,10 @@ impl World for Plain {
                     if processes.is_running(id) { &mut offered.up } else { &mut offered.down };
                 place.push(format!("n{id}"));
             }
-            self.leader = self.current_leader().or(self.leader);
+            if !self.announces_leader {
+                // The lines of the start have named the first leader.
+                (self.announces_leader, self.leader) = (true, self.current_leader());
+            }
         }
         offered
     }
@@ -423,7 +433,7 @@ impl World for Plain {
                 news.push(ended(format!("n{id}"), &format!("{status}: {why}"), &restart));
             }
         }
-        if self.leader.is_some()
+        if self.announces_leader
             && let Some((node, term)) = self.current_leader()
             && self.leader.replace((node, term)) != Some((node, term))
         {

@@ -247,6 +247,29 @@ fn ctrl_c_at_the_prompt_ends_no_node() {
     check_values(dir.path(), &["whole"]);
 }
 
+/// The prompt names a leader that was elected while a command ran, or beside a paused node.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_prompt_names_each_new_leader() {
+    if !has("script") {
+        return not_run("the_prompt_names_each_new_leader", "script (bsdutils) is not installed");
+    }
+    // A submit ends only after the election.
+    for (lines, done) in [("crash leader\rsubmit 1\r", " killed"), ("pause leader\r", " paused")] {
+        let dir = memory_dir().expect("a directory");
+        let play = || -> anyhow::Result<()> {
+            let mut terminal = Terminal::open(&dev_arguments(dir.path()))?;
+            terminal.await_text("tercet> ")?;
+            terminal.press(&format!("leader\r{lines}"))?;
+            terminal.await_text(done)?;
+            terminal.await_text(" leads (term ")?;
+            terminal.press("resume all\rquit\r")?;
+            terminal.end()
+        };
+        play().unwrap_or_else(|error| panic!("{lines:?}: {error:#}"));
+    }
+}
+
 /// Lines that come faster than they are run, and pasted lines, run in order.
 #[test]
 #[ignore = "run by cargo xtask test"]

@@ -158,6 +158,10 @@ impl Reader {
             // The documents show a healthy cluster. A node that has just started needs a moment.
             self.run("timeout 20 sh -c 'until tercet explain; do sleep 0.1; done'")?;
         }
+        if example.command == "crash n1" {
+            // The tour says to do this if another node leads, as it may on a busy machine.
+            self.run("tercet transfer n1")?;
+        }
         self.dev.run(&example.command)?;
         example.output.iter().try_for_each(|line| self.await_line(line).map(drop))?;
         if example.command == "quit" { self.dev.end() } else { self.dev.await_text("tercet> ") }
