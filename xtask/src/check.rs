@@ -100,9 +100,14 @@ pub(crate) fn e2e(
 /// These tests use all processor time, which would disturb the timers of real nodes.
 const GRADES: &str = "own_node::";
 
+/// These tests expect only the elections that they stage. Beside a busy test, a leader can miss the
+/// paper's short election timeout.
+const LAB: [&str; 3] = ["lab::", "lab_hosts::", "sheet::"];
+
 fn faults(command: impl Fn() -> Command) -> anyhow::Result<()> {
-    let later = HEAVY.into_iter().chain([GRADES]).flat_map(|name| ["--skip", name]);
+    let later = HEAVY.into_iter().chain(LAB).chain([GRADES]).flat_map(|name| ["--skip", name]);
     run("end-to-end faults", command(), &later.collect::<Vec<_>>())?;
+    run("the lab on real processes", command(), &LAB)?;
     run("end-to-end loads", command(), &HEAVY)?;
     run("grades of students' nodes", command(), &[GRADES])
 }
