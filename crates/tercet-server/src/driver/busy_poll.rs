@@ -1,13 +1,22 @@
 //! Busy polling: before the driver thread sleeps, it polls for more inputs for a short time. The
 //! next input is often already in flight, and waking a thread takes longer than polling.
+//!
+//! That holds only while a core is free. A thread that yields to a busy program waits for whole time
+//! slices, whereas a sleeping one is woken by its input. So a slow yield starts a backoff.
 
 use std::time::{Duration, Instant};
+
+/// A yield that takes this long has given the core to a busy thread.
+const SLOW_YIELD: Duration = Duration::from_millis(1);
+/// How long the driver does not poll after a slow yield.
+const BACKOFF: Duration = Duration::from_secs(1);
 
 /// Decides whether the driver polls again or sleeps.
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
     time: Duration,
     looks: Looks,
+    backoff_end: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,12 +33,19 @@ enum Looks {
 impl BusyPoll {
     /// Creates a policy that polls for `time` after each arrival. With zero it never polls.
     pub(crate) const fn new(time: Duration) -> Self {
-        Self { time, looks: Looks::Rests }
+        Self { time, looks: Looks::Rests, backoff_end: None }
     }
 
     /// Notes that an input has arrived from outside the driver.
     pub(crate) const fn note_arrival(&mut self) {
         self.looks = Looks::Begins;
+    }
+
+    /// Notes that the thread has let others run from `begun` to `now`.
+    pub(crate) fn note_yield(&mut self, begun: Instant, now: Instant) {
+        if now - begun >= SLOW_YIELD {
+            self.backoff_end = Some(now + BACKOFF);
+        }
     }
 
     /// Returns whether to poll again at once if nothing has arrived. While a write runs, the next input is
@@ -40,7 +56,9 @@ impl BusyPoll {
             Looks::Begins => now + self.time,
             Looks::Until(until) => until,
         };
-        let again = now < until && write_end.is_none_or(|end| end <= until);
+        let again = now < until
+            && write_end.is_none_or(|end| end <= until)
+            && self.backoff_end.is_none_or(|end| end <= now);
         self.looks = if again { Looks::Until(until) } else { Looks::Rests };
         again
     }
@@ -76,6 +94,24 @@ mod tests {
         busy_poll.note_arrival();
         assert!(busy_poll.looks_again(now, Some(now + 50 * MICRO)));
         assert!(!busy_poll.looks_again(now, Some(now + 51 * MICRO)));
+    }
+
+    #[test]
+    fn it_backs_off_after_a_slow_yield() {
+        for (took, later, polls) in [
+            (MICRO, MICRO, true),
+            (SLOW_YIELD, BACKOFF - MICRO, false),
+            (SLOW_YIELD, BACKOFF, true),
+        ] {
+            let (begun, mut busy_poll) = (Instant::now(), BusyPoll::new(50 * MICRO));
+            busy_poll.note_yield(begun, begun + took);
+            busy_poll.note_arrival();
+            assert_eq!(
+                busy_poll.looks_again(begun + took + later, None),
+                polls,
+                "{took:?} {later:?}"
+            );
+        }
     }
 
     #[test]

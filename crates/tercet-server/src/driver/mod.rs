@@ -409,7 +409,9 @@ impl Driver<'_> {
                     }
                     () = std::future::ready(()), if looks_again => {
                         // Other threads that are ready to run go first.
+                        let begun = Instant::now();
                         std::thread::yield_now();
+                        busy_poll.note_yield(begun, Instant::now());
                         continue;
                     }
                 }
