@@ -122,7 +122,7 @@ fn create_topic(cluster: &Cluster) -> anyhow::Result<()> {
 /// Starts the nodes, and returns the leader and the addresses.
 pub(crate) fn start_empty(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
     let addresses = cluster.enable_kafka()?;
-    cluster.start_all()?;
+    crate::start_with_stable_leader(cluster)?;
     cluster.await_healed()?;
     addresses.iter().try_for_each(|address| await_port(cluster, address, true))?;
     Ok((cluster.await_leader()?, addresses))

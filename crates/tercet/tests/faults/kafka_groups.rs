@@ -136,7 +136,7 @@ struct Bare {
 impl Bare {
     fn start(cluster: &mut Cluster, group: &str) -> anyhow::Result<Self> {
         let addresses = cluster.enable_kafka()?;
-        cluster.start_all()?;
+        crate::start_with_stable_leader(cluster)?;
         cluster.await_healed()?;
         Ok(Self { addresses, group: group.to_owned(), generation: -1, id: String::new() })
     }

@@ -91,7 +91,7 @@ struct Admin {
 impl Admin {
     fn start(cluster: &mut Cluster) -> anyhow::Result<Self> {
         let addresses = cluster.enable_kafka()?;
-        cluster.start_all()?;
+        crate::start_with_stable_leader(cluster)?;
         cluster.await_healed()?;
         let node = cluster.await_leader()? % 3 + 1;
         cluster.await_statuses("the port opens", |_| {

@@ -85,7 +85,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use tercet_testkit::{Cluster, Options, Random, Violations};
+use tercet_testkit::{Cluster, Options, Random, StartOptions, Violations};
 
 /// The program under test.
 const TERCET: &str = env!("CARGO_BIN_EXE_tercet");
@@ -236,6 +236,16 @@ fn on_cluster(
             .collect();
         panic!("{error:#}\n{}", logs.join("\n"));
     }
+}
+
+/// Starts all nodes with a long election timeout, for a client that neither retries nor follows the
+/// leader. With the default, a short stall of a busy machine would cause an election.
+fn start_with_stable_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let options = StartOptions {
+        arguments: vec!["--election=1s..1500ms".to_owned()],
+        ..StartOptions::default()
+    };
+    (1..=cluster.count()).try_for_each(|id| cluster.start_with(id, &options))
 }
 
 /// Returns the number in an environment variable, if the variable is set.
