@@ -6,7 +6,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::{cargo, deploy, e2e_command, page, program, python, skipped, step, target, wasm};
+use crate::{
+    cargo, deploy, e2e_command, kafka, page, program, python, skipped, step, target, wasm,
+};
 
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
 /// cause elections that no scenario expects.
@@ -20,7 +22,8 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
     beside_lints(|| {
         // The tests of Python and deploy/ mostly wait. They end before the browser starts, because deploy/ adds
         // network interfaces, and Chromium then drops its requests.
-        both(wasm::check, || both(python::check, || deploy::run(&deploy::Args::default())))?;
+        let wasm_and_java = || wasm::check().and_then(|()| kafka::check());
+        both(wasm_and_java, || both(python::check, || deploy::run(&deploy::Args::default())))?;
         page::check()?;
         // The first step of the faults also has the slow tests of the crates.
         both(seeds, || faults(|| cargo(&["test", "--tests", "--locked", "--", "--ignored"])))

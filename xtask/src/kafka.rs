@@ -8,10 +8,12 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
-use crate::{dist, e2e_command, exists, program, skipped, step};
+use crate::{cargo, dist, e2e_command, exists, program, release, skipped, step};
 
 const TOOLS: &str = "target/kafka-clients";
 const HARNESS: &str = "crates/tercet/tests/kafka/nightly/run.py";
+/// 0.3.0, the last release without transactions of version 2.
+const BEFORE_KAFKA_4: &str = "3bf37908";
 
 #[derive(clap::Args, Default)]
 pub(crate) struct Args {
@@ -40,6 +42,8 @@ enum Part {
     Clients,
     /// The test suite of librdkafka
     Librdkafka,
+    /// The same with the group protocol of Kafka 4
+    LibrdkafkaConsumer,
     /// The test suite of kafka-python
     KafkaPython,
     /// The test suite of confluent-kafka
@@ -58,6 +62,18 @@ enum Part {
     Faust,
     /// Sarama on a compacted topic
     SaramaHoles,
+    /// Java's client with the groups and transactions of Kafka 4; `cargo xtask test` runs it, too
+    Java,
+    /// Stateful Kafka Streams, exactly once through a transfer and a kill
+    Streams,
+    /// The same through an upgrade from 0.3.0, which is built unless `TERCET_RELEASE` names it
+    StreamsUpgrade,
+    /// Kafka Connect with Debezium and PostgreSQL, exactly once through a transfer and a kill
+    Debezium,
+    /// Flink, which also restores a checkpoint, with both namings of its transactions
+    Flink,
+    /// Kafka's command line tools
+    Tools,
     /// The same requests to Apache Kafka and to Tercet, whose answers must agree
     Differential,
     /// The same with Kafka on both sides, which checks the test itself
@@ -69,12 +85,22 @@ impl Part {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
+    fn builds_release(self) -> bool {
+        self == Self::StreamsUpgrade && std::env::var_os("TERCET_RELEASE").is_none()
+    }
+
     /// Returns why the part cannot run here, if there is a reason.
     fn obstacle(self) -> Option<String> {
         let tools: &[&str] = match self {
             Self::Clients => &["python3", "kcat", "npm"],
-            Self::Librdkafka => &["python3", "ip", "apt-get", "make", "c++"],
+            Self::Librdkafka | Self::LibrdkafkaConsumer => {
+                &["python3", "ip", "apt-get", "make", "c++"]
+            }
             Self::Differential | Self::DifferentialControl => &["python3", "ip", "java", "mvn"],
+            Self::Java | Self::Streams | Self::StreamsUpgrade | Self::Flink | Self::Tools => {
+                &["python3", "ip", "javac", "mvn"]
+            }
+            Self::Debezium => &["python3", "ip", "java", "mvn", "apt-get"],
             Self::KafkaPython | Self::Quix | Self::QuixOnce | Self::QuixState | Self::Faust => {
                 &["python3", "ip"]
             }
@@ -87,7 +113,10 @@ impl Part {
             missing = missing.or(Some("Debian"));
         }
         if self != Self::Clients {
-            missing = missing.or_else(harness_lacks);
+            missing = missing.or_else(|| harness_lacks(self));
+        }
+        if self.builds_release() && release::obstacle().is_some() {
+            missing = missing.or(Some("a clone with the releases, or TERCET_RELEASE"));
         }
         missing.map(|what| format!("{} needs {what}", self.name()))
     }
@@ -98,12 +127,16 @@ fn is_debian() -> bool {
     release.is_ok_and(|text| text.lines().any(|line| line == "ID=debian"))
 }
 
-fn harness_lacks() -> Option<&'static str> {
+fn harness_lacks(part: Part) -> Option<&'static str> {
     let works = |program: &str, arguments: &[&str]| {
         Command::new(program).args(arguments).output().is_ok_and(|it| it.status.success())
     };
-    // The pinned confluent-kafka has no wheel for a later one.
-    if !works("python3", &["-c", "import sys; assert (3, 11) <= sys.version_info < (3, 13)"]) {
+    let python_is = |bound: &str| {
+        works("python3", &["-c", &format!("import sys; assert sys.version_info {bound}")])
+    };
+    // The pinned confluent-kafka, which only `java` does without, has no wheel for a later one.
+    let is_too_new = part != Part::Java && python_is(">= (3, 13)");
+    if is_too_new || python_is("< (3, 11)") {
         return Some("Python 3.11 or 3.12");
     }
     let namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "true"];
@@ -117,13 +150,19 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs the part that every change must pass.
+pub(crate) fn check() -> anyhow::Result<()> {
+    run(&Args { parts: vec![Part::Java], jobs: JOBS, ..Args::default() })
+}
+
 /// Runs all parts, and returns why some cannot run here.
 pub(crate) fn night() -> anyhow::Result<Vec<String>> {
     run_parts(&Args { jobs: JOBS, ..Args::default() })
 }
 
 fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
-    let suites = [Part::Librdkafka, Part::KafkaPython, Part::ConfluentKafka];
+    let suites =
+        [Part::Librdkafka, Part::LibrdkafkaConsumer, Part::KafkaPython, Part::ConfluentKafka];
     let is_chosen = |part: &Part| match args.parts.as_slice() {
         [] => args.test.is_empty() || suites.contains(part),
         parts => parts.contains(part),
@@ -142,12 +181,22 @@ fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
         let tercet = args.program.clone().map_or_else(program, Ok)?;
         let mut harness = Command::new("python3");
         harness.env("PYTHONDONTWRITEBYTECODE", "1").arg(HARNESS).arg(tercet);
+        if parts.iter().copied().any(Part::builds_release) {
+            harness.env("TERCET_RELEASE", old_program()?);
+        }
         harness.args(parts.into_iter().map(Part::name)).arg(format!("--jobs={}", args.jobs));
         harness.args(args.test.iter().map(|text| format!("--test={text}")));
         harness.args(args.seeds.map(|count| format!("--seeds={count}")));
         step("suites and programs of Kafka", &mut harness)?;
     }
     clients.map(|()| not_run)
+}
+
+fn old_program() -> anyhow::Result<PathBuf> {
+    let source = release::source(BEFORE_KAFKA_4)?;
+    let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
+    step("0.3.0", build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
+    Ok(source.join("target/release/tercet"))
 }
 
 fn clients() -> anyhow::Result<()> {

@@ -90,7 +90,7 @@ pub(crate) enum Part {
     Aged,
     /// Backups work in a bucket of a real server
     S3,
-    /// Clients of Kafka, their own test suites and three programs work
+    /// Clients of Kafka, their own test suites and the programs on them work
     Kafka,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -76,17 +77,35 @@ class Cluster:
         process.kill()
         process.wait()
 
+    def restart(self, node):
+        """Stops a node by plan, and starts it with what is `program` by then."""
+        self.processes[node].terminate()
+        self.processes[node].wait(TIMEOUT)
+        self.start(node)
+        until("the node follows", lambda: self.get(node, "status", "leader"))
+
+    @contextlib.contextmanager
+    def without_leader(self):
+        """Kills the leader, and starts it again afterwards."""
+        leader = self.leader()
+        self.kill(leader)
+        yield
+        self.start(leader)
+        self.wait_until_healthy()
+
     def transfer(self):
         """Transfers the leadership, and fails if that is refused."""
         self.http(self.leader(), "/v1/transfer", b"")
 
     def compact(self, topic):
         """Compacts all partitions of a topic now, and returns the number of records that are left."""
+        return self.command("stream", "compact", topic)["records"]
+
+    def command(self, *arguments):
+        """Runs a command of `tercet` on the cluster, and returns its result."""
         nodes = ",".join(f"127.0.0.1:{self.base + node}" for node in self.processes)
-        command = [self.program, "--json", "stream", "compact", topic, f"--node={nodes}"]
-        return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)[
-            "records"
-        ]
+        command = [self.program, "--json", *arguments, f"--node={nodes}"]
+        return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
     def leader(self):
         def find():

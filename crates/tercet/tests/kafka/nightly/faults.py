@@ -84,13 +84,16 @@ class Traffic(threading.Thread):
 
     def run(self):
         while not self.ended.wait(1 / RECORDS_PER_SECOND):
-            partition = self.sent % len(PARTITIONS)
-            self.producer.produce("in", str(self.sent), partition=partition, on_delivery=self.note)
+            self.send(self.sent)
             self.sent += 1
-            self.producer.poll(0)
             for record in self.consumer.consume(1000, 0):
                 if not record.error():
                     self.arrived[int(record.value())] += 1
+
+    def send(self, number):
+        partition = number % len(PARTITIONS)
+        self.producer.produce("in", str(number), partition=partition, on_delivery=self.note)
+        self.producer.poll(0)
 
     def note(self, error, record):
         if error:

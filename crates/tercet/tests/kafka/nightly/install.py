@@ -5,9 +5,11 @@ from __future__ import annotations
 import functools
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
+import zlib
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -59,6 +61,11 @@ def installs(name):
 
 def pip(environment, *arguments):
     call(environment / "bin/pip", "--quiet", "--disable-pip-version-check", *arguments)
+
+
+def maven(directory, pom, *options):
+    copy = ["dependency:copy-dependencies", f"-DoutputDirectory={directory}", *options]
+    call("mvn", "--quiet", "--batch-mode", f"--file={pom}", f"-Dkafka={APACHE_KAFKA}", *copy)
 
 
 def unpack(directory, pattern):
@@ -121,9 +128,45 @@ def python(directory):
 @installs(f"apache-kafka-{APACHE_KAFKA}")
 def apache_kafka(directory):
     """Fetches the jars of the broker."""
-    pom = [f"--file={HERE}/differential/pom.xml", f"-Dkafka={APACHE_KAFKA}"]
-    copy = ["dependency:copy-dependencies", f"-DoutputDirectory={directory}"]
-    call("mvn", "--quiet", "--batch-mode", *pom, *copy)
+    maven(directory, HERE / "differential/pom.xml")
+
+
+def jars(profile):
+    """Returns the directory with the jars of a profile of java/pom.xml."""
+    pom = HERE / "java/pom.xml"
+
+    @installs(f"java-{profile}-{APACHE_KAFKA}-{zlib.crc32(pom.read_bytes()):08x}")
+    def fetch(directory):
+        maven(directory, pom, f"--activate-profiles={profile}")
+
+    return fetch()
+
+
+def java_program(profile, name):
+    """Compiles a program of java/, and puts it beside its jars."""
+    root = jars(profile)
+    # The two lints that are left out are about other people's jars.
+    options = ["--release=17", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
+    call("javac", *options, f"--class-path={root}/*", "-d", root, HERE / f"java/{name}.java")
+
+
+def java(profile):
+    """Returns the command of a JVM that starts fast, and leaves no file when it is killed."""
+    root = jars(profile)
+    small = ["-Xmx768m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
+    return ["java", *small, "-Djava.io.tmpdir=/dev/shm", f"--class-path={root}:{root}/*"]
+
+
+@installs("postgresql")
+def postgresql(directory):
+    """Takes the version of this machine's release of Debian, whose libraries it needs."""
+    version = re.search(r"postgresql-(\d+)", output("apt-cache", "depends", "postgresql"))[1]
+    extract_packages(directory, f"postgresql-{version}", f"postgresql-client-{version}")
+
+
+def debezium():
+    jars("debezium")
+    postgresql()
 
 
 @installs(f"librdkafka-{LIBRDKAFKA}")

@@ -18,6 +18,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
+from functools import partial
 from pathlib import Path
 
 import install
@@ -36,9 +37,22 @@ PROGRAMS = {
     "faust": (install.faust, "state.py"),
     "sarama-holes": (install.sarama, "holes.py"),
 }
+# A JVM keeps two cores busy, so these run one at a time.
+JAVA_PROGRAMS = {
+    "java": (partial(install.java_program, "clients", "Clients"), "java_clients.py"),
+    "streams": (partial(install.java_program, "streams", "StreamsCount"), "streams.py"),
+    "streams-upgrade": (partial(install.java_program, "streams", "StreamsCount"), "streams.py"),
+    "debezium": (install.debezium, "debezium.py"),
+    "flink": (partial(install.java_program, "flink", "FlinkCount"), "flink.py"),
+    "tools": (partial(install.jars, "tools"), "tools.py"),
+}
+PROGRAMS |= JAVA_PROGRAMS
+# Each change runs this part, so it installs no package of Python.
+PLAIN_PYTHON = "java"
 COMPARISONS = ["differential", "differential-control"]
 INSTALLS = {name: installation for name, (installation, _) in PROGRAMS.items()} | {
     "librdkafka": install.librdkafka,
+    "librdkafka-consumer": install.librdkafka,
     "kafka-python": install.kafka_python,
     "confluent-kafka": install.confluent_kafka,
     **dict.fromkeys(COMPARISONS, install.apache_kafka),
@@ -70,8 +84,9 @@ def matches(name, pattern):
 
 def listed(name, key):
     """Returns the reason under which expected.toml has a test, if it does."""
+    names = {name, name.replace("librdkafka-consumer ", "librdkafka ")}
     for reason, entry in REASONS.items():
-        if any(matches(name, pattern) for pattern in entry.get(key, [])):
+        if any(matches(it, pattern) for it in names for pattern in entry.get(key, [])):
             return reason
     return None
 
@@ -131,7 +146,8 @@ def run_suite(args, suite, tests):
         jobs = [(test, test.variables(clusters[test.scenario].brokers)) for test in tests]
         rows = [run_test(suite, *job) for job in jobs if job[0].runs_alone]
         # A test in Python computes for a second or two, and has timeouts of that length.
-        with ThreadPoolExecutor(args.jobs if suite == "librdkafka" else -(-args.jobs // 4)) as pool:
+        at_once = args.jobs if suite.startswith("librdkafka") else -(-args.jobs // 4)
+        with ThreadPoolExecutor(at_once) as pool:
             rows += pool.map(
                 lambda job: run_test(suite, *job), (it for it in jobs if not it[0].runs_alone)
             )
@@ -154,19 +170,23 @@ def print_table(suites, counts):
 def run_programs(args, programs):
     """Returns whether each program passes. Each has a cluster of its own."""
 
-    def run(index, name):
+    def run(name):
         logs = LOGS / name
-        script = [install.python() / "bin/python", install.HERE / PROGRAMS[name][1]]
-        command = [*script, args.tercet, name, str(11000 + 100 * index), logs]
+        python = sys.executable if name == PLAIN_PYTHON else install.python() / "bin/python"
+        port = 11000 + 100 * programs.index(name)
+        command = [python, install.HERE / PROGRAMS[name][1], args.tercet, name, str(port), logs]
         succeeded, output = execute(command, logs / "faults.log")
-        said = "; ".join(re.findall(r"^(?:\d+ records, |\w+Error: ).*", output, re.MULTILINE))
+        said = "; ".join(
+            re.findall(r"^(?:\d+ (?:records|commands), |\w+Error: ).*", output, re.MULTILINE)
+        )
         again = f"\n    logs: {logs}\n    again: cargo xtask kafka {name}"
         print(f"{name}: {said}" if succeeded else f"{name}: FAILED: {said}{again}", flush=True)
         return succeeded
 
     print()
     with ThreadPoolExecutor() as pool:
-        return all(list(pool.map(run, range(len(programs)), programs)))
+        results = list(pool.map(run, (it for it in programs if it not in JAVA_PROGRAMS)))
+    return all(results + [run(it) for it in programs if it in JAVA_PROGRAMS])
 
 
 def run_comparison(args, part):
@@ -186,8 +206,11 @@ def main():
     parser.add_argument("--seeds", type=int, default=200, help="how many random sequences")
     parser.add_argument("--is-isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
+    if "streams-upgrade" in args.parts and "TERCET_RELEASE" not in os.environ:
+        parser.error("streams-upgrade needs the program of 0.3.0 in TERCET_RELEASE")
     if not args.is_isolated:
-        install.python()
+        if args.parts != [PLAIN_PYTHON]:
+            install.python()
         for part in args.parts:
             INSTALLS[part]()
         namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]

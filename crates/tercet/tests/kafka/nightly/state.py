@@ -131,15 +131,6 @@ class Counting:
         assert not wrong(), f"counted and sent: {wrong()}"
 
 
-@contextlib.contextmanager
-def without_leader(cluster):
-    leader = cluster.leader()
-    cluster.kill(leader)
-    yield
-    cluster.start(leader)
-    cluster.wait_until_healthy()
-
-
 def run_faults(cluster, counting):
     counting.start()
     counting.await_assignment()
@@ -147,13 +138,13 @@ def run_faults(cluster, counting):
     (changelog,) = {it["name"].split(":")[0] for it in streams if "changelog" in it["name"]}
     for _ in range(ROUNDS):
         counting.send()
-        with without_leader(cluster):
+        with cluster.without_leader():
             counting.send()
             counting.check()
         counting.stop()
         left = cluster.compact(changelog)
         assert left == len(KEYS) + PARTITIONS, f"{changelog} has {left} records"
-        with without_leader(cluster):
+        with cluster.without_leader():
             counting.start()
             counting.send()
             counting.check()

@@ -6,7 +6,7 @@ import os
 import re
 import subprocess
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import install
@@ -74,6 +74,13 @@ def librdkafka():
                     yield librdkafka_test(directory, name, scenario, function, variation)
         else:
             yield librdkafka_test(directory, name, scenario)
+
+
+def librdkafka_consumer():
+    """The same tests with the group protocol of Kafka 4."""
+    added = {"TEST_CONSUMER_GROUP_PROTOCOL": "consumer", "TEST_KAFKA_VERSION": install.APACHE_KAFKA}
+    for test in librdkafka():
+        yield replace(test, variables=lambda brokers, test=test: test.variables(brokers) | added)
 
 
 def read(path):
@@ -181,6 +188,7 @@ def confluent_kafka():
 
 SUITES = {
     "librdkafka": librdkafka,
+    "librdkafka-consumer": librdkafka_consumer,
     "kafka-python": kafka_python,
     "confluent-kafka": confluent_kafka,
 }
