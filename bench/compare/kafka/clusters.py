@@ -8,6 +8,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import time
 from abc import ABC, abstractmethod
 from contextlib import ExitStack, suppress
@@ -19,8 +20,12 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 NODES = (1, 2, 3)
-# Tercet allows no more in one topic.
+# Tercet 0.3.0 allows no more in one topic.
 PARTITIONS_MAX = 100
+# The seconds that a load may take beyond its own, before the missing records count as lost.
+TIMEOUT = 300
+# For a JVM whose speed is not measured: the optimizing compiler would take a core from the nodes.
+QUICK_JIT = "-XX:TieredStopAtLevel=1"
 
 
 class Process(subprocess.Popen[str]):
@@ -34,6 +39,15 @@ class Process(subprocess.Popen[str]):
         if self.returncode is None:
             os.killpg(self.pid, signal.SIGKILL)
             self.wait()
+
+    def line(self, seconds: float) -> str:
+        assert self.stdout
+        signal.alarm(int(seconds) + TIMEOUT)
+        line = self.stdout.readline()
+        signal.alarm(0)
+        if not line:
+            raise RuntimeError("the client has failed")
+        return line
 
     def seconds(self) -> float:
         """Returns its processor time, with that of the children that have ended."""
@@ -56,6 +70,8 @@ class Process(subprocess.Popen[str]):
 class Cluster(ABC):
     def __init__(self, directory: Path, program: list[str]) -> None:
         self.directory, self.program = directory, program
+        # Whether a transaction may take an hour, as Flink asks. Tercet 0.3.0 has no such setting.
+        self.allows_hour = False
         self.nodes: dict[int, Process] = {}
         self.topics: list[str] = []
         self.names = (f"topic-{number}" for number in itertools.count())
@@ -141,7 +157,13 @@ class Tercet(Cluster):
             text += f'client = "{self.clients[each]}"\n'
         file = self.directory / f"{node}.toml"
         file.write_text(text)
-        return ["serve", "--config", str(file)]
+        hour = ["--kafka-transaction-timeout-max=1h"] if self.allows_hour else []
+        return ["serve", "--config", str(file), *hour]
+
+    def transfer(self) -> None:
+        command = [*self.program, "transfer", "--node", ",".join(self.clients.values())]
+        if Process(command, stdout=sys.stderr).wait() != 0:
+            raise RuntimeError("the transfer has failed")
 
     def clear(self) -> None:
         # After a deletion, cleaning would run during the turns of other systems.
@@ -173,10 +195,12 @@ class Kafka(Cluster):
             # By default, deleted topics would stay on the disk for a minute.
             "log.segment.delete.delay.ms": 1000,
         }
+        if self.allows_hour:
+            settings["transaction.max.timeout.ms"] = 3_600_000
         file = self.directory / f"{node}.properties"
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         tool = ["kafka.tools.StorageTool", "format", "--cluster-id=compare", f"--config={file}"]
-        subprocess.check_output([*self.program, "-XX:TieredStopAtLevel=1", *tool])
+        subprocess.check_output([*self.program, QUICK_JIT, *tool])
         return [*self.FLAGS, "kafka.Kafka", str(file)]
 
     def create(self, partitions: int, settings: dict[str, str]) -> list[str]:
@@ -195,6 +219,17 @@ class Kafka(Cluster):
             deletion.result()
         self.topics = []
         self.until("the topics are gone", lambda: not any(self.directory.glob("?/topic-*")))
+
+
+def fetch_jars(jars: Path, pom: Path, *options: str) -> None:
+    if not any(jars.glob("slf4j-simple-*")):
+        fetch = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}", *options]
+        subprocess.check_call(["mvn", "-q", "-B", "-f", str(pom), *fetch], stdout=sys.stderr)
+
+
+def compile_java(jars: Path, directory: Path, *sources: Path) -> None:
+    javac = ["javac", "-Xlint:all,-path", "-proc:none", "-cp", f"{jars}/*"]
+    subprocess.check_call([*javac, "-d", directory, *sources])
 
 
 def java(jars: Path, directory: Path) -> list[str]:

@@ -14,10 +14,23 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import median
-from subprocess import PIPE, CalledProcessError, check_call, check_output
+from subprocess import PIPE, CalledProcessError, check_output
+from typing import Callable
 
 import confluent_kafka
-from clusters import Cluster, Kafka, Process, Tercet, java, proc_value
+import flink
+import groups
+from clusters import (
+    TIMEOUT,
+    Cluster,
+    Kafka,
+    Process,
+    Tercet,
+    compile_java,
+    fetch_jars,
+    java,
+    proc_value,
+)
 
 HERE = Path(__file__).resolve().parent
 SYSTEMS = ["tercet", "other", "kafka", "kafka-synced"]
@@ -26,8 +39,6 @@ CLIENTS = ["java", "librdkafka"]
 WARM = 0.05
 # A cluster with more is cleared before the next turn, which adds less than 2 GB.
 DISK_BYTES_MAX = 5e9
-# The seconds that a load may take beyond its own, before the missing records count as lost.
-TIMEOUT = 300
 UNITS = {"per_second": "records/s", "nodes_us": "µs", "p50_ms": "ms", "longest_ms": "ms"}
 ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM)
 
@@ -77,6 +88,26 @@ ROWS = {
 
 
 @dataclass
+class Scenario:
+    """A row with a program and figures of its own. It runs only with `--rows`."""
+
+    title: str
+    run: Callable[[Cluster, argparse.Namespace, ExitStack], dict[str, float]]
+    systems: tuple[str, ...] = ("tercet", "other")
+    repeats: bool = False  # Whether it runs in each round, or once.
+
+
+WITH_KAFKA = ("tercet", "other", "kafka")
+SCENARIOS = {
+    "group-join": Scenario("a member joins a group of 50", groups.join, WITH_KAFKA, repeats=True),
+    "group-faults": Scenario("a group through transfers and kills", groups.faults),
+    "flink": Scenario("Flink is killed and restored", flink.restore, WITH_KAFKA),
+}
+# Scenarios come first, because the row `kill` must be last.
+NAMES = [*SCENARIOS, *ROWS]
+
+
+@dataclass
 class Result:
     row: str
     client: str
@@ -100,15 +131,6 @@ class Client(Process):
     def begin(self, cluster: Cluster, topics: list[str], seconds: float, load: str) -> None:
         print(cluster.brokers, ",".join(topics), seconds, load, file=self.stdin, flush=True)
         self.line(seconds)
-
-    def line(self, seconds: float) -> str:
-        assert self.stdout
-        signal.alarm(int(seconds) + TIMEOUT)
-        line = self.stdout.readline()
-        signal.alarm(0)
-        if not line:
-            raise RuntimeError("the client has failed")
-        return line
 
 
 @dataclass
@@ -203,16 +225,20 @@ def main() -> None:
     options = parse_options()
     for ending in ENDINGS:
         signal.signal(ending, interrupt)
-    if not any(options.jars.glob("slf4j-simple-*")):
-        fetch = ["dependency:copy-dependencies", f"-DoutputDirectory={options.jars}"]
-        check_call(["mvn", "-q", "-B", "-f", str(HERE / "pom.xml"), *fetch], stdout=sys.stderr)
+    fetch_jars(options.jars, HERE / "pom.xml")
     report = describe(options)
     results: list[Result] = []
     with ExitStack() as stack:
         try:
             clusters, clients = start(options, stack)
-            for name in (name for name in ROWS if name in options.rows):
-                results += compare(name, clusters, clients, options)
+            for name in (name for name in NAMES if name in options.rows):
+                for cluster in clusters.values():
+                    if cluster.topics:
+                        cluster.clear()
+                if name in SCENARIOS:
+                    results += play(name, clusters, options)
+                else:
+                    results += compare(name, clusters, clients, options)
                 if options.json:
                     report["results"] = [asdict(result) for result in results]
                     options.json.write_text(json.dumps(report, indent=2) + "\n")
@@ -220,8 +246,10 @@ def main() -> None:
             # A second Ctrl-C must not cut the cleaning up short.
             for ending in ENDINGS:
                 signal.signal(ending, signal.SIG_IGN)
-            if results:
-                print_table(results)
+            if loads := [each for each in results if each.row in ROWS]:
+                print_table(loads)
+            if scenarios := [each for each in results if each.row in SCENARIOS]:
+                print_scenarios(scenarios)
 
 
 def parse_options() -> argparse.Namespace:
@@ -235,17 +263,25 @@ def parse_options() -> argparse.Namespace:
     add("--only", nargs="+", choices=SYSTEMS, help="the systems")
     add("--clients", nargs="+", choices=CLIENTS, default=CLIENTS)
     usual = [name for name, row in ROWS.items() if row.usual]
-    add("--rows", nargs="+", choices=ROWS, default=usual, metavar="ROW", help=", ".join(ROWS))
+    add("--rows", nargs="+", choices=NAMES, default=usual, metavar="ROW", help=", ".join(NAMES))
     add("--rounds", type=int, default=3, help="default: %(default)s")
     add("--seconds", type=float, default=3, help="of a turn (default: %(default)s)")
     add("--warm", type=float, default=180, help="most seconds of a warm-up (default: %(default)s)")
+    add("--faults", type=int, default=20, help="of each kind (default: %(default)s)")
+    add("--flink-minutes", type=float, default=30, help="before its kill (default: %(default)s)")
+    add("--down-minutes", type=float, default=12, help="before its restore (default: %(default)s)")
     add("--json", type=path, help="a file for all samples, the machine and the versions")
     add("--dir", type=path, default=".", help="where the nodes write (default: here)")
     add("--jars", type=path, default="~/.cache/kafka-jars", help="default: %(default)s")
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds < 0.1:
         parser.error("a run needs at least one round of 0.1 seconds")
+    if min(options.faults, options.flink_minutes, options.down_minutes) <= 0:
+        parser.error("--faults, --flink-minutes and --down-minutes must be above 0")
     options.only = options.only or [name for name in SYSTEMS if name != "other" or options.other]
+    for name, scenario in SCENARIOS.items():
+        if name in options.rows and not set(scenario.systems) & set(options.only):
+            parser.error(f"{name} runs only on: {', '.join(scenario.systems)}")
     options.programs = {name: vars(options)[name] for name in SYSTEMS[:2] if name in options.only}
     for name, program in options.programs.items():
         if not (program and program.is_file()):
@@ -276,7 +312,8 @@ def describe(options: argparse.Namespace) -> dict[str, object]:
         "system": platform.platform(),
         "file_system": line(1, "df", "--output=fstype", options.dir),
     }
-    settings = {key: vars(options)[key] for key in ("rounds", "seconds", "warm")}
+    keys = ("rounds", "seconds", "warm", "flink_minutes", "down_minutes")
+    settings = {key: vars(options)[key] for key in keys}
     return {"date": time.strftime("%F"), "machine": machine, "versions": versions, **settings}
 
 
@@ -285,8 +322,7 @@ def start(
 ) -> tuple[dict[str, Cluster], dict[str, Client]]:
     temporary = tempfile.TemporaryDirectory(prefix="compare-tercet-", dir=options.dir)
     directory = Path(stack.enter_context(temporary))
-    javac = ["javac", "-Xlint:all,-path", "-proc:none", "-cp", f"{options.jars}/*"]
-    check_call([*javac, "-d", str(directory), str(HERE / "Loads.java")])
+    compile_java(options.jars, directory, *HERE.glob("*.java"))
     jvm = java(options.jars, directory)
     commands = [[*jvm, "-Xms1G", "-Xmx1G", "Loads"], [sys.executable, str(HERE / "librdkafka.py")]]
     clients = {}
@@ -300,6 +336,7 @@ def start(
     clusters.update({name: kafka for name in SYSTEMS[2:] if name in options.only})
     for cluster in dict.fromkeys(clusters.values()):
         stack.callback(cluster.stop)
+        cluster.allows_hour = "flink" in options.rows
         cluster.start()
     return clusters, clients
 
@@ -308,9 +345,6 @@ def compare(
     name: str, clusters: dict[str, Cluster], clients: dict[str, Client], options: argparse.Namespace
 ) -> list[Result]:
     row, results = ROWS[name], []
-    for cluster in clusters.values():
-        if cluster.topics:
-            cluster.clear()
     systems = [system for system in clusters if row.synced or system != "kafka-synced"]
     trials = [Trial(row, system, clusters[system], options.seconds) for system in systems]
     if row.fill:
@@ -329,6 +363,27 @@ def compare(
                 result.samples.append(trial.turn(clients[kind], options.warm))
         results += found
     return results
+
+
+def play(name: str, clusters: dict[str, Cluster], options: argparse.Namespace) -> list[Result]:
+    scenario = SCENARIOS[name]
+    results = [Result(name, "java", system, 0) for system in clusters if system in scenario.systems]
+    for _ in range(options.rounds if scenario.repeats else 1):
+        for result in results:
+            say(f"{name}, {result.system}: running")
+            with ExitStack() as stack:
+                result.samples.append(scenario.run(clusters[result.system], options, stack))
+    return results
+
+
+def print_scenarios(results: list[Result]) -> None:
+    print("\n| scenario | system | figure | median | range |\n| --- | --- | --- | ---: | ---: |")
+    for each in results:
+        for figure in each.samples[0]:
+            values = each.values(figure)
+            spread = f"{number(min(values))}–{number(max(values))}" if len(values) > 1 else ""
+            cells = [SCENARIOS[each.row].title, each.system, figure, number(median(values)), spread]
+            print("|", " | ".join(cells), "|")
 
 
 def print_table(results: list[Result]) -> None:
