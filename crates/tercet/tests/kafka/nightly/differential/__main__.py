@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import functools
+import inspect
 import random
 import re
 import secrets
@@ -15,16 +16,23 @@ import tomllib
 from cluster import Cluster
 from suites import AS_STORED, STABLE_LEADER
 
-from . import seeded, written
+from . import consumer_groups, describing, seeded, topics, transactions, written
 from .answers import Normaliser, differences
 from .apache import apache_kafka
 from .client import Client
-from .wire import common_versions
+from .wire import common_versions, offered_versions
 
 ACCEPTED = tomllib.loads(Path(__file__).with_name("accepted.toml").read_text())
 SETTINGS = AS_STORED | STABLE_LEADER | {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "0ms"}
 # Sequences leave their topics behind, so the brokers are replaced after so many.
 SEQUENCES_PER_START = 300
+# Later versions of this request are for brokers.
+HIGHEST = {"AddPartitionsToTxn": 3}
+HIGHEST_OF_KAFKA_3 = HIGHEST | {"Produce": 11, "Fetch": 17, "ListOffsets": 9, "Metadata": 12}
+HIGHEST_OF_KAFKA_3 |= {"OffsetCommit": 9, "OffsetFetch": 9, "DescribeGroups": 5, "DeleteGroups": 2}
+HIGHEST_OF_KAFKA_3 |= {"EndTxn": 4, "TxnOffsetCommit": 4, "ListTransactions": 1}
+# The sequences of these files, and those called `seed4-NUMBER`, have the versions of Kafka 4.
+FILES_FOR_KAFKA_4 = [consumer_groups, describing, topics, transactions]
 
 
 class Diverged(Exception):
@@ -85,7 +93,13 @@ class Both:
 
 
 def play(name, addresses, ranges, is_control):
-    """A written sequence uses the newest versions, and a seeded one also some older ones."""
+    """A written sequence has the newest versions of its Kafka, a seeded one also older ones."""
+    file = inspect.getmodule(written.SEQUENCES.get(name))
+    is_new = name.startswith("seed4-") or file in FILES_FOR_KAFKA_4
+    highest = HIGHEST if is_new else HIGHEST_OF_KAFKA_3
+    ranges = {
+        api: [it for it in each if it <= highest.get(api, it)] for api, each in ranges.items()
+    }
     versions = {api: each[-1] for api, each in ranges.items()}
     older = {} if name in written.SEQUENCES else seeded.older_versions(name, ranges)
     both = Both(name, addresses, versions | older, is_control)
@@ -107,14 +121,15 @@ def play(name, addresses, ranges, is_control):
 
 @contextlib.contextmanager
 def brokers(args, is_control):
-    """Yields the addresses of the two brokers, and the versions that Kafka and Tercet share."""
+    """Yields the addresses of the two brokers, and the versions that they share."""
     with contextlib.ExitStack() as stack:
         addresses = [stack.enter_context(apache_kafka(12100, args.logs))]
-        cluster = stack.enter_context(Cluster(args.tercet, 12000, args.logs, SETTINGS))
-        addresses.append(cluster.kafka_address(cluster.leader()))
-        ranges = common_versions(*addresses)
         if is_control:
-            addresses[1] = stack.enter_context(apache_kafka(12200, args.logs))
+            addresses.append(stack.enter_context(apache_kafka(12200, args.logs)))
+        else:
+            cluster = stack.enter_context(Cluster(args.tercet, 12000, args.logs, SETTINGS))
+            addresses.append(cluster.kafka_address(cluster.leader()))
+        ranges = common_versions(*addresses)
         for address in addresses:
             Client(
                 address, "", {api: it[-1] for api, it in ranges.items()}, False
@@ -124,9 +139,10 @@ def brokers(args, is_control):
 
 def chosen(args):
     names = [*written.SEQUENCES, *(f"seed-{seed}" for seed in range(args.seeds))]
+    names += [f"seed4-{seed}" for seed in range(args.seeds // 2)]
     if not args.test:
         return names
-    seeds = [text for text in args.test if re.fullmatch(r"seed-\d+", text)]
+    seeds = [text for text in args.test if re.fullmatch(r"seed4?-\d+", text)]
     return [name for name in written.SEQUENCES if any(text in name for text in args.test)] + seeds
 
 
@@ -140,14 +156,18 @@ def main():
     args = parser.parse_args()
     is_control, names = args.part == "differential-control", chosen(args)
     if not names:
-        sys.exit(f"no such sequence: choose seed-NUMBER, or one of {', '.join(written.SEQUENCES)}")
-    counts, seen = Counter(sequences=len(names)), set()
+        sys.exit(
+            f"no such sequence: choose seed[4]-NUMBER, or one of {', '.join(written.SEQUENCES)}"
+        )
+    counts, seen, sent = Counter(sequences=len(names)), set(), set()
     while names:
         with brokers(args, is_control) as (addresses, ranges):
+            offered = offered_versions(addresses[1])
             for _ in range(min(len(names), SEQUENCES_PER_START)):
                 both = play(names.pop(0), addresses, ranges, is_control)
                 counts.update(both.counts)
                 seen |= both.seen
+                sent.update(*(it.sent for it in both.sides[1][0].connections.values()))
                 if both.counts["failed"]:
                     again = [args.part, "--test", both.name, "--program", args.tercet]
                     lines = [*both.lines, f"again: cargo xtask kafka {shlex.join(again)}"]
@@ -160,6 +180,10 @@ def main():
                 if both.counts["stuck"]:
                     break
     if not is_control and not args.test:
+        for api, versions in offered.items():
+            if (api, versions[-1]) not in sent:
+                print(f"FAILED: no sequence sends version {versions[-1]} of the request {api}")
+                counts["failed"] += 1
         for reason, entry in ACCEPTED.items():
             for pattern in entry["shows"]:
                 if (reason, pattern) not in seen:

@@ -7,8 +7,9 @@ from collections import defaultdict
 IGNORED = {"error_message", "batch_index_error_message", "documentation"}
 IGNORED |= {"cluster_id", "brokers", "controller_id", "node_id", "port", "node_endpoints"}
 IGNORED |= {"leader_id", "current_leader", "replica_nodes", "isr_nodes", "replication_factor"}
+IGNORED |= {"host", "log_dir", "total_bytes", "usable_bytes", "partition_size"}
 # The first of these that an element of an array has names it, so the order does not count.
-KEYS = ["name", "topic", "partition_index", "index", "member_id", "transactional_id"]
+KEYS = ["name", "topic", "partition_index", "index", "member_id", "transactional_id", "user"]
 # A broker chooses these, so they are numbered in the order in which they appear.
 CHOSEN = {"topic_id": "topic", "producer_id": "producer", "producer_epoch": "epoch"}
 CHOSEN |= {"member_id": "member", "leader": "member"}

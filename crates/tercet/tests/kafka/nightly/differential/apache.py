@@ -22,7 +22,10 @@ SETTINGS = {
     "controller.quorum.append.linger.ms": 0,
     "group.coordinator.append.linger.ms": 0,
     "group.initial.rebalance.delay.ms": 0,
+    "group.consumer.assignment.interval.ms": 0,
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 200,
     # No answer may depend on a background job, or on a busy machine.
+    "group.consumer.assignor.offload.enable": "false",
     "log.cleaner.enable": "false",
     "log.initial.task.delay.ms": 86_400_000,
     "broker.session.timeout.ms": 600_000,

@@ -4,7 +4,9 @@ import zlib
 
 from kafka.record import MemoryRecords
 from kafka.record.default_records import DefaultRecordBatchBuilder
+from kafka.record.util import calc_crc32c
 
+CHECKSUM = slice(17, 21)
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
@@ -23,6 +25,9 @@ def batch(label, keys, producer, *, codec="none", time=1000, size=200, deltas=No
     builder._last_offset = len(keys) - 1
     builder._num_records += damage == "count"
     data = builder.build()
+    if damage == "header name":
+        data = data.replace("é".encode(), b"\xff\xfe")
+        data[CHECKSUM] = calc_crc32c(data[CHECKSUM.stop :]).to_bytes(4)
     data[-1] ^= damage == "checksum"
     return bytes({"cut": data[:-1], "twice": data * 2}.get(damage, data))
 

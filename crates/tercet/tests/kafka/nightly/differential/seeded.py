@@ -102,10 +102,23 @@ def groups(both, rng):
 def transactions(both, rng):
     by, where = rng.choice("pppqqr"), place(rng)
     commit = {"offset": offset(rng), "by": by, "member": rng.choice([None, None, *MEMBERS])}
+    # These versions add to the transaction by themselves.
+    adds_partition, adds_group = (
+        both.versions["Produce"] >= 12,
+        both.versions["TxnOffsetCommit"] >= 5,
+    )
+
+    def write():
+        if adds_partition or both.add_to_txn(*where, by=by):
+            produce(both, rng, where, by=by)
+
     return [
-        (6, lambda: both.add_to_txn(*where, by=by) and produce(both, rng, where, by=by)),
+        (6, write),
         (1, lambda: produce(both, rng, where, by=by)),
-        (4, lambda: both.add_group_to_txn(by) and both.txn_commit(*where, **commit)),
+        (
+            4,
+            lambda: (adds_group or both.add_group_to_txn(by)) and both.txn_commit(*where, **commit),
+        ),
         (6, lambda: both.end_txn(by, committed=rng.random() < 0.6)),
         (1, lambda: both.init(by, PRODUCERS[by], resume=by == "q")),
         (1, lambda: both.describe_txn(by)),

@@ -1,13 +1,38 @@
-"""Kafka's requests and responses as dictionaries, by the schemas that kafka-python carries."""
+"""Kafka's requests and responses as dictionaries, in the codec of kafka-python."""
 
 import select
 import socket
+import zipfile
+from unittest import mock
 
+import install
 from kafka import errors
-from kafka.protocol import admin, consumer, metadata, producer
+from kafka.protocol import admin, consumer, metadata, producer, sasl
+from kafka.protocol.api_message import ApiMessage
 
-MESSAGES = vars(admin) | vars(consumer) | vars(metadata) | vars(producer)
 TIMEOUT = 30
+# kafka-python lacks these requests, or their newest versions.
+NEWER = ["ApiVersions", "ConsumerGroupDescribe", "ConsumerGroupHeartbeat"]
+NEWER += ["DeleteGroups", "TxnOffsetCommit"]
+
+
+def from_jar(name):
+    """Makes the class of a message from the schema that Kafka carries."""
+    (jar,) = install.apache_kafka().glob("kafka-clients-*.jar")
+    schema = zipfile.Path(jar, f"common/message/{name}.json").read_text()
+    with mock.patch("importlib.resources.read_text", return_value=schema):
+        return type(ApiMessage)(name, (ApiMessage,), {})
+
+
+MESSAGES = vars(admin) | vars(consumer) | vars(metadata) | vars(producer) | vars(sasl)
+MESSAGES |= {api + it: from_jar(api + it) for api in NEWER for it in ["Request", "Response"]}
+# Its header has no tagged fields in any version.
+MESSAGES["ApiVersionsResponse"].parse_header = metadata.ApiVersionsResponse.parse_header
+APIS = {
+    it.API_KEY: name.removesuffix("Request")
+    for name, it in MESSAGES.items()
+    if name.endswith("Request") and hasattr(it, "API_KEY")
+}
 
 
 def build(struct, fields, version, known):
@@ -20,6 +45,8 @@ def build(struct, fields, version, known):
         known.add(name)
         if field.is_struct_array() and (elements := fields.get(name, [{}])) is not None:
             values[name] = [build(field.data_class, fields | it, None, known) for it in elements]
+        elif field.is_struct() and fields.get(name):
+            values[name] = build(field.data_class, fields[name], None, known)
         elif name in fields:
             values[name] = fields[name]
     return struct(version=version, **values)
@@ -60,7 +87,7 @@ class Connection:
     """Has one request in flight at most, and connects when it must."""
 
     def __init__(self, address):
-        self.address, self.socket = address, None
+        self.address, self.socket, self.sent = address, None, set()
 
     def close(self):
         if self.socket:
@@ -75,6 +102,7 @@ class Connection:
         self.response = MESSAGES[f"{api}Response"][version]
         self.socket = self.socket or socket.create_connection(self.address.split(":"), TIMEOUT)
         self.socket.sendall(request.encode(header=True, framed=True))
+        self.sent.add((api, version))
         return self
 
     def has_response(self):
@@ -92,17 +120,21 @@ class Connection:
         return plain(self.response.decode(frame, header=True).to_dict(json=False))
 
 
-def common_versions(*addresses):
-    """Returns the versions of each request that these brokers and kafka-python all have."""
-    requests = {it.API_KEY: it for name, it in MESSAGES.items() if name.endswith("Request")}
-    ranges = {key: [it.valid_versions] for key, it in requests.items()}
-    for address in addresses:
-        for it in Connection(address).send("ApiVersions", 0, {}).receive()["api_keys"]:
-            ranges.get(it["api_key"], []).append((it["min_version"], it["max_version"]))
+def offered_versions(address):
+    """Returns the versions of each request of a broker. One without a schema goes by its key."""
     return {
-        requests[key].name.removesuffix("Request"): range(
-            max(low for low, _ in each), min(high for _, high in each) + 1
-        )
-        for key, each in ranges.items()
-        if len(each) > len(addresses)
+        APIS.get(it["api_key"], it["api_key"]): range(it["min_version"], it["max_version"] + 1)
+        for it in Connection(address).send("ApiVersions", 0, {}).receive()["api_keys"]
     }
+
+
+def common_versions(*addresses):
+    """Returns the versions of each request that these brokers and the schemas all have."""
+    offers, common = [offered_versions(it) for it in addresses], {}
+    for api in APIS.values():
+        low, high = MESSAGES[f"{api}Request"].valid_versions
+        if all(api in it for it in offers):
+            common[api] = sorted(
+                set(range(low, high + 1)).intersection(*(it[api] for it in offers))
+            )
+    return common

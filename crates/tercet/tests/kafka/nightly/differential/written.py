@@ -1,4 +1,4 @@
-"""Written sequences. Each begins without topics, groups or producers."""
+"""Written sequences in the versions of Kafka 3.9. Each begins without topics, groups or producers."""
 
 from .records import CODECS
 from .seeded import CONFIGS, EXTREMES
