@@ -131,6 +131,7 @@ class Machine:
     def start(self, command, outside=(), **options):
         """Starts a container, through the command `outside`. `pid` is its first process."""
         file = Path(f"{self.root}.pid")
+        file.unlink(missing_ok=True)
         first = f"read pid rest </proc/self/stat; echo $pid >{shlex.quote(str(file))}"
         contained = self.contain(command, first=first, **options)
         self.process = self.test.spawn(self.name, *outside, *contained)
