@@ -24,7 +24,7 @@ import { ofStream } from './place.js'
  *   compacted_seq?: number, aborted_seq?: number,
  * }} Page
  */
-/** @typedef {{id: string, instance?: string | null, client_id: string, host: string, topics: string[], streams: string[]}} Member */
+/** @typedef {{id: string, instance?: string | null, client_id: string, host: string, topics: string[], streams: string[], group_protocol?: string, epoch?: number | null, pattern?: string | null}} Member */
 /**
  * Where nothing is committed, `next_seq` and `lag` are absent.
  * @typedef {{
@@ -36,7 +36,7 @@ import { ofStream } from './place.js'
  * A group that is not of `kafka` is a consumer of the other APIs.
  * @typedef {{
  *   name: string, kafka: boolean, state: string, protocol?: string | null, generation?: number | null, lag: number,
- *   idle_ms?: number | null, members: Member[], offsets: Offset[],
+ *   group_protocol?: string, idle_ms?: number | null, members: Member[], offsets: Offset[],
  * }} Group
  */
 /** An answer `isOld` if it comes from a release without topics and groups. */

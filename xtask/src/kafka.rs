@@ -8,7 +8,7 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
-use crate::{cargo, dist, e2e_command, exists, program, release, skipped, step};
+use crate::{dist, e2e_command, exists, program, release, skipped, step};
 
 const TOOLS: &str = "target/kafka-clients";
 const HARNESS: &str = "crates/tercet/tests/kafka/nightly/run.py";
@@ -182,7 +182,7 @@ fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
         let mut harness = Command::new("python3");
         harness.env("PYTHONDONTWRITEBYTECODE", "1").arg(HARNESS).arg(tercet);
         if parts.iter().copied().any(Part::builds_release) {
-            harness.env("TERCET_RELEASE", old_program()?);
+            harness.env("TERCET_RELEASE", release::program(BEFORE_KAFKA_4)?);
         }
         harness.args(parts.into_iter().map(Part::name)).arg(format!("--jobs={}", args.jobs));
         harness.args(args.test.iter().map(|text| format!("--test={text}")));
@@ -190,13 +190,6 @@ fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
         step("suites and programs of Kafka", &mut harness)?;
     }
     clients.map(|()| not_run)
-}
-
-fn old_program() -> anyhow::Result<PathBuf> {
-    let source = release::source(BEFORE_KAFKA_4)?;
-    let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
-    step("0.3.0", build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
-    Ok(source.join("target/release/tercet"))
 }
 
 fn clients() -> anyhow::Result<()> {

@@ -35,7 +35,7 @@ pub(crate) fn source(release: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Builds the program of a release, and returns its path.
-fn program(release: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn program(release: &str) -> anyhow::Result<PathBuf> {
     let source = source(release)?;
     let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
     step(release, build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;

@@ -31,6 +31,8 @@ impl Resource {
     pub const TOPIC: i8 = 2;
     /// The kind of a node.
     pub const BROKER: i8 = 4;
+    /// The kind of a group.
+    pub const GROUP: i8 = 32;
 
     pub(crate) fn decode(r: &mut Reader) -> Option<Self> {
         Some(Self { kind: r.i8()?, name: r.string()? })
@@ -84,6 +86,8 @@ pub enum Source {
     Node = 4,
     /// Nobody has set it.
     Default = 5,
+    /// It was set for the group.
+    Group = 8,
 }
 
 /// The type of the value of a setting.

@@ -23,7 +23,13 @@ impl Operations {
     pub const ALTER_CONFIGS: Self = Self(1 << 11);
     pub const IDEMPOTENT_WRITE: Self = Self(1 << 12);
     /// All that can be done with a group.
-    pub const OF_GROUP: Self = Self(Self::READ.0 | Self::DELETE.0 | Self::DESCRIBE.0);
+    pub const OF_GROUP: Self = Self(
+        Self::READ.0
+            | Self::DELETE.0
+            | Self::DESCRIBE.0
+            | Self::DESCRIBE_CONFIGS.0
+            | Self::ALTER_CONFIGS.0,
+    );
 }
 
 impl std::ops::BitOr for Operations {

@@ -52,6 +52,7 @@ pub enum Code {
     InvalidProducerIdMapping = 49,
     InvalidTransactionTimeout = 50,
     TransactionalIdAuthorizationFailed = 53,
+    SecurityDisabled = 54,
     OperationNotAttempted = 55,
     KafkaStorageError = 56,
     SaslAuthenticationFailed = 58,
@@ -70,10 +71,17 @@ pub enum Code {
     InvalidRecord = 87,
     UnstableOffsetCommit = 88,
     ProducerFenced = 90,
+    ResourceNotFound = 91,
     UnknownTopicId = 100,
     TransactionalIdNotFound = 105,
+    FencedMemberEpoch = 110,
+    UnreleasedInstanceId = 111,
+    UnsupportedAssignor = 112,
+    StaleMemberEpoch = 113,
     MismatchedEndpointType = 114,
     UnsupportedEndpointType = 115,
+    InvalidRegularExpression = 128,
+    RebootstrapRequired = 129,
 }
 
 /// A code with a sentence for people. Only some responses have room for the sentence.

@@ -29,7 +29,8 @@ const FORBIDDEN: [Code; 3] = [
 ];
 
 /// Codes, each with the one that says the same in another request.
-const EQUIVALENT: [(Code, Code); 6] = [
+const EQUIVALENT: [(Code, Code); 7] = [
+    (Code::StaleMemberEpoch, Code::IllegalGeneration),
     (Code::ProducerFenced, Code::InvalidProducerEpoch),
     (Code::NotLeaderOrFollower, Code::NotCoordinator),
     (Code::InvalidTopic, Code::UnknownTopicOrPartition),
@@ -52,6 +53,8 @@ impl Api {
                     | (Code::KafkaStorageError, Self::Fetch, ..6)
                     | (Code::ProducerFenced, Self::InitProducerId, ..4)
                     | (Code::ProducerFenced, _, ..2)
+                    | (Code::StaleMemberEpoch, Self::OffsetCommit, ..9)
+                    | (Code::StaleMemberEpoch, Self::TxnOffsetCommit, ..6)
             )
         };
         let equivalent = EQUIVALENT.into_iter().filter(|it| it.0 == code).map(|it| it.1);

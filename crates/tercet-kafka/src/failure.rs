@@ -123,7 +123,10 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         | StreamRefusal::NotIdle => Code::NotLeaderOrFollower,
         StreamRefusal::Transaction(why) => match why {
             TransactionRefusal::UnknownId => Code::InvalidProducerIdMapping,
-            TransactionRefusal::Fenced(_) => Code::ProducerFenced,
+            // Flink repeats its last commit at a restore. After any other code it would restart for ever.
+            TransactionRefusal::UnknownOutcome | TransactionRefusal::Fenced(_) => {
+                Code::ProducerFenced
+            }
             TransactionRefusal::NotOpen | TransactionRefusal::Ended => Code::InvalidTxnState,
             TransactionRefusal::OldConnection => OLD_CONNECTION,
             TransactionRefusal::Timeout => Code::InvalidTransactionTimeout,

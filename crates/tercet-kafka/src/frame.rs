@@ -81,22 +81,15 @@ impl Response {
     /// Returns the same frame in pieces, which share the memory of large batches.
     pub fn encode_in_pieces(&self, to: &Header) -> Vec<Bytes> {
         let Header { api, version, correlation_id, .. } = *to;
-        let is_flexible = api.is_flexible(version);
-        let mut w = Writer {
-            api,
-            version,
-            is_flexible,
-            out: Vec::with_capacity(128),
-            shared: Vec::new(),
-            message_bytes: 0,
-        };
+        let mut w = Writer::new(api, version, api.is_flexible(version));
         w.i32(0).i32(correlation_id);
-        // A client reads this header before it knows which versions the node has.
-        if api != Api::ApiVersions {
+        // A client reads this header before it knows which versions the node has. The body has its own tagged fields.
+        if api == Api::ApiVersions {
+            self.encode_body(&mut w);
+        } else {
+            self.encode_body(w.tags());
             w.tags();
         }
-        self.encode_body(&mut w);
-        w.tags();
         w.finish()
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use crate::requests::consumer_group_describe::{ConsumerDescription, ConsumerGroupDescription};
+pub use crate::requests::consumer_group_heartbeat::{Assigned, ConsumerHeartbeat};
 pub use crate::requests::describe_groups::{Description, MemberDescription};
 pub use crate::requests::join_group::{Join, Joined, NotJoined};
 pub use crate::requests::list_groups::{Filter, Listed};
@@ -17,6 +19,13 @@ pub const CONSUMER: &str = "consumer";
 /// The session timeouts that a member may choose.
 pub const SESSION_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_mins(30);
+
+/// The settings of a group that the consumer protocol obeys, with their defaults.
+pub const SESSION_TIMEOUT: (&str, Duration) =
+    ("consumer.session.timeout.ms", Duration::from_secs(45));
+/// See [`SESSION_TIMEOUT`].
+pub const HEARTBEAT_INTERVAL: (&str, Duration) =
+    ("consumer.heartbeat.interval.ms", Duration::from_secs(5));
 
 /// The names of a member.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -43,7 +52,7 @@ impl MemberId {
 pub struct Membership {
     /// The group.
     pub group: String,
-    /// The generation, or -1 in a commit of a client that is no member.
+    /// The generation or the member epoch, or -1 in a commit of a client that is no member.
     pub generation: i32,
     /// The member.
     pub member: MemberId,
@@ -61,12 +70,8 @@ pub(crate) fn named_bytes(r: &mut Reader) -> Option<Vec<(String, Bytes)>> {
     r.structs(|r| Some((r.string()?, Bytes::copy_from_slice(&r.bytes()?))))
 }
 
-/// Returns the partitions in the assignment of a consumer, or none if the bytes are something else.
-pub fn assigned(assignment: Bytes) -> Vec<(String, Vec<i32>)> {
-    let topic = |r: &mut Reader| Some((r.string()?, r.array(Reader::i32)?));
-    let r = &mut Reader::new(assignment);
-    r.i16().and_then(|_version| r.array(topic)).unwrap_or_default()
-}
+/// Numbers of partitions, by the id that partition 0 of their topic has as a stream.
+pub type Partitions = Vec<(u64, Vec<i32>)>;
 
 /// The offset of a group in a partition.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

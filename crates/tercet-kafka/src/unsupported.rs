@@ -32,8 +32,8 @@ mod tests {
     fn a_request_is_named_with_the_next_step() {
         for (key, version, name, step) in [
             (27, 0, "WriteTxnMarkers", "tercet transactions"),
-            (30, 1, "CreateAcls", "tercet token"),
-            (68, 0, "ConsumerGroupHeartbeat", "group.protocol=classic"),
+            (38, 1, "CreateDelegationToken", "tercet token"),
+            (88, 0, "StreamsGroupHeartbeat", "group.protocol=classic"),
             (1, 0, "version 0 of Fetch", "a newer version"),
             (3, 99, "version 99 of Metadata", "an older version"),
             (-1, 0, "key -1", "kafka.md"),

@@ -1,7 +1,7 @@
 //! The primitive types: big-endian integers, strings, bytes and arrays.
 //!
 //! From some version on, each message has the flexible encoding (KIP-482). There a length is a varint of the
-//! length plus one, and each structure ends with tagged fields. These are skipped, and none is written.
+//! length plus one, and each structure ends with tagged fields. Those of a request are skipped.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
@@ -40,6 +40,12 @@ pub enum Topic {
     Name(String),
     /// By its id.
     Id(TopicId),
+}
+
+impl From<&str> for Topic {
+    fn from(name: &str) -> Self {
+        Self::Name(name.to_owned())
+    }
 }
 
 /// Takes values from a request. Each method returns `None` if the bytes are not such a value.
@@ -188,6 +194,23 @@ impl Reader {
         self.structs(|r| Some((r.string()?, r.partitions(fields)?)))
     }
 
+    /// Takes the name of a topic, or from a version on its id.
+    pub(crate) fn topic(&mut self, id_since: i16) -> Option<Topic> {
+        if self.version >= id_since {
+            self.topic_id().map(Topic::Id)
+        } else {
+            self.string().map(Topic::Name)
+        }
+    }
+
+    pub(crate) fn topics_or_ids<T>(
+        &mut self,
+        id_since: i16,
+        fields: fn(&mut Self) -> Option<T>,
+    ) -> Option<Topics<T, Topic>> {
+        self.structs(|r| Some((r.topic(id_since)?, r.partitions(fields)?)))
+    }
+
     /// Takes topics with the bare numbers of partitions. Null stands for all.
     pub(crate) fn selection(&mut self) -> Option<Option<Topics<()>>> {
         self.nullable_structs(|r| Some((r.string()?, r.array(|r| Some((r.i32()?, ())))?)))
@@ -208,6 +231,17 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
+    pub(crate) fn new(api: Api, version: i16, is_flexible: bool) -> Self {
+        Self {
+            api,
+            version,
+            is_flexible,
+            out: Vec::with_capacity(128),
+            shared: Vec::new(),
+            message_bytes: 0,
+        }
+    }
+
     pub(crate) fn i8(&mut self, value: i8) -> &mut Self {
         self.out.put_i8(value);
         self
@@ -242,7 +276,10 @@ impl Writer {
         if !self.is_flexible {
             return self.i32(count.map_or(-1, length));
         }
-        let mut rest = count.map_or(0, |count| count + 1);
+        self.varint(count.map_or(0, |count| count + 1))
+    }
+
+    fn varint(&mut self, mut rest: usize) -> &mut Self {
         while rest >= 0x80 {
             self.out.put_u8(rest.to_le_bytes()[0] | 0x80);
             rest >>= 7;
@@ -254,6 +291,34 @@ impl Writer {
     /// Ends a structure.
     pub(crate) fn tags(&mut self) -> &mut Self {
         if self.is_flexible { self.i8(0) } else { self }
+    }
+
+    /// Appends a tagged field.
+    pub(crate) fn tagged(
+        &mut self,
+        tag: usize,
+        put: impl FnOnce(&mut Self) -> &mut Self,
+    ) -> &mut Self {
+        let mut field = Self::new(self.api, self.version, true);
+        put(&mut field);
+        self.varint(tag).varint(field.out.len()).out.put_slice(&field.out);
+        self
+    }
+
+    /// Appends a structure that may be null.
+    pub(crate) fn nullable_struct<T>(
+        &mut self,
+        value: Option<T>,
+        put: impl FnOnce(&mut Self, T) -> &mut Self,
+    ) -> &mut Self {
+        match value {
+            Some(value) => put(self.i8(1), value).tags(),
+            None => self.i8(-1),
+        }
+    }
+
+    pub(crate) fn numbers(&mut self, numbers: &[i32]) -> &mut Self {
+        self.array(numbers, |w, number| w.i32(*number))
     }
 
     /// Appends an offset or a time, or -1 for none.
@@ -385,6 +450,21 @@ impl Writer {
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
     ) -> &mut Self {
         self.structs(topics, |w, (name, partitions)| w.string(name).partitions(partitions, &put))
+    }
+
+    /// Does the same for topics that are named as in the request.
+    pub(crate) fn topics_or_ids<T>(
+        &mut self,
+        topics: &[(Topic, Vec<(i32, T)>)],
+        put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
+    ) -> &mut Self {
+        self.structs(topics, |w, (topic, partitions)| {
+            let w = match topic {
+                Topic::Name(name) => w.string(name),
+                Topic::Id(id) => w.topic_id(*id),
+            };
+            w.partitions(partitions, &put)
+        })
     }
 }
 

@@ -88,12 +88,12 @@ impl Submitted {
         Appended::from_results(&self.results).expect("the request appends")
     }
 
-    /// Returns the instance that a [`TransactionStep::Init`](crate::TransactionStep::Init) has made.
+    /// Returns the instance that a [`TransactionStep::Init`](crate::TransactionStep::Init) or an `EndEpoch` has made.
     ///
     /// # Panics
     /// May panic for another request.
     pub fn instance(&self) -> ProducerEpoch {
-        ProducerEpoch::from_results(&self.results).expect("the request initialises a producer")
+        ProducerEpoch::from_results(&self.results).expect("the request raises an epoch")
     }
 
     /// Returns the id of the stream that the first operation has created, configured or deleted.

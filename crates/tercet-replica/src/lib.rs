@@ -91,17 +91,18 @@ pub use tercet_streams::{
     Action, Appended, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, Compaction,
     CompactionInfo, Connection, ConsumerInfo, ConsumerName, DEFAULT_STREAM, EncodedRecords,
     Encoder, Ends, EntryEffects, FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo,
-    Header, Headers, InconsistentEntry, Isolation, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, Needs,
-    NewRecord, OPERATIONS_MAX, Obstacle, OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo,
-    PassReport, PendingOffset, PendingOffsets, PendingRecords, Position, ProducerEpoch, ReadError,
-    ReadPlan, Reading, RecordBatch, RecordPage, RecordsError, Retention, Room, Sequence,
-    SettingChanges, Start, StoredBatch, StreamError, StreamInfo, StreamLoss, StreamRecord,
-    StreamRefusal, TRANSACTION_TIMEOUT_MAX, Table, TopicInfo, Touched, TransactionInfo,
-    TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep, TrimTo, Undecoded,
-    Unsupported, batches_of, copied_values, offset_of_seq, remove_files as remove_stream_caches,
-    seq_of_offset,
+    GroupKind, Header, Headers, InconsistentEntry, Isolation, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name,
+    Needs, NewRecord, OPERATIONS_MAX, Obstacle, OffsetInfo, Operation, PARTITIONS_MAX,
+    PARTITIONS_MAX_V4, PartitionInfo, PassReport, PendingOffset, PendingOffsets, PendingRecords,
+    Position, ProducerEpoch, ReadError, ReadPlan, Reading, RecordBatch, RecordPage, RecordsError,
+    Retention, Room, Sequence, SettingChanges, Start, StoredBatch, StreamError, StreamInfo,
+    StreamLoss, StreamRecord, StreamRefusal, TRANSACTION_TIMEOUT_MAX, Table, TopicInfo, Touched,
+    TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
+    TrimTo, Undecoded, Unsupported, batches_of, copied_values, offset_of_seq,
+    remove_files as remove_stream_caches, seq_of_offset,
 };
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{
-    Upgrade, UpgradeError, VERSION_GROUPS, VERSION_MAX, VERSION_MIN, VERSION_STREAMS, Versions,
+    Upgrade, UpgradeError, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_MAX, VERSION_MIN,
+    VERSION_STREAMS, Versions,
 };

@@ -19,8 +19,10 @@ pub const VERSION_MIN: u32 = 1;
 pub const VERSION_STREAMS: u32 = 3;
 /// The first version that stores the groups of Kafka's clients, and the settings of their topics.
 pub const VERSION_GROUPS: u32 = 4;
+/// The first version with the consumer groups and the transactions of Kafka 4, and with 1,000 partitions.
+pub const VERSION_KAFKA_4: u32 = 5;
 /// The newest version that this program speaks. docs/operate/upgrading.md lists what each one adds.
-pub const VERSION_MAX: u32 = 4;
+pub const VERSION_MAX: u32 = 5;
 
 /// A member's announcement counts for this long. A paused process still has its connections.
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(2);

@@ -282,6 +282,7 @@ fn local(node: u8) -> Local {
         version: tercet_replica::VERSION_MIN.into(),
         client_address: format!("h{node}:8"),
         kafka: crate::config::KafkaAddresses {
+            shared: Vec::new(),
             first: format!("h{node}:9"),
             named: [("host".to_owned(), format!("localhost:{node}"))].into(),
         },

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_kafka::coordinator::{
-    Coordinator, Leadership, Loaded, Output, Phase, Profile, Rights, Snapshot, Stored, TICK,
+    Assignment, Coordinator, Epochs, Leadership, Loaded, Output, Owner, Phase, Profile, Rights,
+    Slot, Snapshot, Stored, TICK,
 };
 
 use super::{KIB, MIB, no_words};
@@ -58,6 +59,7 @@ fn run(input: &[u8]) {
 fn seeds() -> Vec<Vec<u8>> {
     let member = |id: &str, instance: Option<&str>, ticks: u32| {
         let profile = Profile {
+            options: Default::default(),
             instance: instance.map(str::to_owned),
             client_id: "client".to_owned(),
             host: "/::1".to_owned(),
@@ -72,7 +74,21 @@ fn seeds() -> Vec<Vec<u8>> {
     let seed = |phase| {
         let members = vec![member("a", None, 2), member("b", Some("one"), 8)];
         let (protocol, leader) = ("range".to_owned(), "a".to_owned());
-        Snapshot { cluster_generation: 1, phase, protocol, leader, members }.encode().to_vec()
+        let (epochs, assignment) = Default::default();
+        Snapshot { cluster_generation: 1, phase, protocol, leader, members, epochs, assignment }
     };
-    [Phase::Preparing, Phase::Completing, Phase::Stable].map(seed).into()
+    let mut mixed = seed(Phase::Reconciling);
+    mixed.members[0].1.protocols.clear();
+    mixed.members[0].1.options.pattern = Some(r"\Qo\E.*".to_owned());
+    mixed.epochs = [("a", 0), ("b", 1)]
+        .map(|(id, number)| (id.to_owned(), Epochs { number, ..Epochs::default() }))
+        .into();
+    let slot =
+        Slot { target: Some(0), owner: Some(Owner { member: 1, since: 0, is_revoking: true }) };
+    mixed.assignment = Some(Assignment {
+        epoch: 1,
+        topics: [(7, ("orders".parse().expect("it is a name"), vec![slot]))].into(),
+    });
+    let classic = [Phase::Preparing, Phase::Completing, Phase::Stable].map(seed);
+    classic.iter().chain([&mixed]).map(|snapshot| snapshot.encode().to_vec()).collect()
 }

@@ -1,7 +1,7 @@
 //! The requests of Kafka's clients, and the batches in them.
 
 use bytes::Bytes;
-use tercet_kafka::groups::assigned;
+use tercet_kafka::embedded::{assigned, owned};
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
 use tercet_replica::{Header, NewRecord, StreamRecord};
 use tercet_streams::format::kafka::{Head, Record};
@@ -31,6 +31,7 @@ fn run(input: &[u8]) {
     assert!(partitions.iter().map(|it| it.0.len() + 4 * it.1.len()).sum::<usize>() <= input.len());
     let Ok((_, request)) = decode(Bytes::copy_from_slice(input)) else { return };
     if let Request::JoinGroup(join) = &request {
+        join.protocols.iter().for_each(|(_, subscription)| drop(owned(subscription.clone())));
         assert!(join.topics().is_sorted());
     }
     if let Request::Produce(produce) = request {

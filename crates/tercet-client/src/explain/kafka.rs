@@ -19,6 +19,10 @@ fn address_of<'a>(status: &'a StatusResponse, listener: &str) -> Option<&'a str>
     status.kafka_listeners.iter().find(|it| it.name == listener).map(|it| it.address.as_str())
 }
 
+fn is_shared(status: &StatusResponse, address: &str) -> bool {
+    status.kafka_shared_addresses.iter().any(|shared| shared == address)
+}
+
 /// A mistake in a node's configuration because of which clients cannot reach it.
 struct Fault {
     what: String,
@@ -42,16 +46,22 @@ impl Cluster<'_> {
         self.brokers().next()?;
         let address = &status.kafka_address;
         let twin = self.brokers().find(|it| it.node < status.node && it.kafka_address == *address);
-        match twin {
+        match twin.filter(|_| !is_shared(status, address)) {
             _ if address.is_empty() => Some(("has no Kafka address".to_owned(), "--kafka-listen")),
             Some(twin) => Some((
                 format!("has the Kafka address of n{}, {address}", twin.node),
-                "--kafka-advertise",
+                "--kafka-advertise (behind a proxy, --kafka-shared)",
             )),
-            None if is_loopback(address) && !is_loopback(&status.peer_address) => Some((
-                format!("has the Kafka address {address}, which only its machine reaches"),
-                "--kafka-listen",
-            )),
+            // A proxy may run beside each client.
+            None if is_loopback(address)
+                && !is_shared(status, address)
+                && !is_loopback(&status.peer_address) =>
+            {
+                Some((
+                    format!("has the Kafka address {address}, which only its machine reaches"),
+                    "--kafka-listen",
+                ))
+            }
             None => None,
         }
     }
@@ -66,7 +76,8 @@ impl Cluster<'_> {
                 let other = self.brokers().find(|it| address_of(it, name).is_some())?.node;
                 return Some(format!("lacks the Kafka listener {name}, which n{other} has"));
             };
-            let mut earlier = self.brokers().filter(|it| it.node < status.node);
+            let mut earlier =
+                self.brokers().filter(|it| it.node < status.node && !is_shared(status, address));
             let twin = earlier.find(|it| address_of(it, name) == Some(address))?.node;
             Some(format!("has the address of n{twin} for the Kafka listener {name}, {address}"))
         })
@@ -107,6 +118,13 @@ impl Cluster<'_> {
                 let slot = status.node;
                 format!("n{slot} {what}. {whom} stop while it leads: set {flag} there.")
             }));
+        }
+        for status in self.brokers() {
+            let others = self
+                .brokers()
+                .flat_map(|other| other.kafka_shared_addresses.iter().map(|it| (other.node, it)));
+            cautions.extend(others.filter(|(_, address)| !is_shared(status, address)).take(1).map(|(other, address)| {
+format!("n{} does not declare the Kafka address {address} as shared, and n{other} does: configure them alike.", status.node) }));
         }
         cautions
     }

@@ -299,6 +299,23 @@ fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
 }
 
 #[test]
+fn all_nodes_may_have_one_address_if_all_declare_it() {
+    for (declaring, says) in
+        [(0..3, None), (1..3, Some("n1 does not declare")), (0..0, Some("--kafka-shared"))]
+    {
+        let mut statuses = led(&["voter"; 3]);
+        for (at, status) in statuses.iter_mut().enumerate() {
+            (status.kafka_address, status.cluster_version) = ("proxy:9092".to_owned(), 5);
+            status
+                .kafka_shared_addresses
+                .extend(declaring.contains(&at).then(|| status.kafka_address.clone()));
+        }
+        let found = explain_up(statuses).findings;
+        assert!(says.map_or(found.is_empty(), |says| found[0].contains(says)), "{found:?}");
+    }
+}
+
+#[test]
 fn a_voter_that_lacks_a_listener_of_the_others_is_named() {
     for (addresses, level, says) in [
         (["localhost:1", "localhost:2", "localhost:3"], HEALTHY, None),

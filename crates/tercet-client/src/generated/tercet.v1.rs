@@ -588,7 +588,7 @@ pub struct ChangeStreamRequest {
     /// In the place of a change: begins a pass of the compaction, up to the present end of each partition.
     #[prost(bool, tag = "9")]
     pub compact: bool,
-    /// With `create` or `configure`: the number of partitions, from 1 to 100. None can be removed.
+    /// With `create` or `configure`: the number of partitions, from 1 to 1000. None can be removed.
     #[prost(uint32, optional, tag = "10")]
     pub partitions: ::core::option::Option<u32>,
     #[prost(oneof = "change_stream_request::Change", tags = "2, 3, 4")]
@@ -663,7 +663,7 @@ pub struct GroupInfo {
     #[prost(bool, tag = "2")]
     pub kafka: bool,
     /// Stable, PreparingRebalance, CompletingRebalance or Empty. It is Unknown before version 4 of the cluster,
-    /// and if the members cannot be read.
+    /// and if the members cannot be read. The consumer protocol rebalances in Assigning and Reconciling.
     #[prost(string, tag = "3")]
     pub state: ::prost::alloc::string::String,
     /// The kind of its members, such as "consumer".
@@ -672,6 +672,7 @@ pub struct GroupInfo {
     /// The assignor that its members have chosen, such as "range".
     #[prost(string, tag = "5")]
     pub protocol: ::prost::alloc::string::String,
+    /// With the consumer protocol, this is the group epoch.
     #[prost(int32, tag = "6")]
     pub generation: i32,
     /// The sum of the lags in `offsets`.
@@ -686,6 +687,9 @@ pub struct GroupInfo {
     /// Each partition of each topic in which it has an offset, or to which a member subscribes.
     #[prost(message, repeated, tag = "10")]
     pub offsets: ::prost::alloc::vec::Vec<GroupOffset>,
+    /// "classic" or "consumer", as in Kafka's setting group.protocol. It is empty unless `kafka` is set.
+    #[prost(string, tag = "11")]
+    pub group_protocol: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -706,6 +710,15 @@ pub struct GroupMember {
     /// The streams of the partitions that are assigned to it, such as `orders` and `orders:1`.
     #[prost(string, repeated, tag = "6")]
     pub streams: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "classic" or "consumer". A group has both during a rolling change.
+    #[prost(string, tag = "7")]
+    pub group_protocol: ::prost::alloc::string::String,
+    /// In a group of the consumer protocol: its member epoch.
+    #[prost(int32, optional, tag = "8")]
+    pub epoch: ::core::option::Option<i32>,
+    /// It also subscribes to the topics that match this.
+    #[prost(string, optional, tag = "9")]
+    pub pattern: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A group's place in one partition. Kafka's offsets are these sequence numbers minus 1.
 #[derive(serde::Serialize)]
@@ -1094,6 +1107,9 @@ pub struct StatusResponse {
     /// Not set while the log is plain.
     #[prost(message, optional, tag = "50")]
     pub space: ::core::option::Option<SpaceStatus>,
+    /// Those of its Kafka addresses at which a proxy passes each connection to the leader.
+    #[prost(string, repeated, tag = "51")]
+    pub kafka_shared_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The use of a node's disk, in bytes. Small appends make the live bytes seem more, and the dead ones fewer.
 #[derive(serde::Serialize)]

@@ -78,7 +78,7 @@ pub struct StreamSettings {
     pub retention: v1::Retention,
     /// The compaction.
     pub compaction: Option<v1::Compaction>,
-    /// The number of partitions, from 1 to 100. None can be removed.
+    /// The number of partitions, from 1 to 1000. None can be removed.
     pub partitions: Option<u32>,
 }
 

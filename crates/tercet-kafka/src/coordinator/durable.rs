@@ -10,6 +10,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::consumer::Topics;
 use super::group::{Group, State};
 use super::io::{Answer, Ask, Call, Leadership, Loaded, Output, Permit, Stored, Ticket};
 use super::join::Applicant;
@@ -28,6 +29,11 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The longest name for which it does. That memory is charged to nobody.
 const LINGER_NAME_BYTES: usize = 256;
 
+/// Each step of a member of the consumer protocol stores its whole group. So a group may store 4 MiB a second, and
+/// save up for a quarter of a second.
+const PACE_PER_BYTE: Duration = Duration::from_nanos(238);
+const PACE_BURST: Duration = Duration::from_millis(250);
+
 /// The state that all groups share.
 #[derive(Debug)]
 pub(super) struct Shared<W> {
@@ -35,6 +41,8 @@ pub(super) struct Shared<W> {
     pub(super) now: Duration,
     pub(super) initial_delay: Duration,
     pub(super) memory: Memory,
+    /// `None` until a read barrier of this term has confirmed a catalog.
+    pub(super) topics: Option<Topics>,
     pub(super) outputs: VecDeque<Output<W>>,
     pub(super) last_ticket: u64,
 }
@@ -85,6 +93,9 @@ pub(super) struct Durable<W> {
     committed: u64,
     /// The revision of the latest store.
     sent: u64,
+    /// The fence of that store, and the time at which all stores so far are within the pace.
+    sent_fence: Option<i32>,
+    paced_until: Duration,
     /// The group's [fence](Group::fence), and the revision that has set it.
     fence: (Option<i32>, u64),
     /// The calls that wait for the load, or for the fence to be committed, with their deadlines.
@@ -111,6 +122,8 @@ impl<W> Default for Durable<W> {
             unreadable_since: None,
             committed: 0,
             sent: 0,
+            sent_fence: None,
+            paced_until: Duration::ZERO,
             fence: (None, 0),
             deferred: Vec::new(),
             held: VecDeque::new(),
@@ -139,48 +152,61 @@ impl<W> Durable<W> {
             self.deferred.push((waiter, call, deadline));
             return self.settle(step);
         };
-        let (now, memory) = (step.shared.now, &mut step.shared.memory);
+        let (now, is_consumer) = (step.shared.now, group.state == State::Consumer);
         let Call { rights, in_log, ask, .. } = &call;
         let allowed = match ask {
-            Ask::Commit(of, topic_ids) | Ask::CommitPending(of, topic_ids) => {
+            Ask::Commit(of, partitions) | Ask::CommitPending(of, partitions) => {
                 let is_pending = matches!(ask, Ask::CommitPending(..));
-                group.allow_commit(now, (rights, *in_log), (of, is_pending), topic_ids)
+                group.allow_commit(now, (rights, *in_log), (of, is_pending), partitions)
             }
             Ask::DeleteOffsets(topics) => group.allow_offset_deletion(rights, *in_log, topics),
             Ask::Delete => group.allow_deletion(rights, *in_log),
+            Ask::ConsumerHeartbeat(from) => Err(group
+                .consumer_heartbeat(from, (rights, *in_log), step.shared)
+                .map_or_else(|refusal| refusal, Answer::Assigned)),
+            Ask::DescribeConsumers => Err(group.describe_consumers(rights, *in_log)),
+            Ask::Heartbeat(of) if is_consumer => Err(group
+                .translate_heartbeat(of, step.shared)
+                .map_or_else(Answer::Refused, |()| Answer::Alive)),
+            Ask::Sync(request) if is_consumer => {
+                Err(group.translate_sync(now, request).map_or_else(Answer::Refused, Answer::Synced))
+            }
             Ask::Heartbeat(of) => Err(group.heartbeat(now, of)),
             Ask::Leave(members) => {
                 Err(group.leave(now, members, group.is_open_to(rights, *in_log)))
             }
             Ask::Describe => Err(group.describe(rights, *in_log)),
             Ask::Sync(request) => {
-                group.sync(now, request.clone(), waiter, memory);
+                group.sync(now, request.clone(), waiter, &mut step.shared.memory);
                 return self.settle(step);
             }
             Ask::Join(joiner) => match Applicant::new(joiner.clone(), rights.clone()) {
                 Ok(applicant) => {
-                    group.join(
-                        now,
-                        (applicant, *in_log),
-                        waiter,
-                        (memory, step.shared.initial_delay),
-                    );
+                    group.join((applicant, *in_log), waiter, step.shared);
                     return self.settle(step);
                 }
                 Err(refusal) => Err(refusal),
             },
         };
+        let is_commit = matches!(call.ask, Ask::Commit(..) | Ask::CommitPending(..));
+        // The fence of a consumer group may rise all the time. So its commits follow the last store without waiting.
+        let fence_ahead = self.sent_fence.filter(|_| is_consumer && is_commit);
         match allowed {
             Err(answer) => {
                 group.answers.push((waiter, call.ask.member().map(str::to_owned), answer));
             }
             // The log would refuse the write, because it has another generation.
-            Ok(_) if self.committed < self.fence.1 => self.deferred.push((waiter, call, deadline)),
+            Ok(_) if self.committed < self.fence.1 && fence_ahead.is_none() => {
+                self.deferred.push((waiter, call, deadline));
+            }
             Ok(refused) => {
-                let lingers = matches!(call.ask, Ask::Commit(..) | Ask::CommitPending(..))
-                    && step.name.len() <= LINGER_NAME_BYTES;
+                let lingers = is_commit && step.name.len() <= LINGER_NAME_BYTES;
                 self.lingers_until = if lingers { now + LINGER } else { now };
-                let permit = Permit { term: step.lead.term, generation: self.fence.0, refused };
+                let permit = Permit {
+                    term: step.lead.term,
+                    generation: fence_ahead.or(self.fence.0),
+                    refused,
+                };
                 step.shared.outputs.push_back(Output::Write(waiter, permit));
             }
         }
@@ -207,12 +233,13 @@ impl<W> Durable<W> {
         };
         self.attempts.end(now, ticket, found.is_some());
         let Some((stored, snapshot)) = found else { return };
-        let group = self.group.insert(Group::empty(stored.generation, stored.protocol_type));
+        let group =
+            self.group.insert(Group::empty(stored.generation, stored.kind, stored.protocol_type));
         match snapshot {
             Ok(None) => {}
             Ok(Some(snapshot)) => {
                 group.restore(now, step.name, snapshot, &mut step.shared.memory);
-                self.fence = (group.fence(), 0);
+                (self.fence, self.sent_fence) = ((group.fence(), 0), group.fence());
             }
             Err(why) => {
                 step.shared
@@ -311,15 +338,23 @@ impl<W> Durable<W> {
             if !step.lead.stores_groups {
                 group.check_invariants();
                 (self.committed, self.sent) = (revision, revision);
-            } else if let Some(ticket) = self.attempts.begin(step.shared) {
+            } else if now + PACE_BURST >= self.paced_until
+                && let Some(ticket) = self.attempts.begin(step.shared)
+            {
                 group.check_invariants();
-                self.sent = revision;
+                (self.sent, self.sent_fence) = (revision, self.fence.0);
+                let stored = group.stored(step.lead.cluster_generation);
+                if let (State::Consumer, Some(members)) = (group.state, &stored.members) {
+                    let bytes =
+                        u32::try_from(members.len()).expect("the size of a group is limited");
+                    self.paced_until = self.paced_until.max(now) + PACE_PER_BYTE * bytes;
+                }
                 step.shared.outputs.push_back(Output::Store {
                     ticket,
                     term: step.lead.term,
                     group: name(),
                     owner: group.owner.clone(),
-                    stored: group.stored(step.lead.cluster_generation),
+                    stored,
                     failures: self.attempts.failures,
                 });
             }
@@ -362,7 +397,12 @@ impl Ask {
             }
             Self::Sync(request) => Some(&request.of.member.id),
             Self::Join(joiner) => Some(&joiner.request.member.id),
-            Self::Leave(_) | Self::Describe | Self::DeleteOffsets(_) | Self::Delete => None,
+            Self::ConsumerHeartbeat(from) => Some(&from.request.of.member.id),
+            Self::Leave(_)
+            | Self::Describe
+            | Self::DescribeConsumers
+            | Self::DeleteOffsets(_)
+            | Self::Delete => None,
         }
     }
 }

@@ -10,12 +10,15 @@
 //! ```
 //! The coordinator only gathers the members of each generation. One of them, the group's leader, assigns the
 //! partitions. `join.rs` has the way into a generation, and `offsets.rs` the rules for commits.
+//! That is the classic protocol. In the state `Consumer`, the rules of `consumer/` apply instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tercet_streams::GroupKind;
 
+use super::consumer::{Assignment, Epochs, Target};
 use super::io::{Answer, InLog, Rights, Stored};
 use super::memory::{Charge, Memory};
 use super::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
@@ -37,16 +40,22 @@ pub(super) enum State {
     },
     Completing,
     Stable,
+    /// At least one member speaks the consumer protocol.
+    Consumer,
 }
 
 /// Invariants:
-/// - A group has members unless it is empty, and they all know one protocol.
+/// - A group has members unless it is empty, and the classic ones all know one protocol.
 /// - While it completes a rebalance or is stable, it has no newcomer, and its leader is a member that may read
 ///   the topics of all members.
 #[derive(Debug)]
 pub(super) struct Group<W> {
     pub(super) state: State,
     pub(super) generation: i32,
+    pub(super) kind: GroupKind,
+    /// These two are empty, except in the state `Consumer`.
+    pub(super) assignment: Assignment,
+    pub(super) target: Target,
     pub(super) protocol_type: String,
     pub(super) protocol: String,
     pub(super) leader: String,
@@ -61,7 +70,7 @@ pub(super) struct Group<W> {
     /// not stored: such a client just asks the next leader for another.
     pub(super) pending: BTreeMap<String, (Duration, Charge)>,
     /// The memory of the assignments.
-    assignments: Option<Charge>,
+    pub(super) assignments: Option<Charge>,
     /// It grows with each change that must be stored.
     pub(super) revision: u64,
     /// The answers of the current step, each with the member that it is for.
@@ -80,10 +89,14 @@ pub(super) struct Member<W> {
     pub(super) assignment: Bytes,
     /// When it is removed. While it waits, that holds only for a newcomer.
     pub(super) expires: Duration,
-    /// When it is removed unless it has asked for its assignment.
+    /// When it is removed unless it has asked for its assignment, or has given up the partitions that it must.
     pub(super) sync_deadline: Option<Duration>,
     /// Its request to join while the group prepares, and that for its assignment while the group completes.
     pub(super) waiter: Option<W>,
+    /// It has these from the state `Consumer` on, until the next classic generation.
+    pub(super) epochs: Option<Epochs>,
+    /// Whether it has told this leader that it has exactly its partitions.
+    pub(super) has_confirmed: bool,
 }
 
 pub(super) fn not_authorized() -> Answer {
@@ -92,15 +105,29 @@ pub(super) fn not_authorized() -> Answer {
     ))
 }
 
+pub(super) const OUT_OF_MEMORY: &str =
+    "the members of consumer groups fill their memory, or this client's share of it";
+
 pub(super) fn out_of_memory(code: Code) -> Answer {
-    Answer::Denied(
-        code.because(
-            "the members of consumer groups fill their memory, or this client's share of it",
-        ),
-    )
+    Answer::Denied(code.because(OUT_OF_MEMORY))
 }
 
 impl<W> Member<W> {
+    pub(super) fn new(profile: Profile, charge: Charge, rank: u64, now: Duration) -> Self {
+        Self {
+            expires: now + profile.session_timeout,
+            profile,
+            charge,
+            rank,
+            is_newcomer: false,
+            assignment: Bytes::new(),
+            sync_deadline: None,
+            waiter: None,
+            epochs: None,
+            has_confirmed: false,
+        }
+    }
+
     pub(super) fn named(&self, id: &str) -> MemberId {
         MemberId { id: id.to_owned(), instance: self.profile.instance.clone() }
     }
@@ -113,10 +140,13 @@ impl<W> Member<W> {
 }
 
 impl<W> Group<W> {
-    pub(super) fn empty(generation: i32, protocol_type: String) -> Self {
+    pub(super) fn empty(generation: i32, kind: GroupKind, protocol_type: String) -> Self {
         Self {
             state: State::Empty,
             generation,
+            kind,
+            assignment: Assignment::default(),
+            target: Target::default(),
             protocol_type,
             protocol: String::new(),
             leader: String::new(),
@@ -141,33 +171,36 @@ impl<W> Group<W> {
         memory: &mut Memory,
     ) {
         let texts = name.len() + self.protocol_type.len();
-        let Snapshot { phase, protocol, leader, members, .. } = snapshot;
+        let Snapshot { phase, protocol, leader, members, epochs, assignment, .. } = snapshot;
+        let is_consumer = assignment.is_some();
+        self.kind = if is_consumer { GroupKind::Consumer } else { GroupKind::Classic };
+        (self.assignment, self.target.is_outdated) =
+            (assignment.unwrap_or_default(), phase == Phase::Assigning);
         (self.protocol, self.leader) = (protocol, leader);
-        let assigned = members.iter().map(|(.., assignment)| assignment.len()).sum();
+        let assigned = members.iter().map(|(.., assignment)| assignment.len()).sum::<usize>()
+            + self.assignment.bytes();
         let timeout = members.iter().map(|it| it.1.rebalance_timeout).max().unwrap_or_default();
         for (rank, (id, profile, assignment)) in (0..).zip(members) {
-            if id == self.leader {
+            if id == self.leader || is_consumer && rank == 0 {
                 self.assignments = Some(memory.take_anyway(&profile.rights.name, assigned));
             }
             // A static member may have missed the generation, and then stays until its session ends.
             let must_sync =
                 phase == Phase::Completing && (profile.instance.is_none() || id == self.leader);
+            let charge = memory.take_anyway(&profile.rights.name, texts + profile.bytes(&id));
             let member = Member {
-                charge: memory.take_anyway(&profile.rights.name, texts + profile.bytes(&id)),
-                rank,
-                is_newcomer: false,
                 assignment,
-                expires: now + profile.session_timeout,
                 sync_deadline: must_sync.then_some(now + timeout),
-                waiter: None,
-                profile,
+                epochs: epochs.get(&id).copied(),
+                ..Member::new(profile, charge, rank, now)
             };
             self.insert(id, member);
         }
         self.state = match phase {
             Phase::Preparing => State::Preparing { earliest: None, deadline: now + timeout },
             Phase::Completing => State::Completing,
-            Phase::Stable => State::Stable,
+            Phase::Stable if !is_consumer => State::Stable,
+            Phase::Stable | Phase::Assigning | Phase::Reconciling => State::Consumer,
         };
     }
 
@@ -175,19 +208,31 @@ impl<W> Group<W> {
     pub(super) fn stored(&self, cluster_generation: u64) -> Stored {
         let mut members: Vec<_> = self.members.iter().filter(|(_, it)| !it.is_newcomer).collect();
         members.sort_by_key(|(_, member)| member.rank);
-        let phase = match self.state {
-            State::Empty | State::Preparing { .. } => Phase::Preparing,
-            State::Completing => Phase::Completing,
-            State::Stable => Phase::Stable,
-        };
         let members = (!members.is_empty()).then(|| {
+            let epochs =
+                members.iter().filter_map(|(id, it)| Some(((*id).clone(), it.epochs?))).collect();
+            let assignment = (self.state == State::Consumer).then(|| self.assignment.clone());
             let members = (members.into_iter())
                 .map(|(id, it)| (id.clone(), it.profile.clone(), it.assignment.clone()))
                 .collect();
             let (protocol, leader) = (self.protocol.clone(), self.leader.clone());
-            Snapshot { cluster_generation, phase, protocol, leader, members }.encode()
+            Snapshot {
+                cluster_generation,
+                phase: self.phase(),
+                protocol,
+                leader,
+                members,
+                epochs,
+                assignment,
+            }
+            .encode()
         });
-        Stored { generation: self.generation, protocol_type: self.protocol_type.clone(), members }
+        Stored {
+            generation: self.generation,
+            kind: self.kind,
+            protocol_type: self.protocol_type.clone(),
+            members,
+        }
     }
 
     /// Returns the generation with which the log accepts commits once this group is stored.
@@ -211,21 +256,26 @@ impl<W> Group<W> {
         }
     }
 
-    pub(super) const fn state_name(&self) -> &'static str {
+    fn phase(&self) -> Phase {
         match self.state {
-            State::Empty => "Empty",
-            State::Preparing { .. } => "PreparingRebalance",
-            State::Completing => "CompletingRebalance",
-            State::Stable => "Stable",
+            State::Empty | State::Preparing { .. } => Phase::Preparing,
+            State::Completing => Phase::Completing,
+            State::Stable => Phase::Stable,
+            State::Consumer => self.consumer_phase(),
         }
     }
 
-    pub(super) fn reads(&self, topic: &str) -> bool {
-        self.totals.topics.contains_key(topic)
+    pub(super) fn state_name(&self) -> &'static str {
+        if self.state == State::Empty { "Empty" } else { self.phase().name() }
+    }
+
+    /// Returns the topics that its members name, and those that their patterns match.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
+        self.totals.topics.keys().map(String::as_str).chain(self.assignment.names())
     }
 
     pub(super) fn is_readable_by(&self, rights: &Rights) -> bool {
-        rights.may_read("") || self.totals.topics.keys().all(|topic| rights.may_read(topic))
+        rights.may_read("") || self.topics().all(|topic| rights.may_read(topic))
     }
 
     /// Returns whether a client that is no member may see and change the group.
@@ -258,7 +308,11 @@ impl<W> Group<W> {
     pub(super) fn hear(&mut self, now: Duration, of: &Membership) -> Result<&mut Member<W>, Code> {
         self.check_member(&of.member)?;
         let member = self.members.get_mut(&of.member.id).expect("it was checked");
-        if of.generation != self.generation || member.is_newcomer {
+        if !member.profile.is_classic() {
+            return Err(Code::UnknownMemberId);
+        }
+        let generation = member.epochs.map_or(self.generation, |epochs| epochs.current);
+        if of.generation != generation || member.is_newcomer {
             return Err(Code::IllegalGeneration);
         }
         member.renew(now);
@@ -387,7 +441,8 @@ impl<W> Group<W> {
         if self.is_dead(in_log) {
             return Answer::Described(Description { state: "Dead", ..Description::default() });
         }
-        let protocol = Some(&self.protocol).filter(|_| self.state == State::Stable);
+        let protocol =
+            Some(&self.protocol).filter(|_| matches!(self.state, State::Stable | State::Consumer));
         let member = |(id, member): (&String, &Member<W>)| MemberDescription {
             member: member.named(id),
             client_id: member.profile.client_id.clone(),
@@ -396,11 +451,18 @@ impl<W> Group<W> {
                 .unwrap_or_default(),
             assignment: member.assignment.clone(),
         };
+        let mut members: Vec<_> = self.members.iter().map(member).collect();
+        if self.state == State::Consumer {
+            for (member, translated) in members.iter_mut().zip(self.as_classic()) {
+                (member.subscription, member.assignment) = translated;
+            }
+        }
         Answer::Described(Description {
             state: self.state_name(),
+            kind: self.kind,
             protocol_type: self.protocol_type.clone(),
             protocol: protocol.cloned().unwrap_or_default(),
-            members: self.members.iter().map(member).collect(),
+            members,
             operations: None,
         })
     }
@@ -482,6 +544,8 @@ impl<W> Group<W> {
     pub(super) fn remove(&mut self, now: Duration, id: &str) {
         let member = self.take_out(now, id, Code::UnknownMemberId);
         self.revision += u64::from(!member.is_newcomer);
+        member.epochs.into_iter().for_each(|epochs| self.assignment.remove(epochs.number));
+        self.outdate_target();
         self.rebalance(now);
     }
 

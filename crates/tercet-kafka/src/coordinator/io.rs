@@ -1,11 +1,16 @@
 //! The inputs and the outputs of the coordinator.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tercet_streams::{GroupKind, Name};
 
 use crate::code::{Code, Refusal};
-use crate::groups::{Description, Join, Joined, MemberId, Membership, SyncRequest, Synced};
+use crate::groups::{
+    Assigned, ConsumerGroupDescription, ConsumerHeartbeat, Description, Join, Joined, MemberId,
+    Membership, SyncRequest, Synced,
+};
 
 /// The facts under which this node leads. All groups are forgotten when the term or the generation changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,7 +24,7 @@ pub struct Leadership {
 }
 
 /// The name of a client, and the topics that it may read.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Rights {
     /// The name to which its memory is charged. Anonymous clients have the empty one.
     pub name: String,
@@ -36,6 +41,19 @@ impl Rights {
     /// Returns whether the client may read a topic.
     pub fn may_read(&self, topic: &str) -> bool {
         self.prefixes.iter().any(|prefix| topic.starts_with(prefix))
+    }
+
+    /// Refuses with `code` unless the client may read all these topics.
+    pub(super) fn check<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a String>,
+        code: Code,
+    ) -> Result<(), Refusal> {
+        let Some(topic) = topics.into_iter().find(|topic| !self.may_read(topic)) else {
+            return Ok(());
+        };
+        let topic = &topic[..topic.floor_char_boundary(249)];
+        Err(code.because(format!("this client may not read the topic {topic:?}: see tercet token")))
     }
 }
 
@@ -76,10 +94,14 @@ pub enum Ask {
     Leave(Vec<MemberId>),
     /// Gets [`Answer::Described`].
     Describe,
-    /// Commits offsets on these topics, which have these ids now. Gets [`Output::Write`].
-    Commit(Membership, BTreeMap<String, u64>),
+    /// Gets [`Answer::Assigned`].
+    ConsumerHeartbeat(Heartbeater),
+    /// Gets [`Answer::ConsumersDescribed`].
+    DescribeConsumers,
+    /// Commits offsets. Gets [`Output::Write`].
+    Commit(Membership, Committing),
     /// Does the same in a transaction.
-    CommitPending(Membership, BTreeMap<String, u64>),
+    CommitPending(Membership, Committing),
     /// Deletes the offsets on these topics. Gets [`Output::Write`].
     DeleteOffsets(Vec<String>),
     /// Deletes the group. Gets [`Output::Write`].
@@ -102,6 +124,30 @@ pub struct Joiner {
     pub topic_ids: BTreeMap<String, u64>,
 }
 
+/// A heartbeat of the consumer protocol, with what the server knows about it.
+#[derive(Clone, Debug)]
+pub struct Heartbeater {
+    /// The request.
+    pub request: ConsumerHeartbeat,
+    /// The name that the client has given itself.
+    pub client_id: String,
+    /// The address of the client.
+    pub host: String,
+    /// How long the member may be silent.
+    pub session_timeout: Duration,
+    /// The interval of its heartbeats in a stable group.
+    pub interval: Duration,
+}
+
+/// The partitions of a commit.
+#[derive(Clone, Default, Debug)]
+pub struct Committing {
+    /// The ids that their topics have now.
+    pub topic_ids: BTreeMap<String, u64>,
+    /// Their streams.
+    pub streams: Vec<Name>,
+}
+
 /// The result of a [`Call`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
@@ -117,6 +163,10 @@ pub enum Answer {
     Left(Vec<Code>),
     /// The group.
     Described(Description),
+    /// The epoch and the partitions of a member of the consumer protocol.
+    Assigned(Assigned),
+    /// A group of that protocol.
+    ConsumersDescribed(ConsumerGroupDescription),
     /// A refusal that clients deal with by themselves.
     Refused(Code),
     /// A refusal that a person must act on, so it belongs in the node's log.
@@ -132,6 +182,8 @@ pub struct Ticket(pub(super) u64);
 pub struct Stored {
     /// Its latest generation; 0 before the first.
     pub generation: i32,
+    /// The protocol of its members, or of its last ones.
+    pub kind: GroupKind,
     /// The type of its protocol.
     pub protocol_type: String,
     /// An encoded [`Snapshot`](super::Snapshot), or `None` if it has no members.

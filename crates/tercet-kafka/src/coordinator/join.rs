@@ -5,12 +5,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
+use tercet_streams::GroupKind;
 
+use super::durable::Shared;
 use super::group::{Group, Member, State, not_authorized, out_of_memory};
 use super::io::{Answer, InLog, Joiner, Rights};
 use super::memory::Memory;
-use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, PROTOCOLS_MAX, Profile};
+use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, Options, PROTOCOLS_MAX, Profile};
 use crate::code::Code;
 use crate::groups::{Join, Joined, MemberId, SESSION_TIMEOUTS};
 
@@ -54,11 +55,7 @@ impl Applicant {
         if protocol_type.is_empty() || !(1..=PROTOCOLS_MAX).contains(&protocols.len()) {
             return Err(Answer::Refused(Code::InconsistentGroupProtocol));
         }
-        if let Some(topic) = topics.iter().find(|topic| !rights.may_read(topic)) {
-            let topic = &topic[..topic.floor_char_boundary(249)];
-            let why = format!("this client may not read the topic {topic:?}: see tercet token");
-            return Err(Answer::Denied(Code::GroupAuthorizationFailed.because(why)));
-        }
+        rights.check(&topics, Code::GroupAuthorizationFailed).map_err(Answer::Denied)?;
         let with_id = |topic: String| {
             let id = topic_ids.get(&topic).copied();
             (topic, id)
@@ -72,6 +69,7 @@ impl Applicant {
             rebalance_timeout,
             protocols,
             topics: topics.into_iter().map(with_id).collect(),
+            options: Options::default(),
         };
         let id = if member.id.is_empty() { new_id } else { member.id.clone() };
         let group_bytes = group.len() + protocol_type.len();
@@ -87,21 +85,20 @@ impl Applicant {
     }
 }
 
-/// Returns whether two members read the same topics with the same rights.
-fn reads_alike(a: &Profile, b: &Profile) -> bool {
-    a.rights == b.rights && a.topics.keys().eq(b.topics.keys())
-}
-
 impl<W> Group<W> {
     pub(super) fn join(
         &mut self,
-        now: Duration,
         (applicant, in_log): (Applicant, InLog),
         waiter: W,
-        (memory, initial_delay): (&mut Memory, Duration),
+        shared: &mut Shared<W>,
     ) {
         let id = applicant.id.clone();
-        match self.admit(now, applicant, in_log, (memory, initial_delay)) {
+        match self.admit(shared.now, applicant, in_log, (&mut shared.memory, shared.initial_delay))
+        {
+            Ok(()) if self.state == State::Consumer => {
+                let answer = self.translate_join(&id, shared);
+                self.answers.push((waiter, Some(id), answer));
+            }
             Ok(()) => self.wait(&id, waiter),
             Err(answer) => self.answers.push((waiter, Some(id), answer)),
         }
@@ -134,7 +131,7 @@ impl<W> Group<W> {
         let is_known = !named.id.is_empty();
         let is_unchanged = |old: &Member<W>| {
             old.profile.protocols == profile.protocols
-                && reads_alike(&old.profile, &profile)
+                && old.profile.reads_like(&profile)
                 && protocol_type == self.protocol_type
         };
         // A stable group's leader joins again when the partitions have changed. Others have missed an answer.
@@ -144,13 +141,7 @@ impl<W> Group<W> {
             self.members.entry(id.clone()).and_modify(|member| member.renew(now));
             return Err(Answer::Joined(self.joined(&id).into()));
         }
-        let replaced = old.zip(old_id.as_ref()).map_or(0, |(old, id)| old.profile.bytes(id));
-        let size = self.totals.bytes - replaced + profile.bytes(&id);
-        if size > GROUP_BYTES_MAX {
-            return Err(Answer::Denied(Code::GroupMaxSizeReached.because(format!(
-                "its members would have {size} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
-            ))));
-        }
+        self.check_size((&id, &profile), old_id.as_ref())?;
         let no_memory = || out_of_memory(Code::CoordinatorLoadInProgress);
         if !is_known && named.instance.is_none() && requires_known_id {
             let bytes = group_bytes + 4 * ELEMENT_BYTES + id.len();
@@ -164,28 +155,26 @@ impl<W> Group<W> {
         let is_same_type = self.protocol_type == protocol_type;
         (self.protocol_type, self.owner) = (protocol_type, profile.rights.name.clone());
         let Some(old_id) = old_id else {
-            let member = Member {
-                profile,
-                charge,
-                rank: self.next_rank,
-                is_newcomer: true,
-                assignment: Bytes::new(),
-                expires: now + NEWCOMER_TIMEOUT,
-                sync_deadline: None,
-                waiter: None,
+            let member = Member::new(profile, charge, self.next_rank, now);
+            let member = match self.state == State::Consumer {
+                true => Member { epochs: Some(self.new_epochs()), ..member },
+                false => Member { is_newcomer: true, expires: now + NEWCOMER_TIMEOUT, ..member },
             };
             self.add(now, id, member, initial_delay);
             return Ok(());
         };
         let code = if is_known { Code::RebalanceInProgress } else { Code::FencedInstanceId };
         let old = self.take_out(now, &old_id, code);
-        let keeps_topics = is_same_type && reads_alike(&old.profile, &profile);
+        let keeps_topics = is_same_type && old.profile.reads_like(&profile);
         let mut member = Member { profile, charge, sync_deadline: None, ..old };
         member.renew(now);
         // The stored member is good enough until the next generation, unless its id or its topics have changed.
-        let has_changed = !is_known || !keeps_topics;
+        let has_changed = !is_known || !keeps_topics || self.state == State::Consumer;
         self.revision += u64::from(has_changed && !member.is_newcomer);
         self.insert(id.clone(), member);
+        if !keeps_topics {
+            self.outdate_target();
+        }
         let old_leader = self.leader.clone();
         if old_leader == old_id {
             self.leader.clone_from(&id);
@@ -195,6 +184,22 @@ impl<W> Group<W> {
             return Err(Answer::Joined(self.resumed(&id, old_leader, may_skip_assignment).into()));
         }
         self.rebalance(now);
+        Ok(())
+    }
+
+    /// Checks that the group has room for a member, which may replace another.
+    pub(super) fn check_size(
+        &self,
+        (id, profile): (&str, &Profile),
+        old_id: Option<&String>,
+    ) -> Result<(), Answer> {
+        let replaced = old_id.map_or(0, |id| self.members[id].profile.bytes(id));
+        let size = self.totals.bytes - replaced + profile.bytes(id);
+        if size > GROUP_BYTES_MAX {
+            return Err(Answer::Denied(Code::GroupMaxSizeReached.because(format!(
+                "its members would have {size} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
+            ))));
+        }
         Ok(())
     }
 
@@ -213,19 +218,20 @@ impl<W> Group<W> {
             self.check_member(named).map(|()| Some(&named.id))
         };
         // A member stays when one with more rights has joined after it.
-        let stays = |id: &String| reads_alike(&self.members[id].profile, profile);
+        let stays = |id: &String| self.members[id].profile.reads_like(profile);
         if !found.is_ok_and(|id| id.is_some_and(stays)) && !self.is_open_to(&profile.rights, in_log)
         {
             return Err(not_authorized());
         }
         let old_id = found.map_err(Answer::Refused)?;
         let old = old_id.map(|id| &self.members[id].profile);
-        let others = self.members.len() - usize::from(old.is_some());
+        let others = self.totals.classic - usize::from(old.is_some_and(Profile::is_classic));
         let is_common = |name: &str| {
             let own = usize::from(old.is_some_and(|old| old.subscription(name).is_some()));
             self.totals.protocols.get(name).map_or(0, |count| count - own) == others
         };
-        let agrees = (*protocol_type == self.protocol_type || others == 0)
+        let agrees = (*protocol_type == self.protocol_type
+            || others == 0 && self.state != State::Consumer)
             && profile.protocols.iter().any(|(name, _)| is_common(name));
         agrees.then(|| old_id.cloned()).ok_or(Answer::Refused(Code::InconsistentGroupProtocol))
     }
@@ -253,7 +259,11 @@ impl<W> Group<W> {
         self.insert(id, member);
         let earliest = Some(now + initial_delay);
         match self.state {
-            State::Empty => self.state = State::Preparing { earliest, deadline: now + timeout },
+            State::Empty => {
+                self.kind = GroupKind::Classic;
+                self.state = State::Preparing { earliest, deadline: now + timeout };
+            }
+            State::Consumer => self.outdate_target(),
             State::Preparing { earliest: Some(_), deadline } => {
                 self.state = State::Preparing { earliest, deadline };
             }
@@ -264,6 +274,7 @@ impl<W> Group<W> {
 
     /// Begins the next generation if all members have joined it, or if the time is up.
     pub(super) fn advance(&mut self, now: Duration) {
+        self.convert_to_classic(now);
         let State::Preparing { earliest, deadline } = self.state else { return };
         let is_complete = self.totals.waiting == self.members.len()
             && earliest.map_or(self.pending.is_empty(), |earliest| now >= earliest);
@@ -291,7 +302,7 @@ impl<W> Group<W> {
         self.raise_generation();
         self.totals.newcomers = 0;
         for member in self.members.values_mut() {
-            member.is_newcomer = false;
+            (member.is_newcomer, member.epochs) = (false, None);
             member.sync_deadline = member.waiter.is_some().then_some(now + timeout);
         }
         self.answer_all(now, |group, id, _| Answer::Joined(group.joined(id).into()));

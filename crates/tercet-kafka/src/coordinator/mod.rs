@@ -16,6 +16,7 @@
 //! The members that leave a large group during a rebalance are stored in batches, after their answers
 //! (`Group::depart`).
 
+mod consumer;
 mod durable;
 mod group;
 mod io;
@@ -28,18 +29,22 @@ mod totals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use tercet_streams::{Catalog, GroupKind};
+
 use self::durable::{Attempts, Durable, Shared, Step};
 use self::group::State;
 use self::memory::Memory;
 use crate::code::Code;
 use crate::groups::Listed;
 
+pub use self::consumer::{Assignment, Assignor, Epochs, Owner, Slot};
 pub use self::durable::{UNREADABLE_MAX, WAIT_MAX};
 pub use self::io::{
-    Answer, Ask, Call, InLog, Joiner, Leadership, Loaded, Output, Permit, Rights, Stored, Ticket,
+    Answer, Ask, Call, Committing, Heartbeater, InLog, Joiner, Leadership, Loaded, Output, Permit,
+    Rights, Stored, Ticket,
 };
 pub use self::memory::MEMORY_BYTES;
-pub use self::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
+pub use self::snapshot::{GROUP_BYTES_MAX, Options, Phase, Profile, Snapshot};
 
 /// The interval at which [`Coordinator::tick`] should be called.
 pub const TICK: Duration = Duration::from_millis(50);
@@ -72,7 +77,7 @@ impl<W> Coordinator<W> {
     /// each further member, because a later one costs a generation and a heartbeat interval.
     pub fn new(initial_delay: Duration) -> Self {
         let (now, memory, outputs) = (Duration::ZERO, Memory::default(), VecDeque::new());
-        let shared = Shared { now, initial_delay, memory, outputs, last_ticket: 0 };
+        let shared = Shared { now, initial_delay, memory, topics: None, outputs, last_ticket: 0 };
         Self { term: None, shared, last_input: Duration::ZERO }
     }
 
@@ -86,6 +91,7 @@ impl<W> Coordinator<W> {
         self.pass_time(now);
         let identity = |lead: Leadership| (lead.term, lead.cluster_generation);
         let ended = self.term.take_if(|term| Some(identity(term.lead)) != lead.map(identity));
+        self.shared.topics.take_if(|_| ended.is_some());
         let groups = ended.into_iter().flat_map(|term| term.groups.into_values());
         let refuse = |waiter| Output::Respond(waiter, Answer::Refused(Code::NotCoordinator));
         self.shared.outputs.extend(groups.flat_map(Durable::into_waiters).map(refuse));
@@ -102,6 +108,21 @@ impl<W> Coordinator<W> {
         term.discover(&mut self.shared);
     }
 
+    /// Returns whether it has [seen](Self::see) the topics in this term.
+    pub const fn knows_topics(&self) -> bool {
+        self.shared.topics.is_some()
+    }
+
+    /// Shows it the topics, before a call for a group of the consumer protocol. The first catalog of a term counts only
+    /// with that term as `confirmed_in`: an older one would lack topics that the last leader has assigned.
+    pub fn see(&mut self, catalog: &Catalog, confirmed_in: Option<u64>) {
+        if self.knows_topics()
+            || self.term.as_ref().is_some_and(|term| Some(term.lead.term) == confirmed_in)
+        {
+            self.shared.topics.get_or_insert_default().follow(catalog);
+        }
+    }
+
     /// Takes a client's request. One [`Output::Respond`] or [`Output::Write`] returns the waiter, unless its
     /// client goes away.
     pub fn call(&mut self, now: Duration, call: Call, waiter: W) {
@@ -114,7 +135,10 @@ impl<W> Coordinator<W> {
         let step = &mut Step { name: &name, lead: term.lead, shared: &mut self.shared };
         let durable = term.groups.entry(name.clone()).or_default();
         // A tool may wait for exactly one session timeout, so its answer must not lag by a tick.
-        if matches!(call.ask, Ask::Describe | Ask::DeleteOffsets(_) | Ask::Delete) {
+        if matches!(
+            call.ask,
+            Ask::Describe | Ask::DescribeConsumers | Ask::DeleteOffsets(_) | Ask::Delete
+        ) {
             durable.expire(step, &|_| false);
         }
         durable.call(step, waiter, call, deadline);
@@ -182,7 +206,7 @@ impl<W> Coordinator<W> {
     pub fn list(
         &self,
         rights: &Rights,
-        in_log: &BTreeMap<String, (InLog, String)>,
+        in_log: &BTreeMap<String, (InLog, String, GroupKind)>,
     ) -> Result<Vec<Listed>, Code> {
         let Some(term) = &self.term else { return Ok(Vec::new()) };
         if term.discovery.is_some() || !term.unloaded.is_empty() {
@@ -191,12 +215,16 @@ impl<W> Coordinator<W> {
         let listed = |name: &String| {
             let stored = in_log.get(name);
             let group = term.groups.get(name).and_then(|durable| durable.group.as_ref());
-            let (protocol_type, state) = match group.filter(|group| group.state != State::Empty) {
+            let (protocol_type, kind, state) = match group
+                .filter(|group| group.state != State::Empty)
+            {
                 Some(group) => (group.is_open_to(rights, stored.map_or(InLog::Missing, |it| it.0)))
-                    .then(|| (&group.protocol_type, group.state_name()))?,
-                None => (&stored.filter(|it| it.0 == InLog::Visible)?.1, "Empty"),
+                    .then(|| (&group.protocol_type, group.kind, group.state_name()))?,
+                None => {
+                    stored.filter(|it| it.0 == InLog::Visible).map(|it| (&it.1, it.2, "Empty"))?
+                }
             };
-            Some(Listed { group: name.clone(), protocol_type: protocol_type.clone(), state })
+            Some(Listed { group: name.clone(), protocol_type: protocol_type.clone(), kind, state })
         };
         let names: BTreeSet<_> = in_log.keys().chain(term.groups.keys()).collect();
         Ok(names.into_iter().filter_map(listed).collect())
@@ -211,7 +239,14 @@ impl<W> Coordinator<W> {
     pub fn bytes_of(&self, name: &str) -> usize {
         let group = self.term.as_ref().and_then(|term| term.groups.get(name)?.group.as_ref());
         group.map_or(0, |group| {
-            group.totals.bytes + group.members.values().map(|it| it.assignment.len()).sum::<usize>()
+            // A description names a topic again for each of its members.
+            let named = group.assignment.topics.values().map(|(name, slots)| {
+                (96 + name.as_str().len()) * slots.len().min(group.members.len())
+            });
+            group.totals.bytes
+                + group.assignment.bytes()
+                + named.sum::<usize>()
+                + group.members.values().map(|it| it.assignment.len()).sum::<usize>()
         })
     }
 

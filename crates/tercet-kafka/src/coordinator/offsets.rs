@@ -1,10 +1,10 @@
 //! The rules for changing the offsets of a group. Each function returns the topics that must be left out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::group::{Group, State, not_authorized};
-use super::io::{Answer, InLog, Rights};
+use super::io::{Answer, Committing, InLog, Rights};
 use crate::code::Code;
 use crate::groups::{CONSUMER, Membership};
 
@@ -19,7 +19,7 @@ impl<W> Group<W> {
         now: Duration,
         (rights, in_log): (&Rights, InLog),
         (of, is_pending): (&Membership, bool),
-        topic_ids: &BTreeMap<String, u64>,
+        Committing { topic_ids, streams }: &Committing,
     ) -> Allowed {
         if of.generation < 0 && !self.is_open_to(rights, in_log) {
             return Err(not_authorized());
@@ -30,6 +30,9 @@ impl<W> Group<W> {
         }
         if self.state == State::Empty && self.generation == 0 {
             return Err(Answer::Refused(Code::IllegalGeneration));
+        }
+        if self.is_consumer(&of.member.id) {
+            return self.allow_consumer_commit(of, topic_ids, streams).map_err(Answer::Refused);
         }
         let profile = &self.hear(now, of).map_err(Answer::Refused)?.profile;
         // An id that is too low comes from a catalog that lags, and the log refuses it.
@@ -61,7 +64,8 @@ impl<W> Group<W> {
         if self.state != State::Empty && self.protocol_type != CONSUMER {
             return Err(Answer::Refused(Code::NonEmptyGroup));
         }
-        let in_use = topics.iter().filter(|topic| self.reads(topic));
+        let read = BTreeSet::from_iter(self.topics());
+        let in_use = topics.iter().filter(|topic| read.contains(topic.as_str()));
         Ok(in_use.map(|topic| (topic.clone(), Code::GroupSubscribedToTopic)).collect())
     }
 

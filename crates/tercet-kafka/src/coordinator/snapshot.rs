@@ -6,6 +6,15 @@
 //!             | session timeout u32 | rebalance timeout u32 | list of (protocol, subscription)
 //!             | list of (topic, has id u8, [id u64]) | assignment
 //! ```
+//! A group in which a member has epochs has version 2, which needs cluster version 5. It goes on:
+//!
+//! ```text
+//!  for each member   [pattern] | [assignor u8] | [rack]
+//!                    | [number u16 | epoch i32 | previous epoch i32 | is waiting + 2 × has left u8]
+//!  then              [group epoch i32 | list of (topic id u64, name, list of partitions)]
+//!  partition         [target u16] | [owner u16 | since i32 | is revoking u8]
+//! ```
+//! There, a byte that is 0 or 1 comes before each part in brackets.
 //! Numbers are little-endian, and timeouts are in milliseconds. Texts, bytes and lists begin with their
 //! length as a `u32`.
 
@@ -14,9 +23,10 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
+use super::consumer::{Assignment, Assignor, Epochs, Owner, Slot};
 use super::io::Rights;
+use crate::Pattern;
 
-const VERSION: u8 = 1;
 /// The most bytes for the members of a group, and the most for their assignments.
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 /// The most protocols that a member may offer.
@@ -39,6 +49,10 @@ pub struct Snapshot {
     pub leader: String,
     /// The members in the order in which they came, each with its id and its assignment. There is one at least.
     pub members: Vec<(String, Profile, Bytes)>,
+    /// The epochs of the members by their ids, in a group of the consumer protocol and on its way back.
+    pub epochs: BTreeMap<String, Epochs>,
+    /// The partitions, if the group has the consumer protocol. The assignments in `members` are then empty.
+    pub assignment: Option<Assignment>,
 }
 
 /// The states of a group with members.
@@ -50,10 +64,27 @@ pub enum Phase {
     Completing = 2,
     /// The members have their assignments.
     Stable = 3,
+    /// The coordinator has yet to compute a target.
+    Assigning = 4,
+    /// Some members have not reached it.
+    Reconciling = 5,
+}
+
+impl Phase {
+    /// Returns Kafka's word for it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Preparing => "PreparingRebalance",
+            Self::Completing => "CompletingRebalance",
+            Self::Stable => "Stable",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
+        }
+    }
 }
 
 /// The settings and subscriptions with which a member has joined.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Profile {
     /// The name that a static member keeps when it is restarted.
     pub instance: Option<String>,
@@ -71,9 +102,42 @@ pub struct Profile {
     pub protocols: Vec<(String, Bytes)>,
     /// The topics that it reads, each with its id if it existed.
     pub topics: BTreeMap<String, Option<u64>>,
+    /// Its further choices in the consumer protocol.
+    pub options: Options,
+}
+
+/// The part of a [`Profile`] that only the consumer protocol has.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Options {
+    /// It also reads the topics that match this.
+    pub pattern: Option<String>,
+    /// Its vote.
+    pub assignor: Option<Assignor>,
+    /// Its rack, which is only shown.
+    pub rack: Option<String>,
 }
 
 impl Profile {
+    /// Returns whether the member speaks the classic protocol.
+    pub const fn is_classic(&self) -> bool {
+        !self.protocols.is_empty()
+    }
+
+    /// Returns whether two members read the same topics with the same rights, and vote alike.
+    pub(super) fn reads_like(&self, other: &Self) -> bool {
+        self.rights == other.rights
+            && self.topics.keys().eq(other.topics.keys())
+            && self.options == other.options
+    }
+
+    /// Returns all that the matches of its pattern depend on.
+    pub(super) fn pattern_key(&self) -> Option<(String, Rights)> {
+        Some((
+            self.options.pattern.clone()?,
+            Rights { name: String::new(), prefixes: self.rights.prefixes.clone() },
+        ))
+    }
+
     /// Returns whether the member has joined with an earlier topic of this name. Ids only grow.
     pub(super) fn had_older(&self, topic: &str, id: u64) -> bool {
         self.topics.get(topic).copied().flatten().is_some_and(|old| old < id)
@@ -87,8 +151,14 @@ impl Profile {
     pub(super) fn bytes(&self, id: &str) -> usize {
         let instance = self.instance.as_deref().unwrap_or_default();
         let texts = [id, instance, &self.client_id, &self.host, &self.rights.name];
-        let elements = (self.protocols.iter().map(|(name, bytes)| name.len() + bytes.len()))
-            .chain(self.topics.keys().chain(&self.rights.prefixes).map(String::len));
+        let elements = (self.protocols.iter().map(|(name, bytes)| name.len() + bytes.len())).chain(
+            self.topics
+                .keys()
+                .chain(&self.rights.prefixes)
+                .chain(&self.options.pattern)
+                .chain(&self.options.rack)
+                .map(String::len),
+        );
         MEMBER_BYTES
             + texts.map(str::len).iter().sum::<usize>()
             + elements.map(|bytes| ELEMENT_BYTES + bytes).sum::<usize>()
@@ -129,15 +199,34 @@ impl Profile {
             rebalance_timeout: millis(rest)?,
             protocols: get_list(rest, |rest| Some((get_text(rest)?, get_bytes(rest)?)))?,
             topics: get_list(rest, topic)?,
+            options: Options::default(),
         })
     }
 }
 
 impl Snapshot {
+    /// Returns the topics that its members name or match, with repetitions.
+    pub fn topics(&self) -> impl Iterator<Item = &str> + Clone {
+        let named = self.members.iter().flat_map(|(_, profile, _)| profile.topics.keys());
+        named.map(String::as_str).chain(self.assignment.iter().flat_map(Assignment::names))
+    }
+
+    /// Gives each member of the consumer protocol its partitions as a classic assignment, for showing them.
+    pub fn with_assignments(mut self) -> Self {
+        if let Some(all) = &self.assignment {
+            let mut owned = all.by_member(|slot| Some(slot.owner?.member));
+            for (id, _, assignment) in &mut self.members {
+                *assignment =
+                    all.to_classic(owned.remove(&self.epochs[id].number).unwrap_or_default());
+            }
+        }
+        self
+    }
+
     /// Returns the bytes to store.
     pub fn encode(&self) -> Bytes {
         assert!(self.is_sound(), "a group is sound when it is stored");
-        let mut out = vec![VERSION];
+        let mut out = vec![if self.epochs.is_empty() { 1 } else { 2 }];
         out.put_u64_le(self.cluster_generation);
         out.put_u8(self.phase as u8);
         put_bytes(&mut out, &self.protocol);
@@ -147,24 +236,119 @@ impl Snapshot {
             profile.encode(out);
             put_bytes(out, assignment);
         });
+        if !self.epochs.is_empty() {
+            self.encode_consumers(&mut out);
+        }
         out.into()
+    }
+
+    fn encode_consumers(&self, out: &mut Vec<u8>) {
+        for (id, Profile { options, .. }, _) in &self.members {
+            put_option(out, options.pattern.as_ref(), put_bytes);
+            put_option(out, options.assignor, |out, assignor| out.put_u8(assignor as u8));
+            put_option(out, options.rack.as_ref(), put_bytes);
+            put_option(out, self.epochs.get(id), |out, epochs| {
+                out.put_u16_le(epochs.number);
+                out.put_i32_le(epochs.current);
+                out.put_i32_le(epochs.previous);
+                out.put_u8(u8::from(epochs.is_waiting) | u8::from(epochs.has_left) << 1);
+            });
+        }
+        let put_slot = |out: &mut Vec<u8>, slot: &Slot| {
+            put_option(out, slot.target, Vec::put_u16_le);
+            put_option(out, slot.owner, |out, owner| {
+                out.put_u16_le(owner.member);
+                out.put_i32_le(owner.since);
+                out.put_u8(owner.is_revoking.into());
+            });
+        };
+        put_option(out, self.assignment.as_ref(), |out, assignment| {
+            out.put_i32_le(assignment.epoch);
+            put_list(out, assignment.topics.iter(), |out, (id, (name, slots))| {
+                out.put_u64_le(*id);
+                put_bytes(out, name.as_str());
+                put_list(out, slots.iter(), put_slot);
+            });
+        });
+    }
+
+    fn decode_consumers(&mut self, rest: &mut &[u8]) -> Option<()> {
+        let number = |rest: &mut &[u8]| rest.try_get_u16_le().ok();
+        let epoch = |rest: &mut &[u8]| rest.try_get_i32_le().ok();
+        for (id, profile, _) in &mut self.members {
+            profile.options = Options {
+                pattern: get_option(rest, get_text)?,
+                assignor: get_option(rest, |rest| {
+                    Assignor::ALL.get(usize::from(rest.try_get_u8().ok()?)).copied()
+                })?,
+                rack: get_option(rest, get_text)?,
+            };
+            self.epochs.extend(get_option(rest, |rest| {
+                let (number, current, previous, flags) =
+                    (number(rest)?, epoch(rest)?, epoch(rest)?, rest.try_get_u8().ok()?);
+                Some((
+                    id.clone(),
+                    Epochs {
+                        number,
+                        current,
+                        previous,
+                        is_waiting: flags & 1 != 0,
+                        has_left: flags & 2 != 0,
+                    },
+                ))
+            })?);
+        }
+        let owner = |rest: &mut &[u8]| {
+            Some(Owner {
+                member: number(rest)?,
+                since: epoch(rest)?,
+                is_revoking: rest.try_get_u8().ok()? != 0,
+            })
+        };
+        let slot = |rest: &mut &[u8]| {
+            Some(Slot { target: get_option(rest, number)?, owner: get_option(rest, owner)? })
+        };
+        let topic = |rest: &mut &[u8]| {
+            Some((
+                rest.try_get_u64_le().ok()?,
+                (get_text(rest)?.parse().ok()?, get_list(rest, slot)?),
+            ))
+        };
+        self.assignment = get_option(rest, |rest| {
+            Some(Assignment { epoch: epoch(rest)?, topics: get_list(rest, topic)? })
+        })?;
+        let patterns: BTreeSet<_> =
+            self.members.iter().flat_map(|(_, profile, _)| &profile.options.pattern).collect();
+        (!self.epochs.is_empty() && patterns.into_iter().all(|text| Pattern::new(text).is_ok()))
+            .then_some(())
     }
 
     /// Returns `None` unless the bytes are a group that the coordinator can continue.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let rest = &mut bytes;
-        rest.try_get_u8().ok().filter(|version| *version == VERSION)?;
+        let version = rest.try_get_u8().ok().filter(|version| (1..=2).contains(version))?;
         let (cluster_generation, phase) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
-        let phases = [Phase::Preparing, Phase::Completing, Phase::Stable];
+        let phases = [
+            Phase::Preparing,
+            Phase::Completing,
+            Phase::Stable,
+            Phase::Assigning,
+            Phase::Reconciling,
+        ];
         let member =
             |rest: &mut &[u8]| Some((get_text(rest)?, Profile::decode(rest)?, get_bytes(rest)?));
-        let snapshot = Self {
+        let mut snapshot = Self {
             cluster_generation,
             phase: phases.into_iter().find(|it| *it as u8 == phase)?,
             protocol: get_text(rest)?,
             leader: get_text(rest)?,
             members: get_list(rest, member)?,
+            epochs: BTreeMap::new(),
+            assignment: None,
         };
+        if version == 2 {
+            snapshot.decode_consumers(rest)?;
+        }
         (rest.is_empty() && snapshot.is_sound()).then_some(snapshot)
     }
 
@@ -172,18 +356,42 @@ impl Snapshot {
     fn is_sound(&self) -> bool {
         let profiles = || self.members.iter().map(|(_, profile, _)| profile);
         let (mut ids, mut instances) = (BTreeSet::new(), BTreeSet::new());
-        let is_common = |name: &str| profiles().all(|it| it.subscription(name).is_some());
-        let Some(first) = profiles().next() else { return false };
-        self.members.iter().all(|(id, ..)| !id.is_empty() && ids.insert(id))
+        let classic = || profiles().filter(|it| it.is_classic());
+        let is_common = |name: &str| classic().all(|it| it.subscription(name).is_some());
+        let is_classic = classic().count() == self.members.len();
+        !self.members.is_empty()
+            && classic()
+                .next()
+                .is_none_or(|first| first.protocols.iter().any(|(name, _)| is_common(name)))
+            && self.members.iter().all(|(id, ..)| !id.is_empty() && ids.insert(id))
             && profiles().flat_map(|it| &it.instance).all(|instance| instances.insert(instance))
             && profiles().all(|it| it.protocols.len() <= PROTOCOLS_MAX)
-            && match self.phase {
-                Phase::Preparing => first.protocols.iter().any(|(name, _)| is_common(name)),
-                Phase::Completing | Phase::Stable => {
-                    ids.contains(&self.leader) && is_common(&self.protocol)
+            && match (self.phase, &self.assignment) {
+                (Phase::Preparing, None) => is_classic,
+                (Phase::Completing | Phase::Stable, None) => {
+                    is_classic && ids.contains(&self.leader) && is_common(&self.protocol)
                 }
+                (Phase::Assigning | Phase::Reconciling | Phase::Stable, Some(assignment)) => {
+                    !is_classic && self.fits(assignment)
+                }
+                _ => false,
             }
     }
+
+    /// Returns whether each member has a number of its own, and each partition names only members.
+    fn fits(&self, assignment: &Assignment) -> bool {
+        let numbers = BTreeSet::from_iter(self.epochs.values().map(|epochs| epochs.number));
+        let mut named = assignment
+            .slots()
+            .flat_map(|slot| [slot.target, slot.owner.map(|owner| owner.member)])
+            .flatten();
+        numbers.len() == self.members.len() && named.all(|number| numbers.contains(&number))
+    }
+}
+
+fn put_option<T>(out: &mut Vec<u8>, value: Option<T>, put: impl Fn(&mut Vec<u8>, T)) {
+    out.put_u8(value.is_some().into());
+    value.into_iter().for_each(|value| put(out, value));
 }
 
 fn put_length(out: &mut Vec<u8>, length: usize) {

@@ -9,6 +9,8 @@ pub(super) struct Totals {
     /// The size of the members' profiles.
     pub(super) bytes: usize,
     pub(super) newcomers: usize,
+    /// The number of members that speak the classic protocol.
+    pub(super) classic: usize,
     /// The number of members that wait for an answer.
     pub(super) waiting: usize,
     /// The id of each static member, by its instance.
@@ -35,6 +37,7 @@ impl Totals {
     fn change<W>(&mut self, id: &str, member: &Member<W>, apply: fn(usize, usize) -> usize) {
         self.bytes = apply(self.bytes, member.profile.bytes(id));
         self.newcomers = apply(self.newcomers, member.is_newcomer.into());
+        self.classic = apply(self.classic, member.profile.is_classic().into());
         self.waiting = apply(self.waiting, member.waiter.is_some().into());
         let count = |counts: &mut BTreeMap<String, usize>, name: &String| {
             let (name, before) = counts.remove_entry(name).unwrap_or_else(|| (name.clone(), 0));

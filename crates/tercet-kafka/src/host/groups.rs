@@ -3,14 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tercet_streams::{Catalog, ConsumerInfo, GroupInfo};
+use tercet_streams::{Catalog, ConsumerInfo, GroupInfo, GroupKind};
 use tercet_text::shortened;
 
 use super::{Client, Host, Node, Outcome};
 use crate::Code;
-use crate::coordinator::{Answer, Ask, Call, InLog, Joiner, Rights, TICK, WAIT_MAX};
-use crate::groups::{CONSUMER, Description, Listed};
+use crate::coordinator::{Answer, Ask, Call, Heartbeater, InLog, Joiner, Rights, TICK, WAIT_MAX};
+use crate::groups::{
+    CONSUMER, ConsumerGroupDescription, ConsumerHeartbeat, Description, HEARTBEAT_INTERVAL, Listed,
+    SESSION_TIMEOUT,
+};
 
 /// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
 /// and let nobody in.
@@ -34,6 +38,10 @@ fn protocol_type(consumer: ConsumerInfo<'_>) -> String {
     consumer.group().map_or_else(|| CONSUMER.to_owned(), |group| group.protocol_type)
 }
 
+fn kind(consumer: ConsumerInfo<'_>) -> GroupKind {
+    consumer.group().map(|group| group.kind).unwrap_or_default()
+}
+
 /// Returns the code of an answer that refuses, and logs it if a person must act.
 pub fn refusal_code(client: &dyn Client, group: &str, answer: Answer) -> Code {
     match answer {
@@ -47,6 +55,8 @@ pub fn refusal_code(client: &dyn Client, group: &str, answer: Answer) -> Code {
         | Answer::Synced(_)
         | Answer::Alive
         | Answer::Left(_)
+        | Answer::Assigned(_)
+        | Answer::ConsumersDescribed(_)
         | Answer::Described(_) => {
             unreachable!("each call gets its own kind of answer")
         }
@@ -102,19 +112,88 @@ impl<N: Node> Host<N> {
         mut joiner: Joiner,
         mut new_id: impl FnMut() -> String,
     ) -> Answer {
-        let (group, topics) = (joiner.request.group.clone(), joiner.request.topics());
-        let look = move |catalog: &Catalog, rights: &Rights| {
-            let ids =
-                topics.iter().filter_map(|topic| Some((topic.clone(), catalog.id_of(topic)?)));
-            (in_log(catalog.consumer(&group), rights), ids.collect())
-        };
-        let in_log;
-        (in_log, joiner.topic_ids) = match self.find(client, true, look).await {
-            Ok(found) => found,
+        let in_log = match self.look_for_member(client, &joiner.request.group, true, false).await {
+            Ok(catalog) => {
+                let ids = joiner
+                    .request
+                    .topics()
+                    .into_iter()
+                    .filter_map(|topic| catalog.id_of(&topic).map(|id| (topic, id)));
+                joiner.topic_ids = ids.collect();
+                in_log(catalog.consumer(&joiner.request.group), &client.rights())
+            }
             Err(code) => return Answer::Refused(code),
         };
         let ask = || Ask::Join(Joiner { new_id: new_id(), ..joiner.clone() });
         self.repeat(client, &joiner.request.group, in_log, ask).await
+    }
+
+    /// Returns the catalog for a member's request. The coordinator sees it, too, if the member or its group has the
+    /// consumer protocol.
+    async fn look_for_member(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        group: &str,
+        is_linearizable: bool,
+        is_consumer: bool,
+    ) -> Result<Catalog, Code> {
+        let (term, knows_topics) =
+            self.step(|state, _| (self.term(), state.coordinator.knows_topics()));
+        let is_linearizable = is_linearizable || !knows_topics;
+        let catalog = self.find(client, is_linearizable, |catalog, _| catalog.clone()).await?;
+        if is_consumer
+            || catalog.consumer(group).is_some_and(|stored| kind(stored) == GroupKind::Consumer)
+        {
+            self.step(|state, _| state.coordinator.see(&catalog, term.filter(|_| is_linearizable)));
+        }
+        Ok(catalog)
+    }
+
+    /// Carries out a heartbeat of the consumer protocol. The settings of the group replace the times in `from`.
+    pub async fn consumer_heartbeat(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        mut from: Heartbeater,
+    ) -> Answer {
+        let ConsumerHeartbeat { of, topics, pattern, .. } = &from.request;
+        let subscribes = topics.is_some() || pattern.is_some();
+        let in_log = match self.look_for_member(client, &of.group, subscribes, true).await {
+            Ok(catalog) => {
+                let stored = catalog.consumer(&of.group);
+                let settings = stored
+                    .and_then(|stored| stored.group())
+                    .map(|group| group.settings)
+                    .unwrap_or_default();
+                let time = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
+                from.session_timeout = time(SESSION_TIMEOUT.0).unwrap_or(from.session_timeout);
+                from.interval = time(HEARTBEAT_INTERVAL.0)
+                    .unwrap_or(from.interval)
+                    .min(from.session_timeout / 3);
+                in_log(stored, &client.rights())
+            }
+            Err(code) => return Answer::Refused(code),
+        };
+        self.repeat(client, &of.group, in_log, || Ask::ConsumerHeartbeat(from.clone())).await
+    }
+
+    /// Describes a group of the consumer protocol.
+    ///
+    /// # Errors
+    /// Returns the code for the client, which is `GroupIdNotFound` for a classic group.
+    pub async fn describe_consumers(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        group: &str,
+    ) -> Result<ConsumerGroupDescription, Code> {
+        let name = group.to_owned();
+        let in_log = self
+            .find(client, true, move |catalog, rights| in_log(catalog.consumer(&name), rights))
+            .await?;
+        let answer = self.repeat(client, group, in_log, || Ask::DescribeConsumers).await;
+        let Answer::ConsumersDescribed(found) = answer else {
+            return Err(refusal_code(client, group, answer));
+        };
+        Ok(found)
     }
 
     /// Describes a group.
@@ -149,7 +228,7 @@ impl<N: Node> Host<N> {
             let entry = |consumer: ConsumerInfo<'_>| {
                 (
                     consumer.name.to_string(),
-                    (in_log(Some(consumer), rights), protocol_type(consumer)),
+                    (in_log(Some(consumer), rights), protocol_type(consumer), kind(consumer)),
                 )
             };
             leads.then(|| BTreeMap::from_iter(catalog.consumers().map(entry)))

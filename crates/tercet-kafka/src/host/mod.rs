@@ -193,10 +193,10 @@ impl<N: Node> Host<N> {
     }
 
     fn submit_group(&self, term: u64, group: &str, owner: &str, stored: Stored) -> InFlight {
-        let Stored { generation, protocol_type, members } = stored;
+        let Stored { generation, kind, protocol_type, members } = stored;
         let group = group.parse().expect("its name was checked");
         let command =
-            Command::Group(GroupChange::Store { group, generation, protocol_type, members });
+            Command::Group(GroupChange::Store { group, generation, kind, protocol_type, members });
         // The log takes nothing from a revoked name, but the other members must go on.
         let owner = ClientName::new(owner).filter(|name| !self.node.is_revoked(name));
         let (client, order) =
@@ -249,10 +249,10 @@ impl<N: Node> Host<N> {
     async fn read_group(&self, name: String) -> Result<Loaded, Unavailable> {
         let found =
             self.node.inspect(true, move |catalog| catalog.consumer(&name)?.group()).await?;
-        let Some(GroupInfo { generation, protocol_type, members }) = found else {
+        let Some(GroupInfo { generation, kind, protocol_type, members, .. }) = found else {
             return Ok(Loaded::Missing);
         };
-        let stored = Stored { generation, protocol_type, members: None };
+        let stored = Stored { generation, kind, protocol_type, members: None };
         let Some(stream) = members else { return Ok(Loaded::Found(stored)) };
         Ok(match self.node.read_members(stream).await? {
             Some(members) => Loaded::Found(Stored { members: Some(members), ..stored }),

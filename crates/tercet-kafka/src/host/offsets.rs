@@ -19,7 +19,7 @@ use tercet_text::shortened;
 use super::{
     Client, Host, InFlight, Node, Outcome, client_name, in_log, log_transaction, refusal_code,
 };
-use crate::coordinator::{Ask, Call, InLog, Permit, Rights};
+use crate::coordinator::{Ask, Call, Committing, InLog, Permit, Rights};
 use crate::groups::{Committed, Membership};
 use crate::{Code, Failure};
 
@@ -50,6 +50,8 @@ pub struct InTransaction {
     pub by: ProducerEpoch,
     /// Its connection.
     pub over: Connection,
+    /// Whether the offsets open the transaction, unless it is open.
+    pub opens: bool,
 }
 
 /// A change in progress.
@@ -187,14 +189,14 @@ impl Write {
         let allowed = offsets
             .into_iter()
             .filter(|(stream, _)| !permit.refused.contains_key(stream.split().0));
-        if let Some(InTransaction { id, by, over }) = transaction {
+        if let Some(InTransaction { id, by, over, opens }) = transaction {
             let offsets =
                 allowed.filter_map(|(stream, Committed { offset, leader_epoch, note })| {
                     let (stream_id, next_seq) =
                         (stream_ids.get(&stream).copied(), seq_of_offset(offset?));
                     Some(PendingOffset { stream, stream_id, next_seq, note, leader_epoch })
                 });
-            let offsets = PendingOffsets { group, generation, offsets: offsets.collect() };
+            let offsets = PendingOffsets { group, generation, offsets: offsets.collect(), opens };
             let step = TransactionStep::Offsets(by, over, offsets);
             return vec![submit(Command::Transaction(TransactionRequest { id, step }))];
         }
@@ -290,10 +292,13 @@ impl<N: Node> Host<N> {
         deadline: Duration,
     ) -> Result<Attempt, Code> {
         let Facts { in_log, stream_ids, topic_ids, own_streams } = facts;
+        let partitions = Committing { topic_ids, streams: change.left.keys().cloned().collect() };
         let (ask, transaction) = match change.purpose.clone() {
-            Purpose::Commit(of) => (Ask::Commit(of, topic_ids), None),
-            Purpose::CommitPending(of, by) => (Ask::CommitPending(of, topic_ids), Some(by)),
-            Purpose::DeleteOffsets => (Ask::DeleteOffsets(topic_ids.into_keys().collect()), None),
+            Purpose::Commit(of) => (Ask::Commit(of, partitions), None),
+            Purpose::CommitPending(of, by) => (Ask::CommitPending(of, partitions), Some(by)),
+            Purpose::DeleteOffsets => {
+                (Ask::DeleteOffsets(partitions.topic_ids.into_keys().collect()), None)
+            }
             Purpose::DeleteGroup => (Ask::Delete, None),
         };
         let write = Write {

@@ -17,6 +17,7 @@ pub(super) const CODES: &[Code] = &[
     Code::InvalidConfig,
     Code::InvalidRequest,
     Code::PolicyViolation,
+    Code::GroupAuthorizationFailed,
 ];
 
 /// A change of the settings of a resource.

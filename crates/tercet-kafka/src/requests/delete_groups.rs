@@ -20,5 +20,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 }
 
 pub(super) fn encode<'w>(w: &'w mut Writer, results: &[(String, Code)]) -> &'w mut Writer {
-    w.throttle(0).structs(results, |w, (name, code)| w.string(name).code(*code))
+    w.throttle(0).structs(results, |w, (name, code)| {
+        w.string(name).code(*code).since(3, |w| w.nullable_string(None))
+    })
 }

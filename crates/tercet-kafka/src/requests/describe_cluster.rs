@@ -46,6 +46,8 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Metadata, Refusal>) 
         .since(1, |w| w.i8(DescribeCluster::BROKERS))
         .string(cluster_id.as_deref().unwrap_or_default())
         .i32(leader.unwrap_or(-1))
-        .structs(brokers, |w, broker| broker.encode(w).nullable_string(None))
+        .structs(brokers, |w, broker| {
+            broker.encode(w).nullable_string(None).since(2, |w| w.bool(false))
+        })
         .operations(*operations)
 }

@@ -13,6 +13,7 @@ pub(super) const CODES: &[Code] = &[
     Code::InvalidTopic,
     Code::UnknownTopicOrPartition,
     Code::InvalidRequest,
+    Code::GroupAuthorizationFailed,
 ];
 
 /// A question about settings.

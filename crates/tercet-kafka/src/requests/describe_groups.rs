@@ -1,6 +1,7 @@
 //! Asks for the members of groups. The response has the groups.
 
 use bytes::Bytes;
+use tercet_streams::GroupKind;
 
 use super::Request;
 use crate::cluster::Operations;
@@ -15,6 +16,7 @@ pub(super) const CODES: &[Code] = &[
     Code::CoordinatorLoadInProgress,
     Code::GroupAuthorizationFailed,
     Code::InvalidGroupId,
+    Code::GroupIdNotFound,
 ];
 
 /// A group, for people and tools.
@@ -22,6 +24,8 @@ pub(super) const CODES: &[Code] = &[
 pub struct Description {
     /// Kafka's word for its state, such as `Stable`.
     pub state: &'static str,
+    /// Its kind. Only versions before 6 describe a group of the consumer protocol.
+    pub kind: GroupKind,
     /// The type of its protocol.
     pub protocol_type: String,
     /// The chosen protocol.
@@ -58,11 +62,23 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     groups: &[(String, Result<Description, Code>)],
 ) -> &'w mut Writer {
-    let none = Description::default();
+    let (none, dead) =
+        (Description::default(), Description { state: "Dead", ..Description::default() });
     w.throttle(1).structs(groups, |w, (name, result)| {
-        let Description { state, protocol_type, protocol, members, operations } =
-            result.as_ref().unwrap_or(&none);
-        w.code(code_of(result))
+        let is_missing = w.version >= 6
+            && result
+                .as_ref()
+                .is_ok_and(|group| group.state == dead.state || group.kind != GroupKind::Classic);
+        let Description { state, protocol_type, protocol, members, operations, .. } =
+            if is_missing { &dead } else { result.as_ref().unwrap_or(&none) };
+        // Older tools know only the states of classic groups.
+        let state = if matches!(*state, "Assigning" | "Reconciling") {
+            "CompletingRebalance"
+        } else {
+            state
+        };
+        w.code(if is_missing { Code::GroupIdNotFound } else { code_of(result) })
+            .since(6, |w| w.nullable_string(None))
             .string(name)
             .string(state)
             .string(protocol_type)

@@ -33,5 +33,6 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<LogDir, Code>) -> &'
             .string(&it.path)
             .topics(&it.sizes, |w, size| w.number(Some(*size)).i64(0).bool(false))
             .since(4, |w| w.number(it.total_bytes).number(it.usable_bytes))
+            .since(5, |w| w.bool(false))
     })
 }

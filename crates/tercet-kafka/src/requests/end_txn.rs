@@ -1,9 +1,11 @@
 //! Commits a transaction, or else aborts it. The response says whether the transaction has ended as
-//! asked.
+//! asked. From version 5 on it has the producer's next epoch.
+
+use tercet_streams::ProducerEpoch;
 
 use super::Request;
-use crate::code::Code;
-use crate::transactions::Transactor;
+use crate::code::{Code, code_of};
+use crate::transactions::{Transactor, put_instance};
 use crate::wire::{Reader, Writer};
 
 /// As in Java's `TransactionManager`.
@@ -23,6 +25,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::EndTxn(Transactor::decode(r)?, r.bool()?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, code: &Code) -> &'w mut Writer {
-    w.throttle(0).code(*code)
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<Option<ProducerEpoch>, Code>,
+) -> &'w mut Writer {
+    w.throttle(0).code(code_of(result)).since(5, |w| put_instance(w, result.ok().flatten()))
 }

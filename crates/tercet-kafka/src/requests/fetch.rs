@@ -60,11 +60,8 @@ impl Fetch {
         let isolation = decode_isolation(r, 4)?;
         let (session_id, session_epoch) =
             if r.version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
-        let topic = |r: &mut Reader| {
-            if r.version >= 13 { r.topic_id().map(Topic::Id) } else { r.string().map(Topic::Name) }
-        };
         let from = r.structs(|r| {
-            let topic = topic(r)?;
+            let topic = r.topic(13)?;
             let partitions = r.partitions(|r| {
                 let (_leader_epoch, offset) = (r.since(9, Reader::i32)?, r.i64()?);
                 let (_last_epoch, _first_offset) =
@@ -74,7 +71,7 @@ impl Fetch {
             Some((topic, partitions))
         })?;
         let forgotten = match session_id != 0 && session_epoch > 0 {
-            true => r.structs(|r| Some((topic(r)?, r.array(|r| Some((r.i32()?, ())))?)))?,
+            true => r.structs(|r| Some((r.topic(13)?, r.array(|r| Some((r.i32()?, ())))?)))?,
             false => Vec::new(),
         };
         Some(Self {
@@ -118,21 +115,15 @@ pub(super) fn encode<'w>(
 ) -> &'w mut Writer {
     let (session_id, answers) = result.as_ref().map_or((0, &[][..]), |(id, all)| (*id, all));
     let w = w.throttle(1).since(7, |w| w.code(code_of(result)).i32(session_id));
-    w.structs(answers, |w, (topic, partitions)| {
-        let w = match topic {
-            Topic::Name(name) => w.string(name),
-            Topic::Id(id) => w.topic_id(*id),
-        };
-        w.partitions(partitions, |w, result| {
-            let fetched = result.as_ref().ok();
-            // A consumer of committed records gets no aborted ones, so it needs no list of them.
-            w.code_of(result)
-                .number(fetched.map(|fetched| fetched.end_offset))
-                .number(fetched.map(|fetched| fetched.stable_offset))
-                .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
-                .empty_array()
-                .since(11, |w| w.i32(-1))
-                .joined(fetched.map_or(&[][..], |fetched| &fetched.records))
-        })
+    w.topics_or_ids(answers, |w, result| {
+        let fetched = result.as_ref().ok();
+        // A consumer of committed records gets no aborted ones, so it needs no list of them.
+        w.code_of(result)
+            .number(fetched.map(|fetched| fetched.end_offset))
+            .number(fetched.map(|fetched| fetched.stable_offset))
+            .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
+            .empty_array()
+            .since(11, |w| w.i32(-1))
+            .joined(fetched.map_or(&[][..], |fetched| &fetched.records))
     })
 }

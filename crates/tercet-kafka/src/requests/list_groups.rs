@@ -1,5 +1,7 @@
 //! Asks for the names of the groups. The response has the groups.
 
+use tercet_streams::GroupKind;
+
 use super::Request;
 use crate::code::{Code, code_of};
 use crate::wire::{Reader, Writer};
@@ -10,9 +12,6 @@ pub(super) const CODES: &[Code] = &[
     Code::CoordinatorLoadInProgress,
     Code::GroupAuthorizationFailed,
 ];
-
-/// The type of all groups: they do not speak the new group protocol (KIP-848).
-const CLASSIC: &str = "classic";
 
 /// The groups that a client wants listed. An empty list allows all.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -30,11 +29,11 @@ impl Filter {
     }
 
     /// Returns whether a group in this state is wanted.
-    pub fn allows(&self, state: &str) -> bool {
+    pub fn allows(&self, kind: GroupKind, state: &str) -> bool {
         let has = |words: &[String], word| {
             words.is_empty() || words.iter().any(|it| it.trim().eq_ignore_ascii_case(word))
         };
-        has(&self.states, state) && has(&self.types, CLASSIC)
+        has(&self.states, state) && has(&self.types, kind.name())
     }
 }
 
@@ -45,6 +44,8 @@ pub struct Listed {
     pub group: String,
     /// The type of its protocol.
     pub protocol_type: String,
+    /// Its kind.
+    pub kind: GroupKind,
     /// Kafka's word for its state, such as `Stable`.
     pub state: &'static str,
 }
@@ -58,6 +59,6 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Vec<Listed>, Code>) 
         w.string(&it.group)
             .string(&it.protocol_type)
             .since(4, |w| w.string(it.state))
-            .since(5, |w| w.string(CLASSIC))
+            .since(5, |w| w.string(it.kind.name()))
     })
 }

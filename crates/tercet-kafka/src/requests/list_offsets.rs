@@ -28,7 +28,7 @@ pub enum Seek {
     Since(u64),
     /// The first of the records with the greatest time.
     GreatestTime,
-    /// The last record in remote storage, which Tercet does not have.
+    /// The last record in remote storage or the next one to go there, which Tercet does not have.
     LastTiered,
     /// A place that the version of the request does not have.
     Unknown,
@@ -44,7 +44,7 @@ fn decode_seeks(r: &mut Reader) -> Option<Topics<Seek>> {
             (-1, _) => Seek::End,
             (-2, _) | (-4, 8..) => Seek::First,
             (-3, 7..) => Seek::GreatestTime,
-            (-5, 9..) => Seek::LastTiered,
+            (-5, 9..) | (-6, 11..) => Seek::LastTiered,
             _ => time_ms.try_into().map_or(Seek::Unknown, Seek::Since),
         })
     })

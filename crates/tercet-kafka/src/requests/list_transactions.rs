@@ -7,7 +7,11 @@ use crate::code::{Code, code_of};
 use crate::wire::{Reader, Writer};
 
 /// As in Java's `ListTransactionsHandler`.
-pub(super) const CODES: &[Code] = &[Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
+pub(super) const CODES: &[Code] = &[
+    Code::CoordinatorNotAvailable,
+    Code::CoordinatorLoadInProgress,
+    Code::InvalidRegularExpression,
+];
 
 /// The transactional ids that a client wants listed. An empty list allows all.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -18,6 +22,8 @@ pub struct Filter {
     pub producers: Vec<i64>,
     /// If set, the latest transaction must have begun longer ago than this.
     pub older_than: Option<Duration>,
+    /// Unless it is empty, the whole id must match this.
+    pub pattern: String,
 }
 
 impl Filter {
@@ -25,7 +31,7 @@ impl Filter {
         let (states, producers) = (r.array(Reader::string)?, r.array(Reader::i64)?);
         let older_than =
             r.since(1, |r| Some(r.i64()?.try_into().ok().map(Duration::from_millis)))?;
-        Some(Self { states, producers, older_than })
+        Some(Self { states, producers, older_than, pattern: r.since(2, Reader::string)? })
     }
 }
 

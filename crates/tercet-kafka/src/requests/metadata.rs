@@ -92,18 +92,25 @@ impl Metadata {
                     .nullable_since(12, topic.name.as_deref())
                     .since(10, |w| w.topic_id(topic.id))
                     .since(1, |w| w.bool(false))
-                    .structs(&numbers, |w, number| self.encode_partition(w, topic, *number))
+                    .structs(&numbers, |w, number| {
+                        self.encode_partition(w, topic, *number, 7).since(5, Writer::empty_array)
+                    })
                     .since(8, |w| w.operations(topic.operations))
             });
-        if (8..=10).contains(&w.version) { w.operations(self.operations) } else { w }
+        if (8..=10).contains(&w.version) {
+            w.operations(self.operations)
+        } else {
+            w.since(13, |w| w.code(Code::None))
+        }
     }
 
     /// Without a leader epoch, clients do not ask whether the log was truncated. It never is.
-    fn encode_partition<'w>(
+    pub(super) fn encode_partition<'w>(
         &self,
         w: &'w mut Writer,
         topic: &TopicMetadata,
         number: i32,
+        epoch_since: i16,
     ) -> &'w mut Writer {
         let assigned = topic.assignments.get(number.cast_unsigned() as usize);
         let ordered = assigned.map(|assigned| {
@@ -115,10 +122,9 @@ impl Metadata {
         w.code(if self.leader.is_some() { Code::None } else { Code::LeaderNotAvailable })
             .i32(number)
             .i32(self.leader.unwrap_or(-1))
-            .since(7, |w| w.i32(-1))
+            .since(epoch_since, |w| w.i32(-1))
             .array(ordered.as_ref().unwrap_or(&self.replicas), |w, id| w.i32(*id))
             .array(&self.in_sync, |w, id| w.i32(*id))
-            .since(5, Writer::empty_array)
     }
 }
 

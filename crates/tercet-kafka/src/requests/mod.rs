@@ -12,6 +12,8 @@ pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod alter_configs;
 pub mod api_versions;
+pub mod consumer_group_describe;
+pub mod consumer_group_heartbeat;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_groups;
@@ -22,6 +24,8 @@ pub mod describe_configs;
 pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
+pub mod describe_quorum;
+pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod elect_leaders;
 pub mod end_txn;
@@ -32,6 +36,7 @@ pub mod incremental_alter_configs;
 pub mod init_producer_id;
 pub mod join_group;
 pub mod leave_group;
+pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
@@ -43,14 +48,19 @@ pub mod offset_fetch;
 pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod security;
 pub mod sync_group;
 pub mod txn_offset_commit;
 
 use tercet_streams::{Isolation, ProducerEpoch};
 
+use self::security::{
+    alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
+    describe_client_quotas, describe_user_scram_credentials,
+};
 use crate::code::{Code, Refusal};
-use crate::wire::Topics;
-use crate::{admin, cluster, data, groups, transactions};
+use crate::wire::{Topic, Topics};
+use crate::{TopicIds, admin, cluster, data, groups, transactions};
 
 /// Stands for the first flexible version of a request that has none.
 const NEVER: i16 = i16::MAX;
@@ -58,18 +68,19 @@ const NEVER: i16 = i16::MAX;
 // Name = key, versions, first flexible version, file
 //     => [fields of the request] -> (fields of the response);
 requests! {
-    Produce = 0, 0..=11, 9, produce
-        => [(data::Produce)] -> (topics: Topics<Result<data::Produced, Refusal>>);
-    Fetch = 1, 4..=17, 12, fetch
+    Produce = 0, 0..=13, 9, produce
+        => [(data::Produce)] -> (topics: Topics<Result<data::Produced, Refusal>, Topic>);
+    Fetch = 1, 4..=18, 12, fetch
         => [(data::Fetch)] -> (result: Result<(i32, data::Answers), Code>);
-    ListOffsets = 2, 0..=9, 6, list_offsets
+    ListOffsets = 2, 0..=11, 6, list_offsets
         => [(Isolation, Topics<data::Seek>)] -> (topics: Topics<Result<data::Found, Refusal>>);
-    Metadata = 3, 0..=12, 9, metadata
+    Metadata = 3, 0..=13, 9, metadata
         => [(cluster::MetadataRequest)] -> (metadata: cluster::Metadata);
-    OffsetCommit = 8, 1..=9, 8, offset_commit
-        => [(groups::Membership, Topics<groups::Committed>)] -> (topics: Topics<Code>);
-    OffsetFetch = 9, 1..=9, 6, offset_fetch
-        => [(Vec<(String, Option<Topics<()>>)>, bool)] -> (groups: Vec<groups::Offsets>);
+    OffsetCommit = 8, 1..=10, 8, offset_commit
+        => [(groups::Membership, Topics<groups::Committed, Topic>)]
+        -> (topics: Topics<Code, Topic>);
+    OffsetFetch = 9, 1..=10, 6, offset_fetch
+        => [(offset_fetch::Wanted, bool)] -> (groups: Vec<groups::Offsets>);
     FindCoordinator = 10, 0..=6, 3, find_coordinator
         => [(cluster::FindCoordinator)] -> (keys: Vec<String>, result: Result<cluster::Broker, Refusal>);
     JoinGroup = 11, 0..=9, 6, join_group
@@ -80,14 +91,14 @@ requests! {
         => [(String, Vec<groups::MemberId>)] -> (result: Result<Vec<(groups::MemberId, Code)>, Code>);
     SyncGroup = 14, 0..=5, 4, sync_group
         => [(groups::SyncRequest)] -> (result: Result<groups::Synced, Code>);
-    DescribeGroups = 15, 0..=5, 5, describe_groups
+    DescribeGroups = 15, 0..=6, 5, describe_groups
         => [{ names: Vec<String>, with_operations: bool }] -> (groups: Vec<(String, Result<groups::Description, Code>)>);
     ListGroups = 16, 0..=5, 3, list_groups
         => [(groups::Filter)] -> (result: Result<Vec<groups::Listed>, Code>);
     SaslHandshake = 17, 0..=1, NEVER, sasl_handshake
         => [(String)] -> (code: Code);
-    ApiVersions = 18, 0..=4, 3, api_versions
-        => [];
+    ApiVersions = 18, 0..=5, 3, api_versions
+        => [{ software: String, cluster: Option<String> }] -> (code: Code, cluster_version: u32);
     CreateTopics = 19, 0..=7, 5, create_topics
         => [(admin::Changes<admin::NewTopic>)] -> (results: Vec<(String, Result<admin::Created, Refusal>)>);
     DeleteTopics = 20, 0..=6, 4, delete_topics
@@ -100,21 +111,28 @@ requests! {
         => [(transactions::Transactor, Topics<()>)] -> (topics: Topics<Code>);
     AddOffsetsToTxn = 25, 0..=4, 3, add_offsets_to_txn
         => [(transactions::Transactor, String)] -> (code: Code);
-    EndTxn = 26, 0..=4, 3, end_txn
-        => [(transactions::Transactor, bool)] -> (code: Code);
-    TxnOffsetCommit = 28, 0..=4, 3, txn_offset_commit
-        => [(transactions::Transactor, groups::Membership, Topics<groups::Committed>)] -> (topics: Topics<Code>);
+    EndTxn = 26, 0..=5, 3, end_txn
+        => [(transactions::Transactor, bool)] -> (result: Result<Option<ProducerEpoch>, Code>);
+    TxnOffsetCommit = 28, 0..=6, 3, txn_offset_commit
+        => [(transactions::Transactor, groups::Membership, Topics<groups::Committed, Topic>)]
+        -> (topics: Topics<Code, Topic>);
+    DescribeAcls = 29, 0..=3, 2, describe_acls
+        => [];
+    CreateAcls = 30, 0..=3, 2, create_acls
+        => [(usize)] -> (count: usize);
+    DeleteAcls = 31, 0..=3, 2, delete_acls
+        => [(usize)] -> (count: usize);
     DescribeConfigs = 32, 0..=4, 4, describe_configs
         => [(admin::DescribeConfigs)] -> (results: Vec<(admin::Resource, Result<Vec<admin::Setting>, Refusal>)>);
     AlterConfigs = 33, 0..=2, 2, alter_configs
         => [(admin::Changes<admin::Alteration>)] -> (results: Vec<(admin::Resource, Result<(), Refusal>)>);
-    DescribeLogDirs = 35, 0..=4, 2, describe_log_dirs
+    DescribeLogDirs = 35, 0..=5, 2, describe_log_dirs
         => [(Option<Topics<()>>)] -> (result: Result<admin::LogDir, Code>);
     SaslAuthenticate = 36, 0..=2, 2, sasl_authenticate
         => [(cluster::Login)] -> (result: Result<(), Refusal>);
     CreatePartitions = 37, 0..=3, 2, create_partitions
         => [(admin::Changes<admin::NewPartitions>)] -> (results: Vec<(String, Result<(), Refusal>)>);
-    DeleteGroups = 42, 0..=2, 2, delete_groups
+    DeleteGroups = 42, 0..=3, 2, delete_groups
         => [(Vec<String>)] -> (results: Vec<(String, Code)>);
     ElectLeaders = 43, 0..=2, 2, elect_leaders
         => [(Option<Topics<()>>)] -> (code: Code, topics: Topics<Refusal>);
@@ -123,14 +141,35 @@ requests! {
         => [] -> (result: Result<(), Refusal>);
     OffsetDelete = 47, 0..=0, NEVER, offset_delete
         => [(String, Topics<()>)] -> (result: Result<Topics<Code>, Code>);
-    DescribeCluster = 60, 0..=1, 0, describe_cluster
+    DescribeClientQuotas = 48, 0..=1, 1, describe_client_quotas
+        => [];
+    AlterClientQuotas = 49, 0..=1, 1, alter_client_quotas
+        => [(Vec<security::Entity>)] -> (entities: Vec<security::Entity>);
+    DescribeUserScramCredentials = 50, 0..=0, 0, describe_user_scram_credentials
+        => [(Vec<String>)] -> (users: Vec<String>);
+    AlterUserScramCredentials = 51, 0..=0, 0, alter_user_scram_credentials
+        => [(Vec<String>)] -> (users: Vec<String>);
+    DescribeQuorum = 55, 0..=2, 0, describe_quorum
+        => [(Topics<()>)]
+        -> (topics: Topics<Result<describe_quorum::Quorum, Refusal>>, nodes: Vec<cluster::Broker>);
+    DescribeCluster = 60, 0..=2, 0, describe_cluster
         => [(cluster::DescribeCluster)] -> (result: Result<cluster::Metadata, Refusal>);
     DescribeProducers = 61, 0..=0, 0, describe_producers
         => [(Topics<()>)] -> (described: describe_producers::Described);
     DescribeTransactions = 65, 0..=0, 0, describe_transactions
         => [(Vec<String>)] -> (results: Vec<(String, Result<transactions::Description, Code>)>);
-    ListTransactions = 66, 0..=1, 0, list_transactions
+    ListTransactions = 66, 0..=2, 0, list_transactions
         => [(transactions::Filter)] -> (result: Result<transactions::Listed, Code>);
+    ConsumerGroupHeartbeat = 68, 0..=1, 0, consumer_group_heartbeat
+        => [(groups::ConsumerHeartbeat)] -> (ids: TopicIds, result: Result<groups::Assigned, Refusal>);
+    ConsumerGroupDescribe = 69, 0..=1, 0, consumer_group_describe
+        => [{ names: Vec<String>, with_operations: bool }]
+        -> (ids: TopicIds, groups: consumer_group_describe::Described);
+    ListConfigResources = 74, 0..=1, 0, list_config_resources
+        => [(Vec<i8>)] -> (result: Result<Vec<admin::Resource>, Code>);
+    DescribeTopicPartitions = 75, 0..=0, 0, describe_topic_partitions
+        => [(Vec<String>, describe_topic_partitions::Page)]
+        -> (metadata: cluster::Metadata, page: describe_topic_partitions::Page);
 }
 
 /// The features of Kafka that Tercet lacks: what to do instead, and the keys and names of their requests.
@@ -138,14 +177,6 @@ pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
     (
         "no transaction can hang in one partition: see and abort them with tercet transactions",
         &[(27, "WriteTxnMarkers")],
-    ),
-    (
-        "there are no ACLs: limit a client with tercet token --may and --prefix",
-        &[(29, "DescribeAcls"), (30, "CreateAcls"), (31, "DeleteAcls")],
-    ),
-    (
-        "there is no SCRAM: use the mechanism PLAIN, with a token as the password",
-        &[(50, "DescribeUserScramCredentials"), (51, "AlterUserScramCredentials")],
     ),
     (
         "there are no delegation tokens: make a token with tercet token",
@@ -157,8 +188,8 @@ pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
         ],
     ),
     (
-        "the new group protocol is missing: set group.protocol=classic",
-        &[(68, "ConsumerGroupHeartbeat"), (69, "ConsumerGroupDescribe")],
+        "Kafka Streams must assign its own tasks: set group.protocol=classic",
+        &[(88, "StreamsGroupHeartbeat"), (89, "StreamsGroupDescribe")],
     ),
     (
         "there are no share groups: use a consumer group",
@@ -170,17 +201,12 @@ pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
         ],
     ),
     (
-        "there are no quotas: the table [limits] of the configuration limits clients",
-        &[(48, "DescribeClientQuotas"), (49, "AlterClientQuotas")],
-    ),
-    (
         "each node holds all partitions in one directory: see tercet members and tercet status",
         &[(34, "AlterReplicaLogDirs"), (45, "AlterPartitionReassignments")],
     ),
     (
         "the cluster is managed with its own commands: see tercet members and tercet upgrade",
         &[
-            (55, "DescribeQuorum"),
             (57, "UpdateFeatures"),
             (64, "UnregisterBroker"),
             (80, "AddRaftVoter"),
@@ -189,14 +215,7 @@ pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
     ),
     (
         "metrics of clients are not collected: set enable.metrics.push=false",
-        &[
-            (71, "GetTelemetrySubscriptions"),
-            (72, "PushTelemetry"),
-            (74, "ListClientMetricsResources"),
-        ],
+        &[(71, "GetTelemetrySubscriptions"), (72, "PushTelemetry")],
     ),
-    (
-        "docs/reference/kafka.md lists the requests that are",
-        &[(23, "OffsetForLeaderEpoch"), (75, "DescribeTopicPartitions")],
-    ),
+    ("docs/reference/kafka.md lists the requests that are", &[(23, "OffsetForLeaderEpoch")]),
 ];

@@ -3,7 +3,7 @@
 use super::Request;
 use crate::code::Code;
 use crate::groups::{Committed, Membership};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{Reader, Topic, Topics, Writer};
 
 /// As in Java's `ConsumerCoordinator` and `AlterConsumerGroupOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -21,13 +21,15 @@ pub(super) const CODES: &[Code] = &[
     Code::IllegalGeneration,
     Code::FencedInstanceId,
     Code::RebalanceInProgress,
+    Code::UnknownTopicId,
+    Code::StaleMemberEpoch,
 ];
 
-fn decode_commits(r: &mut Reader) -> Option<Topics<Committed>> {
+fn decode_commits(r: &mut Reader) -> Option<Topics<Committed, Topic>> {
     if (2..=4).contains(&r.version) {
         let _retention = r.i64()?;
     }
-    r.topics(|r| {
+    r.topics_or_ids(10, |r| {
         let offset = Some(r.i64()?);
         let leader_epoch = r.since(6, |r| Some(r.i32()?.try_into().ok()))?;
         if r.version == 1 {
@@ -41,6 +43,6 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::OffsetCommit(Membership::decode(r, 7)?, decode_commits(r)?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code>) -> &'w mut Writer {
-    w.throttle(3).topics(topics, |w, code| w.code(*code))
+pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code, Topic>) -> &'w mut Writer {
+    w.throttle(3).topics_or_ids(topics, |w, code| w.code(*code))
 }

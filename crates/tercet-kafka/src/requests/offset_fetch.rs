@@ -5,7 +5,7 @@
 use super::Request;
 use crate::code::{Code, code_of};
 use crate::groups::Committed;
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{Reader, Topic, Topics, Writer};
 
 /// As in Java's `ConsumerCoordinator`. Its older releases end at `CoordinatorNotAvailable`.
 pub(super) const CODES: &[Code] = &[
@@ -16,15 +16,22 @@ pub(super) const CODES: &[Code] = &[
     Code::UnknownTopicOrPartition,
     Code::InvalidGroupId,
     Code::UnstableOffsetCommit,
+    Code::UnknownTopicId,
 ];
 
+/// The groups of a request, each with its partitions unless all are wanted.
+pub type Wanted = Vec<(String, Option<Topics<(), Topic>>)>;
+
 /// Takes the groups whose offsets are wanted. Before version 8 there is one.
-fn decode_offset_fetch(r: &mut Reader) -> Option<Vec<(String, Option<Topics<()>>)>> {
+fn decode_offset_fetch(r: &mut Reader) -> Option<Wanted> {
     let group = |r: &mut Reader| {
         let name = r.string()?;
-        // Only members of the new group protocol (KIP-848) name themselves.
+        // Only members of the new group protocol (KIP-848) name themselves. The answer is true for any epoch.
         let (_member, _epoch) = (r.since(9, Reader::nullable_string)?, r.since(9, Reader::i32)?);
-        Some((name, r.selection()?))
+        Some((
+            name,
+            r.nullable_structs(|r| Some((r.topic(10)?, r.array(|r| Some((r.i32()?, ())))?)))?,
+        ))
     };
     if r.version >= 8 { r.structs(group) } else { Some(vec![group(r)?]) }
 }
@@ -37,12 +44,12 @@ pub struct Offsets {
     /// The result for the group. Version 1 repeats an error in each of `topics`.
     pub code: Code,
     /// The offsets.
-    pub topics: Topics<Result<Option<Committed>, Code>>,
+    pub topics: Topics<Result<Option<Committed>, Code>, Topic>,
 }
 
 impl Offsets {
     fn encode<'w>(&self, w: &'w mut Writer) -> &'w mut Writer {
-        w.topics(&self.topics, |w, result| {
+        w.topics_or_ids(&self.topics, |w, result| {
             let found = result.as_ref().ok().and_then(Option::as_ref);
             let code =
                 if w.version < 2 && self.code != Code::None { self.code } else { code_of(result) };

@@ -1,5 +1,6 @@
 //! Appends batches. The response has the result for each batch. librdkafka compresses only if the
 //! versions begin at 0, but the batches of versions before 3 are refused.
+//! From version 12 on a batch opens its transaction, and from 13 on topics are named by their ids.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::data::millis;
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{Reader, Topic, Topics, Writer};
 
 /// As in Java's `Sender`. It hands the codes that it does not retry to the program.
 pub(super) const CODES: &[Code] = &[
@@ -37,6 +38,7 @@ pub(super) const CODES: &[Code] = &[
     Code::UnknownProducerId,
     Code::InvalidRequest,
     Code::PolicyViolation,
+    Code::UnknownTopicId,
 ];
 
 /// A request to append one batch to each of some partitions.
@@ -49,7 +51,7 @@ pub struct Produce {
     /// How long the client waits.
     pub timeout: Duration,
     /// The batches, for [`RawBatch`](crate::RawBatch).
-    pub batches: Topics<Bytes>,
+    pub batches: Topics<Bytes, Topic>,
 }
 
 impl Produce {
@@ -58,7 +60,7 @@ impl Produce {
             transactional_id: r.since(3, Reader::string)?,
             acks: r.i16()?,
             timeout: millis(r.i32()?),
-            batches: r.topics(Reader::bytes)?,
+            batches: r.topics_or_ids(13, Reader::bytes)?,
         })
     }
 }
@@ -80,9 +82,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<Produced, Refusal>>,
+    topics: &Topics<Result<Produced, Refusal>, Topic>,
 ) -> &'w mut Writer {
-    w.topics(topics, |w, result| {
+    w.topics_or_ids(topics, |w, result| {
         let produced = result.as_ref().ok();
         let records = result.as_ref().err().map_or(&[][..], |refusal| &refusal.records);
         w.code_of(result)

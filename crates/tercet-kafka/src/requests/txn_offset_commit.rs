@@ -1,10 +1,11 @@
 //! Adds offsets of a group to a transaction. The response has the result for each offset.
+//! From version 5 on they open the transaction, and from 6 on topics are named by their ids.
 
 use super::Request;
 use crate::code::Code;
 use crate::groups::{Committed, MemberId, Membership};
 use crate::transactions::{Transactor, instance};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{Reader, Topic, Topics, Writer};
 
 /// As in Java's `TransactionManager`.
 pub(super) const CODES: &[Code] = &[
@@ -24,6 +25,8 @@ pub(super) const CODES: &[Code] = &[
     Code::InvalidProducerIdMapping,
     Code::InvalidTxnState,
     Code::InvalidProducerEpoch,
+    Code::UnknownTopicId,
+    Code::StaleMemberEpoch,
 ];
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
@@ -31,7 +34,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let (id, group, instance) = (r.string()?, r.string()?, instance(r)?);
     let generation = if r.version >= 3 { r.i32()? } else { -1 };
     let member = r.since(3, |r| MemberId::decode(r, 3))?;
-    let offsets = r.topics(|r| {
+    let offsets = r.topics_or_ids(6, |r| {
         let offset = Some(r.i64()?);
         let leader_epoch = r.since(2, |r| Some(r.i32()?.try_into().ok()))?;
         Some(Committed { offset, leader_epoch, note: r.string()? })
@@ -43,6 +46,6 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     ))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code>) -> &'w mut Writer {
-    w.throttle(0).topics(topics, |w, code| w.code(*code))
+pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code, Topic>) -> &'w mut Writer {
+    w.throttle(0).topics_or_ids(topics, |w, code| w.code(*code))
 }

@@ -182,7 +182,12 @@ fn dead_members_expire_although_nobody_asks_for_their_group() {
     let mut world = World::new().stable(&two());
     world.change_leader();
     world.pass(SESSION + TICK);
-    let empty = Stored { generation: 2, protocol_type: CONSUMER.to_owned(), members: None };
+    let empty = Stored {
+        kind: Default::default(),
+        generation: 2,
+        protocol_type: CONSUMER.to_owned(),
+        members: None,
+    };
     assert_eq!((&world.log[GROUP], world.coordinator.usage()), (&empty, (0, 0)));
 }
 

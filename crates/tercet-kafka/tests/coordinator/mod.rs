@@ -1,5 +1,6 @@
 //! Consumer groups, with a clock that the tests move and a log that they can hold up.
 
+mod consumers;
 mod durability;
 mod large;
 mod membership;
@@ -13,8 +14,8 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes};
 use tercet_kafka::Code;
 use tercet_kafka::coordinator::{
-    Answer, Ask, Call, Coordinator, InLog, Joiner, Leadership, Loaded, Output, Permit, Rights,
-    Stored, TICK,
+    Answer, Ask, Call, Committing, Coordinator, InLog, Joiner, Leadership, Loaded, Output, Permit,
+    Rights, Stored, TICK,
 };
 use tercet_kafka::groups::{
     CONSUMER, Description, Join, Joined, MemberId, Membership, SyncRequest,
@@ -263,8 +264,12 @@ impl World {
         self.ask(Ask::Heartbeat(of(member, generation)))
     }
 
+    fn committing(&self) -> Committing {
+        Committing { topic_ids: self.topic_ids.clone(), streams: Vec::new() }
+    }
+
     fn begin_commit(&mut self, member: MemberId, generation: i32) -> usize {
-        self.call(Ask::Commit(of(member, generation), self.topic_ids.clone()))
+        self.call(Ask::Commit(of(member, generation), self.committing()))
     }
 
     fn commit(&mut self, id: &str, generation: i32) -> Code {
@@ -307,9 +312,14 @@ impl World {
             Err(Answer::Denied(refusal)) => refusal.code,
             Err(Answer::Left(codes)) => codes[0],
             Err(Answer::MemberIdRequired(_)) => Code::MemberIdRequired,
-            Err(Answer::Joined(_) | Answer::Synced(_) | Answer::Alive | Answer::Described(_)) => {
-                Code::None
-            }
+            Err(
+                Answer::Joined(_)
+                | Answer::Synced(_)
+                | Answer::Alive
+                | Answer::Described(_)
+                | Answer::Assigned(_)
+                | Answer::ConsumersDescribed(_),
+            ) => Code::None,
         }
     }
 
@@ -344,7 +354,7 @@ impl World {
         let in_log = self
             .log
             .iter()
-            .map(|(name, it)| (name.clone(), (self.in_log, it.protocol_type.clone())));
+            .map(|(name, it)| (name.clone(), (self.in_log, it.protocol_type.clone(), it.kind)));
         let listed = self.coordinator.list(&self.rights, &in_log.collect())?;
         Ok(listed.into_iter().map(|it| (it.group, it.state)).collect())
     }

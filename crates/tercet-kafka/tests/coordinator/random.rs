@@ -13,6 +13,7 @@ fn profile() -> impl Strategy<Value = Profile> {
     (prop::option::of(".{0,4}"), ".{0,4}", rights, any::<(u32, u32)>(), bytes, topics).prop_map(
         |(instance, client_id, (name, prefixes), (session, rebalance), subscription, topics)| {
             Profile {
+                options: Default::default(),
                 instance,
                 client_id,
                 host: "/::1".to_owned(),
@@ -38,6 +39,8 @@ fn snapshot() -> impl Strategy<Value = Snapshot> {
         };
         let members = profiles.into_iter().enumerate().map(member).collect();
         Snapshot {
+            epochs: BTreeMap::new(),
+            assignment: None,
             cluster_generation: 1,
             phase,
             protocol: "range".to_owned(),
@@ -78,7 +81,7 @@ proptest! {
         *at.get_mut(&mut bytes) = byte;
         let decoded = Snapshot::decode(&bytes).filter(|it| it.cluster_generation == 1);
         let mut world = World::new();
-        let stored = Stored { generation: 1, protocol_type: CONSUMER.to_owned(), members: Some(bytes.into()) };
+        let stored = Stored { kind: Default::default(), generation: 1, protocol_type: CONSUMER.to_owned(), members: Some(bytes.into()) };
         world.log.insert(GROUP.to_owned(), stored);
         world.change_leader();
         let members = world.members();

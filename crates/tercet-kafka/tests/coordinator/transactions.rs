@@ -11,7 +11,7 @@ fn a_producer_that_names_an_instance_must_be_that_member() {
         (fixed("", "one"), -1, Code::FencedInstanceId),
         (fixed("", "gone"), -1, Code::UnknownMemberId),
     ] {
-        let ask = Ask::CommitPending(of(member.clone(), generation), world.topic_ids.clone());
+        let ask = Ask::CommitPending(of(member.clone(), generation), world.committing());
         assert_eq!(world.ask(ask), code, "{member:?}");
     }
 }

@@ -209,7 +209,29 @@ impl Case {
     }
 
     pub(super) fn api_versions(&mut self) {
-        self.reads(k::ApiVersionsRequest::default(), Request::ApiVersions);
-        self.writes(Response::ApiVersions, all_versions(0));
+        let cluster_id = self.since(5, Some(text("c")), None);
+        self.reads(
+            plain!(ApiVersionsRequest { cluster_id }),
+            Request::ApiVersions {
+                software: String::new(),
+                cluster: self.since(5, Some("c".into()), None),
+            },
+        );
+        let features = [("group.version", 1), ("transaction.version", 2)];
+        let supported = features.map(|(name, max_version)| {
+            plain!(api_versions_response::SupportedFeatureKey { name: text(name), max_version })
+        });
+        let finalized = features.map(|(name, level)| {
+            plain!(api_versions_response::FinalizedFeatureKey {
+                name: text(name),
+                min_version_level: level,
+                max_version_level: level
+            })
+        });
+        let theirs = all_versions(0)
+            .with_supported_features(self.since(4, supported.into(), Vec::new()))
+            .with_finalized_features(self.since(3, finalized.into(), Vec::new()))
+            .with_finalized_features_epoch(self.since(3, 5, -1));
+        self.writes(Response::ApiVersions(Code::None, 5), theirs);
     }
 }

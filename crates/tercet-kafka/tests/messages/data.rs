@@ -9,14 +9,15 @@ impl Case {
                 transactional_id: if transactional_id.is_some() { "x" } else { "" }.into(),
                 acks: -1,
                 timeout: Duration::from_secs(2),
-                batches: topic(["batch".into()]),
+                batches: self.topic(13, ["batch".into()]),
             };
             let partition = make!(produce_request::PartitionProduceData {
                 index: 3,
                 records: Some("batch".into())
             });
             let data = make!(produce_request::TopicProduceData {
-                name: text("t"),
+                name: self.name(13),
+                topic_id: self.id(13),
                 partition_data: vec![partition]
             });
             let theirs = make!(ProduceRequest {
@@ -47,14 +48,18 @@ impl Case {
             }),
         ];
         let data = make!(produce_response::TopicProduceResponse {
-            name: text("t"),
+            name: self.name(13),
+            topic_id: self.id(13),
             partition_responses: partitions
         });
         self.writes(
-            Response::Produce(topic([
-                Ok(Produced { offset: 70, time_ms: Some(5), first_offset: Some(60) }),
-                Err(Refusal { records: vec![9], ..refusal() }),
-            ])),
+            Response::Produce(self.topic(
+                13,
+                [
+                    Ok(Produced { offset: 70, time_ms: Some(5), first_offset: Some(60) }),
+                    Err(Refusal { records: vec![9], ..refusal() }),
+                ],
+            )),
             make!(ProduceResponse { responses: vec![data] }),
         );
     }
@@ -147,7 +152,7 @@ impl Case {
                 timestamp: time
             })
         };
-        let partitions = (3..).zip([-2, -1, 500, -3, -4, -5, -6]).map(partition).collect();
+        let partitions = (3..).zip([-2, -1, 500, -3, -4, -5, -7]).map(partition).collect();
         let data = make!(list_offsets_request::ListOffsetsTopic { name: text("t"), partitions });
         let ours = topic([
             Seek::First,

@@ -12,8 +12,11 @@ impl Case {
             })
         };
         let partitions = vec![partition(3, 70, Some(text("note"))), partition(4, -1, None)];
-        let data =
-            make!(offset_commit_request::OffsetCommitRequestTopic { name: text("t"), partitions });
+        let data = make!(offset_commit_request::OffsetCommitRequestTopic {
+            name: self.name(10),
+            topic_id: self.id(10),
+            partitions
+        });
         let theirs = make!(OffsetCommitRequest {
             group_id: text("g"),
             generation_id_or_member_epoch: 9,
@@ -21,10 +24,13 @@ impl Case {
             group_instance_id: self.instance(7),
             topics: vec![data]
         });
-        let ours = topic([
-            Committed { offset: Some(70), leader_epoch: None, note: "note".into() },
-            Committed { offset: Some(-1), ..Committed::default() },
-        ]);
+        let ours = self.topic(
+            10,
+            [
+                Committed { offset: Some(70), leader_epoch: None, note: "note".into() },
+                Committed { offset: Some(-1), ..Committed::default() },
+            ],
+        );
         self.reads(theirs, Request::OffsetCommit(self.membership(7), ours));
 
         let partition = make!(offset_commit_response::OffsetCommitResponsePartition {
@@ -32,11 +38,12 @@ impl Case {
             error_code: 22
         });
         let data = make!(offset_commit_response::OffsetCommitResponseTopic {
-            name: text("t"),
+            name: self.name(10),
+            topic_id: self.id(10),
             partitions: vec![partition]
         });
         self.writes(
-            Response::OffsetCommit(topic([Code::IllegalGeneration])),
+            Response::OffsetCommit(self.topic(10, [Code::IllegalGeneration])),
             make!(OffsetCommitResponse { topics: vec![data] }),
         );
     }
@@ -74,13 +81,14 @@ impl Case {
                 topics: vec![data],
                 error_code: self.since(2, number, 0)
             });
-            self.writes(Response::OffsetFetch(vec![offsets(code)]), theirs);
+            self.writes(Response::OffsetFetch(vec![self.offsets(code)]), theirs);
         }
     }
 
     pub(super) fn offset_fetch_of_groups(&mut self) {
         let data = make!(offset_fetch_request::OffsetFetchRequestTopics {
-            name: text("t"),
+            name: self.name(10),
+            topic_id: self.id(10),
             partition_indexes: vec![3, 4]
         });
         let group = |name, topics| {
@@ -91,7 +99,7 @@ impl Case {
             })
         };
         let groups = vec![group("g", Some(vec![data])), group("h", None)];
-        let ours = vec![("g".into(), Some(topic([(), ()]))), ("h".into(), None)];
+        let ours = vec![("g".into(), Some(self.topic(10, [(), ()]))), ("h".into(), None)];
         self.reads(make!(OffsetFetchRequest { groups }), Request::OffsetFetch(ours, false));
 
         let partition = |(index, offset, note, code)| {
@@ -103,7 +111,8 @@ impl Case {
             })
         };
         let data = make!(offset_fetch_response::OffsetFetchResponseTopics {
-            name: text("t"),
+            name: self.name(10),
+            topic_id: self.id(10),
             partitions: OFFSETS.map(partition).into()
         });
         let group = |error_code| {
@@ -114,7 +123,10 @@ impl Case {
             })
         };
         self.writes(
-            Response::OffsetFetch(vec![offsets(Code::None), offsets(Code::NotCoordinator)]),
+            Response::OffsetFetch(vec![
+                self.offsets(Code::None),
+                self.offsets(Code::NotCoordinator),
+            ]),
             make!(OffsetFetchResponse { groups: vec![group(0), group(16)] }),
         );
     }
@@ -315,6 +327,7 @@ impl Case {
         };
         let ours = Description {
             state: "Stable",
+            kind: GroupKind::Classic,
             protocol_type: "consumer".into(),
             protocol: "range".into(),
             members: vec![member],
@@ -334,7 +347,7 @@ impl Case {
                 group_state: text("Stable"),
                 protocol_type: text("consumer"),
                 protocol_data: text("range"),
-                authorized_operations: self.since(3, 328, i32::MIN),
+                authorized_operations: self.since(3, 3400, i32::MIN),
                 members: vec![member]
             }),
             make!(describe_groups_response::DescribedGroup { group_id: text("h"), error_code: 24 }),
@@ -359,7 +372,12 @@ impl Case {
             group_state: text(self.since(4, "Empty", "")),
             group_type: text(self.since(5, "classic", ""))
         });
-        let ours = Listed { group: "g".into(), protocol_type: "consumer".into(), state: "Empty" };
+        let ours = Listed {
+            group: "g".into(),
+            protocol_type: "consumer".into(),
+            kind: GroupKind::Classic,
+            state: "Empty",
+        };
         self.writes(
             Response::ListGroups(Ok(vec![ours])),
             make!(ListGroupsResponse { groups: vec![group] }),
@@ -390,7 +408,7 @@ proptest::proptest! {
     #[test]
     fn an_assignment_is_read_whole_or_not_at_all(version in 0..4_i16, topics: Vec<(u8, Vec<i32>)>) {
         use bytes::BufMut as _;
-        use tercet_kafka::groups::assigned;
+        use tercet_kafka::embedded::assigned;
 
         let topics = topics.into_iter().take(3).map(|(name, it)| (format!("{name:03}"), it));
         let (topics, mut bytes) = (Vec::from_iter(topics), version.to_be_bytes().to_vec());

@@ -28,7 +28,7 @@ use tercet_kafka::{
     Api, Code, DecodeError, ELEMENTS_MAX, Header, Refusal, Request, Response, Topic, TopicId,
     Topics, decode,
 };
-use tercet_streams::Isolation;
+use tercet_streams::{GroupKind, Isolation};
 
 use crate::seeded;
 
@@ -61,8 +61,10 @@ macro_rules! make {
 // The macros must be defined before these.
 mod admin;
 mod cluster;
+mod consumers;
 mod data;
 mod groups;
+mod tools;
 mod transactions;
 
 fn text<T: From<StrBytes>>(text: &'static str) -> T {
@@ -95,7 +97,7 @@ fn refusal() -> Refusal {
 }
 
 /// Returns something for the partitions of topic `t`, from 3 on.
-fn topic<T>(partitions: impl IntoIterator<Item = T>) -> Topics<T> {
+fn topic<T, N: From<&'static str>>(partitions: impl IntoIterator<Item = T>) -> Topics<T, N> {
     vec![("t".into(), (3..).zip(partitions).collect())]
 }
 
@@ -103,14 +105,8 @@ fn resource() -> Resource {
     Resource { kind: Resource::TOPIC, name: "t".into() }
 }
 
-/// The partition, the offset, the note and the code of each of [`offsets`].
+/// The partition, the offset, the note and the code of each of [`Case::offsets`].
 const OFFSETS: [(i32, i64, &str, i16); 3] = [(3, 70, "note", 0), (4, -1, "", 0), (5, -1, "", 29)];
-
-fn offsets(code: Code) -> Offsets {
-    let found = Committed { offset: Some(70), leader_epoch: None, note: "note".into() };
-    let topics = topic([Ok(Some(found)), Ok(None), Err(Code::TopicAuthorizationFailed)]);
-    Offsets { group: "g".into(), code, topics }
-}
 
 /// One version of one kind of request.
 struct Case {
@@ -133,6 +129,26 @@ impl Case {
     /// Returns a value that exists from a version on, and `before` in earlier ones.
     fn since<T>(&self, version: i16, value: T, before: T) -> T {
         if self.version >= version { value } else { before }
+    }
+
+    /// This and the next two name the topic `t`, from a version on by its id.
+    fn topic<T>(&self, id_since: i16, partitions: impl IntoIterator<Item = T>) -> Topics<T, Topic> {
+        vec![(self.since(id_since, Topic::Id(ID), "t".into()), (3..).zip(partitions).collect())]
+    }
+
+    fn name(&self, id_since: i16) -> k::TopicName {
+        text(self.since(id_since, "", "t"))
+    }
+
+    fn id<T: FromStr<Err: Debug>>(&self, since: i16) -> T {
+        uuid(self.since(since, ID, TopicId::NONE))
+    }
+
+    fn offsets(&self, code: Code) -> Offsets {
+        let found = Committed { offset: Some(70), leader_epoch: None, note: "note".into() };
+        let topics =
+            self.topic(10, [Ok(Some(found)), Ok(None), Err(Code::TopicAuthorizationFailed)]);
+        Offsets { group: "g".into(), code, topics }
     }
 
     fn instance(&self, since: i16) -> Option<StrBytes> {
@@ -228,6 +244,18 @@ impl Case {
             Api::ListPartitionReassignments => self.list_reassignments(),
             Api::OffsetDelete => self.offset_delete(),
             Api::DescribeCluster => self.describe_cluster(),
+            Api::ConsumerGroupHeartbeat => self.consumer_group_heartbeat(),
+            Api::ConsumerGroupDescribe => self.consumer_group_describe(),
+            Api::DescribeQuorum => self.describe_quorum(),
+            Api::DescribeTopicPartitions => self.describe_topic_partitions(),
+            Api::ListConfigResources => self.list_config_resources(),
+            Api::DescribeAcls => self.describe_acls(),
+            Api::CreateAcls => self.create_acls(),
+            Api::DeleteAcls => self.delete_acls(),
+            Api::DescribeClientQuotas => self.describe_client_quotas(),
+            Api::AlterClientQuotas => self.alter_client_quotas(),
+            Api::DescribeUserScramCredentials => self.describe_user_scram_credentials(),
+            Api::AlterUserScramCredentials => self.alter_user_scram_credentials(),
         }
     }
 }
@@ -386,10 +414,27 @@ fn produce_before_version_3_has_fewer_fields() {
 
 #[test]
 fn a_later_version_of_api_versions_is_refused_in_version_0() {
-    assert_eq!(decode_body(Api::ApiVersions, 5, &[0xff]), Ok(Request::ApiVersions));
-    let mut body = Case::new(Api::ApiVersions, 5).body_of(&Response::ApiVersions);
+    assert_eq!(
+        decode_body(Api::ApiVersions, 6, &[0xff]),
+        Ok(Request::ApiVersions { software: String::new(), cluster: None })
+    );
+    let mut body = Case::new(Api::ApiVersions, 6).body_of(&Response::ApiVersions(Code::None, 5));
     assert_eq!(k::ApiVersionsResponse::decode(&mut body, 0).unwrap(), all_versions(35));
     assert!(body.is_empty());
+}
+
+#[test]
+fn the_features_and_their_versions_wait_for_the_upgrade() {
+    let mut body = Case::new(Api::ApiVersions, 4).body_of(&Response::ApiVersions(Code::None, 4));
+    let theirs = k::ApiVersionsResponse::decode(&mut body, 4).unwrap();
+    let newest = |api: Api| {
+        theirs.api_keys.iter().find(|it| it.api_key == api as i16).map(|it| it.max_version)
+    };
+    assert_eq!(
+        [Api::Produce, Api::EndTxn, Api::ConsumerGroupHeartbeat].map(newest),
+        [Some(11), Some(4), None]
+    );
+    assert_eq!((theirs.finalized_features_epoch, theirs.finalized_features.len()), (4, 0));
 }
 
 #[test]
@@ -427,7 +472,7 @@ fn a_compact_length_is_not_trusted() {
 fn a_filter_of_groups_ignores_case() {
     let filter = |states: &[&str], types: &[&str]| {
         let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
-        Filter { states: words(states), types: words(types) }.allows("Stable")
+        Filter { states: words(states), types: words(types) }.allows(GroupKind::Classic, "Stable")
     };
     assert!(filter(&[], &[]) && filter(&["Empty", "STABLE"], &["Classic"]));
     assert!(!filter(&["Empty"], &[]) && !filter(&[], &["consumer"]));
@@ -446,7 +491,10 @@ fn only_codes_that_clients_expect_are_sent() {
             assert!(
                 sent == code
                     || !api.codes().contains(&code)
-                    || matches!(code, Code::KafkaStorageError | Code::ProducerFenced)
+                    || matches!(
+                        code,
+                        Code::KafkaStorageError | Code::ProducerFenced | Code::StaleMemberEpoch
+                    )
             );
         }
     }

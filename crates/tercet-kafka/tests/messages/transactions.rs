@@ -104,8 +104,13 @@ impl Case {
             });
             self.reads(theirs, Request::EndTxn(Transactor { instance, ..sender() }, committed));
         }
+        let (producer_id, producer_epoch) = self.since(5, (PRODUCER, 6), ((-1).into(), -1));
         self.writes(
-            Response::EndTxn(Code::ProducerFenced),
+            Response::EndTxn(Ok(Some(INSTANCE))),
+            make!(EndTxnResponse { producer_id, producer_epoch }),
+        );
+        self.writes(
+            Response::EndTxn(Err(Code::ProducerFenced)),
             make!(EndTxnResponse { error_code: self.fenced(2) }),
         );
     }
@@ -118,7 +123,8 @@ impl Case {
             committed_metadata: Some(text("note"))
         });
         let data = make!(txn_offset_commit_request::TxnOffsetCommitRequestTopic {
-            name: text("t"),
+            name: self.name(6),
+            topic_id: self.id(6),
             partitions: vec![partition]
         });
         let theirs = make!(TxnOffsetCommitRequest {
@@ -126,7 +132,7 @@ impl Case {
             group_id: text("g"),
             producer_id: PRODUCER,
             producer_epoch: 6,
-            generation_id: self.since(3, 9, -1),
+            generation_id_or_member_epoch: self.since(3, 9, -1),
             member_id: text(self.since(3, "m", "")),
             group_instance_id: self.instance(3),
             topics: vec![data]
@@ -134,7 +140,8 @@ impl Case {
         let nobody =
             Membership { generation: -1, member: MemberId::default(), ..self.membership(3) };
         let leader_epoch = self.since(2, Some(5), None);
-        let offsets = topic([Committed { offset: Some(70), leader_epoch, note: "note".into() }]);
+        let offsets =
+            self.topic(6, [Committed { offset: Some(70), leader_epoch, note: "note".into() }]);
         let of = self.since(3, self.membership(3), nobody);
         self.reads(theirs, Request::TxnOffsetCommit(sender(), of, offsets));
 
@@ -143,11 +150,12 @@ impl Case {
             error_code: 47
         });
         let data = make!(txn_offset_commit_response::TxnOffsetCommitResponseTopic {
-            name: text("t"),
+            name: self.name(6),
+            topic_id: self.id(6),
             partitions: vec![partition]
         });
         self.writes(
-            Response::TxnOffsetCommit(topic([Code::ProducerFenced])),
+            Response::TxnOffsetCommit(self.topic(6, [Code::ProducerFenced])),
             make!(TxnOffsetCommitResponse { topics: vec![data] }),
         );
     }
@@ -156,11 +164,16 @@ impl Case {
         let theirs = make!(ListTransactionsRequest {
             state_filters: vec![text("Ongoing")],
             producer_id_filters: vec![PRODUCER],
+            transactional_id_pattern: self.since(2, Some(text("x.*")), None),
             duration_filter: self.since(1, 2000, -1)
         });
         let older_than = self.since(1, Some(Duration::from_secs(2)), None);
-        let filter =
-            ours::Filter { states: vec!["Ongoing".into()], producers: vec![77], older_than };
+        let filter = ours::Filter {
+            states: vec!["Ongoing".into()],
+            producers: vec![77],
+            older_than,
+            pattern: self.since(2, "x.*", "").into(),
+        };
         self.reads(theirs, Request::ListTransactions(filter));
 
         let state = make!(list_transactions_response::TransactionState {

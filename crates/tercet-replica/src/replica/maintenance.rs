@@ -18,7 +18,6 @@ use super::{Host, Log, Replica};
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
 use crate::io::Effect;
-use crate::version::VERSION_GROUPS;
 
 /// How long a leader may read its log before it lets another node try.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +62,7 @@ impl<D: Disk> Log<D> {
             next_seq: self.encoder.next_seq,
             log_ms: self.encoder.log_time_ms,
             time_of_day_ms: self.encoder.time_of_day_ms,
-            may_extend: self.versions.cluster >= VERSION_GROUPS,
+            cluster_version: self.versions.cluster,
             generation: self.generation,
         })
     }

@@ -28,13 +28,13 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn of(tag: u64, request: &Request) -> Self {
-        let is_init = matches!(&request.command, Command::Transaction(it) if matches!(it.step, TransactionStep::Init { .. }));
+        let gets_epoch = matches!(&request.command, Command::Transaction(it) if matches!(it.step, TransactionStep::Init { .. } | TransactionStep::EndEpoch { .. }));
         Self {
             tag,
             order: request.order,
             wait_all: request.wait_all,
             has_key: matches!(request.name, RequestName::Key(_)),
-            has_results: !request.operations().is_empty() || is_init,
+            has_results: !request.operations().is_empty() || gets_epoch,
             hold: None,
         }
     }

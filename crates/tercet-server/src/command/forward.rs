@@ -10,8 +10,8 @@ use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{
-    Action, ClientName, OPERATIONS_MAX, Operation, Request, RequestId, StreamError, StreamRefusal,
-    Submitted, VERSION_GROUPS, plain,
+    Action, ClientName, OPERATIONS_MAX, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Request,
+    RequestId, StreamError, StreamRefusal, Submitted, VERSION_GROUPS, VERSION_KAFKA_4, plain,
 };
 
 use super::steps::Step;
@@ -86,13 +86,14 @@ pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError
                     | Action::RequireIdle { .. }
             )
     };
-    let stream = request
-        .operations()
-        .iter()
-        .find(is_new)
-        .filter(|_| version < VERSION_GROUPS)?
-        .stream
-        .clone();
+    let is_newer = |it: &Operation| {
+        matches!(it.action, Action::GroupSettings(..))
+            || matches!(it.action, Action::Partition { count, .. } if (PARTITIONS_MAX_V4 + 1..=PARTITIONS_MAX).contains(&count))
+    };
+    let is_beyond = |it: &&Operation| {
+        version < VERSION_GROUPS && is_new(it) || version < VERSION_KAFKA_4 && is_newer(it)
+    };
+    let stream = request.operations().iter().find(is_beyond)?.stream.clone();
     Some(super::stream_error(&StreamError { stream, why: StreamRefusal::UpgradeNeeded }))
 }
 

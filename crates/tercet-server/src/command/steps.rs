@@ -107,6 +107,9 @@ pub(crate) struct Setting {
     changes: Vec<NamedValue>,
     #[prost(message, optional, tag = "4")]
     create: Option<v1::Retention>,
+    /// If set, it is an [`Action::GroupSettings`]. No node sends that before cluster version 5.
+    #[prost(string, optional, tag = "5")]
+    group: Option<String>,
 }
 
 /// An [`Action::RequireIdle`], which only peers send, too.
@@ -252,10 +255,13 @@ impl Step {
             Self::Partition(Partitioning { count, create, .. }) => {
                 Action::Partition { count, create: create.map(retention_of) }
             }
-            Self::Settings(Setting { changes, create, .. }) => {
+            Self::Settings(Setting { changes, create, group, .. }) => {
                 let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
                 match create {
                     Some(limits) => Action::CreateWith(retention_of(limits), changes),
+                    None if let Some(group) = group => {
+                        Action::GroupSettings(group_name(&group)?, changes)
+                    }
                     None => Action::Settings(changes),
                 }
             }
@@ -295,10 +301,10 @@ impl Step {
 impl From<&Operation> for Step {
     fn from(operation: &Operation) -> Self {
         let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
-        let setting = |changes: &SettingChanges, create| {
+        let setting = |changes: &SettingChanges, create, group| {
             let changes = changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
             let (stream, changes) = (operation.stream.to_string(), changes.collect());
-            Self::Settings(Setting { stream, stream_id, changes, create })
+            Self::Settings(Setting { stream, stream_id, changes, create, group })
         };
         let change = match &operation.action {
             Action::Append { records, expect_next } => {
@@ -345,9 +351,12 @@ impl From<&Operation> for Step {
                     prefixes: prefixes.clone(),
                 });
             }
-            Action::Settings(changes) => return setting(changes, None),
+            Action::Settings(changes) => return setting(changes, None, None),
+            Action::GroupSettings(group, changes) => {
+                return setting(changes, None, Some(group.to_string()));
+            }
             Action::CreateWith(limits, changes) => {
-                return setting(changes, Some(retention_message(*limits)));
+                return setting(changes, Some(retention_message(*limits)), None);
             }
             Action::Compact => {
                 let request = v1::ChangeStreamRequest { stream, stream_id, ..Default::default() };
@@ -386,6 +395,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::Settings(_)
         | Action::Compact
         | Action::RequireIdle { .. }
+        | Action::GroupSettings(..)
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -467,6 +477,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
         Action::Compact,
+        Action::GroupSettings("g".parse().expect("it is a name"), vec![("a".to_owned(), None)]),
         Action::RequireIdle {
             group: "ä b".parse().expect("it is a name"),
             idle: age,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tercet_replica::{PARTITIONS_MAX, Retention};
+use tercet_replica::{PARTITIONS_MAX, Retention, TRANSACTION_TIMEOUT_MAX};
 
 use super::{APPEND_BYTES_MIN, Mistake, ServerConfig, ServerOptions, is_peer_address};
 
@@ -34,6 +34,14 @@ pub struct KafkaOptions {
     /// Whether consumers get batches with the compression that their producers chose. Otherwise this node
     /// decompresses them, so that a consumer needs no codec.
     pub serve_compressed: bool,
+    /// The longest `transaction.timeout.ms` that this node gives a producer.
+    pub transaction_timeout_max: Duration,
+    /// Whether [`Limits::value_bytes_max`](super::Limits::value_bytes_max) holds against a topic's higher
+    /// `max.message.bytes` although it has its default value. Any other value always does.
+    pub enforce_value_limit: bool,
+    /// Whether all nodes have the same [`ServerOptions::kafka_advertise`], where a proxy passes each connection to
+    /// the leader.
+    pub shared: bool,
     /// The listeners besides [`ServerOptions::kafka_listen`].
     pub listeners: Vec<KafkaListener>,
 }
@@ -50,6 +58,8 @@ pub struct KafkaListener {
     /// The address that its clients are given for this node. The default is that of
     /// [`ServerOptions::kafka_advertise`].
     pub advertise: Option<String>,
+    /// Whether that address is shared, as in [`KafkaOptions::shared`].
+    pub shared: bool,
 }
 
 /// The addresses that Kafka's clients are given for a node.
@@ -59,6 +69,8 @@ pub(crate) struct KafkaAddresses {
     pub(crate) first: String,
     /// The addresses of the further listeners, by their names in lower case.
     pub(crate) named: BTreeMap<String, String>,
+    /// Those of them that are declared as shared. A node knows that only of its own.
+    pub(crate) shared: Vec<String>,
 }
 
 impl Default for KafkaOptions {
@@ -70,12 +82,21 @@ impl Default for KafkaOptions {
             initial_rebalance_delay: Duration::from_millis(300),
             offsets_retention: None,
             serve_compressed: false,
+            transaction_timeout_max: TRANSACTION_TIMEOUT_MAX,
+            enforce_value_limit: false,
+            shared: false,
             listeners: Vec::new(),
         }
     }
 }
 
 impl KafkaOptions {
+    /// Returns whether the listener with this key, or the first one, has a shared address.
+    pub(crate) fn is_shared(&self, listener: Option<&str>) -> bool {
+        listener
+            .map_or(self.shared, |key| self.listeners.iter().any(|it| it.shared && it.key() == key))
+    }
+
     fn check(&self) -> Vec<Mistake> {
         let mut mistakes = Vec::new();
         let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
@@ -100,6 +121,11 @@ impl KafkaOptions {
             let why = format!("offsets would expire after {time:?}: give a time such as 7d");
             found(&["kafka.offsets_retention"], why);
         }
+        if !(1000..=i32::MAX as u128).contains(&self.transaction_timeout_max.as_millis()) {
+            let why =
+                "the limit for the timeouts of transactions is from 1s to 24d: Flink needs 1h";
+            found(&["kafka.transaction_timeout_max"], why.to_owned());
+        }
         if self.initial_rebalance_delay > REBALANCE_DELAY_MAX {
             let why = "consumers would give up before their first rebalance: delay it by 5 minutes \
                        at most, or by a few seconds as usual";
@@ -112,7 +138,7 @@ impl KafkaOptions {
 impl KafkaListener {
     /// Returns a listener that advertises the default address.
     pub fn new(name: impl Into<String>, listen: SocketAddr) -> Self {
-        Self { name: name.into(), listen, advertise: None }
+        Self { name: name.into(), listen, advertise: None, shared: false }
     }
 
     /// Returns the address that its clients are given.
@@ -131,6 +157,8 @@ impl KafkaListener {
         let (listen, address) = (self.listen, self.address(config));
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_plain) {
             Some(format!("a name has 1 to {NAME_BYTES_MAX} ASCII letters, digits, - and _"))
+        } else if self.shared && self.advertise.is_none() {
+            Some("name the shared address of the proxy with advertise = \"HOST:PORT\"".to_owned())
         } else if listen.port() != 0 && taken.contains(&listen) {
             Some(format!("this node listens on {listen} already: choose another port"))
         } else if !is_peer_address(&address) || address.len() > ADDRESS_BYTES_MAX {
@@ -181,7 +209,10 @@ impl ServerOptions {
     pub(crate) fn kafka_addresses(&self, config: &ServerConfig) -> KafkaAddresses {
         let named = self.kafka.listeners.iter().map(|it| (it.key(), it.address(config)));
         let first = self.kafka_address(config).unwrap_or_default();
-        KafkaAddresses { first, named: named.collect() }
+        let shared =
+            self.kafka.listeners.iter().filter(|it| it.shared).map(|it| it.address(config));
+        let shared = shared.chain(self.kafka.shared.then(|| first.clone())).collect();
+        KafkaAddresses { first, named: named.collect(), shared }
     }
 
     pub(super) fn check_kafka(&self, config: &ServerConfig) -> Vec<Mistake> {
@@ -190,6 +221,11 @@ impl ServerOptions {
         if let Some(why) = self.kafka_listen.and_then(|listen| config.check_client_address(listen))
         {
             found(&["node.kafka_listen", "node.insecure", "cluster.secret"], why);
+        }
+        if self.kafka.shared && self.kafka_advertise.is_none() {
+            let why = "name the shared address of the proxy with kafka_advertise = \"HOST:PORT\" under \
+                       [node], or --kafka-advertise";
+            found(&["node.kafka_shared"], why.to_owned());
         }
         let listeners = &self.kafka.listeners;
         match self.kafka_address(config) {

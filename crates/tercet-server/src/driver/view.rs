@@ -271,6 +271,7 @@ impl Driver<'_> {
             commit_stalled_ms: self.commit_stalled_ms(),
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
+            kafka_shared_addresses: self.local.kafka.shared.clone(),
             kafka_address: self.local.kafka.first.clone(),
             kafka_listeners: (self.local.kafka.named.clone().into_iter())
                 .map(|(name, address)| v1::KafkaListenerStatus { name, address })

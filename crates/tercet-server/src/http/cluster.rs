@@ -317,6 +317,15 @@ pub(crate) async fn ready(context: Context) -> Response {
     probe(context.node.unready())
 }
 
+/// Check that the node leads, and that a majority confirms it
+#[cfg_attr(test, utoipa::path(
+    get, path = "/leaderz", operation_id = "checkLeader",
+    responses((status = 200, description = "ok", body = String)),
+))]
+pub(crate) async fn leader(context: Context) -> Response {
+    probe(context.node.check_leader().await.err())
+}
+
 /// Get the metrics of this node
 #[cfg_attr(test, utoipa::path(
     get, path = "/metrics", operation_id = "getMetrics",

@@ -65,6 +65,7 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
 pub(crate) fn router_for_operators(context: Context) -> Router {
     Router::new()
         .route("/livez", get(cluster::live))
+        .route("/leaderz", get(cluster::leader))
         .route("/readyz", get(cluster::ready))
         .route("/metrics", get(cluster::metrics))
         .route("/v1/status", get(cluster::status))

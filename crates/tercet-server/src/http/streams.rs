@@ -131,7 +131,7 @@ pub(crate) struct LimitParams {
     #[serde(default, deserialize_with = "params::duration_ms")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "10m"))]
     compaction_lag: Option<u64>,
-    /// The number of partitions, from 1 to 100. None can be removed.
+    /// The number of partitions, from 1 to 1000. None can be removed.
     #[serde(default, deserialize_with = "params::number")]
     partitions: Option<u64>,
     /// The request fails unless the stream exists with this id.

@@ -7,13 +7,14 @@ use tercet_client::Reason;
 use tercet_kafka::admin::{Changes, Created, Deletion, NewPartitions, NewTopic};
 use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal, TopicId, Topics};
-use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo};
+use tercet_replica::{
+    Action, Name, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Request, TopicInfo, TrimTo,
+};
 
 use super::assignments::Assignments;
 use super::configs::RESOURCES_MAX;
 use super::errors::refusal_of;
 use super::settings::{Facts, Plan, Stored, only_compacts};
-use super::topic_id::TopicIds;
 use super::{
     Client, distinct, no_such_partition, partitions, remove_repeated_partitions, with_values,
 };
@@ -135,6 +136,25 @@ impl Client {
         }
     }
 
+    fn check_version_for(&self, partitions: u32) -> Result<(), Refusal> {
+        if partitions > PARTITIONS_MAX_V4 && !self.has_kafka_4() {
+            let why = format!(
+                "a topic has at most {PARTITIONS_MAX_V4} partitions until you run tercet upgrade"
+            );
+            return Err(Code::InvalidPartitions.because(why));
+        }
+        Ok(())
+    }
+
+    pub(super) fn warn_of(&self, topic: &Name, facts: Facts, plan: &Plan) {
+        for warning in facts.warnings(plan, self.record_bytes_ceiling()) {
+            tracing::warn!(
+                "a Kafka client at {} configures the topic {topic}: {warning}",
+                self.from
+            );
+        }
+    }
+
     pub(super) async fn create_topics(
         &self,
         topics: Changes<NewTopic>,
@@ -170,6 +190,8 @@ impl Client {
         let facts = self.facts(&nodes);
         let plan = facts.plan(&topic.configs, Default::default(), &Stored::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
+        self.check_version_for(count)?;
+        self.warn_of(&name, facts, &plan);
         let assigned = BTreeMap::from_iter(topic.assignments.clone());
         let assign =
             Assignments::default().add(0, &Vec::from_iter(assigned.into_values()), &nodes)?;
@@ -182,7 +204,7 @@ impl Client {
             // Another client may have created it since the look-up.
             let stream_id = created
                 .map_err(|it| if it.code == Code::TopicAlreadyExists { exists() } else { it })?;
-            id = TopicIds::of(self.node()).topic_id(stream_id);
+            id = self.topic_ids().topic_id(stream_id);
         }
         let (limits, stored) = plan.outcome();
         let replicas = facts.voters.try_into().expect("there are few voters");
@@ -217,6 +239,7 @@ impl Client {
         let found = found.ok_or_else(no_such_partition)?;
         let present = found.partitions.len();
         let count = check_count(topic.partitions)?;
+        self.check_version_for(count)?;
         let added = (count as usize).saturating_sub(present);
         if added == 0 {
             let why = format!("the topic {name} has {present} partitions, and none can be removed");
@@ -255,7 +278,7 @@ impl Client {
             (Some(name), true) => (self.stream(Right::Operate, name, 0)?, None),
             (None, false) => {
                 check_time(deadline)?;
-                let id = TopicIds::of(self.node()).stream_id(topic.id).ok_or_else(no_such_id)?;
+                let id = self.topic_ids().stream_id(topic.id).ok_or_else(no_such_id)?;
                 let found = self.inspect(move |catalog| catalog.topic_with_id(id)).await;
                 let name = found.map_err(refusal_of)?.ok_or_else(no_such_id)?.name;
                 // The usual message would tell the name.
@@ -273,7 +296,7 @@ impl Client {
         topic.name = Some(stream.to_string());
         let delete = Operation { stream, stream_id, action: Action::Delete };
         let stream_id = self.change(vec![delete], deadline).await?;
-        topic.id = TopicIds::of(self.node()).topic_id(stream_id);
+        topic.id = self.topic_ids().topic_id(stream_id);
         Ok(())
     }
 

@@ -14,6 +14,9 @@ use super::settings::Stored;
 /// Their name among the stored settings of a topic. No client can set or see it, because Kafka has no such setting.
 const SETTING: &str = "replica.assignment";
 
+/// The most partitions whose order is kept. More might not fit into a setting.
+const KEPT_MAX: usize = 100;
+
 /// The brokers of each partition, up to the last one that has any.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Assignments(pub(super) Vec<Vec<i32>>);
@@ -44,7 +47,7 @@ impl Assignments {
         }
         self.0.resize(first, Vec::new());
         let text = |ids: &Vec<i32>| Vec::from_iter(ids.iter().map(i32::to_string)).join(":");
-        let text = Vec::from_iter(self.0.iter().chain(added).map(text)).join(",");
+        let text = Vec::from_iter(self.0.iter().chain(added).take(KEPT_MAX).map(text)).join(",");
         Ok((!added.is_empty()).then(|| Action::Settings(vec![(SETTING.to_owned(), Some(text))])))
     }
 }

@@ -2,20 +2,59 @@
 //! one leader, so there is nothing to elect or to move.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
+use tercet_client::v1;
 use tercet_kafka::admin::LogDir;
-use tercet_kafka::cluster::{DescribeCluster, FindCoordinator, Operations};
+use tercet_kafka::cluster::{Broker, DescribeCluster, FindCoordinator, Operations};
+use tercet_kafka::requests::describe_quorum::{Quorum, Replica, TOPIC};
 use tercet_kafka::{Code, Refusal, Response, Topics};
 use tercet_replica::TopicInfo;
 
 use super::errors::refusal_of;
-use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, no_such_partition};
+use super::{
+    BARRIER_TIMEOUT, Client, Reply, map_partitions, no_such_partition, remove_repeated_partitions,
+};
+use crate::command::steps::millis;
 use crate::security::{Right, Scope};
 use crate::service::rights;
 
 /// The name of a node's one log directory. Its path is no business of clients.
 const LOG_DIR: &str = "/tercet";
+
+fn quorum_of(leader: &v1::StatusResponse) -> Quorum {
+    let now_ms = UNIX_EPOCH.elapsed().ok().map(millis);
+    let replica = |member: &v1::Member| {
+        let peer = leader.peers.iter().find(|peer| peer.id == member.id);
+        let last = if member.id == leader.node {
+            Some(leader.last_index)
+        } else {
+            peer.and_then(|peer| peer.match_index)
+        };
+        let heard_ms = now_ms.filter(|_| peer.is_none_or(|peer| peer.reachable && !peer.silent));
+        Replica {
+            id: member.id.cast_signed(),
+            last,
+            heard_ms,
+            caught_up_ms: heard_ms.filter(|_| last >= Some(leader.commit_index)),
+        }
+    };
+    let [voters, observers] = [false, true].map(|is_learner| {
+        leader
+            .members
+            .iter()
+            .filter(|member| (member.state == "learner") == is_learner)
+            .map(replica)
+            .collect()
+    });
+    Quorum {
+        leader: leader.node.cast_signed(),
+        term: leader.term.try_into().unwrap_or(i32::MAX),
+        commit: leader.commit_index,
+        voters,
+        observers,
+    }
+}
 
 impl Client {
     pub(super) async fn find_coordinator(&self, request: FindCoordinator) -> Response {
@@ -47,6 +86,30 @@ impl Client {
         let Ok(mut nodes) = self.nodes(is_current).await else { return Reply::HANG_UP };
         nodes.operations = request.with_operations.then(|| self.cluster_operations());
         Reply { response: Some(Response::DescribeCluster(Ok(nodes))), is_last: !is_current }
+    }
+
+    /// Only the leader knows how far the others are. A follower ends the connection, so that the client asks another.
+    pub(super) async fn describe_quorum(&self, mut topics: Topics<()>) -> Reply {
+        let found = async {
+            self.allow(Right::Read, Scope::Cluster)?;
+            self.barrier().await.map_err(refusal_of)?;
+            let status = self.node().status().await.map_err(refusal_of)?;
+            let leads = status.leader == Some(status.node);
+            leads
+                .then_some(status)
+                .ok_or_else(|| Code::NotLeaderOrFollower.because("ask the leader"))
+        }
+        .await;
+        remove_repeated_partitions(&mut topics);
+        let topics = map_partitions(topics, |topic, number, ()| match (topic, number) {
+            (TOPIC, 0) => found.as_ref().map(quorum_of).map_err(Refusal::clone),
+            _ => Err(Code::UnknownTopicOrPartition.because("")),
+        });
+        let members = found.iter().flat_map(|status| &status.members);
+        let nodes = members
+            .filter_map(|member| Broker::at(member.id.cast_signed(), &member.peer_address))
+            .collect();
+        Reply { response: Some(Response::DescribeQuorum(topics, nodes)), is_last: found.is_err() }
     }
 
     /// Returns the operations of the rights that the client has in a scope.

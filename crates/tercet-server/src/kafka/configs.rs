@@ -5,20 +5,23 @@ use std::time::Instant;
 
 use tercet_kafka::admin::{Alteration, Changes, DescribeConfigs, Resource, Setting};
 use tercet_kafka::cluster::{Broker, Metadata};
+use tercet_kafka::coordinator::InLog;
+use tercet_kafka::host::in_log;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{Action, Name, Operation, TopicInfo};
+use tercet_replica::{Action, Catalog, ConsumerName, GroupInfo, Name, Operation, TopicInfo};
 
 use super::admin::without_repetitions;
 use super::errors::refusal_of;
-use super::settings::{Facts, Node};
+use super::settings::{Facts, Node, Stored, group};
 use super::{Client, no_such_partition};
 use crate::security::{Right, Scope};
+use crate::service::groups::rights_of;
 
 /// The most resources whose settings one request asks for.
 pub(super) const RESOURCES_MAX: usize = 10_000;
 
 fn no_settings() -> Refusal {
-    Code::InvalidRequest.because("only topics and brokers have settings here")
+    Code::InvalidRequest.because("only topics, groups and brokers have settings here")
 }
 
 impl Client {
@@ -38,7 +41,7 @@ impl Client {
                     Err(Code::InvalidRequest.because("ask for fewer topics"))
                 }
                 (Err(refusal), _) => Err(refusal.clone()),
-                (_, Err(refusal)) if resource.kind == Resource::TOPIC => Err(refusal.clone()),
+                (_, Err(refusal)) if resource.kind != Resource::BROKER => Err(refusal.clone()),
                 (Ok(nodes), _) => self.settings_of(&resource, nodes).await,
             };
             if let Ok(found) = &mut found {
@@ -80,13 +83,64 @@ impl Client {
                     Node { id, options: &self.port.options, listener: self.advertised(nodes) };
                 Ok(self.facts(nodes).of_broker(node, &stored))
             }
+            Resource::GROUP => {
+                Ok(group::describe(&self.settings_of_group(&resource.name).await?.1))
+            }
             _ => Err(no_settings()),
         }
     }
 
+    /// Returns a group with its stored settings, if the client may use it. It need not exist.
+    async fn settings_of_group(&self, name: &str) -> Result<(ConsumerName, Stored), Refusal> {
+        if name.is_empty() {
+            return Err(Code::InvalidRequest.because("name a group: all have the same defaults"));
+        }
+        let forbidden = || {
+            Code::GroupAuthorizationFailed
+                .because("this client may not read the topics of the group")
+        };
+        let group = self.group(name).map_err(|_| forbidden())?;
+        let found =
+            self.context.group_settings(&group, self.deadline()).await.map_err(refusal_of)?;
+        Ok((group, found.ok_or_else(forbidden)?))
+    }
+
+    /// Lists the brokers, the topics, and the groups with settings that the client may see.
+    pub(super) async fn list_resources(&self, kinds: &[i8]) -> Result<Vec<Resource>, Code> {
+        self.allow(Right::Read, Scope::Any).map_err(|why| why.code)?;
+        let rights = rights_of(&self.principal);
+        let look = move |catalog: &Catalog| {
+            // The catalog does not say what the members of a group read.
+            let is_listed = |group: GroupInfo| {
+                !group.settings.is_empty() && (group.members.is_none() || rights.may_read(""))
+            };
+            let groups = catalog.consumers().filter(|it| {
+                it.group().is_some_and(is_listed) && in_log(Some(*it), &rights) == InLog::Visible
+            });
+            let topics = catalog.topics().filter(|topic| rights.may_read(topic.name.as_str()));
+            Vec::from_iter(
+                groups
+                    .map(|it| (Resource::GROUP, it.name.to_string()))
+                    .chain(topics.map(|it| (Resource::TOPIC, it.name.to_string()))),
+            )
+        };
+        let found = self
+            .node()
+            .scan(true, self.deadline(), look)
+            .await
+            .map_err(|_| Code::RequestTimedOut)?;
+        let nodes = self.nodes(true).await.map_err(|_| Code::RequestTimedOut)?;
+        let all = nodes.brokers.iter().map(|it| (Resource::BROKER, it.id.to_string())).chain(found);
+        let kinds = BTreeSet::from_iter(kinds);
+        Ok(all
+            .filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind))
+            .map(|(kind, name)| Resource { kind, name })
+            .collect())
+    }
+
     /// Returns the id of this node if the resource names it, and `None` if it names all brokers.
     fn broker_of(&self, resource: &Resource) -> Result<Option<u8>, Refusal> {
-        let id = self.node().id();
+        let id = self.broker_id();
         if !resource.name.is_empty() && resource.name.parse() != Ok(id) {
             let why = format!("this is broker {id}: ask each broker for its own settings");
             return Err(Code::InvalidRequest.because(why));
@@ -97,7 +151,7 @@ impl Client {
     /// Returns this node's address for this client, in the form of `advertised.listeners`.
     fn advertised(&self, nodes: &Metadata) -> String {
         let name = self.listener.as_deref().unwrap_or("client").to_ascii_uppercase();
-        let own = nodes.brokers.iter().find(|it| it.id == i32::from(self.node().id()));
+        let own = nodes.brokers.iter().find(|it| it.id == i32::from(self.broker_id()));
         own.map_or_else(String::new, |Broker { host, port, .. }| match host.contains(':') {
             true => format!("{name}://[{host}]:{port}"),
             false => format!("{name}://{host}:{port}"),
@@ -132,6 +186,7 @@ impl Client {
                 let (topic, nodes) = self.look_up(&name, deadline).await?;
                 let TopicInfo { retention, settings, .. } = topic.ok_or_else(no_such_partition)?;
                 let plan = self.facts(&nodes).plan(edits, retention, &settings, !is_incremental)?;
+                self.warn_of(&name, self.facts(&nodes), &plan);
                 // `default` refuses this action, and with it the whole request.
                 (name, [Some(Action::Configure(plan.limits)), plan.store()])
             }
@@ -140,6 +195,14 @@ impl Client {
                 let (broker, name) = (self.broker_of(resource)?, Name::default_stream());
                 let facts = self.facts(&self.look_up(&name, deadline).await?.1);
                 (name, [facts.plan_of_broker(broker, edits, !is_incremental)?, None])
+            }
+            Resource::GROUP => {
+                self.barrier().await.map_err(refusal_of)?;
+                let (name, _) = self.settings_of_group(&resource.name).await?;
+                (
+                    Name::default_stream(),
+                    [Some(Action::GroupSettings(name, group::plan(edits, !is_incremental)?)), None],
+                )
             }
             _ => return Err(no_settings()),
         };

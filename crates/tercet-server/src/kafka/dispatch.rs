@@ -8,7 +8,7 @@ use super::configs::RESOURCES_MAX;
 use super::memory::{
     TOPIC_MEMORY, of_all_groups, of_all_topics, of_offsets, of_protocol_types, of_settings,
 };
-use super::{Client, Reply, transactions};
+use super::{Client, Reply, distinct, transactions};
 use crate::budget::SMALL_BYTES;
 use crate::command::transactions::transactions_memory;
 use crate::security::{Right, Scope};
@@ -17,7 +17,7 @@ impl Client {
     /// Carries out a request, except `Produce`, which does not wait for its turn.
     pub(super) async fn answer(&self, header: &Header, request: Request) -> Reply {
         Reply::from(match request {
-            Request::ApiVersions => Response::ApiVersions,
+            Request::ApiVersions { cluster, .. } => self.port.versions(cluster),
             Request::SaslHandshake(_) => Response::SaslHandshake(Code::IllegalSaslState),
             Request::SaslAuthenticate(_) => Response::SaslAuthenticate(Err(
                 Code::IllegalSaslState.because("a login comes first")
@@ -25,6 +25,10 @@ impl Client {
             Request::Produce(_) => unreachable!("the connection submits it when it arrives"),
             Request::Metadata(request) => return self.metadata(request).await,
             Request::DescribeCluster(request) => return self.describe_cluster(request).await,
+            Request::DescribeQuorum(topics) => return self.describe_quorum(topics).await,
+            Request::DescribeTopicPartitions(names, page) => {
+                return self.describe_topic_partitions(names, page).await;
+            }
             Request::FindCoordinator(request) => self.find_coordinator(request).await,
             Request::InitProducerId(request) if request.id.is_empty() => {
                 return self.register_producer().await;
@@ -39,10 +43,12 @@ impl Client {
                 return self.add_group_to_transaction(&by, &group).await;
             }
             Request::TxnOffsetCommit(by, of, offsets) => {
-                let codes = self.commit(&of, Some(&by), offsets).await;
+                let codes = self.commit(&of, Some((&by, header.version >= 5)), offsets).await;
                 return transactions::reply_with(codes, Response::TxnOffsetCommit);
             }
-            Request::EndTxn(by, commits) => return self.end_transaction(&by, commits).await,
+            Request::EndTxn(by, commits) => {
+                return self.end_transaction(&by, commits, header.version >= 5).await;
+            }
             Request::ListTransactions(filter) => {
                 Response::ListTransactions(self.list_transactions(filter).await)
             }
@@ -61,15 +67,23 @@ impl Client {
             }
             Request::SyncGroup(request) => Response::SyncGroup(self.sync(request).await),
             Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of).await),
+            Request::ConsumerGroupHeartbeat(request) => {
+                let result = self.consumer_heartbeat(header, request).await;
+                Response::ConsumerGroupHeartbeat(self.topic_ids(), result)
+            }
+            Request::ConsumerGroupDescribe { names, with_operations } => {
+                let groups = self.describe_consumer_groups(names, with_operations).await;
+                Response::ConsumerGroupDescribe(self.topic_ids(), groups)
+            }
             Request::LeaveGroup(group, members) => {
                 Response::LeaveGroup(self.leave(&group, members).await)
             }
             Request::OffsetCommit(of, offsets) => {
                 Response::OffsetCommit(self.commit(&of, None, offsets).await)
             }
-            Request::OffsetFetch(groups, must_be_stable) => {
-                Response::OffsetFetch(self.committed(groups, must_be_stable).await)
-            }
+            Request::OffsetFetch(groups, must_be_stable) => Response::OffsetFetch(
+                self.committed(groups, must_be_stable, header.version >= 10).await,
+            ),
             Request::OffsetDelete(group, topics) => {
                 Response::OffsetDelete(self.delete_offsets(&group, topics).await)
             }
@@ -103,6 +117,20 @@ impl Client {
             Request::AlterConfigs(changes) => {
                 Response::AlterConfigs(self.alter_configs(changes).await)
             }
+            Request::ListConfigResources(kinds) => {
+                Response::ListConfigResources(self.list_resources(&kinds).await)
+            }
+            Request::DescribeAcls => Response::DescribeAcls,
+            Request::CreateAcls(count) => Response::CreateAcls(count),
+            Request::DeleteAcls(count) => Response::DeleteAcls(count),
+            Request::DescribeClientQuotas => Response::DescribeClientQuotas,
+            Request::AlterClientQuotas(entities) => Response::AlterClientQuotas(entities),
+            Request::DescribeUserScramCredentials(users) => {
+                Response::DescribeUserScramCredentials(distinct(users))
+            }
+            Request::AlterUserScramCredentials(users) => {
+                Response::AlterUserScramCredentials(distinct(users))
+            }
         })
     }
 
@@ -122,9 +150,13 @@ impl Client {
                     most.min(self.weigh(of_all_topics).await)
                 }
             }
-            Request::DescribeLogDirs(_) | Request::ElectLeaders(_) => {
-                self.weigh(of_all_topics).await
+            Request::ListConfigResources(_) => {
+                let weigh = |catalog: &_| of_all_topics(catalog) + of_all_groups(catalog);
+                self.node().scan(false, self.deadline(), weigh).await.unwrap_or(0)
             }
+            Request::DescribeTopicPartitions(..)
+            | Request::DescribeLogDirs(_)
+            | Request::ElectLeaders(_) => self.weigh(of_all_topics).await,
             Request::CreateTopics(topics) => topics.each.len().min(RESOURCES_MAX) * TOPIC_MEMORY,
             Request::DescribeConfigs(request) => {
                 let names =
@@ -134,7 +166,8 @@ impl Client {
             Request::ListGroups(_) => {
                 self.node().scan(false, self.deadline(), of_all_groups).await.unwrap_or(0)
             }
-            Request::DescribeGroups { names, .. } => {
+            Request::DescribeGroups { names, .. }
+            | Request::ConsumerGroupDescribe { names, .. } => {
                 let names = BTreeSet::from_iter(names.iter().cloned());
                 let members: usize = names.iter().map(|name| self.port.host.bytes_of(name)).sum();
                 2 * members + self.weigh(move |catalog| of_protocol_types(catalog, &names)).await

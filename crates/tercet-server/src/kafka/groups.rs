@@ -5,13 +5,15 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
-use tercet_kafka::Code;
 use tercet_kafka::cluster::Operations;
-use tercet_kafka::coordinator::{Answer, Ask, Joiner};
+use tercet_kafka::coordinator::{Answer, Ask, Heartbeater, Joiner};
 use tercet_kafka::groups::{
-    Description, Filter, Join, Joined, Listed, MemberId, Membership, NotJoined, SyncRequest, Synced,
+    Assigned, ConsumerGroupDescription, ConsumerHeartbeat, Description, Filter, HEARTBEAT_INTERVAL,
+    Join, Joined, Listed, MemberId, Membership, NotJoined, SESSION_TIMEOUT, SyncRequest, Synced,
 };
 use tercet_kafka::host::{LOADS_MAX, refusal_code};
+use tercet_kafka::requests::consumer_group_describe::Described;
+use tercet_kafka::{Code, Header, Refusal};
 use tercet_replica::ConsumerName;
 use tercet_text::shortened;
 
@@ -80,6 +82,70 @@ impl Client {
         }
     }
 
+    pub(super) async fn consumer_heartbeat(
+        &self,
+        header: &Header,
+        mut request: ConsumerHeartbeat,
+    ) -> Result<Assigned, Refusal> {
+        let group = self.group(&request.of.group).map_err(|code| code.because(""))?;
+        if !self.has_kafka_4() {
+            let why = "group.protocol=consumer needs cluster version 5: run tercet upgrade";
+            return Err(if self.leads() {
+                self.logged(Code::UnsupportedVersion.because(why))
+            } else {
+                Code::NotCoordinator.because("")
+            });
+        }
+        if header.version == 0
+            && request.of.generation == ConsumerHeartbeat::JOINS
+            && request.of.member.id.is_empty()
+        {
+            request.of.member.id = format!("{:032x}", crate::security::random_u128());
+        }
+        let from = Heartbeater {
+            request,
+            client_id: cut(&header.client_id).to_owned(),
+            host: format!("/{}", self.from),
+            session_timeout: SESSION_TIMEOUT.1,
+            interval: HEARTBEAT_INTERVAL.1,
+        };
+        match self.port.host.consumer_heartbeat(self, from).await {
+            Answer::Assigned(assigned) => {
+                if let Some(why) = assigned.obstacle {
+                    self.log(&format_args!(
+                        "the group {:?} gets no new assignment: {why}",
+                        shortened(group.as_str())
+                    ));
+                }
+                Ok(assigned)
+            }
+            refused => {
+                let message = if let Answer::Denied(why) = &refused {
+                    why.message.clone()
+                } else {
+                    String::new()
+                };
+                Err(refusal_code(self, group.as_str(), refused).because(message))
+            }
+        }
+    }
+
+    pub(super) async fn describe_consumer_groups(
+        &self,
+        names: Vec<String>,
+        with_operations: bool,
+    ) -> Described {
+        let operations = with_operations.then_some(Operations::OF_GROUP);
+        let describe = |name: String| async move {
+            let described = async {
+                self.port.host.describe_consumers(self, self.group(&name)?.as_str()).await
+            }
+            .await;
+            (name, described.map(|it| ConsumerGroupDescription { operations, ..it }))
+        };
+        stream::iter(distinct(names)).map(describe).buffered(LOADS_MAX).collect().await
+    }
+
     pub(super) async fn leave(
         &self,
         group: &str,
@@ -99,7 +165,9 @@ impl Client {
         // A filter can be long, and there are few states.
         let (mut listed, mut allowed) = (self.port.host.list(self).await?, BTreeMap::new());
         listed.retain(|group| {
-            *allowed.entry(group.state).or_insert_with(|| filter.allows(group.state))
+            *allowed
+                .entry((group.kind, group.state))
+                .or_insert_with(|| filter.allows(group.kind, group.state))
         });
         Ok(listed)
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_all;
+use tercet_replica::VERSION_KAFKA_4;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
@@ -19,6 +20,8 @@ use crate::service::{Context, NodeHandle};
 
 /// The interval at which the node's state is checked, and at which a port is tried again.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The longest time for which a follower keeps a connection that has come through a shared address.
+const FOLLOWER_GRACE: Duration = Duration::from_millis(500);
 /// The length of the queue of new connections, as the standard library sets it.
 const BACKLOG: u32 = 128;
 
@@ -35,6 +38,32 @@ pub(crate) struct Endpoint {
     pub(super) port: Arc<Port>,
     /// The key of a further listener, or `None` for the first one.
     pub(super) listener: Option<Arc<str>>,
+}
+
+impl Endpoint {
+    /// Completes when the client of a new connection should make another. Clients keep the versions of each
+    /// connection, so that is due at an upgrade. Behind a shared address, it is the only way to the leader.
+    pub(super) async fn outdated(&self) {
+        let node = &self.port.context.node;
+        let mut condition = node.condition.clone();
+        let is_old = condition.borrow().version < VERSION_KAFKA_4;
+        let upgraded = async {
+            is_old && condition.wait_for(|it| it.version >= VERSION_KAFKA_4).await.is_ok()
+        };
+        let follows = async {
+            loop {
+                tokio::time::sleep(FOLLOWER_GRACE).await;
+                if node.progress.borrow().leader != Some(node.id()) {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            true = upgraded => {}
+            () = follows, if self.port.options.is_shared(self.listener.as_deref()) => {}
+            else => std::future::pending().await,
+        }
+    }
 }
 
 type Accepted = (io::Result<(TcpStream, SocketAddr)>, Endpoint);

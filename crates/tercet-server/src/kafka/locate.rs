@@ -14,7 +14,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::fetch::{READ_TIMEOUT, refusal_of_read};
 use super::fill::{Partition, Span};
-use super::topic_id::TopicIds;
 use super::{Client, no_such_partition};
 use crate::command::{Command, PartitionsQuery, Source, TopicBounds, TopicKey};
 use crate::security::Right;
@@ -157,7 +156,7 @@ impl Client {
     }
 
     async fn locate_once(&self, request: &Fetch, form: Form, followed: &mut Followed) -> Located {
-        let (known, ids) = (followed.take(request), TopicIds::of(self.node()));
+        let (known, ids) = (followed.take(request), self.topic_ids());
         let lacks_some = |known: &[Option<_>]| known.iter().any(Option::is_none);
         let lacking = request.from.iter().zip(&known).filter(|(_, known)| lacks_some(known));
         let topics = lacking.map(|((topic, partitions), known)| {

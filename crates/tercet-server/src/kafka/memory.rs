@@ -14,7 +14,8 @@ use crate::budget::{self, Reservation};
 
 /// The memory for each byte that is described: its copies, and the encoding.
 const WEIGHT: usize = 4;
-/// The most memory for the partitions of a topic, or for its settings with their default values.
+/// The memory for 100 partitions of a topic, or for its settings with their default values. A larger response is
+/// counted when it is encoded.
 pub(super) const TOPIC_MEMORY: usize = 12 << 10;
 /// The memory of a group or an offset in a list, apart from its texts.
 const ITEM_MEMORY: usize = 192;

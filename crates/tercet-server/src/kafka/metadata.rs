@@ -8,14 +8,14 @@ use std::time::Instant;
 
 use tercet_client::Reason;
 use tercet_kafka::cluster::{MetadataRequest, Operations, TopicMetadata};
-use tercet_kafka::{Code, Response, Topic, TopicId};
+use tercet_kafka::requests::describe_topic_partitions::Page;
+use tercet_kafka::{Code, Response, Topic, TopicId, TopicIds};
 use tercet_replica::{Catalog, Name, Request, TopicInfo};
 
 use super::admin::creation;
 use super::assignments::Assignments;
 use super::errors::refusal_of;
 use super::settings::Plan;
-use super::topic_id::TopicIds;
 use super::{Client, Reply, distinct, topic_name};
 use crate::command::Submission;
 use crate::security::{Right, Scope};
@@ -61,7 +61,7 @@ impl Client {
             request;
         let wanted: Option<Arc<[Topic]>> = topics.map(|topics| distinct(topics).into());
         let is_current = self.barrier().await.is_ok();
-        let (ids, deadline, asked) = (TopicIds::of(self.node()), self.deadline(), wanted.clone());
+        let (ids, deadline, asked) = (self.topic_ids(), self.deadline(), wanted.clone());
         let look = move |it: &Catalog| {
             (find(it, asked.as_deref(), ids), it.transactions().next().is_some())
         };
@@ -76,6 +76,10 @@ impl Client {
         let names_topics = wanted.as_ref().is_some_and(|topics| !topics.is_empty());
         let keeps_down =
             names_topics && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
+        // Java's client forgets its topics and rebalances when it loses its only broker. So behind a shared address it
+        // gets the nodes as spare ones, except in the request by which its tools find all brokers.
+        let needs_spares = self.is_java && (names_topics || wanted.is_none());
+        let keeps_down = if self.is_shared() { needs_spares } else { keeps_down };
         let found = seen.map(|(found, _)| found);
         let Ok(mut metadata) = self.nodes_with(is_current, keeps_down).await else {
             return Reply::HANG_UP;
@@ -124,7 +128,21 @@ impl Client {
         Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
     }
 
-    fn may_see(&self, name: &Name) -> bool {
+    pub(super) async fn describe_topic_partitions(&self, names: Vec<String>, page: Page) -> Reply {
+        let topics = (!names.is_empty()).then(|| names.into_iter().map(Topic::Name).collect());
+        let reply = self
+            .metadata(MetadataRequest {
+                topics,
+                creates: false,
+                with_cluster_operations: false,
+                with_topic_operations: true,
+            })
+            .await;
+        let Some(Response::Metadata(metadata)) = reply.response else { return reply };
+        Reply { response: Some(Response::DescribeTopicPartitions(metadata, page)), ..reply }
+    }
+
+    pub(super) fn may_see(&self, name: &Name) -> bool {
         [Right::Read, Right::Append]
             .into_iter()
             .any(|it| self.principal.check(it, Scope::Stream(name)).is_ok())

@@ -30,7 +30,7 @@ mod produce;
 mod seek;
 mod serve;
 mod settings;
-mod topic_id;
+mod topic_ids;
 mod transaction_names;
 mod transactions;
 mod turns;
@@ -45,7 +45,7 @@ use tercet_client::ApiError;
 use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
 use tercet_kafka::pipeline::Gaps;
 use tercet_kafka::{Code, Refusal, Response, Topics};
-use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS};
+use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS, VERSION_KAFKA_4};
 use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;
@@ -102,6 +102,18 @@ impl Port {
         port
     }
 
+    /// Answers `ApiVersions`. Which node a client expects does not matter: each one says who leads.
+    fn versions(&self, expected_cluster: Option<String>) -> Response {
+        let condition = self.context.node.condition.borrow();
+        let is_other = expected_cluster
+            .zip(condition.origin)
+            .is_some_and(|(expected, own)| expected != format!("{own:032x}"));
+        Response::ApiVersions(
+            if is_other { Code::RebootstrapRequired } else { Code::None },
+            condition.version,
+        )
+    }
+
     /// Completes when this node turns its clients away. One that stops still answers what it can.
     async fn closed(&self) {
         if self.is_open.clone().wait_for(|is_open| !is_open).await.is_err() {
@@ -123,6 +135,8 @@ struct Client {
     read_requests: Budget,
     from: IpAddr,
     connection: Connection,
+    /// Whether it has introduced itself as Java's client.
+    is_java: bool,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
     consumer: tokio::sync::Mutex<fetch::Consumer>,
@@ -158,6 +172,10 @@ impl Client {
     /// Returns whether the cluster's version stores groups and settings.
     fn is_upgraded(&self) -> bool {
         self.node().condition.borrow().version >= VERSION_GROUPS
+    }
+
+    fn has_kafka_4(&self) -> bool {
+        self.node().condition.borrow().version >= VERSION_KAFKA_4
     }
 
     /// Returns the stream of a partition for which the client has a right.
@@ -227,7 +245,7 @@ fn map_partitions<T, U>(topics: Topics<T>, mut map: impl FnMut(&str, i32, T) -> 
     topics.into_iter().map(of_topic).collect()
 }
 
-fn partitions<T>(topics: &Topics<T>) -> impl Iterator<Item = &T> {
+fn partitions<T, N>(topics: &Topics<T, N>) -> impl Iterator<Item = &T> {
     topics.iter().flat_map(|(_, partitions)| partitions).map(|(_, value)| value)
 }
 

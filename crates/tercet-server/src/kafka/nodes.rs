@@ -2,6 +2,9 @@
 //!
 //! A client gets the addresses of the listener through which it came. A node that lacks this listener is
 //! left out, as in Kafka: at its other addresses, the client may reach nothing, or another node.
+//!
+//! Behind a shared address a client reaches only the leader, and sees it as one broker that never changes. If all
+//! nodes were listed, a tool would ask the leader once for each, and show each group three times.
 
 use tercet_client::ApiError;
 use tercet_kafka::cluster::{Broker, Metadata};
@@ -10,7 +13,19 @@ use tercet_raft::NodeId;
 use super::Client;
 use crate::command::{Command, Topology};
 
+/// The id of the broker behind a shared address. No node has it.
+const SHARED_BROKER: u8 = 0;
+
 impl Client {
+    pub(super) fn is_shared(&self) -> bool {
+        self.port.options.is_shared(self.listener.as_deref())
+    }
+
+    /// Returns the id under which the client knows this node.
+    pub(super) fn broker_id(&self) -> u8 {
+        if self.is_shared() { SHARED_BROKER } else { self.node().id() }
+    }
+
     /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to be down.
     pub(super) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
         self.nodes_with(is_current, false).await
@@ -27,17 +42,24 @@ impl Client {
         let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
         let listener = self.listener.as_deref();
         // Tools ask all nodes that are listed, and fail if one is down.
-        let brokers: Vec<Broker> = (kafka_addresses.into_iter())
+        let mut brokers: Vec<Broker> = (kafka_addresses.into_iter())
             .filter(|(node, _)| {
                 keeps_down || leader.is_none_or(|leader| leader == *node || up.contains(*node))
             })
             .filter_map(|(node, addresses)| Broker::at(id(node), addresses.of(listener)?))
             .collect();
-        let listed = leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id));
+        let mut listed = leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id));
         if let (Some(leader), None, Some(name)) = (leader, listed, listener) {
             self.log(&format_args!(
                 "the leader {leader} has no listener {name}: see tercet explain"
             ));
+        }
+        if self.is_shared() {
+            let own =
+                brokers.iter().find(|broker| broker.id == i32::from(self.node().id())).cloned();
+            brokers.retain(|_| keeps_down);
+            brokers.extend(own.map(|own| Broker { id: SHARED_BROKER.into(), ..own }));
+            listed = listed.and(Some(SHARED_BROKER.into()));
         }
         Ok(Metadata {
             leader: listed,

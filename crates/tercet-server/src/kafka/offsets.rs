@@ -6,12 +6,14 @@ use futures_util::{StreamExt as _, stream};
 use tercet_kafka::coordinator::Rights;
 use tercet_kafka::groups::{Committed, Membership, Offsets};
 use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, Purpose};
+use tercet_kafka::requests::offset_fetch::Wanted;
 use tercet_kafka::transactions::Transactor;
-use tercet_kafka::{Code, Topics};
+use tercet_kafka::{Code, Topic, Topics};
 use tercet_replica::{
     Catalog, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq,
 };
 
+use super::topic_ids::Names;
 use super::{Client, distinct, map_partitions, partitions};
 use crate::security::Right;
 
@@ -53,15 +55,29 @@ impl Client {
         self.stream(Right::Read, topic, partition).map_err(|refusal| refusal.code)
     }
 
+    /// Commits offsets, perhaps in a transaction. The flag says whether they open it.
     pub(super) async fn commit(
         &self,
         of: &Membership,
-        by: Option<&Transactor>,
+        by: Option<(&Transactor, bool)>,
+        offsets: Topics<Committed, Topic>,
+    ) -> Topics<Code, Topic> {
+        let (offsets, naming) = self.by_name(offsets, &mut Names::new()).await;
+        naming.restore(self.commit_by_name(of, by, offsets).await, |why| why.code)
+    }
+
+    async fn commit_by_name(
+        &self,
+        of: &Membership,
+        by: Option<(&Transactor, bool)>,
         offsets: Topics<Committed>,
     ) -> Topics<Code> {
-        let purpose = by.map_or(Ok(Purpose::Commit(of.clone())), |sender| {
+        let purpose = by.map_or(Ok(Purpose::Commit(of.clone())), |(sender, opens)| {
             let (id, by) = (sender.id.as_str().into(), self.instance_of(sender)?);
-            Ok(Purpose::CommitPending(of.clone(), InTransaction { id, by, over: self.connection }))
+            Ok(Purpose::CommitPending(
+                of.clone(),
+                InTransaction { id, by, over: self.connection, opens },
+            ))
         });
         let (purpose, group) =
             match purpose.and_then(|purpose| Ok((purpose, self.group(&of.group)?))) {
@@ -127,21 +143,27 @@ impl Client {
     /// Repeated groups and partitions are left out. Otherwise a short request could ask for a huge response.
     pub(super) async fn committed(
         &self,
-        mut groups: Vec<(String, Option<Topics<()>>)>,
+        mut groups: Wanted,
         must_be_stable: bool,
+        has_ids: bool,
     ) -> Vec<Offsets> {
         let mut seen = BTreeSet::new();
         groups.retain(|(name, _)| seen.insert(name.clone()));
-        let fetch = |(group, topics)| self.committed_by(group, topics, must_be_stable);
+        let fetch = |(group, topics)| self.committed_by(group, topics, must_be_stable, has_ids);
         stream::iter(groups).map(fetch).buffered(LOADS_MAX).collect().await
     }
 
     async fn committed_by(
         &self,
         group: String,
-        mut topics: Option<Topics<()>>,
+        topics: Option<Topics<(), Topic>>,
         must_be_stable: bool,
+        has_ids: bool,
     ) -> Offsets {
+        let wants_all = topics.is_none();
+        let (topics, mut naming) =
+            self.by_name(topics.unwrap_or_default(), &mut Names::new()).await;
+        let mut topics = (!wants_all).then_some(topics);
         let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
         for (topic, partitions) in topics.iter_mut().flatten() {
             let seen = seen.entry(topic.clone()).or_default();
@@ -151,21 +173,31 @@ impl Client {
             topics.map(|it| map_partitions(it, |topic, number, ()| self.readable(topic, number)));
         let found = async {
             let (group, wanted) = (self.group(&group)?, wanted.clone());
-            self.port
-                .host
-                .find(self, true, move |catalog, rights| {
-                    offsets_in(catalog, rights, group.as_str(), must_be_stable, wanted.as_ref())
-                })
-                .await
+            // Clients expect this code only for a whole group.
+            if naming.refused.iter().any(|(.., why)| why.code == Code::NotLeaderOrFollower) {
+                return Err(Code::NotCoordinator);
+            }
+            let look = move |catalog: &Catalog, rights: &Rights| {
+                let topics =
+                    offsets_in(catalog, rights, group.as_str(), must_be_stable, wanted.as_ref());
+                let unnamed = topics.iter().filter(|_| wants_all && has_ids);
+                let ids = Vec::from_iter(
+                    unnamed.filter_map(|(name, _)| name.parse().ok().zip(catalog.id_of(name))),
+                );
+                (topics, ids)
+            };
+            self.port.host.find(self, true, look).await
         };
-        match found.await {
-            Ok(topics) => Offsets { group, code: Code::None, topics },
-            Err(code) => Offsets {
-                group,
-                code,
-                topics: map_partitions(wanted.unwrap_or_default(), |_, _, _| Err(code)),
-            },
-        }
+        let (code, topics) = match found.await {
+            Ok((topics, ids)) => {
+                naming.ids.extend(
+                    ids.into_iter().map(|(name, id)| (name, self.topic_ids().topic_id(id))),
+                );
+                (Code::None, topics)
+            }
+            Err(code) => (code, map_partitions(wanted.unwrap_or_default(), |_, _, _| Err(code))),
+        };
+        Offsets { group, code, topics: naming.restore(topics, |why| Err(why.code)) }
     }
 }
 

@@ -7,15 +7,19 @@ use bytes::Bytes;
 use tercet_client::random_u64;
 use tercet_kafka::data::{Produce, Produced};
 use tercet_kafka::pipeline::{NotProduced, Pipeline};
-use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
-use tercet_replica::{Action, Command, Name, Operation, ProducerEpoch, Request, RequestName};
+use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, Refusal, Response, Topic, Topics};
+use tercet_replica::{
+    Action, Catalog, Command, Name, Operation, ProducerEpoch, Request, RequestName,
+};
 use tercet_text::shortened;
 use tokio::sync::Semaphore;
 
 use super::errors::refusal_of;
+use super::topic_ids::Names;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Memory, Submission, of_stream};
+use crate::config::Limits;
 use crate::net::body::run_decompression;
 use crate::security::{Right, Scope};
 use crate::service::{rights, submit};
@@ -39,6 +43,7 @@ pub(super) struct Producer {
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
     has_warned_of_time: bool,
+    names: Names,
 }
 
 impl Producer {
@@ -49,6 +54,7 @@ impl Producer {
             in_flight,
             is_broken: false,
             has_warned_of_time: false,
+            names: Names::new(),
         }
     }
 
@@ -56,12 +62,15 @@ impl Producer {
     pub(super) async fn submit(
         &mut self,
         client: &Arc<Client>,
-        request: Produce,
+        (request, version): (Produce, i16),
         mut taken: Reservation,
     ) -> impl Future<Output = Reply> + use<> {
         let (begun, Produce { transactional_id, acks, timeout, batches }) =
             (Instant::now(), request);
         let (mut requests, mut decoded) = (Vec::new(), 0);
+        let (batches, naming) = client.by_name(batches, &mut self.names).await;
+        self.is_broken |=
+            naming.refused.iter().any(|(.., why)| why.code == Code::NotLeaderOrFollower);
         let batches = client.streams(Right::Append, batches);
         for batch in partitions(&batches) {
             requests.push(match batch {
@@ -69,8 +78,14 @@ impl Producer {
                     Err(Code::InvalidRequiredAcks.because("acks is 0, 1 or all"))
                 }
                 Ok((stream, bytes)) => {
-                    self.check(client, &transactional_id, stream, bytes, &mut taken, &mut decoded)
-                        .await
+                    let checked = self.check(client, stream, bytes, &mut taken, &mut decoded).await;
+                    checked.map(|mut batch| {
+                        let id = naming.ids.get(stream.split().0);
+                        batch.records.topic_id =
+                            id.and_then(|id| client.topic_ids().stream_id(*id));
+                        batch.records.opens_transaction = version >= 12;
+                        client.request_for(batch, stream, &transactional_id, bytes.len())
+                    })
                 }
                 Err(refusal) => Err(refusal.clone()),
             });
@@ -106,7 +121,9 @@ impl Producer {
                 });
             }
             client.node().metrics().observe_submit(begun.elapsed());
-            reply(acks, with_values(topics, offsets), is_last)
+            let mut results = naming.restore(with_values(topics, offsets), |why| Err(why.clone()));
+            client.note_deleted_ids(&mut results).await;
+            reply(acks, results, is_last)
         }
     }
 
@@ -114,13 +131,12 @@ impl Producer {
     async fn check(
         &mut self,
         client: &Client,
-        transactional_id: &str,
         stream: &Name,
         bytes: &Bytes,
         taken: &mut Reservation,
         decoded: &mut usize,
-    ) -> Result<Request, Refusal> {
-        let of_node = client.context.intake.limits;
+    ) -> Result<Batch, Refusal> {
+        let mut of_node = client.context.intake.limits;
         let mut limits = BatchLimits::of_bytes(of_node.request_bytes_max);
         limits.records_max = limits.records_max.max(of_node.request_records_max);
         self.is_broken |= *decoded > DECODED_FACTOR * limits.bytes_max;
@@ -147,7 +163,7 @@ impl Producer {
         let batch = run_decompression(input_bytes, move || raw.check(may_stay_compressed)).await;
         taken.resize_anyway(before + batch.as_ref().map_or(0, |batch| batch.memory));
         // A bomb costs the time to decompress it, so the connection gets no second one.
-        let mut batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
+        let batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
         *decoded += batch.records.plain_bytes;
         if batch.records.times_ms.0 < -1 && !std::mem::replace(&mut self.has_warned_of_time, true) {
             tracing::warn!(
@@ -156,21 +172,19 @@ impl Producer {
                 client.from
             );
         }
+        if batch.records.largest_bytes > of_node.value_bytes_max
+            && client.has_own_limit(stream).await.inspect_err(|_| self.is_broken = true)?
+        {
+            of_node.value_bytes_max = of_node.request_bytes_max;
+        }
         let checked = of_node.check_batch(&batch.records).map_err(|error| of_stream(stream, error));
         checked.map_err(|error| client.logged(refusal_of(error)))?;
-        if let Some(sequence) = batch.sequence.filter(|_| batch.is_transactional) {
-            let instance = ProducerEpoch::new(sequence.producer, sequence.epoch);
-            batch.records.transaction = Some((transactional_id.into(), instance));
-        }
-        let append = Action::Produce { batch: Box::new(batch.records), sent_bytes: bytes.len() };
-        let operations = [Operation::new(stream.clone(), append)];
-        let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
-        Ok(Request { name, client: client.node().client.clone(), ..Request::of(operations) })
+        Ok(batch)
     }
 }
 
 /// A client that wants no response learns of an error only by the end of its connection.
-fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>>, is_last: bool) -> Reply {
+fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>, Topic>, is_last: bool) -> Reply {
     if acks == 0 {
         return Reply { response: None, is_last: partitions(&offsets).any(Result::is_err) };
     }
@@ -178,6 +192,41 @@ fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>>, is_last: bool) -
 }
 
 impl Client {
+    /// Returns the most that `max.message.bytes` can allow for one record.
+    pub(super) fn record_bytes_ceiling(&self) -> usize {
+        let limits = self.context.intake.limits;
+        let is_set = self.port.options.enforce_value_limit
+            || limits.value_bytes_max != Limits::default().value_bytes_max;
+        if is_set { limits.value_bytes_max } else { limits.request_bytes_max }
+    }
+
+    /// Returns whether a topic's `max.message.bytes` replaces the node's limit for a record. The log checks it.
+    async fn has_own_limit(&self, stream: &Name) -> Result<bool, Refusal> {
+        if self.record_bytes_ceiling() <= self.context.intake.limits.value_bytes_max {
+            return Ok(false);
+        }
+        let look = |catalog: &Catalog| catalog.setting(stream, "max.message.bytes").is_some();
+        let found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        found.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
+    }
+
+    fn request_for(
+        &self,
+        mut batch: Batch,
+        stream: &Name,
+        transactional_id: &str,
+        sent_bytes: usize,
+    ) -> Request {
+        if let Some(sequence) = batch.sequence.filter(|_| batch.is_transactional) {
+            let instance = ProducerEpoch::new(sequence.producer, sequence.epoch);
+            batch.records.transaction = Some((transactional_id.into(), instance));
+        }
+        let append = Action::Produce { batch: Box::new(batch.records), sent_bytes };
+        let operations = [Operation::new(stream.clone(), append)];
+        let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
+        Request { name, client: self.node().client.clone(), ..Request::of(operations) }
+    }
+
     async fn refuse_batch(&self, refused: NotProduced, transactional_id: &str) -> Refusal {
         let NotProduced { mut refusal, is_lasting, awaits_handover, .. } = refused;
         if awaits_handover {

@@ -49,11 +49,16 @@ pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arriv
     let port = &endpoint.port;
     let (mut input, mut output) = frames::split(socket, &arrival.connection);
     let served = async {
-        let (client, first) = log_in(&endpoint, &mut arrival, &mut input, &mut output).await?;
+        let mut outdated = std::pin::pin!(endpoint.outdated());
+        let (client, first) = tokio::select! {
+            biased;
+            () = &mut outdated => return Ok(()),
+            admitted = log_in(&endpoint, &mut arrival, &mut input, &mut output) => admitted?,
+        };
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         let (closes, has_closed) = watch::channel(false);
         let taken = async {
-            let ended = take_requests(client, first, &mut input, queue).await;
+            let ended = take_requests(client, first, &mut input, queue, outdated).await;
             closes.send_replace(true);
             tokio::time::sleep_until(port.context.deadline(None).into()).await;
             ended
@@ -100,7 +105,7 @@ async fn next_request(input: &mut Input, client: Option<&Client>) -> io::Result<
 }
 
 /// Returns the client with the proof that the connection has now.
-fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
+fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Client, ApiError> {
     let Endpoint { port, listener } = endpoint.clone();
     let principal = port.context.node.guard.principal(&arrival.proof).map_err(|mut error| {
         if matches!(arrival.proof, Proof::Plain | Proof::Missing) {
@@ -117,7 +122,7 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError
     let context = port.context.for_principal(Arc::clone(&principal));
     // A client sends no request for a transaction before this, because it waits for the versions or its login.
     let opened_at = context.node.catalog_index.load(Ordering::Relaxed);
-    Ok(Arc::new(Client {
+    Ok(Client {
         read_requests: port.read_requests.share_of(&principal.name),
         port,
         listener,
@@ -127,7 +132,8 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError
         connection: Connection { id: random_u64(), opened_at },
         lacks_topic: Once::new(),
         consumer: Default::default(),
-    }))
+        is_java: false,
+    })
 }
 
 /// Answers the requests that need no proof, and returns the first that does.
@@ -137,15 +143,17 @@ async fn log_in(
     input: &mut Input,
     output: &mut Output,
 ) -> io::Result<(Arc<Client>, Arrived)> {
-    let mut client = admit(endpoint, arrival);
+    let (mut client, mut is_java) = (admit(endpoint, arrival), false);
     loop {
-        let (header, request, taken) = next_request(input, client.as_deref().ok()).await?;
-        if request == Request::ApiVersions {
-            output.send(Response::ApiVersions.encode_in_pieces(&header)).await?;
+        let (header, request, taken) = next_request(input, client.as_ref().ok()).await?;
+        if let Request::ApiVersions { software, cluster } = request {
+            is_java = software == "apache-kafka-java";
+            output.send(endpoint.port.versions(cluster).encode_in_pieces(&header)).await?;
             continue;
         }
         let Request::SaslHandshake(mechanism) = request else {
-            return Ok((client.map_err(|error| invalid(error.message))?, (header, request, taken)));
+            let client = Client { is_java, ..client.map_err(|error| invalid(error.message))? };
+            return Ok((Arc::new(client), (header, request, taken)));
         };
         drop(taken);
         let refusal = match &client {
@@ -167,7 +175,7 @@ async fn authenticate(
     handshake_version: i16,
     input: &mut Input,
     output: &mut Output,
-) -> io::Result<Arc<Client>> {
+) -> io::Result<Client> {
     let (frame, _taken) = input.next(LOGIN_BYTES_MAX, None).await?;
     let (header, login) = match handshake_version {
         0 => (None, Login(frame)),
@@ -215,6 +223,7 @@ async fn take_requests(
     first: Arrived,
     input: &mut Input,
     queue: mpsc::Sender<Queued>,
+    mut outdated: impl Future<Output = ()> + Unpin,
 ) -> io::Result<()> {
     let (mut producer, mut next) = (Producer::new(), io::Result::Ok(first));
     let (mut old_before, opened_at) =
@@ -231,7 +240,11 @@ async fn take_requests(
             Err(error) => return Err(error),
         };
         let reply = if let Request::Produce(request) = request {
-            producer.submit(&client, request, taken).await.map(|reply| (reply, None)).boxed()
+            producer
+                .submit(&client, (request, header.version), taken)
+                .await
+                .map(|reply| (reply, None))
+                .boxed()
         } else {
             let (client, header) = (Arc::clone(&client), header.clone());
             Box::pin(async move {
@@ -248,14 +261,17 @@ async fn take_requests(
         if must_drain {
             drop(queue.reserve_many(QUEUE_MAX).await);
         }
-        next = tokio::select! {
+        let arrived = tokio::select! {
             biased;
-            next = next_request(input, Some(&client)) => next,
-            () = &mut is_old => {
-                let _ = queue.send(None).await;
-                break;
-            }
+            () = &mut outdated => None,
+            arrived = next_request(input, Some(&client)) => Some(arrived),
+            () = &mut is_old => None,
         };
+        let Some(arrived) = arrived else {
+            let _ = queue.send(None).await;
+            break;
+        };
+        next = arrived;
     }
     input.discard().await
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tercet_client::random_u64;
 use tercet_kafka::requests::describe_producers::{Described, ProducerInfo};
 use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
-use tercet_kafka::{Code, OLD_CONNECTION, Refusal, Response, Topics};
+use tercet_kafka::{Code, OLD_CONNECTION, Pattern, Refusal, Response, Topics};
 use tercet_replica::{
     Catalog, Isolation, Name, ProducerEpoch, Start, Submitted, Table, TransactionInfo,
     TransactionPhase, TransactionRequest, TransactionStep,
@@ -26,6 +26,8 @@ use crate::service::{Cursor, Mode, rights};
 
 /// How often a node looks whether it has become the leader.
 const TICK: Duration = Duration::from_millis(20);
+/// The most work for the pattern of one `ListTransactions`.
+const PATTERN_COST_MAX: usize = 128 * Pattern::SLICE;
 /// The most records that one `DescribeProducers` reads from the log.
 const TIME_READS_MAX: usize = 256;
 
@@ -60,14 +62,19 @@ impl From<Code> for Refused {
 }
 
 /// Returns the reply with a result for each partition.
-pub(super) fn reply_with(codes: Topics<Code>, response: fn(Topics<Code>) -> Response) -> Reply {
+pub(super) fn reply_with<N>(
+    codes: Topics<Code, N>,
+    response: fn(Topics<Code, N>) -> Response,
+) -> Reply {
     let is_old = partitions(&codes).any(|code| *code == OLD_CONNECTION);
     if is_old { Reply::HANG_UP } else { response(codes).into() }
 }
 
-fn reply_to<T>(result: Result<T, Refused>, response: fn(Code) -> Response) -> Reply {
-    let code = result.map_or_else(|refused| refused.code, |_| Code::None);
-    if code == OLD_CONNECTION { Reply::HANG_UP } else { response(code).into() }
+fn reply_to<T>(result: Result<T, Refused>, response: fn(Result<T, Code>) -> Response) -> Reply {
+    match result.map_err(|refused| refused.code) {
+        Err(OLD_CONNECTION) => Reply::HANG_UP,
+        result => response(result).into(),
+    }
 }
 
 const fn state_of(phase: TransactionPhase) -> &'static str {
@@ -137,6 +144,15 @@ impl Client {
         let Init { id, timeout, holds } = request;
         let done = async {
             self.allow_transactions().map_err(|refusal| refusal.code)?;
+            let (asked, most) =
+                (timeout.as_millis(), self.port.options.transaction_timeout_max.as_millis());
+            if asked > most {
+                self.log(&format_args!(
+                    "transaction.timeout.ms is {asked}: set it to at most {most}, or raise \
+                     --kafka-transaction-timeout-max on all nodes"
+                ));
+                return Err(Code::InvalidTransactionTimeout);
+            }
             let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
             if holds.is_none()
                 && let Some(target) = self.fencing_target(client_id, &id).await?
@@ -181,13 +197,27 @@ impl Client {
             self.group(group)?;
             self.add(by, Vec::new()).await
         };
-        reply_to(done.await, Response::AddOffsetsToTxn)
+        reply_to(done.await, |result| Response::AddOffsetsToTxn(result.err().unwrap_or(Code::None)))
     }
 
-    pub(super) async fn end_transaction(&self, by: &Transactor, commits: bool) -> Reply {
+    pub(super) async fn end_transaction(
+        &self,
+        by: &Transactor,
+        commits: bool,
+        raises_epoch: bool,
+    ) -> Reply {
         let done = async {
             let instance = self.instance_of(by)?;
-            self.transact(&by.id, TransactionStep::End(instance, self.connection, commits)).await
+            let step = match raises_epoch {
+                true => TransactionStep::EndEpoch {
+                    by: instance,
+                    commits,
+                    new_producer: random_u64() >> 2,
+                },
+                false => TransactionStep::End(instance, self.connection, commits),
+            };
+            let done = self.transact(&by.id, step).await?;
+            Ok(raises_epoch.then(|| done.instance()))
         };
         reply_to(done.await, Response::EndTxn)
     }
@@ -206,7 +236,7 @@ impl Client {
     /// Clients ask every node and join the lists, so only the leader's has something.
     pub(super) async fn list_transactions(&self, filter: Filter) -> Result<Listed, Code> {
         let (names, log_ms) = self.visible_transactions().await?;
-        let (leads, Filter { states, mut producers, older_than }) = (self.leads(), filter);
+        let (leads, Filter { states, mut producers, older_than, pattern }) = (self.leads(), filter);
         let (states, unknown_states): (Vec<_>, _) =
             distinct(states).into_iter().partition(|state| STATES.contains(&state.as_str()));
         producers.sort_unstable();
@@ -222,7 +252,27 @@ impl Client {
         let entry = |info: &TransactionInfo| {
             (names.name_of(info), info.holder.producer(), state_of(info.phase))
         };
-        let ids = names.all().iter().filter(|_| leads).filter(is_wanted).map(entry).collect();
+        let pattern = (!pattern.is_empty())
+            .then(|| Pattern::new(&pattern))
+            .transpose()
+            .map_err(|why| self.logged(why).code)?;
+        let mut ids =
+            Vec::from_iter(names.all().iter().filter(|_| leads).filter(is_wanted).map(entry));
+        if let Some(pattern) = pattern {
+            if ids.iter().map(|(name, ..)| pattern.cost(name)).sum::<usize>() > PATTERN_COST_MAX {
+                self.log(&"the pattern is too complex for so many transactional ids: simplify it");
+                return Err(Code::InvalidRegularExpression);
+            }
+            // A scan runs away from the threads of the clients, and waits for its turn.
+            let filter = move |_: &Catalog| {
+                ids.iter().filter(|(name, ..)| pattern.matches(name)).cloned().collect()
+            };
+            ids = self
+                .node()
+                .scan(false, self.deadline(), filter)
+                .await
+                .map_err(|_| Code::CoordinatorNotAvailable)?;
+        }
         Ok(Listed { unknown_states, ids })
     }
 

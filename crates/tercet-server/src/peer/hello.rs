@@ -362,6 +362,7 @@ impl Local {
             kafka: KafkaAddresses {
                 first: hello.kafka_address.clone(),
                 named: hello.kafka_listeners.clone(),
+                shared: Vec::new(),
             },
             home: hello.home.clone(),
             protocol: PROTOCOL_MAX.min(hello.protocol_max),
@@ -408,6 +409,7 @@ impl Local {
             kafka: KafkaAddresses {
                 first: reply.kafka_address.clone(),
                 named: reply.kafka_listeners.clone(),
+                shared: Vec::new(),
             },
             home: address.to_owned(),
             protocol: reply.protocol,
@@ -435,6 +437,7 @@ pub(super) mod tests {
             kafka: KafkaAddresses {
                 first: format!("h{slot}:9"),
                 named: [("host".to_owned(), format!("localhost:{slot}"))].into(),
+                shared: Vec::new(),
             },
             profile: Profile::Modern,
             guard: Guard::default(),

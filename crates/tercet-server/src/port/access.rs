@@ -55,12 +55,13 @@ const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 75] = [
+const ROUTES: [(&str, &str, Need); 76] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
     ("POST", "/RPC2", Need::Name),
     ("GET", "/livez", Need::Nothing),
+    ("GET", "/leaderz", Need::Nothing),
     ("GET", "/readyz", Need::Nothing),
     ("GET", "/metrics", READ),
     ("GET", "/openapi.json", READ_ANY),

@@ -52,6 +52,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         compat::events,
         cluster::live,
         cluster::ready,
+        cluster::leader,
         cluster::metrics,
         cluster::openapi,
         xmlrpc::call,

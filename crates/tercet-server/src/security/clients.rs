@@ -189,7 +189,8 @@ mod tests {
         let expected =
             ["127.0.0.1", "::1", "fd00::1", "k.example", "l.example", "localhost", "log1.example"];
         let named = [("host".to_owned(), "l.example:9092".to_owned())].into();
-        let kafka = KafkaAddresses { first: "k.example:9092".to_owned(), named };
+        let kafka =
+            KafkaAddresses { shared: Vec::new(), first: "k.example:9092".to_owned(), named };
         assert_eq!(names(&config, &kafka), expected);
     }
 }

@@ -14,12 +14,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_kafka::coordinator::{InLog, Phase, Rights, Snapshot};
-use tercet_kafka::groups::{CONSUMER, assigned};
+use tercet_kafka::coordinator::{InLog, Rights, Snapshot};
+use tercet_kafka::embedded::assigned;
+use tercet_kafka::groups::CONSUMER;
 use tercet_kafka::host::in_log;
 use tercet_replica::{
-    CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, Start, StreamInfo,
-    VERSION_GROUPS, offset_of_seq,
+    CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name, Start,
+    StreamInfo, VERSION_GROUPS, offset_of_seq,
 };
 
 use super::counts::Counter;
@@ -121,14 +122,17 @@ impl Group {
 
     /// Returns whether a member subscribes to a topic.
     pub(super) fn reads(&self, topic: &str) -> bool {
-        let mut members = self.members.iter().flat_map(|it| &it.members);
-        members.any(|(_, profile, _)| profile.topics.contains_key(topic))
+        self.members.iter().flat_map(Snapshot::topics).any(|read| read == topic)
     }
 
     /// Returns what a client sees of a hidden group's name: its own consumer, if the group has no part in that.
     fn native_part(self) -> Option<Self> {
         let is_separate = self.kafka_streams.as_ref().is_none_or(BTreeSet::is_empty)
-            && !self.topics.iter().any(|topic| self.reads(topic));
+            && !self
+                .members
+                .iter()
+                .flat_map(Snapshot::topics)
+                .any(|topic| self.topics.contains(topic));
         let (stored, members, kafka_streams) = (None, None, None);
         (is_separate && !self.topics.is_empty()).then_some(Self {
             stored,
@@ -145,9 +149,7 @@ impl Group {
 
     fn state(&self, version: u32) -> &'static str {
         match self.members.as_ref().map(|members| members.phase) {
-            Some(Phase::Preparing) => "PreparingRebalance",
-            Some(Phase::Completing) => "CompletingRebalance",
-            Some(Phase::Stable) => "Stable",
+            Some(phase) => phase.name(),
             None if self.has_members() || version < VERSION_GROUPS => "Unknown",
             None => "Empty",
         }
@@ -164,6 +166,7 @@ impl Group {
             let texts = [id, &profile.client_id]
                 .into_iter()
                 .chain(&profile.instance)
+                .chain(&profile.options.pattern)
                 .chain(profile.topics.keys())
                 .chain(&streams);
             let bytes: usize = texts.map(|text| ELEMENT_MEMORY + text_memory(text)).sum();
@@ -176,6 +179,19 @@ impl Group {
                 host: profile.host.trim_start_matches('/').to_owned(),
                 topics: profile.topics.keys().cloned().collect(),
                 streams,
+                pattern: profile.options.pattern.clone(),
+                epoch: self
+                    .members
+                    .as_ref()
+                    .and_then(|it| it.epochs.get(id))
+                    .map(|epochs| epochs.current),
+                group_protocol: if profile.is_classic() {
+                    GroupKind::Classic
+                } else {
+                    GroupKind::Consumer
+                }
+                .name()
+                .to_owned(),
             })
         });
         message.collect()
@@ -309,6 +325,25 @@ impl Context {
         self.node.reserved(deadline, describe).await
     }
 
+    /// Returns the stored settings of a group, or `None` if it is hidden from the client.
+    pub(crate) async fn group_settings(
+        &self,
+        name: &ConsumerName,
+        deadline: Instant,
+    ) -> Result<Option<BTreeMap<String, String>>, ApiError> {
+        let stored = self
+            .node
+            .inspect(false, deadline, |catalog| catalog.consumer(name.as_str())?.group())
+            .await?;
+        let is_hidden = stored.is_some()
+            && !rights_of(self.principal()?).may_read("")
+            && match self.find_group(name.clone(), false, deadline).await {
+                Err(error) if error.reason == Reason::NotFound => true,
+                found => found?.shares_name,
+            };
+        Ok((!is_hidden).then(|| stored.map(|group| group.settings).unwrap_or_default()))
+    }
+
     /// Returns a group with its members. One that is hidden from the client is not found.
     pub(super) async fn find_group(
         &self,
@@ -355,15 +390,19 @@ impl Context {
             // The claim covers this read. In the node's budget, it could wait for the memory of its own request.
             let budget = Budget::new(Default::default(), claim.bytes());
             let node = NodeHandle { budget, ..self.node.clone() };
-            group.members = node.read_members(stream).await?.and_then(|it| Snapshot::decode(&it));
+            group.members = node
+                .read_members(stream)
+                .await?
+                .and_then(|it| Snapshot::decode(&it))
+                .map(Snapshot::with_assignments);
         }
-        let members = group.members.iter().flat_map(|it| &it.members);
-        let topics = members.flat_map(|(_, profile, _)| profile.topics.keys());
+        let topics =
+            BTreeSet::from_iter(group.members.iter().flat_map(Snapshot::topics).map(str::to_owned));
         let rights = rights_of(self.principal()?);
-        if group.shares_name || !topics.clone().all(|topic| rights.may_read(topic)) {
+        if group.shares_name || !topics.iter().all(|topic| rights.may_read(topic)) {
             return Ok(group.native_part());
         }
-        group.topics.extend(topics.cloned());
+        group.topics.extend(topics);
         Ok(Some(group))
     }
 
@@ -411,11 +450,19 @@ impl Context {
                 note: note.unwrap_or_default(),
             });
         }
+        let epoch = group.members.as_ref().and_then(|it| it.assignment.as_ref()).map(|it| it.epoch);
         Ok(v1::GroupInfo {
             name: group.name.to_string(),
             kafka: group.stored.is_some(),
             state: group.state(self.node.condition.borrow().version).to_owned(),
-            generation: group.stored.as_ref().map_or(0, |stored| stored.generation),
+            generation: epoch
+                .or(group.stored.as_ref().map(|stored| stored.generation))
+                .unwrap_or(0),
+            group_protocol: group
+                .stored
+                .as_ref()
+                .map_or("", |stored| stored.kind.name())
+                .to_owned(),
             protocol_type: group.stored.map(|stored| stored.protocol_type).unwrap_or_default(),
             protocol: group.members.map(|members| members.protocol).unwrap_or_default(),
             lag: offsets.iter().filter_map(|offset| offset.lag).sum(),

@@ -246,7 +246,7 @@ impl Context {
 const fn right_for(action: &Action) -> Option<Right> {
     Some(match action {
         // Its stream says nothing. `groups` checks the topics of the group.
-        Action::RequireIdle { .. } => return None,
+        Action::RequireIdle { .. } | Action::GroupSettings(..) => return None,
         Action::Append { .. } | Action::Produce { .. } => Right::Append,
         Action::Position { .. } | Action::Commit { .. } => Right::Read,
         Action::Trim(_)
@@ -270,6 +270,9 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         Action::RequireIdle { group, deletes, .. } => {
             let verb = if *deletes { "delete" } else { "change the offsets of" };
             format!("{verb} the group {}", quoted(group.as_str()))
+        }
+        Action::GroupSettings(group, _) => {
+            format!("change the settings of the group {}", quoted(group.as_str()))
         }
         Action::Settings(_) if stream.is_default() => {
             "change the settings of a Kafka broker".into()

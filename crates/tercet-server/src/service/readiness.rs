@@ -13,11 +13,28 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long such a check may take. An election fits into it, also on slow disks.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// How long a leader may take to be confirmed for a probe.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
 impl NodeHandle {
     /// Returns why clients should use another node, or `None` if this one is ready.
     pub(crate) fn unready(&self) -> Option<String> {
         let condition = self.condition.borrow();
         condition.stuck().or_else(|| condition.unready.clone())
+    }
+
+    /// Checks that a proxy should send all clients here. A leader with a full disk passes: it serves reads, and
+    /// commits the deletions that free the disk.
+    pub(crate) async fn check_leader(&self) -> Result<(), String> {
+        let leads = || {
+            (self.progress.borrow().leader == Some(self.id()))
+                .then_some(())
+                .ok_or_else(|| "this node does not lead".to_owned())
+        };
+        leads()?;
+        // After a pause, it may not know yet that it is deposed.
+        self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.map_err(|error| error.message)?;
+        leads()
     }
 
     /// Checks the generation that this handle's client has named, if it has.

@@ -142,6 +142,11 @@ pub const RARE_WITH_GROUPS: &[&str] = &[
     "an abandoned group emptied",
     "a group deleted",
     "an idle group swept",
+    "a classic group converted",
+    "a group converted back",
+    "a partition given up",
+    "a group loaded while partitions move",
+    "a commit with an older member epoch",
 ];
 
 /// The states of stored batches and of compaction. A few hundred runs with streams reach them.
@@ -162,6 +167,7 @@ pub const RARE_WITH_COMPACTION: &[&str] = &[
     "a transaction aborted",
     "a transaction aborted by an operator",
     "a transaction aborted at its timeout",
+    "an epoch ended with its transaction",
     "offsets in a transaction",
     "an instance started beside another",
     "a batch of a zombie refused",

@@ -169,7 +169,13 @@ fn a_group_loses_its_members_only_when_no_node_can_have_their_record() {
     let (mut cluster, record) = (Cluster::new(config(1)), Bytes::from("members ".repeat(100)));
     cluster.write("kept", 1, 10);
     let (group, members) = ("g".parse().unwrap(), Some(record.clone()));
-    let store = GroupChange::Store { group, generation: 1, protocol_type: String::new(), members };
+    let store = GroupChange::Store {
+        kind: Default::default(),
+        group,
+        generation: 1,
+        protocol_type: String::new(),
+        members,
+    };
     let leader = await_leader(&mut cluster.world);
     let op = cluster.world.submit_all(leader, vec![Request::new(Command::Group(store))])[0];
     assert!(matches!(await_answer(&mut cluster.world, op), Answer::Submitted(_)));

@@ -1,12 +1,14 @@
 //! Plays the pages in `tests/scripts/` on three simulated nodes. The README there has their language.
 
+mod consumers;
+
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::BufMut as _;
 use futures_channel::oneshot;
 use tercet_kafka::coordinator::{Answer as Reply, Ask, Joiner};
+use tercet_kafka::embedded::{assigned, encode_subscription};
 use tercet_kafka::groups::{CONSUMER, Committed, Join, MemberId, Membership, SyncRequest};
 use tercet_kafka::host::{Host, InTransaction, OffsetChange, Purpose};
 use tercet_kafka::pipeline::{Gaps, Pipeline};
@@ -28,6 +30,9 @@ struct Client {
     /// Its transactional id and its instance, if it is a producer.
     holds: Option<(Arc<str>, ProducerEpoch)>,
     sequences: BTreeMap<String, u32>,
+    /// Whether it speaks version 2 of transactions.
+    raises_epochs: bool,
+    instance: Option<String>,
     /// Its generation, if it has joined the group.
     generation: Option<i32>,
     waiting: Option<oneshot::Receiver<Reply>>,
@@ -129,6 +134,16 @@ impl Player {
                 let records = records.iter().map(record).collect();
                 change(stream, Action::Append { records, expect_next: None })
             }
+            ["grow", stream, "to", count] => {
+                change(stream, Action::Partition { count: count.parse().unwrap(), create: None })
+            }
+            ["set", name, value] => change(
+                "default",
+                Action::GroupSettings(
+                    GROUP.parse().unwrap(),
+                    vec![(name.into(), Some(value.into()))],
+                ),
+            ),
             ["delete", stream] => change(stream, Action::Delete),
             ["trim", stream, "before", seq] => {
                 change(stream, Action::Trim(TrimTo::Before(seq.parse().unwrap())))
@@ -247,7 +262,8 @@ impl Player {
             ["send", stream, offset] => {
                 self.transact(client, &["begin"]);
                 let (id, by) = client.holds.clone().unwrap();
-                let purpose = Purpose::CommitPending(of, InTransaction { id, by, over: OVER });
+                let purpose =
+                    Purpose::CommitPending(of, InTransaction { id, by, over: OVER, opens: false });
                 return self.change_offsets(purpose, &[stream], offset.parse().ok());
             }
             ["delete", "offset", stream] => {
@@ -258,16 +274,28 @@ impl Player {
             ["write", stream, word, "as", first] => {
                 return self.write(client, stream, word, first.parse().ok());
             }
+            ["subscribe" | "beat", ..] => return self.consumer_heartbeat(who, client, of, words),
+            ["speaks", "version", number] => {
+                client.raises_epochs = number == "2";
+                return "ok".to_owned();
+            }
+            ["has", "epoch", number] => {
+                let (_, by) = client.holds.as_mut().unwrap();
+                *by = ProducerEpoch::new(by.producer(), number.parse().unwrap());
+                return "ok".to_owned();
+            }
             ["hears"] => return self.hear(client),
             ["heartbeat"] => Ask::Heartbeat(of),
             ["leave"] => Ask::Leave(vec![of.member]),
             ["sync", ref shares @ ..] => {
                 let shares = shares.iter().map(|share| share.split_once('=').unwrap());
-                let assignments =
-                    shares.map(|(id, share)| (id.to_owned(), share.to_owned().into())).collect();
+                let assignments = shares
+                    .map(|(id, share)| (id.to_owned(), consumers::assignment(share)))
+                    .collect();
                 Ask::Sync(SyncRequest { of, protocol_type: None, protocol: None, assignments })
             }
-            ["join", topic] => Ask::Join(joiner(of.member, topic)),
+            ["join", topic] => Ask::Join(joiner(of.member, topic, "")),
+            ["join", topic, "with", owned] => Ask::Join(joiner(of.member, topic, owned)),
             _ => return self.transact(client, words),
         };
         let id = who.to_owned();
@@ -283,7 +311,15 @@ impl Player {
             None => "waits".to_owned(),
             Some(Reply::Joined(joined)) => {
                 client.generation = Some(joined.generation);
-                format!("generation {}, {} assigns", joined.generation, joined.leader)
+                let leader = if joined.leader.is_empty() { "the node" } else { &joined.leader };
+                format!("generation {}, {leader} assigns", joined.generation)
+            }
+            Some(Reply::Assigned(answer)) => {
+                client.generation = Some(answer.epoch).filter(|epoch| *epoch > 0);
+                self.show_assigned(answer)
+            }
+            Some(Reply::Synced(synced)) if synced.assignment.starts_with(&[0]) => {
+                format!("gets {}", consumers::show(assigned(synced.assignment)))
             }
             Some(Reply::Synced(synced)) => {
                 format!("gets {:?}", str::from_utf8(&synced.assignment).unwrap())
@@ -326,6 +362,9 @@ impl Player {
             (["begin", streams @ ..], Some((id, by))) => {
                 (id, TransactionStep::Add(by, OVER, streams.iter().copied().map(name).collect()))
             }
+            (&[end @ ("commit" | "abort")], Some((id, by))) if client.raises_epochs => {
+                (id, TransactionStep::EndEpoch { by, commits: end == "commit", new_producer: 0 })
+            }
             (&[end @ ("commit" | "abort")], Some((id, by))) => {
                 (id, TransactionStep::End(by, OVER, end == "commit"))
             }
@@ -335,7 +374,7 @@ impl Player {
         match self.call(async |host| {
             host.transact(&Anonymous, tercet_replica::ClientName::ANONYMOUS, request).await
         }) {
-            Ok(done) if words[0] == "init" => {
+            Ok(done) if !done.results.is_empty() => {
                 (client.holds, client.sequences) = (Some((id, done.instance())), BTreeMap::new());
                 format!("epoch {}", done.instance().epoch())
             }
@@ -357,6 +396,7 @@ impl Player {
             Sequence { producer: by.producer(), epoch: by.epoch(), first: first.unwrap_or(*next) };
         let mut batch = Box::new(RecordBatch::of(&[record(&word)], false));
         batch.transaction.clone_from(&client.holds);
+        batch.opens_transaction = client.raises_epochs;
         let mut request = Request::of([on(stream, Action::Produce { batch, sent_bytes: 0 })]);
         request.name = RequestName::Producer(sequence);
         let world = &mut self.cluster.world;
@@ -372,17 +412,15 @@ impl Player {
     }
 }
 
-fn joiner(member: MemberId, topic: &str) -> Joiner {
-    let mut subscription = vec![0, 0, 0, 0, 0, 1];
-    subscription.put_u16(topic.len().try_into().unwrap());
-    subscription.put_slice(topic.as_bytes());
+fn joiner(member: MemberId, topic: &str, owned: &str) -> Joiner {
+    let subscription = encode_subscription(&[topic], consumers::partitions(owned).as_slice());
     let request = Join {
         group: GROUP.to_owned(),
         session_timeout: SESSION_TIMEOUT,
         rebalance_timeout: 2 * SESSION_TIMEOUT,
         member,
         protocol_type: CONSUMER.to_owned(),
-        protocols: vec![("range".to_owned(), subscription.into())],
+        protocols: vec![("range".to_owned(), subscription)],
         requires_known_id: false,
         may_skip_assignment: false,
     };

@@ -42,8 +42,8 @@ pub(crate) use self::streams::{Stream, StreamEdit};
 pub(crate) use self::table::{CatalogTable, Edit, TABLES};
 pub use self::touched::Touched;
 pub(crate) use self::transactions::{
-    LastUse, RowEdit, Transaction, TransactionChange, TransactionKey, TransactionState,
-    Transactions,
+    LastUse, Previous, RowEdit, Transaction, TransactionChange, TransactionKey, TransactionState,
+    Transactions, Uses,
 };
 use self::usage::Usage;
 pub use self::usage::{Room, Table};
@@ -87,6 +87,8 @@ pub struct Catalog {
     pub(crate) next_id: u64,
     /// The log time since which the catalog [is extended](Self::is_extended).
     extended_ms: Option<u64>,
+    /// Whether it has reached version 5, whose rows have the sizes and limits of version 4.
+    has_sections: bool,
     pub(crate) producers: Producers,
     pub(crate) consumers: Consumers,
     pub(crate) transactions: Transactions,
@@ -112,6 +114,7 @@ impl Catalog {
             changed: 0,
             next_id: DEFAULT_ID + 1,
             extended_ms: None,
+            has_sections: false,
             producers: Producers::new(Version::Three),
             consumers: Consumers::new(Version::Three),
             transactions: Transactions::new(),

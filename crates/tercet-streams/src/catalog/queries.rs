@@ -10,7 +10,7 @@ use tercet_wal::Entry;
 use super::consumers::{Offset, Row};
 use super::{Catalog, Stream, Written, shared};
 use crate::format::{Body, Span, has_new_records};
-use crate::{ConsumerName, Name, Position, Retention, StreamInfo};
+use crate::{ConsumerName, GroupKind, Name, Position, Retention, StreamInfo};
 
 /// A stream with its further partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,6 +56,10 @@ pub struct GroupInfo {
     pub protocol_type: String,
     /// The internal stream whose last record has the members, if there are any.
     pub members: Option<Name>,
+    /// The protocol of its members, or of its last ones.
+    pub kind: GroupKind,
+    /// The settings that a Kafka client has stored.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// An offset of a [`ConsumerInfo`].
@@ -100,6 +104,8 @@ impl<'a> ConsumerInfo<'a> {
             generation: group.generation,
             protocol_type: group.protocol_type.clone(),
             members: group.members.map(Name::internal),
+            kind: group.kind,
+            settings: group.settings.clone(),
         })
     }
 
@@ -222,6 +228,18 @@ impl Catalog {
     pub fn topics(&self) -> impl Iterator<Item = TopicInfo> + use<'_> {
         let first = self.ids.iter().filter(|(name, _)| name.split().1 == 0);
         first.filter_map(|(_, id)| self.topic_with_id(*id))
+    }
+
+    /// Returns the streams that clients see, from this id on. A newer stream has a higher id.
+    pub fn streams_from(&self, id: u64) -> impl Iterator<Item = (u64, &Name)> {
+        self.by_id(id)
+            .map(|(id, stream)| (id, &stream.name))
+            .filter(|(_, name)| !name.is_internal())
+    }
+
+    /// Returns how many streams have been created, and how many of them deleted.
+    pub fn stream_counts(&self) -> (u64, u64) {
+        (self.next_id, self.deletions().0)
     }
 
     /// Returns the id of a stream.

@@ -5,6 +5,8 @@
 //!           on the leader                           on every node
 //! ```
 
+use std::collections::BTreeSet;
+
 use super::compaction::{CompactionTable, SetCompacted};
 use super::consumers::{ConsumerEdit, ConsumerTable};
 use super::producers::{ProducerEdit, ProducerTable};
@@ -72,6 +74,8 @@ pub(crate) enum Edit {
     Transaction(TransactionEdit),
     /// Sets the log time since which the catalog has version 4.
     Extend(Option<u64>),
+    /// Sets whether it has version 5.
+    Upgrade(bool),
     /// Several edits, in order.
     All(Vec<Self>),
 }
@@ -97,6 +101,7 @@ impl Catalog {
             Change::Consumer(name, consumer) => self.edit_for_consumer(name, consumer)?,
             Change::Producer(key, change) => self.edit_for_producer(key, change)?,
             Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
+            Change::Upgrade => Edit::Upgrade(true),
             Change::Extend(log_ms) => Edit::Extend(Some(log_ms)),
         };
         Ok(self.edit(edit))
@@ -109,6 +114,15 @@ impl Catalog {
         ))
     }
 
+    /// Returns the streams that a table should forget when this one is deleted, if it has to scan its rows for that.
+    /// A topic is deleted in one entry from partition 0 on, so one scan serves all its partitions.
+    pub(super) fn deleted_with(&self, id: u64, stream: &Stream) -> Option<BTreeSet<u64>> {
+        match stream.name.split() {
+            (_, 0) => Some(self.partitions(&stream.name).into_iter().collect()),
+            (topic, _) => self.find(topic).map(|_| [id].into()),
+        }
+    }
+
     /// Makes an edit, and returns its inverse.
     pub(crate) fn edit(&mut self, edit: Edit) -> Edit {
         match edit {
@@ -117,6 +131,7 @@ impl Catalog {
             Edit::Consumer(edit) => Edit::Consumer(ConsumerTable::edit(self, edit)),
             Edit::Producer(edit) => Edit::Producer(Box::new(ProducerTable::edit(self, *edit))),
             Edit::Transaction(edit) => Edit::Transaction(TransactionTable::edit(self, edit)),
+            Edit::Upgrade(new) => Edit::Upgrade(std::mem::replace(&mut self.has_sections, new)),
             Edit::Extend(since_ms) => Edit::Extend(self.set_extended(since_ms)),
             Edit::All(edits) => {
                 let mut inverses: Vec<_> = edits.into_iter().map(|edit| self.edit(edit)).collect();

@@ -33,6 +33,7 @@ impl Touched {
             | Edit::Compaction(_)
             | Edit::Consumer(_)
             | Edit::Producer(_)
+            | Edit::Upgrade(_)
             | Edit::Extend(_) => {}
         }
     }

@@ -66,6 +66,8 @@ pub(crate) enum Change {
     Producer(ProducerKey, ProducerChange),
     /// The catalog [is extended](crate::Catalog::is_extended) from this log time on.
     Extend(u64),
+    /// The catalog goes from version 4 to 5.
+    Upgrade,
     /// `None` removes the consumer with its offsets.
     Consumer(ConsumerName, Option<Consumer>),
     Transaction(TransactionKey, TransactionChange),
@@ -90,6 +92,8 @@ const CONSUMER: u8 = 13;
 const NO_CONSUMER: u8 = 14;
 const PASS: u8 = 15;
 const TRANSACTION: u8 = 16;
+/// The tags from here on need cluster version 5.
+const UPGRADE: u8 = 17;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -145,6 +149,7 @@ impl Change {
                 out.put_u8(TRANSACTION);
                 change.encode(key, out);
             }
+            Self::Upgrade => out.put_u8(UPGRADE),
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
                 out.put_u8(PRODUCER);
@@ -169,6 +174,7 @@ impl Change {
             CONSUMER => Self::Consumer(any(rest)?, Some(Consumer::decode(rest)?)),
             NO_CONSUMER => Self::Consumer(any(rest)?, None),
             EXTEND => Self::Extend(get_number(rest)?),
+            UPGRADE => Self::Upgrade,
             OWNER => Self::Owner(get_client(rest)?),
             SETTINGS => Self::Settings(get_settings(rest)?),
             PASS if id != DEFAULT_ID => Self::Pass(PassStep::decode(rest)?),

@@ -147,6 +147,11 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 small.put_slice(group.as_str().as_bytes());
                 (14, [Some(u64::from(*deletes)), None, None])
             }
+            Action::GroupSettings(group, changes) => {
+                put_changes(&mut small, changes);
+                small.put_slice(group.as_str().as_bytes());
+                (15, [None; 3])
+            }
             Action::Compact => (13, [None; 3]),
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),

@@ -16,6 +16,7 @@
 mod records;
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
@@ -26,7 +27,7 @@ use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
     Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OPERATIONS_MAX,
-    Operation, PARTITIONS_MAX, Retention, StreamRefusal, TrimTo,
+    Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Retention, StreamRefusal, TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
@@ -106,7 +107,7 @@ impl<'a> Draft<'a> {
             batch_bytes: 0,
             repeats: None,
         };
-        if let Some(change) = draft.catalog().upgrade(lead) {
+        while let Some(change) = draft.catalog().upgrade(lead) {
             draft.change(DEFAULT_ID, change);
         }
         draft
@@ -232,6 +233,10 @@ impl<'a> Draft<'a> {
                     result.map_err(Refusal::unnamed)?;
                     Ok(id)
                 }
+                (Some((id, _)), Action::GroupSettings(group, changes)) => {
+                    self.configure_group(group, changes).map_err(Refusal::unnamed)?;
+                    Ok(id)
+                }
                 (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
                 (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
                     self.position(id, consumer, next_seq.map(|seq| (seq, &**note)), *expect_seq)
@@ -347,6 +352,9 @@ impl<'a> Draft<'a> {
     }
 
     fn partition(&mut self, stream: &Name, id: u64, count: u32) -> Result<u64, StreamRefusal> {
+        if count > PARTITIONS_MAX_V4 {
+            self.version().require(Feature::ManyPartitions)?;
+        }
         let (present, retention) =
             (self.catalog().partitions(stream).len(), self.catalog().extent(id).retention);
         for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
@@ -396,27 +404,36 @@ impl<'a> Draft<'a> {
         changes: &[(String, Option<String>)],
     ) -> Result<u64, StreamRefusal> {
         let old = &self.stream(id).settings;
-        let mut new = old.clone();
-        for (name, value) in changes {
-            new.remove(name);
-            new.extend(value.clone().map(|value| (name.clone(), value)));
-        }
-        let (count_max, name_max, value_max) = SETTINGS_MAX;
-        let fits =
-            |(name, value): (&String, &String)| name.len() <= name_max && value.len() <= value_max;
+        let new = changed_settings(old, changes)?;
         if new == *old {
             return Ok(id);
         }
         self.version().require(Feature::Settings)?;
-        if new.len() > count_max || !new.iter().all(fits) {
-            return Err(StreamRefusal::Invalid(
-                "a topic has up to 100 settings of 4096 bytes each, and so have all brokers together",
-            ));
-        }
         let before = self.catalog().stream_usage.bytes();
         self.change(id, Change::Settings(new));
         if self.catalog().stream_usage.bytes() > before { self.check_room_of(id) } else { Ok(id) }
     }
+}
+
+/// Returns settings after these changes, if they stay within the limits.
+pub(crate) fn changed_settings(
+    old: &BTreeMap<String, String>,
+    changes: &[(String, Option<String>)],
+) -> Result<BTreeMap<String, String>, StreamRefusal> {
+    let mut new = old.clone();
+    for (name, value) in changes {
+        new.remove(name);
+        new.extend(value.clone().map(|value| (name.clone(), value)));
+    }
+    let (count_max, name_max, value_max) = SETTINGS_MAX;
+    let fits =
+        |(name, value): (&String, &String)| name.len() <= name_max && value.len() <= value_max;
+    if new.len() > count_max || !new.iter().all(fits) {
+        return Err(StreamRefusal::Invalid(
+            "a topic has up to 100 settings of 4096 bytes each, and so have all brokers together",
+        ));
+    }
+    Ok(new)
 }
 
 /// Checks what does not depend on the catalog. `earlier` are the operations before this one.
@@ -452,7 +469,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
             "it has one partition"
         }
         Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
-            "a stream has 1 to 100 partitions"
+            "a stream has 1 to 1000 partitions"
         }
         Action::Configure(_)
         | Action::Settings(_)
@@ -468,6 +485,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::Produce { .. }
         | Action::Commit { .. }
         | Action::RequireIdle { .. }
+        | Action::GroupSettings(..)
         | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)

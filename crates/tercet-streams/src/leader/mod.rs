@@ -61,8 +61,8 @@ pub struct Lead {
     pub log_ms: u64,
     /// The time of day in milliseconds since 1970. It is a label on records.
     pub time_of_day_ms: u64,
-    /// Whether the version of the cluster allows an [extended](crate::Catalog::is_extended) catalog.
-    pub may_extend: bool,
+    /// The version of the cluster, to which the next entry raises the catalog.
+    pub cluster_version: u32,
     /// The generation of the cluster, which a restore or a recovery raises.
     pub generation: u64,
 }

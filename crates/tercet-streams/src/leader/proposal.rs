@@ -82,7 +82,12 @@ impl<'a> Write<'a> {
             )
         };
         let ends = |step: &TransactionStep| {
-            matches!(step, TransactionStep::End(..) | TransactionStep::Cancel(..))
+            matches!(
+                step,
+                TransactionStep::End(..)
+                    | TransactionStep::EndEpoch { .. }
+                    | TransactionStep::Cancel(..)
+            )
         };
         self.operations().iter().any(frees)
             || matches!(self, Self::Transaction(it) if ends(&it.step))

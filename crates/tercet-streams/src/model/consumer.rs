@@ -32,7 +32,7 @@ impl ConsumerName {
 
     /// Returns whether a cluster of version 3 can store the name. It has the rules of a stream's name.
     pub fn is_simple(&self) -> bool {
-        super::name::is_valid(&self.0)
+        super::name::is_valid_in_v4(&self.0)
     }
 }
 
@@ -59,6 +59,28 @@ impl fmt::Display for ConsumerName {
     }
 }
 
+/// The protocol by which the members of a group divide its partitions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub enum GroupKind {
+    /// All members join each generation, and one of them assigns.
+    #[default]
+    Classic = 0,
+    /// The coordinator assigns, and each member follows by itself (KIP-848).
+    Consumer = 1,
+}
+
+impl GroupKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Classic, Self::Consumer];
+
+    /// Returns Kafka's word for it, as in `group.protocol`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+        }
+    }
+}
+
 /// A request of the coordinator of groups. It can be repeated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GroupChange {
@@ -68,6 +90,8 @@ pub enum GroupChange {
         group: ConsumerName,
         /// The only generation whose members may commit from now on.
         generation: i32,
+        /// Its protocol.
+        kind: GroupKind,
         /// The kind of its members, such as "consumer". It has at most [`CONSUMER_BYTES_MAX`] bytes.
         protocol_type: String,
         /// The members, in bytes that only the coordinator understands. `None` if the group is empty.

@@ -23,11 +23,11 @@ mod transaction;
 pub use self::client::ClientName;
 pub use self::compaction::{Compaction, CompactionInfo};
 pub use self::consumer::{
-    CONSUMER_BYTES_MAX, ConsumerName, GroupChange, offset_of_seq, seq_of_offset,
+    CONSUMER_BYTES_MAX, ConsumerName, GroupChange, GroupKind, offset_of_seq, seq_of_offset,
 };
 pub use self::ends::Ends;
 pub(crate) use self::name::DEFAULT_NAME;
-pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
+pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX, PARTITIONS_MAX_V4};
 pub use self::operation::{
     Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
     Sequence, SettingChanges, StreamInfo, TrimTo,

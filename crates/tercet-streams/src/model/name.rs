@@ -8,7 +8,9 @@ use std::sync::{Arc, LazyLock};
 /// The maximum length of the name of a stream, in bytes.
 pub const NAME_BYTES_MAX: usize = 249;
 /// The maximum number of partitions of a stream.
-pub const PARTITIONS_MAX: u32 = 100;
+pub const PARTITIONS_MAX: u32 = 1000;
+/// The same up to cluster version 4, whose nodes cannot decode a name with a higher number.
+pub const PARTITIONS_MAX_V4: u32 = 100;
 /// The name of the stream that a request without a name is for.
 pub const DEFAULT_STREAM: &str = "default";
 
@@ -68,7 +70,11 @@ fn split_partition(text: &str) -> (&str, u32) {
     found.filter(|(_, number)| *number < PARTITIONS_MAX).unwrap_or((text, 0))
 }
 
-pub(super) fn is_valid(text: &str) -> bool {
+pub(super) fn is_valid_in_v4(text: &str) -> bool {
+    is_valid(text) && split_partition(text).1 < PARTITIONS_MAX_V4
+}
+
+fn is_valid(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let (first, _) = split_partition(text);
     let fits = (1..=NAME_BYTES_MAX).contains(&first.len());

@@ -101,6 +101,9 @@ pub enum Action {
     /// Stores settings of a topic. `default` holds those of Kafka's brokers. They
     /// need cluster version 4. The result is the id.
     Settings(SettingChanges),
+    /// Stores settings of a group, which exists from then on. Its stream is `default`, whose id is the result. It
+    /// needs cluster version 5.
+    GroupSettings(ConsumerName, SettingChanges),
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
     /// Adds partitions with the limits of the stream. The result is its id. Right after a `Configure` of the

@@ -115,10 +115,11 @@ pub enum StreamRefusal {
     /// A group has not been idle for long enough.
     #[error("the group was used lately")]
     NotIdle,
-    /// The request needs cluster version 4.
+    /// The request needs a later cluster version.
     #[error(
         "the version of this cluster cannot store such a name, note or setting, nor compact a stream, \
-         nor run a transaction: install this program on all nodes, and run tercet upgrade"
+         nor run such a transaction or group, nor have over 100 partitions: \
+         install this program on all nodes, and run tercet upgrade"
     )]
     UpgradeNeeded,
     /// A producer's batch is neither its next one nor one of its last five.

@@ -5,13 +5,14 @@
 //!  Init ──► Add ──► batches, Add, Offsets … ──► End ──► Add ──► …
 //!  fences   opens                               commits or aborts, in one entry
 //! ```
+//! In version 2 of the protocol (KIP-890) the first batch or offset opens a transaction, and its end raises the epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ClientName, ConsumerName, Name};
 
-/// The longest time for which a transaction may stay open, as in Kafka.
+/// The longest time for which a transaction may stay open by default, as in Kafka.
 pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_mins(15);
 
 /// An instance of a transactional producer. A newer one has a higher epoch, or another producer id.
@@ -80,6 +81,15 @@ pub enum TransactionStep {
     Offsets(ProducerEpoch, Connection, PendingOffsets),
     /// Commits the transaction, or else aborts it.
     End(ProducerEpoch, Connection, bool),
+    /// Does the same, and makes all requests of this epoch void. The result is the next [`ProducerEpoch`].
+    EndEpoch {
+        /// The instance.
+        by: ProducerEpoch,
+        /// Whether it commits.
+        commits: bool,
+        /// As in [`Self::Init`].
+        new_producer: u64,
+    },
     /// Aborts the transaction that this instance of this client has open, and fences it. It is for operators.
     Cancel(ClientName, ProducerEpoch),
 }
@@ -93,6 +103,8 @@ pub struct PendingOffsets {
     pub generation: Option<i32>,
     /// The offsets.
     pub offsets: Vec<PendingOffset>,
+    /// Whether they open a transaction, unless one is open.
+    pub opens: bool,
 }
 
 /// One of [`PendingOffsets`]. Its fields are those of an [`Action::Commit`](super::Action::Commit).
@@ -135,6 +147,11 @@ pub enum TransactionRefusal {
     /// The transactional id has expired, or was never initialised.
     #[error("this transactional id is unknown or has expired: initialise the producer again")]
     UnknownId,
+    /// A commit names such an id. It may repeat one that has succeeded.
+    #[error(
+        "this transactional id has expired, so the outcome of its last transaction is unknown: start the producer again"
+    )]
+    UnknownOutcome,
     /// Another instance holds the transactional id, or none. The phase says why.
     #[error("the producer is fenced, because {}", why_fenced(*.0))]
     Fenced(TransactionPhase),
@@ -147,8 +164,8 @@ pub enum TransactionRefusal {
     /// The producer has used another connection since this one was opened, so the request may be a delayed one.
     #[error("the producer has used a newer connection: send the request on a new one")]
     OldConnection,
-    /// The timeout is 0, or above [`TRANSACTION_TIMEOUT_MAX`].
-    #[error("set transaction.timeout.ms to at most 900000, which is 15 minutes")]
+    /// The timeout is 0, or too long to be stored.
+    #[error("set transaction.timeout.ms to a number from 1 to 2147483647")]
     Timeout,
     /// The catalog has no room for the transactional id, or for more in its transaction.
     #[error(

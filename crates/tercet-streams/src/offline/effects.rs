@@ -74,6 +74,7 @@ impl Replay {
             | Change::Producer(..)
             | Change::Consumer(..)
             | Change::Owner(_)
+            | Change::Upgrade
             | Change::Extend(_) => None,
         });
         let has_records = all && has_new_records(entry);

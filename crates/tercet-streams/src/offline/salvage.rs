@@ -100,6 +100,7 @@ impl Salvage {
                 | Change::Settings(_)
                 | Change::Producer(..)
                 | Change::Transaction(..)
+                | Change::Upgrade
                 | Change::Extend(_)
                 | Change::Consumer(_, None) => None,
             };

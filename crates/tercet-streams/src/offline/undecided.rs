@@ -7,7 +7,7 @@ use tercet_wal::Entry;
 
 use crate::catalog::{
     Catalog, LastUse, RowEdit, Stream, Transaction, TransactionChange, TransactionKey,
-    TransactionState, Transactions,
+    TransactionState, Transactions, Uses,
 };
 use crate::format::{Body, Change};
 use crate::{ClientName, ProducerEpoch, TransactionPhase};
@@ -101,6 +101,7 @@ pub(super) fn reopen(catalog: &mut Catalog, id: u64, first_seq: u64) {
     let state = TransactionState {
         holder: ProducerEpoch::new(0, 0),
         previous: None,
+        uses: Uses::Many,
         generation: u64::MAX,
         timeout_ms: 0,
         phase: TransactionPhase::Open,

@@ -142,14 +142,20 @@ fn sections_that_are_unknown_repeated_or_corrupt_give_no_unsound_catalog() {
     pair.store("g", 1, b"members").unwrap();
     pair.init("t").unwrap();
     let (catalog, mut bytes) = (pair.follower, Vec::new());
-    catalog.encode_sections(&mut bytes);
+    catalog.encode(&mut bytes);
+    let (header, bytes) = (&bytes[..72], bytes[76..].to_vec());
+    let with_sections = |sections: &[u8]| {
+        let length = u32::try_from(sections.len()).unwrap().to_le_bytes();
+        Catalog::decode(&mut &[header, &length, sections].concat()[..])
+    };
+    assert!(with_sections(&bytes).as_ref() == Some(&catalog));
     for more in [&[99, 0, 0, 0, 0][..], &[1, 0, 0, 0, 0], &[6]] {
-        assert_eq!(catalog.with_sections(&[&bytes, more].concat()), None);
+        assert_eq!(with_sections(&[&bytes, more].concat()), None);
     }
     for bit in 0..8 * bytes.len() {
         let mut corrupt = bytes.clone();
         corrupt[bit / 8] ^= 1 << (bit % 8);
-        assert!(catalog.with_sections(&corrupt).is_none_or(|found| found.check().is_ok()));
-        assert!(catalog.with_sections(&bytes[..bit / 8]).as_ref() != Some(&catalog));
+        assert!(with_sections(&corrupt).is_none_or(|found| found.check().is_ok()));
+        assert!(with_sections(&bytes[..bit / 8]).as_ref() != Some(&catalog));
     }
 }

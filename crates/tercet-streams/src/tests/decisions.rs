@@ -80,7 +80,7 @@ proptest! {
     fn a_follower_has_the_catalog_of_the_leader(requests in prop::collection::vec(operations(), 1..20), upgrade_at in 0..30_usize) {
         let mut pair = Pair::new();
         for (at, operations) in requests.into_iter().enumerate() {
-            pair.may_extend = at >= upgrade_at / 2;
+            pair.version = 3 + u32::from(at >= upgrade_at / 2) + u32::from(at >= upgrade_at);
             pair.client = ClientName::new(&"c".repeat(at % 3)).unwrap_or_default();
             let _ = pair.decide( &operations);
             pair.check();
@@ -88,8 +88,8 @@ proptest! {
     }
 
     #[test]
-    fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8, may_extend: bool) {
-        let Ok(whole) = Pair { may_extend, ..Pair::new() }.decide( &operations) else { return Ok(()) };
+    fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8, version in 3..=5_u32) {
+        let Ok(whole) = Pair { version, ..Pair::new() }.decide( &operations) else { return Ok(()) };
         let mut body = whole.body().to_vec();
         let at = at.index(body.len());
         body[at] = byte;
@@ -127,7 +127,7 @@ fn a_partition_has_one_name() {
     assert_eq!(name("a").unwrap().partition(99), name("a:99"));
     assert_eq!(name("a:7").unwrap().split(), ("a", 7));
     assert!(name(&format!("{}:99", "a".repeat(NAME_BYTES_MAX))).is_some());
-    for text in ["a:0", "a:01", "a:+1", "a:100", "a:", ":1", "a:1:2", "..:1"] {
+    for text in ["a:0", "a:01", "a:+1", "a:1000", "a:", ":1", "a:1:2", "..:1"] {
         assert_eq!(name(text), None, "{text}");
     }
 }
@@ -183,7 +183,7 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
         next_seq: 1,
         log_ms: 1,
         time_of_day_ms: 5,
-        may_extend: false,
+        cluster_version: 3,
         generation: 1,
     };
     for catalog in [Catalog::plain(1, 1), begun()] {

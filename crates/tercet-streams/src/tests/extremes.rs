@@ -165,6 +165,7 @@ impl Draw {
             leader_epoch: draw.maybe(Self::u32),
         });
         PendingOffsets {
+            opens: self.0.chance(50),
             group: self.consumer(),
             generation: self.rarely(Self::generation),
             offsets,
@@ -203,6 +204,7 @@ impl Draw {
                 empty => Request::Operations(vec![empty]),
             },
             12 => Request::Group(GroupChange::Store {
+                kind: Default::default(),
                 group: self.consumer(),
                 generation: self.generation(),
                 protocol_type: self.text(),
@@ -255,7 +257,7 @@ fn extreme_requests_make_entries_that_every_node_applies() {
         let open = step(TransactionStep::Add(HOLDER, over, vec!["s".parse().unwrap()]));
         let mut pair = Pair::new();
         for (at, request) in [create, init(None), open].into_iter().chain(requests).enumerate() {
-            pair.may_extend = at >= upgrade_at;
+            pair.version = 3 + u32::from(at >= upgrade_at) + u32::from(at >= 2 * upgrade_at);
             assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
             pair.check();
         }

@@ -24,7 +24,13 @@ impl Pair {
     ) -> Result<Entry, StreamRefusal> {
         let members = (!members.is_empty()).then(|| members.to_vec().into());
         let (group, protocol_type) = (name.parse().unwrap(), "consumer".to_owned());
-        let change = GroupChange::Store { group, generation, protocol_type, members };
+        let change = GroupChange::Store {
+            kind: Default::default(),
+            group,
+            generation,
+            protocol_type,
+            members,
+        };
         self.decide_on(Write::Group(&change))
     }
 
@@ -195,7 +201,7 @@ fn version_3_stores_only_what_it_always_did() {
     }
     assert_eq!(pair.store("g", 1, b"m").err(), Some(StreamRefusal::UpgradeNeeded));
     pair.check();
-    (pair.may_extend, pair.log_ms) = (true, DAY_MS);
+    (pair.version, pair.log_ms) = (4, DAY_MS);
     assert!(pair.sweep(None) && !pair.sweep(None));
     let consumer = pair.follower.consumer("g").unwrap();
     assert_eq!(consumer.idle_at(DAY_MS + 5), Some(Duration::from_millis(5)));

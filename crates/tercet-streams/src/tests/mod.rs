@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use tercet_wal::{Entry, EntryHeader};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, TABLES, Version};
 use crate::format::{Beginning, KIND_CATALOG, is_valid};
 use crate::leader::draft::Tip;
 use crate::*;
@@ -64,30 +64,30 @@ struct Pair {
     follower: Catalog,
     client: ClientName,
     log_ms: u64,
-    may_extend: bool,
+    version: u32,
     generation: u64,
 }
 
 impl Pair {
     fn new() -> Self {
         let (tip, client) = (Tip::new(begun()), ClientName::ANONYMOUS);
-        Self { tip, follower: begun(), client, log_ms: 1, may_extend: false, generation: 1 }
+        Self { tip, follower: begun(), client, log_ms: 1, version: 3, generation: 1 }
     }
 
-    /// Returns a pair of cluster version 4.
+    /// Returns a pair of the newest cluster version.
     fn extended() -> Self {
-        Self { may_extend: true, ..Self::new() }
+        Self { version: 5, ..Self::new() }
     }
 
     fn lead(&self) -> Lead {
-        let Self { log_ms, may_extend, .. } = *self;
+        let Self { log_ms, version, .. } = *self;
         let next_seq = self.follower.default_seqs().end;
         Lead {
             term: 1,
             next_seq,
             log_ms,
             time_of_day_ms: 5,
-            may_extend,
+            cluster_version: version,
             generation: self.generation,
         }
     }
@@ -157,6 +157,11 @@ impl Pair {
             || follower.by_id(0).any(|(_, stream)| stream.aborted_seq > 0);
         let header = header + 8 * usize::from(has_transactions);
         let header = header + 4 * usize::from(follower.by_id(0).any(|it| it.1.compacted.is_some()));
+        let tables = TABLES.iter().filter(|table| !table.is_empty(follower)).count();
+        let header = match follower.version() == Version::Five {
+            true => header + 5 * tables - 4 * usize::from(follower.consumers.rows.is_empty()),
+            false => header,
+        };
         // The windows of an extended catalog count for more than they take.
         let is_exact = !(follower.is_extended() && has_producers);
         assert!(bytes.len() == header + follower.bytes() || !is_exact);
@@ -165,10 +170,5 @@ impl Pair {
         assert_eq!(Catalog::skip(&mut rest), follower.is_extended().then_some(outline));
         assert_eq!(rest.len(), if follower.is_extended() { 0 } else { bytes.len() });
         assert!(Catalog::decode(&mut &bytes[..]).as_ref() == Some(follower));
-        if follower.is_extended() {
-            let mut sections = Vec::new();
-            follower.encode_sections(&mut sections);
-            assert!(follower.with_sections(&sections).as_ref() == Some(follower));
-        }
     }
 }

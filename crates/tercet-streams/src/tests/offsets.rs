@@ -32,7 +32,8 @@ impl Pair {
         let (by, stream, note) = (self.begin(id), stream.parse().unwrap(), String::new());
         let offsets =
             vec![PendingOffset { stream, stream_id: None, next_seq, note, leader_epoch: None }];
-        let offsets = PendingOffsets { group: "g".parse().unwrap(), generation: None, offsets };
+        let offsets =
+            PendingOffsets { opens: false, group: "g".parse().unwrap(), generation: None, offsets };
         self.transact(id, TransactionStep::Offsets(by, OVER, offsets)).unwrap();
     }
 
@@ -121,10 +122,10 @@ fn a_negative_offset_is_no_position() {
 #[test]
 fn an_idle_group_leaves_the_consumer_of_the_same_name() {
     for (is_swept, is_upgraded) in [(true, false), (false, false), (true, true)] {
-        let mut pair = Pair { may_extend: !is_upgraded, ..Pair::new() };
+        let mut pair = Pair { version: if is_upgraded { 3 } else { 4 }, ..Pair::new() };
         pair.decide(&[on("a", append(1, 0)), on("b", append(1, 0)), on("b", position("g"))])
             .unwrap();
-        pair.may_extend = true;
+        pair.version = 4;
         pair.run("b", position("g")).unwrap();
         pair.run("a", commit("g", None, 2, "")).unwrap();
         pair.log_ms += 2000;

@@ -129,7 +129,7 @@ fn an_upgrade_keeps_the_windows() {
         pair.write("a", (7, 3, first)).unwrap();
     }
     pair.check();
-    pair.may_extend = true;
+    pair.version = 4;
     assert_eq!(pair.write("a", (7, 3, 9)), Err(StreamRefusal::OutOfOrder { expected: 3 }));
     pair.check();
     assert_eq!(pair.write("a", (7, 3, u32::MAX / 2)), Ok(3));

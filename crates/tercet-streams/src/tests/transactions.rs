@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::TransactionRefusal::{Fenced, Timeout, TooMany, UnknownId};
+use crate::TransactionRefusal::{Fenced, Timeout, TooMany, UnknownId, UnknownOutcome};
 
 pub(super) const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
 const MINUTE_MS: u64 = 60_000;
@@ -43,6 +43,19 @@ impl Pair {
         self.decide(&[on("s", Action::Produce { batch, sent_bytes: 0 })]).map(drop)
     }
 
+    fn end_epoch(
+        &mut self,
+        id: &str,
+        by: ProducerEpoch,
+        commits: bool,
+    ) -> Result<ProducerEpoch, StreamRefusal> {
+        self.transact(
+            id,
+            TransactionStep::EndEpoch { by, commits, new_producer: self.follower.index },
+        )?;
+        Ok(self.follower.transactions.by_key[&(self.client.clone(), id.into())].state.holder)
+    }
+
     fn phases(&self) -> Vec<TransactionPhase> {
         self.follower.transactions().map(|it| it.phase).collect()
     }
@@ -52,7 +65,7 @@ impl Pair {
 fn transactions_need_the_upgrade_and_a_timeout_within_the_limit() {
     assert_eq!(Pair::new().init("a"), Err(StreamRefusal::UpgradeNeeded));
     let mut pair = Pair::extended();
-    for timeout in [Duration::ZERO, TRANSACTION_TIMEOUT_MAX + Duration::from_millis(1)] {
+    for timeout in [Duration::ZERO, Duration::from_millis(1 << 32)] {
         assert_eq!(pair.init_with("a", timeout, None), Err(Timeout.into()));
     }
     pair.init_with("a", TRANSACTION_TIMEOUT_MAX, None).unwrap();
@@ -126,7 +139,14 @@ fn the_last_epoch_is_followed_by_another_producer_id() {
     pair.sweep(None);
     assert_eq!(pair.open("a", last), Err(Fenced(TransactionPhase::TimedOut).into()));
     pair.check();
-    assert_ne!(pair.init("a").unwrap().producer(), first.producer());
+    let next = pair.end_epoch("a", last, false).unwrap();
+    assert!(next.producer() != first.producer() && next.epoch() == 0);
+    assert_eq!(pair.end_epoch("a", last, false), Ok(next));
+    pair.open("a", next).unwrap();
+    assert_ne!(
+        (0..32_767).map(|_| pair.init("a").unwrap()).last().unwrap().producer(),
+        next.producer()
+    );
 }
 
 #[test]
@@ -156,4 +176,72 @@ fn an_open_transaction_is_described_although_its_batches_are_not_remembered() {
         open_seq: Some(1),
     };
     assert_eq!(found, [(stream, vec![expected])].into());
+}
+
+#[test]
+fn ids_that_are_used_once_displace_neither_a_neighbour_nor_the_last_ones_of_a_stopped_job() {
+    let mut pair = Pair::extended();
+    let (idle, mut all) = (pair.init("shop-1").unwrap(), Vec::new());
+    for (job, number) in ["stopped", "running"]
+        .into_iter()
+        .flat_map(|job| (0..2_000).map(move |number| (job, number)))
+    {
+        let id = format!("{job}-{number:0400}");
+        let by = pair.init(&id).unwrap();
+        pair.open(&id, by).unwrap();
+        pair.end_epoch(&id, by, true).unwrap();
+        all.push((id, by));
+        if number % 20 == 0 {
+            pair.log_ms += 10_000;
+            pair.sweep(None);
+        }
+    }
+    let commits = [&all[0], &all[1_999]]
+        .map(|(id, by)| pair.transact(id, TransactionStep::End(*by, OVER, true)));
+    assert_eq!(commits, [Err(UnknownOutcome.into()), Ok(())]);
+    pair.open("shop-1", idle).unwrap();
+    pair.check();
+}
+
+#[test]
+fn version_4_stores_nothing_of_version_5() {
+    let mut pair = Pair { version: 4, ..Pair::new() };
+    let by = pair.init("a").unwrap();
+    pair.open("a", by).unwrap();
+    let settings =
+        Action::GroupSettings("g".parse().unwrap(), vec![("k".into(), Some("v".into()))]);
+    let operations =
+        [on("s", Action::Partition { count: 101, create: None }), on("default", settings)];
+    assert!(!"s:100".parse::<ConsumerName>().unwrap().is_simple());
+    for (version, refusal) in [(4, Some(StreamRefusal::UpgradeNeeded)), (5, None)] {
+        pair.version = version;
+        assert_eq!(pair.end_epoch("a", by, true).err(), refusal);
+        assert!(operations.chunks(1).all(|one| pair.decide(one).err() == refusal));
+        pair.check();
+    }
+}
+
+#[test]
+fn a_topic_with_all_its_partitions_in_a_transaction_is_deleted() {
+    let mut pair = Pair::extended();
+    let by = pair.init("a").unwrap();
+    pair.decide(&[on(
+        "s",
+        Action::Partition { count: PARTITIONS_MAX, create: Some(Retention::default()) },
+    )])
+    .unwrap();
+    for number in 1..PARTITIONS_MAX {
+        let mut batch = Box::new(RecordBatch::of(&[NewRecord::default()], false));
+        (batch.transaction, batch.opens_transaction) = (Some(("a".into(), by)), true);
+        let append = &on(&format!("s:{number}"), Action::Produce { batch, sent_bytes: 0 });
+        pair.decide_on(Write::Batch {
+            sequence: Sequence { producer: by.producer(), epoch: 0, first: 0 },
+            append,
+        })
+        .unwrap();
+    }
+    pair.check();
+    pair.decide(&[on("s", Action::Delete)]).unwrap();
+    pair.check();
+    assert!(pair.follower.bytes() < 500);
 }

@@ -54,8 +54,11 @@ pub(crate) struct ServeArgs {
     /// of --advertise if that stands for it]
     #[arg(long, env = "TERCET_KAFKA_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) kafka_advertise: Option<String>,
+    /// Whether all nodes advertise that address, where a proxy passes each connection to the leader [default: false]
+    #[arg(long, env = "TERCET_KAFKA_SHARED", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    pub(crate) kafka_shared: Option<bool>,
     /// Further listeners for Kafka clients, each with its name, the address to listen on and the one that
-    /// its clients are given: host=0.0.0.0:19092/localhost:9092
+    /// its clients are given: host=0.0.0.0:19092/localhost:9092. Append /shared if all nodes have that one
     #[arg(long, env = "TERCET_KAFKA_LISTENERS", value_delimiter = ',', value_name = "NAME=ADDR/ADDR,…", value_parser = parse_listener)]
     pub(crate) kafka_listeners: Vec<KafkaListener>,
     /// Whether a topic is created when a Kafka client first uses it [default: true]
@@ -80,6 +83,9 @@ pub(crate) struct ServeArgs {
     /// Whether Kafka's consumers get a batch with the compression of its producer [default: false]
     #[arg(long, env = "TERCET_KAFKA_SERVE_COMPRESSED", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(crate) kafka_serve_compressed: Option<bool>,
+    /// Longest transaction.timeout.ms of a Kafka producer; Flink asks for 1h [default: 15m]
+    #[arg(long, env = "TERCET_KAFKA_TRANSACTION_TIMEOUT_MAX", value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) kafka_transaction_timeout_max: Option<Duration>,
     /// Origins (scheme, host and port) whose web pages may use this node; requests may also address
     /// the node by the host names of these origins
     #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]

@@ -56,8 +56,10 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
         kafka.as_ref().map_or(String::new(), |address| format!(", Kafka's at {address}")),
         in_words(&config.retention)
     ))?;
+    let mut unset = KafkaOptions::default();
+    unset.enforce_value_limit = options.kafka.enforce_value_limit;
     // Offsets also expire while a node without Kafka's port leads.
-    if kafka.is_some() || options.kafka != KafkaOptions::default() {
+    if kafka.is_some() || options.kafka != unset {
         output::line(kafka_in_words(&options.kafka))?;
     }
     for listener @ KafkaListener { name, listen, .. } in &options.kafka.listeners {
@@ -87,7 +89,7 @@ fn retention_json(retention: &Retention) -> Value {
 }
 
 fn kafka_json(options: &KafkaOptions, config: &ServerConfig) -> Value {
-    let listener = |it: &KafkaListener| json!({"name": it.name, "listen": it.listen.to_string(), "address": it.address(config)});
+    let listener = |it: &KafkaListener| json!({"name": it.name, "listen": it.listen.to_string(), "address": it.address(config), "shared": it.shared});
     json!({
         "listeners": options.listeners.iter().map(listener).collect::<Vec<_>>(),
         "auto_create_topics": options.auto_create_topics,
@@ -96,6 +98,8 @@ fn kafka_json(options: &KafkaOptions, config: &ServerConfig) -> Value {
         "initial_rebalance_delay_ms": millis(options.initial_rebalance_delay),
         "offsets_retention_ms": options.offsets_retention.map(millis),
         "serve_compressed": options.serve_compressed,
+        "transaction_timeout_max_ms": millis(options.transaction_timeout_max),
+        "shared": options.shared,
     })
 }
 

@@ -39,6 +39,9 @@ pub(crate) async fn show(args: GroupsArgs, json: bool) -> anyhow::Result<u8> {
     if !group.members.is_empty() {
         output::text(format!("\n{}", members_table(&group)))?;
     }
+    if group.group_protocol == "consumer" && !group.members.is_empty() {
+        output::text(format!("\n{}", consumers_table(&group)))?;
+    }
     if !group.offsets.is_empty() {
         output::text(format!("\n{}", offsets_table(&group)))?;
     }
@@ -118,6 +121,24 @@ fn members_table(group: &v1::GroupInfo) -> String {
         ]
     };
     table(["member", "client", "host", "partitions", "id"], (1..).zip(&group.members).map(row))
+}
+
+/// Returns what only a group of the consumer protocol has.
+fn consumers_table(group: &v1::GroupInfo) -> String {
+    let row = |(number, member): (usize, &v1::GroupMember)| {
+        [
+            number.to_string(),
+            member.group_protocol.clone(),
+            member.epoch().to_string(),
+            cell(member.instance()),
+            cell(member.pattern()),
+        ]
+    };
+    let members = table(
+        ["member", "protocol", "epoch", "instance", "pattern"],
+        (1..).zip(&group.members).map(row),
+    );
+    format!("group epoch {}, assignor {}\n{members}", group.generation, group.protocol)
 }
 
 fn offsets_table(group: &v1::GroupInfo) -> String {

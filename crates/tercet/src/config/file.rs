@@ -85,6 +85,7 @@ pub(super) struct NodeSection {
     pub(super) kafka_listen: Option<SocketAddr>,
     #[serde(default, deserialize_with = "optional_address")]
     pub(super) kafka_advertise: Option<String>,
+    pub(super) kafka_shared: Option<bool>,
     pub(super) insecure: Option<bool>,
     /// See [`crate::compat::API_THREADS`].
     pub(super) api_threads: Option<usize>,
@@ -164,6 +165,8 @@ pub(super) struct KafkaSection {
     #[serde(default, deserialize_with = "offsets_retention")]
     pub(super) offsets_retention: Option<Duration>,
     pub(super) serve_compressed: Option<bool>,
+    #[serde(default, deserialize_with = "time")]
+    pub(super) transaction_timeout_max: Option<Duration>,
     #[serde(default)]
     pub(super) listener: Vec<Listener>,
 }
@@ -176,6 +179,8 @@ pub(super) struct Listener {
     pub(super) listen: SocketAddr,
     #[serde(default, deserialize_with = "optional_address")]
     pub(super) advertise: Option<String>,
+    #[serde(default)]
+    pub(super) shared: bool,
 }
 
 #[derive(Deserialize, Debug, Default)]

@@ -29,6 +29,10 @@ pub(super) fn options(
     let (flag, written) = (args.kafka_offsets_retention, file.offsets_retention);
     options.offsets_retention = report.pick("kafka.offsets_retention", flag, written);
     options.serve_compressed = args.kafka_serve_compressed.or(file.serve_compressed) == Some(true);
+    let (flag, written) = (args.kafka_transaction_timeout_max, file.transaction_timeout_max);
+    if let Some(timeout) = report.pick("kafka.transaction_timeout_max", flag, written) {
+        options.transaction_timeout_max = timeout;
+    }
     let flag = (!args.kafka_listeners.is_empty()).then(|| args.kafka_listeners.clone());
     let written = file.listener.iter().map(listener).collect();
     options.listeners = report.pick("kafka.listener", flag, Some(written)).unwrap_or_default();
@@ -38,6 +42,7 @@ pub(super) fn options(
 fn listener(entry: &Listener) -> KafkaListener {
     let mut listener = KafkaListener::new(&entry.name, entry.listen);
     listener.advertise.clone_from(&entry.advertise);
+    listener.shared = entry.shared;
     listener
 }
 
@@ -57,7 +62,10 @@ mod tests {
 
     #[test]
     fn flags_go_before_the_table() {
-        assert_eq!(read("", ServeArgs::default()), KafkaOptions::default());
+        // The file sets `limits.value`.
+        let mut usual = KafkaOptions::default();
+        usual.enforce_value_limit = true;
+        assert_eq!(read("", ServeArgs::default()), usual);
         let table = "auto_create_topics = false\npartitions = 6\nretention_age = \"2d\"\n\
                      retention_size = \"1GiB\"\ninitial_rebalance_delay = 0\noffsets_retention = \"1w\"\n\
                      serve_compressed = true\n";
@@ -84,8 +92,8 @@ mod tests {
     #[test]
     fn a_bad_value_is_refused_with_its_line() {
         for (line, why) in [
-            ("partitions = 0", "a topic has 1 to 100 partitions, not 0"),
-            ("partitions = 101", "a topic has 1 to 100 partitions, not 101"),
+            ("partitions = 0", "a topic has 1 to 1000 partitions, not 0"),
+            ("partitions = 1001", "a topic has 1 to 1000 partitions, not 1001"),
             ("partitions = -1", "\"-1\" is not a number of partitions"),
             ("partition = 3", "unknown field `partition`"),
             ("auto_create_topics = \"no\"", "invalid type"),
@@ -94,6 +102,7 @@ mod tests {
             ("retention_size = 0", "0 would delete all records"),
             ("retention_size = 10", "a limit of 10 bytes would delete all records"),
             ("initial_rebalance_delay = \"1h\"", "consumers would give up"),
+            ("transaction_timeout_max = 0", "the limit for the timeouts of transactions"),
             ("offsets_retention = 0", "0 would delete offsets at once"),
             ("offsets_retention = \"never\"", "to keep offsets for ever, leave this out"),
         ] {

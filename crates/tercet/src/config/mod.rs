@@ -177,6 +177,9 @@ fn options(args: &ServeArgs, file: &File, report: &mut Report<'_>) -> ServerOpti
     options.kafka_advertise =
         report.pick("node.kafka_advertise", args.kafka_advertise.clone(), advertised);
     options.kafka = kafka::options(args, &file.kafka, report);
+    options.kafka.shared =
+        report.pick("node.kafka_shared", args.kafka_shared, file.node.kafka_shared) == Some(true);
+    options.kafka.enforce_value_limit = file.limits.value.is_some();
     options
 }
 

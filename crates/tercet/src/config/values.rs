@@ -62,10 +62,15 @@ pub(crate) fn parse_listener(text: &str) -> Result<KafkaListener, String> {
             "\"{text}\" is not NAME=LISTEN/ADVERTISE, such as host=0.0.0.0:19092/localhost:9092"
         )
     })?;
+    let (addresses, is_shared) = addresses
+        .trim_end()
+        .strip_suffix("/shared")
+        .map_or((addresses, false), |rest| (rest, true));
     let (listen, advertise) =
         addresses.split_once('/').map_or((addresses, None), |(listen, rest)| (listen, Some(rest)));
     let mut listener = KafkaListener::new(name.trim(), parse_listen(listen.trim())?);
     listener.advertise = advertise.map(|address| parse_address(address.trim())).transpose()?;
+    listener.shared = is_shared;
     Ok(listener)
 }
 

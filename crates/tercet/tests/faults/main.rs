@@ -36,6 +36,7 @@ mod inconsistent;
 mod inputs;
 mod installations;
 mod kafka;
+mod kafka_4;
 mod kafka_connections;
 mod kafka_fetch;
 mod kafka_frames;

@@ -78,6 +78,7 @@ fn readers_leave_a_node_that_is_cut_off() {
             "n1 has faults of the lab: it loses all messages to n2, n3",
         )?;
         gets(&cluster.address(1), "/readyz", 503, "no leader")?;
+        gets(&cluster.address(1), "/leaderz", 503, "does not lead")?;
         gets(&cluster.address(1), "/metrics", 200, "tercet_health_level 3")?;
 
         // A browser would give up on any other status.

@@ -1,4 +1,9 @@
-"""A member of the group `billing` that commits synchronously. It prints all that happens to it."""
+"""A member of the group `billing` that commits synchronously. It prints all that happens to it.
+
+The argument `consumer` chooses that protocol, and a pattern.
+"""
+
+import sys
 
 import confluent_kafka as kafka
 from support import librdkafka
@@ -12,11 +17,12 @@ settings = {
     "group.id": "billing",
     "auto.offset.reset": "earliest",
     "enable.auto.commit": False,
-    "heartbeat.interval.ms": 200,
     "log_level": 2,
 }
+is_new = sys.argv[1:] == ["consumer"]
+settings |= {"group.protocol": "consumer"} if is_new else {"heartbeat.interval.ms": 200}
 consumer = kafka.Consumer(librdkafka() | settings)
-consumer.subscribe(["orders"], tell("has"), tell("revoked"), tell("lost"))
+consumer.subscribe(["^ord.*" if is_new else "orders"], tell("has"), tell("revoked"), tell("lost"))
 while True:
     if records := [it for it in consumer.consume(10, 0.05) if not it.error()]:
         try:

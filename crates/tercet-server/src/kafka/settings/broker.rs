@@ -10,7 +10,7 @@ use std::time::Duration;
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::groups::SESSION_TIMEOUTS;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, TRANSACTION_TIMEOUT_MAX};
+use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX};
 
 use super::known::TUNING;
 use super::{Facts, NEEDS_UPGRADE, NO_LIST, Stored, known, limit_text, refuse};
@@ -114,7 +114,7 @@ impl Facts {
         let kept = options.offsets_retention.unwrap_or(Duration::MAX);
         let note_bytes = if self.stores { GROUP_NOTE_BYTES_MAX } else { NOTE_BYTES_MAX };
         let mut all = vec![
-            // Kafka 3.9, too, calls this writable and then refuses a change.
+            // Kafka, too, calls this writable and then refuses a change.
             Setting {
                 is_read_only: false,
                 synonyms: Vec::new(),
@@ -124,6 +124,12 @@ impl Facts {
             int("broker.id", id.into()),
             int("default.replication.factor", self.voters as u64),
             flag("delete.topic.enable", true),
+            setting(
+                "group.consumer.assignors",
+                ValueType::List,
+                "uniform,range".to_owned(),
+                Source::Node,
+            ),
             int("group.initial.rebalance.delay.ms", millis(options.initial_rebalance_delay)),
             int("group.max.session.timeout.ms", millis(*SESSION_TIMEOUTS.end())),
             int("group.min.session.timeout.ms", millis(*SESSION_TIMEOUTS.start())),
@@ -134,11 +140,12 @@ impl Facts {
             int("offset.metadata.max.bytes", note_bytes as u64),
             int("offsets.retention.minutes", kept.as_secs().div_ceil(60)),
             int("offsets.topic.replication.factor", self.voters as u64),
-            int("transaction.max.timeout.ms", millis(TRANSACTION_TIMEOUT_MAX)),
+            int("transaction.max.timeout.ms", millis(options.transaction_timeout_max)),
         ];
         all.extend(known::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
             setting(it.of_broker, it.values.value_type(), self.default_of(it), Source::Default)
         }));
+        all.extend(super::group::ALL.map(|((_, default), _, name)| int(name, millis(default))));
         all.extend(tuning(Some(id), stored));
         all.sort_by_key(|setting| setting.name);
         all

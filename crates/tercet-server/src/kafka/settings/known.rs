@@ -1,4 +1,5 @@
-//! The settings that topics and brokers have in Kafka 3.9, with the values that Kafka takes for each.
+//! The settings that topics and brokers have in Kafka 4.4, with the values that Kafka takes for each. The settings and
+//! values that only Kafka 3.9 has are here, too.
 
 use tercet_kafka::admin::ValueType;
 
@@ -8,6 +9,7 @@ pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const MIN_REPLICAS: &str = "min.insync.replicas";
 pub(super) const MESSAGE_BYTES: &str = "max.message.bytes";
+const DECOMPRESSED_BYTES: &str = "max.decompressed.message.bytes";
 pub(super) const POLICY: &str = "cleanup.policy";
 pub(super) const COMPRESSION: &str = "compression.type";
 pub(super) const REMOTE: &str = "remote.storage.enable";
@@ -62,13 +64,14 @@ const fn known(
 }
 
 #[rustfmt::skip]
-pub(super) const ALL: [Known; 36] = [
+pub(super) const ALL: [Known; 40] = [
     known(POLICY, Policies, "delete", "log.cleanup.policy"),
     known("compression.gzip.level", Int(-1, 9), "-1", "compression.gzip.level"),
     known("compression.lz4.level", Int(1, 17), "9", "compression.lz4.level"),
     known(COMPRESSION, OneOf(CODECS), "uncompressed", "compression.type"),
     known("compression.zstd.level", Int(-131_072, 22), "3", "compression.zstd.level"),
     known("delete.retention.ms", Long(0), "86400000", "log.cleaner.delete.retention.ms"),
+    known("errors.deadletterqueue.group.enable", Bool, "false", ""),
     known("file.delete.delay.ms", Long(0), "60000", "log.segment.delete.delay.ms"),
     known("flush.messages", Long(1), "1", "log.flush.interval.messages"),
     known("flush.ms", Long(0), "0", "log.flush.interval.ms"),
@@ -78,6 +81,7 @@ pub(super) const ALL: [Known; 36] = [
     known("local.retention.bytes", Long(-2), "-2", "log.local.retention.bytes"),
     known("local.retention.ms", Long(-2), "-2", "log.local.retention.ms"),
     known("max.compaction.lag.ms", Long(1), NEVER, "log.cleaner.max.compaction.lag.ms"),
+    known(DECOMPRESSED_BYTES, Int(1, INT_MAX - 8), "2147483639", DECOMPRESSED_BYTES),
     known(MESSAGE_BYTES, Int(0, INT_MAX), "", "message.max.bytes"),
     known("message.downconversion.enable", Bool, "false", "log.message.downconversion.enable"),
     known("message.format.version", Version, "3.0-IV1", "log.message.format.version"),
@@ -89,6 +93,8 @@ pub(super) const ALL: [Known; 36] = [
     known("min.compaction.lag.ms", Long(0), "0", "log.cleaner.min.compaction.lag.ms"),
     known(MIN_REPLICAS, Int(1, INT_MAX), "", "min.insync.replicas"),
     known("preallocate", Bool, "false", "log.preallocate"),
+    known("remote.copy.lag.bytes", Long(-1), "-1", "log.remote.copy.lag.bytes"),
+    known("remote.copy.lag.ms", Long(-1), "0", "log.remote.copy.lag.ms"),
     known("remote.log.copy.disable", Bool, "false", ""),
     known("remote.log.delete.on.disable", Bool, "false", ""),
     known(REMOTE, Bool, "false", ""),

@@ -10,6 +10,7 @@
 //! streams have no limits.
 
 mod broker;
+pub(super) mod group;
 mod known;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +100,8 @@ fn limit_of(name: &str, value: &str) -> Option<u64> {
 fn with_true_policy(limits: Retention, stored: &Stored) -> Stored {
     let mut stored = stored.clone();
     if limits != Retention::default() && !deletes(stored.get(POLICY)) {
-        stored.insert(POLICY.to_owned(), "compact,delete".to_owned());
+        let policy = if stored[POLICY].is_empty() { "delete" } else { "compact,delete" };
+        stored.insert(POLICY.to_owned(), policy.to_owned());
     }
     stored
 }
@@ -111,7 +113,7 @@ fn deletes(policy: Option<&String>) -> bool {
 
 /// Returns whether a topic's policy is `compact` alone, as clients see it.
 pub(super) fn only_compacts(limits: Retention, stored: &Stored) -> bool {
-    !deletes(with_true_policy(limits, stored).get(POLICY))
+    !deletes(with_true_policy(limits, stored).get(POLICY).filter(|policy| !policy.is_empty()))
 }
 
 /// Returns the items of a list that another one lacks.
@@ -206,25 +208,32 @@ impl Facts {
             other => return Err(format!("there is no operation {other}")),
         };
         let value = setting.values.parse(&text)?;
-        self.check_promise(setting, &value)?;
+        Self::check_promise(setting, &value)?;
         if !self.stores {
             self.check_without_storing(setting, &value)?;
         }
         Ok(Some(value))
     }
 
+    /// Returns a warning for each value that asks for more than the cluster has. Programs bring such values from a
+    /// larger one. `ceiling` is the most that a record can have.
+    pub(super) fn warnings(&self, plan: &Plan, ceiling: usize) -> impl Iterator<Item = String> {
+        plan.texts.iter().filter_map(move |(name, text)| {
+            match (name.as_str(), text.as_ref()?.parse::<usize>().ok()?) {
+                (MIN_REPLICAS, count) if count > self.voters => {
+                    Some(format!("{name} is {count}, and the number of voters is {}", self.voters))
+                }
+                (MESSAGE_BYTES, bytes) if bytes > ceiling + FRAMING_BYTES => Some(format!(
+                    "{name} is {bytes}, and limits.value or limits.request allows only {ceiling}"
+                )),
+                _ => None,
+            }
+        })
+    }
+
     /// Refuses a value of Kafka that would be false here.
-    fn check_promise(&self, setting: &Known, value: &str) -> Result<(), String> {
-        let exceeds = |most: usize| value.parse().is_ok_and(|it: usize| it > most);
-        let batch_bytes_max = self.record_bytes_max + FRAMING_BYTES;
+    fn check_promise(setting: &Known, value: &str) -> Result<(), String> {
         Err(match setting.name {
-            POLICY if value.is_empty() => "name delete, compact or both".to_owned(),
-            MIN_REPLICAS if exceeds(self.voters) => {
-                format!("there are only {} voters: ask for no more", self.voters)
-            }
-            MESSAGE_BYTES if exceeds(batch_bytes_max) => {
-                format!("{batch_bytes_max} are allowed: raise limits.value of the nodes")
-            }
             REMOTE if value == "true" => "Tercet has no remote storage: leave this out".to_owned(),
             name if TIME_BOUNDS.contains(&name) && value != setting.default => {
                 "Tercet takes records with any time: leave this out, or set \
@@ -413,7 +422,7 @@ mod tests {
         assert_eq!(after(THROTTLED, Edit::SUBTRACT, "0:1,5:5"), Ok(Some("1:2".into())));
         assert_eq!(after(POLICY, Edit::SUBTRACT, "compact"), Ok(Some("delete".into())));
         assert_eq!(after(POLICY, Edit::APPEND, "compact"), Ok(Some("delete,compact".into())));
-        assert!(after(POLICY, Edit::SUBTRACT, "delete").is_err());
+        assert_eq!(after(POLICY, Edit::SUBTRACT, "delete"), Ok(Some(String::new())));
         assert!(after(RETENTION_MS, Edit::APPEND, "1").unwrap_err().contains("no list"));
         for operation in [Edit::APPEND, Edit::SUBTRACT] {
             let null = [Edit { name: THROTTLED.to_owned(), operation, value: None }];
@@ -423,12 +432,19 @@ mod tests {
     }
 
     #[test]
+    fn more_than_the_cluster_has_is_accepted_with_a_warning() {
+        for (name, fits, exceeds) in
+            [(MIN_REPLICAS, "3", "4"), (MESSAGE_BYTES, "8388608", "9000000")]
+        {
+            let count = |value| NEW.warnings(&set(NEW, name, value).unwrap(), 8 << 20).count();
+            assert_eq!([fits, exceeds].map(count), [0, 1]);
+        }
+    }
+
+    #[test]
     fn what_is_invalid_or_not_kept_is_refused() {
         for (name, value, says) in [
-            (POLICY, "", "delete, compact or both"),
             (POLICY, "keep", "a list of"),
-            (MIN_REPLICAS, "4", "only 3 voters"),
-            (MESSAGE_BYTES, "5000000", "limits.value"),
             (REMOTE, "true", "no remote storage"),
             (TIME_BOUNDS[0], "1000", "any time"),
             (RETENTION_MS, "7d", "whole number"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Random, Time, Violation};
 use tercet_replica::{
     Command, Needs, Numbered, ReadPlan, Reading, Replica, Request, RequestId, Start, StreamRefusal,
-    SubmitError, VERSION_GROUPS, VERSION_STREAMS, session_id,
+    SubmitError, VERSION_MAX, VERSION_STREAMS, session_id,
 };
 use tercet_wal::{Disk as _, MemFile};
 
@@ -206,11 +206,11 @@ impl Clients {
 
     /// Asks the leader for the newest version, if it has an older one.
     pub(super) fn upgrade(&mut self, world: &mut World, watch: &mut Watch) {
-        let is_old = |id: &NodeId| version(world, *id) < VERSION_GROUPS && !watch.is_failing(*id);
+        let is_old = |id: &NodeId| version(world, *id) < VERSION_MAX && !watch.is_failing(*id);
         let Some(id) = leader(world).filter(is_old) else { return };
         let has_streams = version(world, id) >= VERSION_STREAMS;
         if world.upgrade(id).is_ok() {
-            self.oracle.version = VERSION_GROUPS;
+            self.oracle.version = VERSION_MAX;
             watch.count(if has_streams { "an upgrade to groups" } else { "an upgrade to streams" });
         }
     }

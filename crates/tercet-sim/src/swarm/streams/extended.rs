@@ -13,6 +13,7 @@ use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 /// The tags of some changes (docs/internals/data-format.md).
 const TAG_TRIM: u8 = 3;
 const TAG_EXTEND: u8 = 8;
+const TAG_UPGRADE: u8 = 17;
 /// Those with which a group expires: no position, no offset, a consumer, and no consumer.
 const TAGS_OF_EXPIRY: [u8; 4] = [5, 12, 13, 14];
 const TAG_PASS: u8 = 15;
@@ -80,6 +81,7 @@ pub(super) enum Step {
 #[derive(Clone, Default, Debug)]
 pub(super) struct Initiative {
     pub(super) extends: bool,
+    pub(super) upgrades: bool,
     /// The steps of passes that follow.
     pub(super) steps: Vec<Step>,
     /// Whether changes of transactions follow. In an entry of the leader's own, they abort late ones.
@@ -104,6 +106,7 @@ impl Initiative {
         // A change is the id of a stream, a tag, and its content.
         while let (Ok(_), Ok(tag)) = (changes.try_get_u64_le(), changes.try_get_u8()) {
             match (tag, changes.first()) {
+                (TAG_UPGRADE, _) => own.upgrades = true,
                 (TAG_EXTEND, _) => {
                     own.extends = true;
                     changes.advance(8);

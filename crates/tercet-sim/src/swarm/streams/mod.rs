@@ -25,7 +25,7 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
     Action, Isolation, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
-    SubmitError, VERSION_GROUPS, VERSION_STREAMS, escape_value, lines_from,
+    SubmitError, VERSION_GROUPS, VERSION_MAX, VERSION_STREAMS, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Disk as _};
 
@@ -103,7 +103,8 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
         Some(_) => (VERSION_STREAMS - 1, upgrade_after),
         // In some runs the faults end first, and the cluster keeps its version.
         None if groups.chance(30) => (VERSION_STREAMS, Some(millis(groups.below(16_000)))),
-        None => (VERSION_GROUPS, None),
+        None if groups.chance(20) => (VERSION_GROUPS, Some(millis(groups.below(16_000)))),
+        None => (VERSION_MAX, None),
     };
     world.group_retention = groups.chance(50).then(|| millis(300 + groups.below(2_500)));
     world.compaction_keys_max =

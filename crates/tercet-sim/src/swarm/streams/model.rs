@@ -302,6 +302,8 @@ pub(super) struct State {
     pub(super) transactors: BTreeMap<Arc<str>, Transactor>,
     /// Whether the log has what cluster version 4 adds.
     pub(super) is_extended: bool,
+    /// The same for version 5.
+    pub(super) is_upgraded: bool,
     /// The number of streams that have ever been created.
     pub(super) list_count: usize,
     /// The known producers, and whether each must begin with 0 in a stream that has no batch of it. That
@@ -317,6 +319,7 @@ impl State {
             groups: BTreeMap::new(),
             transactors: BTreeMap::new(),
             is_extended: false,
+            is_upgraded: false,
             list_count: 1,
             producers: BTreeMap::new(),
         }
@@ -371,6 +374,10 @@ impl State {
                 return Err(refuse(StreamRefusal::Invalid("")));
             }
             self.find_or_create(operation, ids).map_err(refuse)?;
+            if let Action::GroupSettings(group, changes) = &operation.action {
+                self.configure_group(group, changes, log_ms)
+                    .map_err(StreamError::without_stream)?;
+            }
             if let Action::RequireIdle { group, idle, deletes, prefixes } = &operation.action {
                 self.require_idle(group, *idle, *deletes, prefixes)
                     .map_err(StreamError::without_stream)?;
@@ -522,6 +529,9 @@ impl State {
             Action::Produce { batch, sent_bytes } => {
                 let outcome = stream.produce((&batch.to_records(), size), *sent_bytes)?;
                 if let Some((id, _)) = &batch.transaction {
+                    if batch.opens_transaction {
+                        self.open(id, [name], log_ms);
+                    }
                     self.enlist(name, id, batch.count())?;
                 }
                 return Ok(outcome);
@@ -579,7 +589,7 @@ impl State {
                     return Err(StreamRefusal::Exists);
                 }
             }
-            Action::RequireIdle { .. } => {}
+            Action::RequireIdle { .. } | Action::GroupSettings(..) => {}
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
             Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),
@@ -619,7 +629,7 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
         Action::Settings(ref changes) => {
             operation.stream.is_default() && changes.iter().any(|it| it.0 == compaction::POLICY)
         }
-        Action::Partition { .. } | Action::RequireIdle { .. } => false,
+        Action::Partition { .. } | Action::RequireIdle { .. } | Action::GroupSettings(..) => false,
     }
 }
 

@@ -13,7 +13,7 @@ use tercet_replica::{
     Action, ClientName, Command, ConsumerName, GroupChange, Isolation, Name, Operation, ReadError,
     RecordPage, Replica, Request, RequestId, Retention, Start, StreamError, StreamInfo,
     StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo, Unlisted, VERSION_GROUPS,
-    VERSION_STREAMS, head_message, records_of,
+    VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
 };
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
@@ -248,6 +248,13 @@ impl Oracle {
                 },
             )?;
             Rc::make_mut(&mut state).is_extended = true;
+        }
+        if Initiative::of(entry).upgrades {
+            let is_due = self.version >= VERSION_KAFKA_4 && !state.is_upgraded;
+            ensure(is_due, Invariant::NodeState, || {
+                format!("entry {} upgrades the catalog again, or too early", header.index)
+            })?;
+            Rc::make_mut(&mut state).is_upgraded = true;
         }
         if header.kind == KIND_CATALOG {
             ensure(
@@ -573,7 +580,8 @@ impl Oracle {
         for ((name, info, stream), group) in found.groups.iter().zip(state.groups.values()) {
             let records = stream.as_ref().map(|(_, seqs)| seqs.end - seqs.start);
             let is_same = (info.generation, &info.protocol_type, records)
-                == (group.generation, &group.protocol_type, group.members.as_ref().map(|_| 1));
+                == (group.generation, &group.protocol_type, group.members.as_ref().map(|_| 1))
+                && (info.kind, &info.settings) == (group.kind, &group.settings);
             ensure(is_same, Invariant::SameContent, || {
                 format!("{name} is {info:?} with the stream {stream:?}, and must be {group:?}")
             })?;
@@ -644,20 +652,20 @@ impl Oracle {
         };
         let (refused, request) = (StreamError { why, ..refused }, &self.requests[name]);
         // After an upgrade, a leader decides as if the request's own entry had extended the catalog.
-        let try_at = |index, may_extend: bool| {
+        let try_at = |index, version: u32| {
             let (_, log_ms, state) = self.entry(index);
             let mut state = State::clone(state);
-            state.is_extended |= may_extend;
+            state.is_extended |= version >= VERSION_GROUPS;
+            state.is_upgraded |= version >= VERSION_KAFKA_4;
             state.execute(request, (&self.lists, &self.ids), *log_ms).err()
         };
         let entries = self.done.get(name).filter(|_| !name.may_repeat());
         let is_repeated = entries.is_some_and(|entries| entries.keys().any(|it| *it <= from));
-        let is_true_if = |may_extend| {
-            (from..=last).any(|index| try_at(index, may_extend).as_ref() == Some(&refused))
-        };
-        let is_true = is_true_if(false) || self.version >= VERSION_GROUPS && is_true_if(true);
+        let is_true_if =
+            |version| (from..=last).any(|index| try_at(index, version).as_ref() == Some(&refused));
+        let is_true = (VERSION_STREAMS..=self.version.max(VERSION_STREAMS)).any(is_true_if);
         ensure(is_true && !is_repeated, Invariant::Linearizability, || {
-            let right = if is_repeated { None } else { try_at(from, false) };
+            let right = if is_repeated { None } else { try_at(from, VERSION_STREAMS) };
             format!("{name:?} was refused after entry {from} with {refused:?}, and not {right:?}")
         })
     }

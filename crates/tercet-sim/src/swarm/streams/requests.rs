@@ -296,9 +296,16 @@ impl Requests {
         Request::with_label(name, operations)
     }
 
-    /// Draws an operator's reset or deletion of a consumer or a group.
+    /// Draws an operator's setting, reset or deletion of a consumer or a group.
     fn of_operator(&mut self, oracle: &Oracle) -> Vec<Operation> {
         let group: ConsumerName = self.any(&["x", GROUPS[0], GROUPS[1]]).parse().expect("a name");
+        if self.random.chance(15) {
+            let changes = vec![("a setting".to_owned(), self.random.chance(50).then(String::new))];
+            return vec![Operation::new(
+                Name::default_stream(),
+                Action::GroupSettings(group, changes),
+            )];
+        }
         let (idle, deletes) = (Duration::from_hours(self.any(&[0, 0, 24])), self.random.chance(30));
         let stream = self.stream();
         let prefixes = Vec::from_iter(self.random.chance(30).then(|| stream.split().0.to_owned()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::catalog::transactions::decisions::Superseding;
 use crate::catalog::{Consumer, Feature, Group, Offset};
 use crate::format::{Change, Content};
-use crate::leader::draft::Draft;
+use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
 use crate::{
     CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord,
@@ -110,6 +110,29 @@ impl<'a> Draft<'a> {
         Ok(id)
     }
 
+    /// Returns a copy of a group, or a new one.
+    fn group(&self, name: &ConsumerName) -> Group {
+        self.consumer(name).and_then(|consumer| consumer.group.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn configure_group(
+        &mut self,
+        name: &ConsumerName,
+        changes: &[(String, Option<String>)],
+    ) -> Result<(), StreamRefusal> {
+        let old = self.group(name);
+        let settings = changed_settings(&old.settings, changes)?;
+        if settings == old.settings {
+            return Ok(());
+        }
+        self.settle(
+            name,
+            Some(Group { settings, ..old }),
+            self.catalog().consumers.bytes_of(name),
+            false,
+        )
+    }
+
     /// Makes a group of a name, unless it is one.
     pub(crate) fn ensure_group(&mut self, name: &ConsumerName) -> Result<(), StreamRefusal> {
         if self.consumer(name).is_some_and(|it| it.group.is_some()) {
@@ -128,6 +151,9 @@ impl<'a> Draft<'a> {
         before: usize,
         is_native: bool,
     ) -> Result<(), StreamRefusal> {
+        if group.as_ref().is_some_and(|group| !group.is_simple()) {
+            self.version().require(Feature::GroupKinds)?;
+        }
         let (client, used_ms) = (self.receipt.client.clone(), self.log_ms);
         let owner = self.consumer(name).map_or(&client, |old| &old.owner).clone();
         let mut new = Consumer { used_ms, owner, group };
@@ -217,7 +243,12 @@ impl<'a> Draft<'a> {
                     && lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
                 return is_lost.then(|| (name.clone(), Some(row.consumer.without_members())));
             }
-            let kept = if row.has_group_offsets() { node.group_retention? } else { EMPTY_KEPT };
+            let has_settings = !row.consumer.group.as_ref()?.settings.is_empty();
+            let kept = if row.has_group_offsets() {
+                node.group_retention
+            } else {
+                (!has_settings).then_some(EMPTY_KEPT)
+            }?;
             let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
             let is_due =
                 idle > kept && catalog.transactions.pending.streams_of(name).next().is_none();
@@ -241,12 +272,18 @@ impl<'a> Draft<'a> {
             {
                 Err(StreamRefusal::Invalid("the type of the group's protocol is too long"))
             }
-            GroupChange::Store { group: name, generation, protocol_type, members } => {
+            GroupChange::Store { group: name, generation, kind, protocol_type, members } => {
                 let (had, next_id) =
                     (self.consumer(name).and_then(Consumer::members), self.catalog().next_id);
                 let id = members.as_ref().map(|_| had.unwrap_or(next_id));
                 let (generation, protocol_type) = (*generation, protocol_type.clone());
-                let group = Group { generation, protocol_type, members: id };
+                let group = Group {
+                    generation,
+                    protocol_type,
+                    members: id,
+                    kind: *kind,
+                    ..self.group(name)
+                };
                 self.settle(name, Some(group), self.catalog().consumers.bytes_of(name), false)?;
                 let Some((id, members)) = id.zip(members.clone()) else { return Ok(()) };
                 if had.is_none() {

@@ -20,12 +20,12 @@ use super::{
     require,
 };
 use crate::format::{
-    get_client, get_long_text, get_number, get_varint, put_count, put_long_text, put_text,
-    put_varint,
+    get_client, get_long_text, get_number, get_settings, get_varint, put_count, put_long_text,
+    put_settings, put_text, put_varint,
 };
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
-use crate::{ClientName, ConsumerName, Name, Retention};
+use crate::{ClientName, ConsumerName, GroupKind, Name, Retention};
 
 /// The stored state of a consumer, apart from its offsets.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -43,6 +43,37 @@ pub(crate) struct Group {
     pub(crate) protocol_type: String,
     /// The id of the internal stream with its members, if it has any.
     pub(crate) members: Option<u64>,
+    pub(crate) kind: GroupKind,
+    pub(crate) settings: BTreeMap<String, String>,
+}
+
+impl Group {
+    /// Returns whether cluster version 4 can store it.
+    pub(crate) fn is_simple(&self) -> bool {
+        self.kind == GroupKind::Classic && self.settings.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        let settings = self.settings.iter().map(|(name, value)| 3 + name.len() + value.len());
+        4 + 2
+            + self.protocol_type.len()
+            + 8
+            + if self.is_simple() { 0 } else { 2 + settings.sum::<usize>() }
+    }
+
+    fn decode(rest: &mut &[u8], is_simple: bool) -> Option<Self> {
+        let mut group = Self {
+            generation: rest.try_get_i32_le().ok()?,
+            protocol_type: get_long_text(rest)?.to_owned(),
+            members: Some(get_number(rest)?).filter(|id| *id > 0),
+            ..Self::default()
+        };
+        if !is_simple {
+            group.kind = *GroupKind::ALL.get(usize::from(rest.try_get_u8().ok()?))?;
+            group.settings = get_settings(rest)?;
+        }
+        Some(group)
+    }
 }
 
 impl Consumer {
@@ -52,7 +83,7 @@ impl Consumer {
 
     /// Returns the length of its encoding.
     pub(super) fn bytes(&self) -> usize {
-        let of_group = self.group.as_ref().map_or(0, |group| 4 + 2 + group.protocol_type.len() + 8);
+        let of_group = self.group.as_ref().map_or(0, Group::bytes);
         8 + 1 + self.owner.as_str().len() + 1 + of_group
     }
 
@@ -65,11 +96,15 @@ impl Consumer {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.used_ms);
         put_text(out, self.owner.as_str());
-        out.put_u8(u8::from(self.group.is_some()));
-        if let Some(Group { generation, protocol_type, members }) = &self.group {
+        out.put_u8(self.group.as_ref().map_or(0, |group| if group.is_simple() { 1 } else { 2 }));
+        if let Some(Group { generation, protocol_type, members, .. }) = &self.group {
             out.put_i32_le(*generation);
             put_long_text(out, protocol_type);
             out.put_u64_le(members.unwrap_or(0));
+        }
+        if let Some(group) = self.group.as_ref().filter(|group| !group.is_simple()) {
+            out.put_u8(group.kind as u8);
+            put_settings(out, &group.settings);
         }
     }
 
@@ -77,11 +112,7 @@ impl Consumer {
         let (used_ms, owner) = (get_number(rest)?, get_client(rest)?);
         let group = match rest.try_get_u8().ok()? {
             0 => None,
-            1 => Some(Group {
-                generation: rest.try_get_i32_le().ok()?,
-                protocol_type: get_long_text(rest)?.to_owned(),
-                members: Some(get_number(rest)?).filter(|id| *id > 0),
-            }),
+            tag @ (1 | 2) => Some(Group::decode(rest, tag == 1)?),
             _ => return None,
         };
         Some(Self { used_ms, owner, group })

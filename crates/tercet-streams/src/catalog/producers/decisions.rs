@@ -31,7 +31,9 @@ impl<'a> Draft<'a> {
         let key = (self.receipt.client.clone(), sequence.producer);
         let count = u32::try_from(append.record_count()).expect("far below 4 billion");
         let id = self.catalog().id_of(stream.as_str());
-        if id.is_none() && matches!(append.action, Action::Produce { .. }) {
+        if let Action::Produce { batch, .. } = &append.action
+            && (id.is_none() || self.is_for_older_topic(batch, stream))
+        {
             return Err(refuse(StreamRefusal::NotFound));
         }
         let mut transaction = None;
@@ -81,6 +83,13 @@ impl<'a> Draft<'a> {
         }
         let fits = self.catalog().producers.usage.has_room(&key.0, 0);
         fits.then_some(()).ok_or(StreamRefusal::TooManyProducers)
+    }
+
+    /// Frees the room of a producer that can write no more.
+    pub(crate) fn forget_producer(&mut self, key: ProducerKey) {
+        if self.catalog().producers.knows(&key) {
+            self.change(DEFAULT_ID, Change::Producer(key, ProducerChange::Forget));
+        }
     }
 
     pub(super) fn sweep_producers(&mut self) {

@@ -113,7 +113,6 @@ fn get_key(rest: &mut &[u8]) -> Option<ProducerKey> {
 pub(crate) enum ProducerEdit {
     Whole(ProducerKey, Option<Producer>),
     Window { key: ProducerKey, used_ms: u64, stream: u64, window: Option<Window> },
-    Registered(ProducerKey, bool),
 }
 
 /// Returns the size of a producer without its windows in an encoded catalog.
@@ -186,13 +185,6 @@ impl Producers {
         let version = self.usage.version;
         let window_bytes = |window: &Window| version.window_bytes(window);
         match edit {
-            ProducerEdit::Registered(key, new) => {
-                let old = std::mem::replace(
-                    &mut self.by_key.get_mut(&key).expect(KNOWN).is_registered,
-                    new,
-                );
-                ProducerEdit::Registered(key, old)
-            }
             ProducerEdit::Whole(key, new) => {
                 let size = |producer: Option<&Producer>| {
                     let windows =
@@ -308,15 +300,19 @@ impl CatalogTable for ProducerTable {
         Some(&catalog.producers.usage)
     }
 
-    fn forget_stream(&self, catalog: &Catalog, id: u64, _: &Stream) -> Vec<Edit> {
-        let writers =
-            catalog.producers.by_key.iter().filter(|(_, producer)| producer.window(id).is_some());
-        let edits = writers.flat_map(|(key, &Producer { used_ms, .. })| {
-            [
-                // In a new topic of that name, some clients count on and others begin at 0.
-                ProducerEdit::Registered(key.clone(), false),
-                ProducerEdit::Window { key: key.clone(), used_ms, stream: id, window: None },
-            ]
+    fn forget_stream(&self, catalog: &Catalog, id: u64, stream: &Stream) -> Vec<Edit> {
+        let Some(ids) = catalog.deleted_with(id, stream) else { return Vec::new() };
+        let is_deleted = |window: &Window| ids.contains(&window.stream);
+        let writers = catalog
+            .producers
+            .by_key
+            .iter()
+            .filter(|(_, producer)| producer.windows.iter().any(is_deleted));
+        let edits = writers.map(|(key, old)| {
+            // In a new topic of that name, some clients count on and others begin at 0.
+            let mut new = Producer { is_registered: false, ..old.clone() };
+            new.windows.retain(|window| !is_deleted(window));
+            ProducerEdit::Whole(key.clone(), Some(new))
         });
         edits.map(|edit| Edit::Producer(Box::new(edit))).collect()
     }

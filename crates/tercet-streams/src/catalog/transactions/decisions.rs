@@ -7,32 +7,31 @@
 //! 6. The leader aborts a transaction at its timeout, and fences its producer.
 //! 7. A restore or a recovery fences all producers: records of their transactions may be lost.
 //! 8. A commit skips an offset if one that was sent later is stored already, or if it was deleted since.
+//! 9. In version 2, the end of a transaction raises the epoch, so that none of its requests changes a later one.
+//! 10. The previous epoch may repeat that end with the same outcome, which raises nothing. A timeout is an abort.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::catalog::{
-    Feature, LastUse, Offset, Transaction, TransactionChange, TransactionKey, TransactionState,
+    Feature, LastUse, Offset, Previous, Transaction, TransactionChange, TransactionKey,
+    TransactionState, Uses,
 };
 use crate::format::{Change, Marker, TransactionPart, millis};
 use crate::leader::Refusal;
 use crate::leader::draft::Draft;
 use crate::{
     Action, CONSUMER_BYTES_MAX, Connection, ConsumerName, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name,
-    Operation, PendingOffsets, ProducerEpoch, StreamRefusal, TRANSACTION_TIMEOUT_MAX,
-    TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
+    Operation, PendingOffsets, ProducerEpoch, StreamRefusal, TransactionPhase, TransactionRefusal,
+    TransactionRequest, TransactionStep,
 };
 
 /// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence it.
 const EPOCH_MAX: u16 = i16::MAX.cast_unsigned() - 1;
-/// The log time for which an idle transactional id is kept, and the shorter one when the table fills.
-const IDLE_KEPT: (Duration, Duration) = (Duration::from_hours(7 * 24), Duration::from_mins(10));
 /// The room that new ids must leave for open transactions. It is small, so that a table which refuses a new id is
 /// also full enough to forget idle ones early.
 const RESERVED_BYTES: usize = 48 << 10;
-/// The most transactional ids that one sweep changes.
-const SWEPT_MAX: usize = 1024;
 
 /// A change of a stored offset, which supersedes pending ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,12 +47,25 @@ fn fenced(instance: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch::new(instance.producer(), instance.epoch().min(EPOCH_MAX) + 1)
 }
 
+/// Returns the instance after this one. After the last epoch it has a new producer id.
+const fn successor(old: ProducerEpoch, new_producer: u64) -> ProducerEpoch {
+    if old.epoch() < EPOCH_MAX {
+        ProducerEpoch::new(old.producer(), old.epoch() + 1)
+    } else {
+        ProducerEpoch::new(new_producer, 0)
+    }
+}
+
+const fn outcome(commits: bool) -> TransactionPhase {
+    if commits { TransactionPhase::Committed } else { TransactionPhase::Aborted }
+}
+
 impl Draft<'_> {
     fn transaction(&self, key: &TransactionKey) -> Option<&Transaction> {
         self.catalog().transactions.by_key.get(key)
     }
 
-    fn change_transaction(&mut self, key: &TransactionKey, change: TransactionChange) {
+    pub(super) fn change_transaction(&mut self, key: &TransactionKey, change: TransactionChange) {
         self.change(DEFAULT_ID, Change::Transaction(key.clone(), change));
     }
 
@@ -64,6 +76,13 @@ impl Draft<'_> {
     /// Returns a state that enters a phase now.
     const fn entering(&self, phase: TransactionPhase, old: TransactionState) -> TransactionState {
         TransactionState { phase, since_ms: (self.log_ms, self.receipt.time_of_day_ms), ..old }
+    }
+
+    /// Returns a state with an open transaction, which begins now unless it has begun.
+    fn opened(&self, old: TransactionState) -> TransactionState {
+        let uses = if old.uses == Uses::None { Uses::One } else { Uses::Many };
+        let new = TransactionState { previous: None, uses, ..old };
+        if old.is_open() { old } else { self.entering(TransactionPhase::Open, new) }
     }
 
     /// Returns the state of a transactional id, if this instance holds it.
@@ -107,6 +126,16 @@ impl Draft<'_> {
             TransactionStep::Offsets(by, over, offsets) => {
                 self.add_offsets(key, *by, *over, offsets)?;
             }
+            TransactionStep::End(_, _, true) | TransactionStep::EndEpoch { commits: true, .. }
+                if self.transaction(key).is_none() =>
+            {
+                return Err(Refusal::unnamed(TransactionRefusal::UnknownOutcome));
+            }
+            TransactionStep::EndEpoch { by, commits, new_producer } => {
+                let next =
+                    self.end_epoch(key, *by, *commits, *new_producer).map_err(Refusal::unnamed)?;
+                self.results.extend(next.to_results());
+            }
             TransactionStep::End(by, over, commits) => {
                 self.end(key, *by, *over, *commits).map_err(Refusal::unnamed)?;
             }
@@ -129,27 +158,34 @@ impl Draft<'_> {
         new_producer: u64,
         holds: Option<ProducerEpoch>,
     ) -> Result<(), StreamRefusal> {
-        let is_allowed = |_: &u32| timeout <= TRANSACTION_TIMEOUT_MAX && millis(timeout) > 0;
-        let timeout_ms = u32::try_from(millis(timeout)).ok().filter(is_allowed);
+        let timeout_ms = u32::try_from(millis(timeout)).ok().filter(|ms| *ms > 0);
         let timeout_ms = timeout_ms.ok_or(TransactionRefusal::Timeout)?;
         // After a restore, an instance may have a higher epoch than the log knows.
         let known = self.transaction(key).map(|it| it.state);
         let old = known.filter(|it| it.generation == self.generation);
-        if let Some(old) = old.filter(|old| holds.is_some() && old.previous == holds) {
+        let previous = holds.map(Previous::Init);
+        let ended = holds.and_then(|instance| self.ended_by(key, instance));
+        let has_timed_out = ended.is_some_and(|state| state.phase == TransactionPhase::TimedOut);
+        // The answer with the next epoch was lost, and that epoch has opened nothing yet.
+        let repeated = old.filter(|old| holds.is_some() && old.previous == previous);
+        if let Some(old) = repeated.or(ended).filter(|_| !has_timed_out) {
             self.results.extend(old.holder.to_results());
             return Ok(());
         }
-        // An instance whose id has expired goes on as a new one.
-        if let Some(instance) = holds.filter(|_| known.is_some()) {
-            self.held_by(key, instance)?;
-        }
-        let holder = match old.map(|old| old.holder).filter(|old| old.epoch() < EPOCH_MAX) {
-            Some(old) => ProducerEpoch::new(old.producer(), old.epoch() + 1),
-            None => ProducerEpoch::new(new_producer, 0),
+        let last = match holds {
+            Some(_) if has_timed_out => holds,
+            // An instance whose id has expired goes on as a new one.
+            Some(instance) if known.is_some() => Some(self.held_by(key, instance)?.holder),
+            Some(_) | None => old.map(|old| old.holder),
         };
+        let holder =
+            last.map_or(ProducerEpoch::new(new_producer, 0), |last| successor(last, new_producer));
+        let counts_uses = self.version().has(Feature::TransactionEpochs);
+        let uses = known.map_or(if counts_uses { Uses::None } else { Uses::Many }, |old| old.uses);
         let state = TransactionState {
             holder,
-            previous: holds,
+            previous,
+            uses,
             generation: self.generation,
             timeout_ms,
             phase: TransactionPhase::Empty,
@@ -179,18 +215,19 @@ impl Draft<'_> {
             ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(Refusal::of(name))?);
         }
         ids.retain(|id| !added.contains_key(id));
+        self.set_state(key, self.opened(state));
+        self.add_ids(key, Vec::from_iter(ids)).map_err(Refusal::unnamed)
+    }
+
+    /// Adds streams that an open transaction lacks.
+    fn add_ids(&mut self, key: &TransactionKey, ids: Vec<u64>) -> Result<(), StreamRefusal> {
         let growing =
             Vec::from_iter(ids.iter().copied().filter(|id| self.stream(*id).aborted_seq == 0));
-        let state =
-            if state.is_open() { state } else { self.entering(TransactionPhase::Open, state) };
-        self.set_state(key, state);
         if !ids.is_empty() {
-            self.change_transaction(key, TransactionChange::Add(Vec::from_iter(ids)));
+            self.change_transaction(key, TransactionChange::Add(ids));
         }
         // An abort cannot be refused, so a stream needs the room for its markers now.
-        growing
-            .into_iter()
-            .try_for_each(|id| self.check_room_of(id).map(drop).map_err(Refusal::unnamed))
+        growing.into_iter().try_for_each(|id| self.check_room_of(id).map(drop))
     }
 
     fn add_offsets(
@@ -198,11 +235,11 @@ impl Draft<'_> {
         key: &TransactionKey,
         by: ProducerEpoch,
         over: Connection,
-        PendingOffsets { group, generation, offsets }: &PendingOffsets,
+        PendingOffsets { group, generation, offsets, opens }: &PendingOffsets,
     ) -> Result<(), Refusal> {
         let mut state = self.held_by(key, by).map_err(Refusal::unnamed)?;
         state.last_offsets = self.next_use(state.last_offsets, over).map_err(Refusal::unnamed)?;
-        if !state.is_open() {
+        if !state.is_open() && !opens {
             return Err(Refusal::unnamed(TransactionRefusal::NotOpen));
         }
         self.check_generation(group, *generation).map_err(Refusal::unnamed)?;
@@ -232,7 +269,7 @@ impl Draft<'_> {
         if bytes > self.catalog().transactions.usage.limit() {
             return Err(Refusal::unnamed(TransactionRefusal::TooMany));
         }
-        self.set_state(key, state);
+        self.set_state(key, self.opened(state));
         self.change_transaction(key, TransactionChange::Offsets(new));
         // The group exists from now on, so that it can be reset and deleted.
         if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(Refusal::unnamed) }
@@ -281,15 +318,68 @@ impl Draft<'_> {
         over: Connection,
         commits: bool,
     ) -> Result<(), StreamRefusal> {
+        // After a restart, Flink repeats a commit of version 2 in version 1.
+        if self.ended_by(key, by).is_some_and(|state| state.phase == outcome(commits)) {
+            return Ok(());
+        }
         let mut state = self.held_by(key, by)?;
         state.last_control = self.next_use(state.last_control, over)?;
-        let phase = if commits { TransactionPhase::Committed } else { TransactionPhase::Aborted };
-        if state.phase == phase {
+        if state.phase == outcome(commits) {
             // A repetition is stored, too. Otherwise a delayed one on an older connection could still pass.
             self.set_state(key, state);
-        } else if !state.is_open() {
+            return Ok(());
+        }
+        if !state.is_open() {
             return Err(TransactionRefusal::Ended.into());
-        } else if commits {
+        }
+        self.conclude(key, state, commits)
+    }
+
+    /// Returns the state of a transactional id, if the last thing that happened to it was the end of this epoch.
+    fn ended_by(&self, key: &TransactionKey, by: ProducerEpoch) -> Option<TransactionState> {
+        let state = self.transaction(key)?.state;
+        (state.generation == self.generation && state.previous == Some(Previous::End(by)))
+            .then_some(state)
+    }
+
+    /// Ends a transaction of version 2, and returns the instance for the next one.
+    fn end_epoch(
+        &mut self,
+        key: &TransactionKey,
+        by: ProducerEpoch,
+        commits: bool,
+        new_producer: u64,
+    ) -> Result<ProducerEpoch, StreamRefusal> {
+        self.version().require(Feature::TransactionEpochs)?;
+        let state = match self.ended_by(key, by) {
+            Some(state) if state.phase == outcome(commits) => return Ok(state.holder),
+            Some(state) if state.phase != TransactionPhase::TimedOut => {
+                return Err(TransactionRefusal::Ended.into());
+            }
+            Some(state) if !commits => state,
+            Some(_) | None => self.held_by(key, by)?,
+        };
+        if commits && !state.is_open() {
+            return Err(TransactionRefusal::Ended.into());
+        }
+        let (holder, previous) = (successor(by, new_producer), Some(Previous::End(by)));
+        self.conclude(key, TransactionState { holder, previous, ..state }, commits)?;
+        if holder.producer() != by.producer() {
+            self.forget_producer((key.0.clone(), by.producer()));
+            self.admit(&(key.0.clone(), holder.producer()), None)?;
+        }
+        Ok(holder)
+    }
+
+    /// Commits or aborts what is open, and gives the transactional id this state in that phase.
+    fn conclude(
+        &mut self,
+        key: &TransactionKey,
+        state: TransactionState,
+        commits: bool,
+    ) -> Result<(), StreamRefusal> {
+        let phase = outcome(commits);
+        if commits {
             let mut offsets = self.transaction(key).expect("it is held").offsets.clone();
             offsets.retain(|_, offset| !offset.is_superseded());
             self.set_state(key, self.entering(phase, state));
@@ -335,9 +425,12 @@ impl Draft<'_> {
     }
 
     /// Aborts an open transaction against the will of its producer, which must not go on with the rest of it.
-    fn abort_and_fence(&mut self, key: &TransactionKey, phase: TransactionPhase) {
+    pub(super) fn abort_and_fence(&mut self, key: &TransactionKey, phase: TransactionPhase) {
         let old = self.transaction(key).expect("it is open").state;
-        let state = TransactionState { holder: fenced(old.holder), previous: None, ..old };
+        let may_go_on =
+            phase == TransactionPhase::TimedOut && self.version().has(Feature::TransactionEpochs);
+        let previous = may_go_on.then_some(Previous::End(old.holder));
+        let state = TransactionState { holder: fenced(old.holder), previous, ..old };
         self.abort(key, self.entering(phase, state));
     }
 
@@ -361,11 +454,15 @@ impl Draft<'_> {
         &mut self,
         id: u64,
         producer: &(Arc<str>, ProducerEpoch),
+        opens: bool,
     ) -> Result<TransactionPart, StreamRefusal> {
         if id == DEFAULT_ID {
             return Err(StreamRefusal::Invalid("it takes no transactions: use another topic"));
         }
         let key = self.check_holder(producer)?;
+        if opens {
+            self.open_with(&key, id)?;
+        }
         let added = self.transaction(&key).and_then(|it| it.streams.get(&id)).copied();
         let mut first_seq = added.ok_or(TransactionRefusal::NotOpen)?;
         if first_seq == 0 {
@@ -376,6 +473,20 @@ impl Draft<'_> {
         Ok(TransactionPart { first_seq, stable_seq })
     }
 
+    /// Opens a transaction and adds the stream with an id, as far as necessary.
+    fn open_with(&mut self, key: &TransactionKey, id: u64) -> Result<(), StreamRefusal> {
+        let Transaction { state, streams, .. } = self.transaction(key).expect("it is held");
+        if streams.contains_key(&id) {
+            return Ok(());
+        }
+        if !state.is_open() {
+            self.set_state(key, self.opened(*state));
+        }
+        self.add_ids(key, vec![id])?;
+        let fits = self.catalog().transactions.usage.has_room(&key.0, 0);
+        fits.then_some(()).ok_or(TransactionRefusal::TooMany.into())
+    }
+
     /// Returns whether a trim that keeps so many numbers could keep fewer records. Only a read could count
     /// those, which would block the leader.
     pub(crate) fn may_be_aborted(&self, id: u64, count: u64) -> bool {
@@ -383,28 +494,5 @@ impl Draft<'_> {
         let cut_seq = stream.extent.next_seq.saturating_sub(count);
         let is_open = || self.catalog().transactions.open_in(id).next().is_some();
         count > 0 && cut_seq > 1 && (stream.aborted_seq > cut_seq || is_open())
-    }
-
-    /// Aborts the transactions whose time is over, and forgets idle transactional ids.
-    pub(crate) fn sweep_transactions(&mut self) {
-        let table = &self.catalog().transactions;
-        let is_short = table.usage.bytes() > table.usage.limit() / 4 * 3;
-        let kept_ms = millis(if is_short { IDLE_KEPT.1 } else { IDLE_KEPT.0 });
-        let due = table.by_key.iter().filter_map(|(key, Transaction { state, .. })| {
-            let age_ms = self.log_ms.saturating_sub(state.since_ms.0);
-            let phase = match state.is_open() {
-                true if state.generation != self.generation => Some(TransactionPhase::Recovered),
-                true if age_ms >= state.timeout_ms.into() => Some(TransactionPhase::TimedOut),
-                false if age_ms > kept_ms => None,
-                true | false => return None,
-            };
-            Some((key.clone(), phase))
-        });
-        for (key, phase) in Vec::from_iter(due.take(SWEPT_MAX)) {
-            match phase {
-                Some(phase) => self.abort_and_fence(&key, phase),
-                None => self.change_transaction(&key, TransactionChange::Forget),
-            }
-        }
     }
 }

@@ -3,8 +3,8 @@
 use bytes::{Buf as _, BufMut as _};
 
 use super::{
-    LastUse, RowEdit, Transaction, TransactionChange, TransactionEdit, TransactionKey,
-    TransactionState,
+    LastUse, Previous, RowEdit, Transaction, TransactionChange, TransactionEdit, TransactionKey,
+    TransactionState, Uses,
 };
 use crate::catalog::{Catalog, Edit, Offset};
 use crate::format::{get_client, get_long_text, get_number, put_count, put_long_text, put_text};
@@ -20,11 +20,16 @@ impl TransactionState {
     pub(super) const BYTES: usize = 10 + 11 + 8 + 4 + 1 + 6 * 8;
 
     fn encode(&self, out: &mut Vec<u8>) {
-        for instance in [self.holder, self.previous.unwrap_or(self.holder)] {
+        let (kind, previous) = match self.previous {
+            None => (0, self.holder),
+            Some(Previous::Init(instance)) => (1, instance),
+            Some(Previous::End(instance)) => (2, instance),
+        };
+        for instance in [self.holder, previous] {
             out.put_u64_le(instance.producer());
             out.put_u16_le(instance.epoch());
         }
-        out.put_u8(u8::from(self.previous.is_some()));
+        out.put_u8(kind | (self.uses as u8) << 2);
         out.put_u64_le(self.generation);
         out.put_u32_le(self.timeout_ms);
         out.extend((0..).zip(PHASES).find(|(_, phase)| *phase == self.phase).map(|it| it.0));
@@ -47,9 +52,12 @@ impl TransactionState {
             Some(LastUse { connection: rest.try_get_u64_le().ok()?, index: get_number(rest)? })
         };
         let (holder, previous) = (instance(rest)?, instance(rest)?);
+        let flags = usize::from(rest.try_get_u8().ok()?);
         Some(Self {
             holder,
-            previous: (rest.try_get_u8().ok()? != 0).then_some(previous),
+            previous: *[None, Some(Previous::Init(previous)), Some(Previous::End(previous))]
+                .get(flags & 3)?,
+            uses: *[Uses::Many, Uses::None, Uses::One].get(flags >> 2)?,
             generation: rest.try_get_u64_le().ok()?,
             timeout_ms: rest.try_get_u32_le().ok()?,
             phase: *PHASES.get(usize::from(rest.try_get_u8().ok()?))?,

@@ -12,6 +12,7 @@
 
 pub(super) mod decisions;
 mod encoding;
+mod expiry;
 mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,12 +41,30 @@ pub(crate) struct LastUse {
     pub(crate) index: u64,
 }
 
+/// The instance before the holder, by the request that it may repeat. Its answer may have been lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Previous {
+    Init(ProducerEpoch),
+    /// A timeout counts as an abort of that instance.
+    End(ProducerEpoch),
+}
+
+/// The number of transactions that a transactional id has begun.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Uses {
+    /// Several, or unknown because the id is older than cluster version 5.
+    Many = 0,
+    None = 1,
+    One = 2,
+}
+
 /// The state of a transactional id, apart from the content of its transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TransactionState {
     pub(crate) holder: ProducerEpoch,
-    /// The instance that has asked for this epoch by itself. It may repeat that request.
-    pub(crate) previous: Option<ProducerEpoch>,
+    /// It is forgotten when the holder opens a transaction.
+    pub(crate) previous: Option<Previous>,
+    pub(crate) uses: Uses,
     /// The generation of the cluster in which the holder was initialised.
     pub(crate) generation: u64,
     pub(crate) timeout_ms: u32,
@@ -90,10 +109,16 @@ pub(crate) enum TransactionEdit {
 #[derive(Debug)]
 pub(crate) enum RowEdit {
     Whole(Option<Transaction>),
-    First(u64, u64),
+    /// Sets or removes an entry of [`Transaction::streams`].
+    First(u64, Option<u64>),
 }
 
 impl TransactionState {
+    /// Returns whether cluster version 4 can store it.
+    pub(crate) fn is_simple(&self) -> bool {
+        self.uses == Uses::Many && !matches!(self.previous, Some(Previous::End(_)))
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.phase == TransactionPhase::Open
     }
@@ -183,12 +208,15 @@ impl Transactions {
                 RowEdit::Whole(old)
             }
             RowEdit::First(id, new) => {
-                let own = self.by_key.get_mut(key).and_then(|it| it.streams.get_mut(&id));
-                let old = std::mem::replace(own.expect("the stream was added"), new);
-                self.firsts.remove_mut(&(id, old));
-                if new > 0 {
+                let streams =
+                    &mut self.by_key.get_mut(key).expect("the transaction is open").streams;
+                let old = streams.remove(&id);
+                streams.extend(new.map(|new| (id, new)));
+                self.firsts.remove_mut(&(id, old.unwrap_or(0)));
+                if let Some(new @ 1..) = new {
                     self.firsts.insert_mut((id, new));
                 }
+                self.usage.note(&key.0, old.map_or(0, |_| 16), new.map_or(0, |_| 16));
                 RowEdit::First(id, old)
             }
         }
@@ -227,7 +255,7 @@ impl Catalog {
                 Ok(_) | Err(_) => Transaction::new(*state),
             })),
             TransactionChange::Add(ids) => {
-                let mut new = open?.clone();
+                let (open, mut added) = (open?, BTreeSet::new());
                 for id in ids {
                     let stream = self.for_transaction(id)?;
                     require(!stream.name.is_default(), "it adds default to a transaction")?;
@@ -235,16 +263,21 @@ impl Catalog {
                         (stream.aborted_seq == 0)
                             .then_some(Edit::Transaction(TransactionEdit::Aborted(id, 1))),
                     );
-                    require(new.streams.insert(id, 0).is_none(), "it adds a stream again")?;
+                    require(
+                        !open.streams.contains_key(&id) && added.insert(id),
+                        "it adds a stream again",
+                    )?;
+                    let edit = Box::new(RowEdit::First(id, Some(0)));
+                    edits.push(Edit::Transaction(TransactionEdit::Row(key.clone(), edit)));
                 }
-                RowEdit::Whole(Some(new))
+                return Ok(Edit::All(edits));
             }
             TransactionChange::Write(id, first_seq) => {
                 let is_first = open?.streams.get(&id) == Some(&0)
                     && self.extent(id).next_seq == first_seq
                     && !self.transactions.is_open_in(id, first_seq);
                 require(is_first, "its transaction does not begin there")?;
-                RowEdit::First(id, first_seq)
+                RowEdit::First(id, Some(first_seq))
             }
             TransactionChange::Offsets(offsets) => {
                 let mut new = open?.clone();
@@ -393,14 +426,15 @@ impl CatalogTable for TransactionTable {
         Some(&catalog.transactions.usage)
     }
 
-    fn forget_stream(&self, catalog: &Catalog, id: u64, _: &Stream) -> Vec<Edit> {
+    fn forget_stream(&self, catalog: &Catalog, id: u64, stream: &Stream) -> Vec<Edit> {
+        let Some(ids) = catalog.deleted_with(id, stream) else { return Vec::new() };
         let users = catalog.transactions.by_key.iter().filter(|(_, old)| {
-            old.streams.contains_key(&id) || old.offsets.keys().any(|of| of.0 == id)
+            old.streams.keys().chain(old.offsets.keys().map(|of| &of.0)).any(|id| ids.contains(id))
         });
         let edits = users.map(|(key, old)| {
             let mut new = old.clone();
-            new.streams.remove(&id);
-            new.offsets.retain(|of, _| of.0 != id);
+            new.streams.retain(|id, _| !ids.contains(id));
+            new.offsets.retain(|of, _| !ids.contains(&of.0));
             TransactionEdit::Row(key.clone(), Box::new(RowEdit::Whole(Some(new))))
         });
         edits.map(Edit::Transaction).collect()

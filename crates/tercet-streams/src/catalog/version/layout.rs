@@ -15,6 +15,8 @@ use crate::format::{get_name, get_number};
 /// The bits above the number of streams say which sections follow them.
 const HAS_PRODUCERS: u64 = 1 << 32;
 const IS_EXTENDED: u64 = 1 << 33;
+/// In version 5 the field has only these bits, because each section has a tag and a length.
+const HAS_SECTIONS: u64 = 1 << 36 | IS_EXTENDED;
 /// The sections of version 4 in their order, each with its bit. That of the consumers is always there.
 const SECTIONS: [(u64, &dyn CatalogTable); 4] = [
     (IS_EXTENDED, &ConsumerTable),
@@ -50,9 +52,13 @@ impl Catalog {
             if *bit == IS_EXTENDED { self.is_extended() } else { !table.is_empty(self) }
         }));
         let count = sections.iter().fold(self.streams.size() as u64, |count, (bit, _)| count | bit);
-        out.reserve(88 + self.bytes());
+        let count = if self.has_sections { HAS_SECTIONS } else { count };
+        out.reserve(128 + self.bytes());
         let numbers = [term, index, since, plain_bytes, cleaned, changed, next_id, count];
         numbers.into_iter().chain(self.extended_ms).for_each(|number| out.put_u64_le(number));
+        if self.has_sections {
+            return put_sized(out, |out| self.encode_sections(out));
+        }
         if self.is_extended() {
             return put_sized(out, |out| {
                 StreamTable.encode(self, out);
@@ -72,6 +78,9 @@ impl Catalog {
         let [_, index, .., count, _] = [(); 9].map(|()| get_number(&mut header));
         let mut body =
             count.filter(|count| count & IS_EXTENDED != 0).and(get_sized(&mut header))?;
+        if count == Some(HAS_SECTIONS) {
+            body = get_sized(&mut body.get(1..)?)?;
+        }
         // `default` has the lowest id.
         let (_id, _name, cut) =
             (get_number(&mut body)?, get_name(&mut body)?, Cut::decode(&mut body)?);
@@ -99,6 +108,10 @@ impl Catalog {
             if count & HAS_PRODUCERS != 0 {
                 ProducerTable::decode_with(&mut catalog, rest, three::decode_window)?;
             }
+        } else if count == HAS_SECTIONS {
+            catalog.set_extended(Some(get_number(rest)?));
+            catalog.has_sections = true;
+            catalog.decode_sections(get_sized(rest)?)?;
         } else {
             catalog.set_extended(Some(get_number(rest)?));
             let body = &mut get_sized(rest)?;

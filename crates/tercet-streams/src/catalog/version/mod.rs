@@ -7,15 +7,19 @@ mod three;
 
 use super::consumers::Consumers;
 use super::producers::Window;
-use super::{Catalog, Checked, Consumer, Edit, Offset, Stream, StreamEdit, Table, Usage, require};
+use super::{
+    Catalog, Checked, Consumer, Edit, Offset, Stream, StreamEdit, Table, TransactionChange, Usage,
+    require,
+};
 use crate::format::{Change, varint_bytes};
-use crate::{ConsumerName, Lead, StreamRefusal};
+use crate::{ConsumerName, Lead, PARTITIONS_MAX_V4, StreamRefusal};
 
 /// The cluster version that a catalog has reached. The first entry after an upgrade raises it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Version {
     Three,
     Four,
+    Five,
 }
 
 /// Something that not every version has.
@@ -32,6 +36,12 @@ pub(crate) enum Feature {
     Transactions,
     /// A leader frees the room of idle producers before their table is full.
     Sweeps,
+    /// A group has a kind and settings.
+    GroupKinds,
+    /// The end of a transaction can raise its epoch, and a transactional id counts its uses.
+    TransactionEpochs,
+    /// A topic may have more than [`PARTITIONS_MAX_V4`] partitions.
+    ManyPartitions,
 }
 
 impl Version {
@@ -44,6 +54,9 @@ impl Version {
             | Feature::Compaction
             | Feature::Transactions
             | Feature::Sweeps => Self::Four,
+            Feature::GroupKinds | Feature::TransactionEpochs | Feature::ManyPartitions => {
+                Self::Five
+            }
         }
     }
 
@@ -63,11 +76,25 @@ impl Version {
             Change::Offset(name, Some(offset)) if !name.is_simple() || !offset.is_simple() => {
                 Feature::Groups
             }
+            Change::Consumer(_, Some(Consumer { group: Some(group), .. }))
+                if !group.is_simple() =>
+            {
+                Feature::GroupKinds
+            }
             Change::Consumer(..) => Feature::Groups,
+            Change::Create(name, _) if name.split().1 >= PARTITIONS_MAX_V4 => {
+                Feature::ManyPartitions
+            }
             Change::Owner(_) => Feature::Owners,
             Change::Settings(_) => Feature::Settings,
             Change::Pass(_) => Feature::Compaction,
+            Change::Transaction(_, TransactionChange::State(state)) if !state.is_simple() => {
+                Feature::TransactionEpochs
+            }
             Change::Transaction(..) => Feature::Transactions,
+            Change::Upgrade => {
+                return require(self == Self::Four, "it upgrades a catalog of another version");
+            }
             Change::Extend(_) => {
                 return require(self == Self::Three, "it extends the catalog again");
             }
@@ -104,14 +131,14 @@ impl Version {
     pub(super) fn offset_bytes(self, id: u64, name: &ConsumerName, offset: &Offset) -> usize {
         match self {
             Self::Three => 1 + name.as_str().len() + 8 + 1 + offset.note().len(),
-            Self::Four => varint_bytes(id) + offset.bytes(),
+            Self::Four | Self::Five => varint_bytes(id) + offset.bytes(),
         }
     }
 
     pub(super) fn window_bytes(self, window: &Window) -> usize {
         match self {
             Self::Three => 1 + usize::from(window.name_bytes) + 2 + 16 * window.batches.len(),
-            Self::Four => window.bytes(),
+            Self::Four | Self::Five => window.bytes(),
         }
     }
 }
@@ -124,13 +151,21 @@ impl Catalog {
     }
 
     pub(crate) const fn version(&self) -> Version {
-        if self.is_extended() { Version::Four } else { Version::Three }
+        match (self.is_extended(), self.has_sections) {
+            (false, _) => Version::Three,
+            (true, false) => Version::Four,
+            (true, true) => Version::Five,
+        }
     }
 
-    /// Returns the change that raises the version, if the cluster's is higher.
+    /// Returns the change that raises the version by one, if the cluster's is higher.
     pub(crate) fn upgrade(&self, lead: &Lead) -> Option<Change> {
-        (lead.may_extend && !self.is_plain() && !self.is_extended())
-            .then_some(Change::Extend(lead.log_ms))
+        match (self.version(), lead.cluster_version) {
+            _ if self.is_plain() => None,
+            (Version::Three, 4..) => Some(Change::Extend(lead.log_ms)),
+            (Version::Four, 5..) => Some(Change::Upgrade),
+            _ => None,
+        }
     }
 
     /// Changes the version, and counts the tables of version 3 again. Returns the old value.

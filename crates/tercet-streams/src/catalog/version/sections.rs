@@ -3,10 +3,7 @@
 //! ```text
 //!  tag (1 byte) │ length (4) │ the table's section │ the next higher tag …
 //! ```
-//! This is the layout for cluster version 5. No node writes or accepts it yet. The tests of this crate pass each of
-//! their catalogs through it.
-
-#![cfg_attr(not(test), allow(dead_code, reason = "a new format waits for its cluster version"))]
+//! This is the layout for cluster version 5.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -15,7 +12,7 @@ use crate::catalog::{Catalog, TABLES};
 
 impl Catalog {
     /// Appends the sections of the tables that are not empty.
-    pub(crate) fn encode_sections(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode_sections(&self, out: &mut Vec<u8>) {
         let mut tables = TABLES;
         tables.sort_by_key(|table| table.tag());
         for table in tables.into_iter().filter(|table| !table.is_empty(self)) {
@@ -24,20 +21,16 @@ impl Catalog {
         }
     }
 
-    /// Returns the catalog with this one's header and these sections. An unknown tag is an error, because a node
-    /// that skipped a table would lose it with its next head.
-    pub(crate) fn with_sections(&self, mut rest: &[u8]) -> Option<Self> {
-        let Self { term, index, since, plain_bytes, cleaned, changed, next_id, .. } = *self;
-        let mut catalog =
-            Self { term, index, since, plain_bytes, cleaned, changed, next_id, ..Self::empty() };
-        catalog.set_extended(self.extended_ms);
+    /// Fills the tables of an empty catalog. An unknown tag is an error, because a node that skipped a table would
+    /// lose it with its next head.
+    pub(super) fn decode_sections(&mut self, mut rest: &[u8]) -> Option<()> {
         let mut last_tag = 0;
         while let Ok(tag) = rest.try_get_u8() {
             let table = TABLES.into_iter().find(|table| table.tag() == tag && tag > last_tag)?;
             let mut section = get_sized(&mut rest)?;
-            table.decode(&mut catalog, &mut section).filter(|()| section.is_empty())?;
+            table.decode(self, &mut section).filter(|()| section.is_empty())?;
             last_tag = tag;
         }
-        catalog.check().is_ok().then_some(catalog)
+        Some(())
     }
 }

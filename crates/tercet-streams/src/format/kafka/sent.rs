@@ -63,6 +63,10 @@ pub struct RecordBatch {
     pub keyless: Vec<i32>,
     /// The transactional id and the instance that have sent it in a transaction. The caller sets this.
     pub transaction: Option<(Arc<str>, ProducerEpoch)>,
+    /// Whether it opens that transaction and adds its stream, as far as necessary.
+    pub opens_transaction: bool,
+    /// If set, its topic must have this id.
+    pub topic_id: Option<u64>,
 }
 
 impl RecordBatch {
@@ -103,6 +107,8 @@ impl RecordBatch {
             has_keys: true,
             keyless: Vec::new(),
             transaction: None,
+            opens_transaction: false,
+            topic_id: None,
         };
         let (mut rest, mut has_some_key, mut is_numbered) = (&plain[..], false, true);
         for offset_delta in 0..head.count {

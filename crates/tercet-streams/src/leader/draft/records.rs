@@ -3,7 +3,7 @@
 use super::Draft;
 use crate::catalog::{Extent, Feature};
 use crate::format::{Batch, Content, Marker, OVERHEAD_BYTES, Span};
-use crate::{Appended, DEFAULT_ID, NewRecord, RecordBatch, StreamRefusal};
+use crate::{Appended, DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
 
 impl<'a> Draft<'a> {
     /// Appends a batch of a Kafka client.
@@ -14,9 +14,22 @@ impl<'a> Draft<'a> {
         bytes: usize,
     ) -> Result<Appended, StreamRefusal> {
         let (catalog, stream) = (self.catalog(), &self.stream(id).name);
+        if self.is_for_older_topic(batch, stream) {
+            return Err(StreamRefusal::NotFound);
+        }
         let limit = catalog.setting(stream, "max.message.bytes");
         if let Some(limit) = limit.and_then(|it| it.parse().ok()).filter(|limit| bytes > *limit) {
             return Err(StreamRefusal::BatchTooLarge { bytes, limit });
+        }
+        let limit = catalog
+            .setting(stream, "max.decompressed.message.bytes")
+            .and_then(|it| it.parse().ok());
+        if limit
+            .is_some_and(|limit: usize| batch.largest_bytes > limit && batch.plain_bytes > bytes)
+        {
+            return Err(StreamRefusal::Invalid(
+                "a record exceeds max.decompressed.message.bytes: send a smaller one, or raise it",
+            ));
         }
         self.check_keys(id, || batch.has_keys)?;
         // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch whatever its size.
@@ -33,10 +46,17 @@ impl<'a> Draft<'a> {
                 Content::List(records.into())
             };
         if let Some(producer) = batch.transaction.as_ref() {
-            content = Content::Transactional(self.enlist(id, producer)?, Box::new(content));
+            content = Content::Transactional(
+                self.enlist(id, producer, batch.opens_transaction)?,
+                Box::new(content),
+            );
         }
         let append_time_ms = is_stamped.then_some(self.receipt.time_of_day_ms);
         Ok(Appended { first_seq: self.append(id, content, limit)?, append_time_ms })
+    }
+
+    pub(crate) fn is_for_older_topic(&self, batch: &RecordBatch, stream: &Name) -> bool {
+        batch.topic_id.is_some_and(|id| self.catalog().id_of(stream.split().0) != Some(id))
     }
 
     pub(super) fn append_if(

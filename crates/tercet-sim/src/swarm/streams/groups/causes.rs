@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | lacks a member | its leave, its restart, a session timeout of silence, or a rebalance timeout without a sync |
 //! | ends a stable generation | one of those, or a join |
+//! | takes a partition from a member of a consumer group | a request in which it no longer has that |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,9 +16,11 @@ use tercet_kafka::Code;
 use tercet_kafka::coordinator::{
     Answer, Ask, Call, Loaded, Phase, Profile, Snapshot, Stored, UNREADABLE_MAX,
 };
+use tercet_kafka::groups::{Assigned, Membership};
 use tercet_raft::Invariant;
 
 use super::history::{decode, member_of};
+use super::owners::{Set, claim_in, owners};
 use crate::swarm::run::Found;
 use crate::swarm::streams::oracle::ensure;
 use crate::swarm::watch::Watch;
@@ -38,6 +41,8 @@ struct Group {
     left: BTreeSet<String>,
     /// The id that the latest process of each static member was to get.
     restarts: BTreeMap<String, String>,
+    /// The partitions that members have said they have, and when.
+    claims: Vec<(String, Set, Duration)>,
 }
 
 /// When the last call of a member arrived that was accepted, and the last that needed no further one.
@@ -53,6 +58,23 @@ impl Causes {
     }
 
     pub(super) fn note_call(&mut self, call: &Call, now: Duration) {
+        if let Some(((member, _), claim)) = member_of(call).zip(claim_in(&call.ask)) {
+            self.group(&call.group).claims.push((member.id.clone(), claim, now));
+        }
+        if let Ask::ConsumerHeartbeat(from) = &call.ask {
+            let (group, Membership { generation, member, .. }) =
+                (self.group(&call.group), from.request.of.clone());
+            let is_stored = group
+                .last
+                .as_ref()
+                .is_some_and(|(_, last, _)| last.epochs.contains_key(&member.id));
+            if generation < 0 {
+                group.left.insert(member.id);
+            } else if generation == 0 && !is_stored {
+                group.joined_at = Some(now);
+                group.restarts.extend(member.instance.zip(Some(member.id)));
+            }
+        }
         if let Ask::Leave(leavers) = &call.ask {
             self.group(&call.group).left.extend(leavers.iter().map(|it| it.id.clone()));
         }
@@ -67,12 +89,24 @@ impl Causes {
 
     /// `answer` is `None` for the permit of a write.
     pub(super) fn note_answer(&mut self, call: &Call, answer: Option<&Answer>, arrived: Duration) {
-        let is_settled = matches!(answer, Some(Answer::Alive | Answer::Synced(_)));
+        let is_settled = matches!(
+            answer,
+            Some(
+                Answer::Alive
+                    | Answer::Synced(_)
+                    | Answer::Assigned(Assigned { partitions: None, .. })
+            )
+        );
         let is_accepted = is_settled
             || matches!(
                 answer,
-                None | Some(Answer::Joined(_) | Answer::Refused(Code::RebalanceInProgress))
-            );
+                Some(
+                    Answer::Joined(_)
+                        | Answer::Assigned(_)
+                        | Answer::Refused(Code::RebalanceInProgress)
+                )
+            )
+            || answer.is_none() && call.group != super::MIXED;
         let Some((member, _)) = member_of(call).filter(|_| is_accepted) else { return };
         let heard = self.group(&call.group).members.entry(member.id.clone()).or_default();
         heard.alive_at = heard.alive_at.max(arrived);
@@ -91,10 +125,12 @@ impl Causes {
         let group = self.group(name);
         // The joins that have waited for the load take effect now.
         (group.last, group.loaded_at, group.joined_at) = (None, now, group.joined_at.map(|_| now));
+        group.claims.iter_mut().for_each(|(.., at)| *at = now);
         match loaded {
             Loaded::Found(Stored { generation, members: Some(members), .. }) => {
                 let snapshot = decode(members);
                 watch.count(match snapshot.phase {
+                    Phase::Assigning | Phase::Reconciling => "a group loaded while partitions move",
                     Phase::Stable => "a stable group loaded",
                     Phase::Completing => "a group loaded before its assignments",
                     Phase::Preparing => "a group loaded while its members join",
@@ -131,7 +167,21 @@ impl Causes {
         let Some((generation, old, since)) = std::mem::replace(&mut group.last, last) else {
             return Ok(());
         };
-        let mut has_cause = group.joined_at.is_some_and(|at| at >= since);
+        group.claims.retain(|(.., at)| *at >= since);
+        let (had, has) = (owners(Some(&old)), owners(new.as_ref()));
+        for (id, lost) in had.iter().flat_map(|(id, had)| {
+            had.difference(has.get(id).unwrap_or(had)).map(move |lost| (id, lost))
+        }) {
+            watch.count("a partition given up");
+            let has_given_up =
+                group.claims.iter().any(|(by, claim, _)| by == id && !claim.contains(lost));
+            ensure(has_given_up, Invariant::ExactlyOnce, || {
+                format!("{id} of {name} loses {lost:?}, which it still has")
+            })?;
+        }
+        // The epoch of a consumer group also follows its topics.
+        let mut has_cause =
+            group.joined_at.is_some_and(|at| at >= since) || old.assignment.is_some();
         let stays = |id: &String| new.iter().flat_map(|it| &it.members).any(|it| it.0 == *id);
         for (id, profile, _) in old.members.iter().filter(|it| !stays(&it.0)) {
             let cause = group.cause_of_removal(id, profile, now);

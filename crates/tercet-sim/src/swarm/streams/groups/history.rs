@@ -17,7 +17,7 @@ use tercet_kafka::coordinator::{Answer, Ask, Call, Phase, Snapshot};
 use tercet_kafka::groups::MemberId;
 use tercet_raft::Invariant;
 
-use super::GROUPS;
+use super::{GROUPS, MIXED, owners};
 use crate::swarm::run::Found;
 use crate::swarm::streams::oracle::{Oracle, ensure};
 use crate::swarm::watch::Watch;
@@ -51,12 +51,12 @@ struct Group {
 }
 
 #[derive(Default, Debug)]
-struct State {
+pub(super) struct State {
     index: u64,
-    deletions: u64,
-    generation: i32,
+    pub(super) deletions: u64,
+    pub(super) generation: i32,
     record: Option<Bytes>,
-    snapshot: Option<Snapshot>,
+    pub(super) snapshot: Option<Snapshot>,
 }
 
 /// A static member is known by its instance here, because its id changes within a generation.
@@ -79,7 +79,12 @@ pub(super) const fn member_of(call: &Call) -> Option<(&MemberId, i32)> {
         }
         Ask::Sync(request) => Some((&request.of.member, request.of.generation)),
         Ask::Join(joiner) => Some((&joiner.request.member, -1)),
-        Ask::Leave(_) | Ask::Describe | Ask::DeleteOffsets(_) | Ask::Delete => None,
+        Ask::ConsumerHeartbeat(from) => Some((&from.request.of.member, from.request.of.generation)),
+        Ask::Leave(_)
+        | Ask::Describe
+        | Ask::DescribeConsumers
+        | Ask::DeleteOffsets(_)
+        | Ask::Delete => None,
     }
 }
 
@@ -91,7 +96,7 @@ fn identity(id: &str, instance: Option<&String>) -> String {
 const fn rank(phase: Option<Phase>) -> u8 {
     match phase {
         Some(Phase::Completing) => 0,
-        Some(Phase::Stable) => 1,
+        Some(Phase::Stable | Phase::Assigning | Phase::Reconciling) => 1,
         Some(Phase::Preparing) => 2,
         None => 3,
     }
@@ -154,10 +159,13 @@ impl History {
                     continue;
                 };
                 let record = stored.members.as_ref().map(|(_, record)| record);
-                group.take(self.index, stored.generation, record).map_err(|mut error| {
-                    error.facts = format!("entry {} stores {name}: {}", self.index, error.facts);
-                    error
-                })?;
+                group.take((name, self.index), stored.generation, record, watch).map_err(
+                    |mut error| {
+                        error.facts =
+                            format!("entry {} stores {name}: {}", self.index, error.facts);
+                        error
+                    },
+                )?;
             }
         }
         for (index, response) in self.unchecked.extract_if(.., |(index, _)| *index <= self.index) {
@@ -177,7 +185,13 @@ impl History {
 
 impl Group {
     /// Takes what the log has at an index.
-    fn take(&mut self, index: u64, generation: i32, record: Option<&Bytes>) -> Found {
+    fn take(
+        &mut self,
+        (name, index): (&str, u64),
+        generation: i32,
+        record: Option<&Bytes>,
+        watch: &mut Watch,
+    ) -> Found {
         let was_deleted = std::mem::take(&mut self.is_deleted);
         let last = self.states.last().filter(|_| !was_deleted);
         if last.is_some_and(|last| (last.generation, last.record.as_ref()) == (generation, record))
@@ -187,6 +201,11 @@ impl Group {
         self.deletions += u64::from(was_deleted);
         let (deletions, snapshot) = (self.deletions, record.map(|record| decode(record)));
         let state = State { index, deletions, generation, record: record.cloned(), snapshot };
+        if name == MIXED {
+            last.map(|last| last.check_next(&state, watch)).transpose()?;
+            self.states.push(state);
+            return Ok(());
+        }
         let (from, to) = (last.map(State::progress), state.progress());
         ensure(from <= Some(to), Invariant::Monotonicity, || format!("{to:?} follows {from:?}"))?;
         if let Some(snapshot) = state.snapshot.as_ref().filter(|it| it.phase != Phase::Preparing) {
@@ -204,6 +223,10 @@ impl Group {
     }
 
     fn check(&mut self, index: u64, response: &Response, watch: &mut Watch) -> Found {
+        if response.call.group == MIXED {
+            let committed = self.states.partition_point(|state| state.index <= index);
+            return owners::check(&self.states[..committed], response, watch);
+        }
         let none = State::default();
         let state = self.states.iter().rfind(|state| state.index <= index).unwrap_or(&none);
         let Some((member, claimed)) = member_of(&response.call) else { return Ok(()) };

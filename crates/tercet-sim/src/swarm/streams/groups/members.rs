@@ -13,12 +13,17 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
 use tercet_kafka::Code;
-use tercet_kafka::coordinator::{Answer, Ask, Call, InLog, Joiner, Rights};
-use tercet_kafka::groups::{CONSUMER, Join, Joined, MemberId, Membership, SyncRequest};
+use tercet_kafka::coordinator::{Answer, Ask, Call, Committing, InLog, Joiner, Rights};
+use tercet_kafka::embedded::{assigned, encode_assignment};
+use tercet_kafka::groups::{
+    CONSUMER, ConsumerHeartbeat, Join, Joined, MemberId, Membership, SyncRequest,
+};
 use tercet_raft::{NodeId, Random, Time};
-use tercet_replica::DEFAULT_STREAM;
+use tercet_replica::{DEFAULT_STREAM, VERSION_KAFKA_4};
 
-use super::Reply;
+use super::owners::{Set, set_of};
+use super::reader::Reader;
+use super::{MIXED, Reply};
 use crate::world::World;
 
 /// The shortest and the longest session timeout.
@@ -46,6 +51,7 @@ pub(super) struct Member {
     busy_until: Option<Time>,
     /// A part of its subscription.
     user_data: u8,
+    reader: Reader,
     state: State,
     /// The node that it takes for the coordinator, and how often that had been started.
     coordinator: Option<(NodeId, u64)>,
@@ -85,7 +91,8 @@ impl Member {
             is_modern: random.chance(60),
             unrest: random.below(3) * random.below(20),
             busy_until: None,
-            user_data: 0,
+            user_data: number.to_le_bytes()[0],
+            reader: Reader::default(),
             state: State::Joining,
             coordinator: None,
             serial: 0,
@@ -103,6 +110,10 @@ impl Member {
     pub(super) fn confirmed(&self) -> Option<(&str, i32)> {
         let State::Stable { generation, is_confirmed: true } = self.state else { return None };
         Some((&self.names.id, generation))
+    }
+
+    pub(super) fn owned(&self) -> (&str, Set) {
+        (&self.names.id, set_of(&self.reader.owned))
     }
 
     /// Returns whether the connection of a call is closed.
@@ -144,6 +155,17 @@ impl Member {
         self.coordinator = self.coordinator.or_else(|| find_coordinator(world, random));
         let to = self.coordinator?;
         self.serial += 1;
+        if self.group == MIXED && matches!(self.state, State::Joining) && self.names.id.is_empty() {
+            let is_offered =
+                world.replica(to.0).is_some_and(|it| it.versions().cluster >= VERSION_KAFKA_4);
+            self.reader = Reader::default();
+            if is_offered && random.chance(65) {
+                (self.reader.is_consumer, self.names.id) = (
+                    true,
+                    format!("c{}-{}", self.serial % 7, self.serial * 16 + self.number as u64),
+                );
+            }
+        }
         let ask = self.next_ask(now, random)?;
         if !self.is_down() {
             let waits_for_others = matches!(ask, Ask::Join(_) | Ask::Sync(_));
@@ -172,6 +194,7 @@ impl Member {
                 self.next_at = within(random, now, 2_500);
                 return None;
             }
+            _ if self.reader.is_consumer => self.next_as_consumer(trouble, now, random),
             (State::Stable { .. }, Some(2 | 3)) => {
                 self.die();
                 self.next_at = within(random, now, 3_000);
@@ -184,10 +207,42 @@ impl Member {
             (State::Joining, _) => self.join(),
             (State::Syncing(joined), _) => self.sync(joined),
             (&State::Stable { generation, .. }, _) if !self.is_closed && random.chance(30) => {
-                Ask::Commit(self.membership(generation), topic_ids())
+                Ask::Commit(self.membership(generation), Committing::default())
             }
             (&State::Stable { generation, .. }, _) => Ask::Heartbeat(self.membership(generation)),
         })
+    }
+
+    fn next_as_consumer(&mut self, trouble: Option<u64>, now: Time, random: &mut Random) -> Ask {
+        let mut epoch = if let State::Stable { generation, .. } = self.state {
+            generation
+        } else {
+            ConsumerHeartbeat::JOINS
+        };
+        match trouble {
+            Some(2 | 3) => {
+                self.die();
+                self.next_at = within(random, now, 2_000);
+                epoch = self
+                    .names
+                    .instance
+                    .as_ref()
+                    .map_or(ConsumerHeartbeat::LEAVES, |_| ConsumerHeartbeat::RESTARTS);
+            }
+            Some(4..8) => {
+                (self.user_data, self.reader.is_known) = (self.user_data.wrapping_add(1), false);
+            }
+            _ if epoch > 0 && !self.is_closed && random.chance(30) => {
+                let epoch = self.reader.old_epoch.filter(|_| random.chance(40)).unwrap_or(epoch);
+                return Ask::Commit(self.membership(epoch), Committing::default());
+            }
+            _ => {}
+        }
+        self.reader.heartbeat(
+            self.membership(epoch),
+            (self.session_timeout, self.user_data),
+            random,
+        )
     }
 
     fn use_tool_or_start(&mut self, now: Time, random: &mut Random) -> Option<Ask> {
@@ -198,7 +253,11 @@ impl Member {
         }
         self.next_at = within(random, now, 1_000);
         let outsider = Membership { member: MemberId::default(), ..self.membership(-1) };
-        Some(if random.chance(50) { Ask::Delete } else { Ask::Commit(outsider, topic_ids()) })
+        Some(if random.chance(50) {
+            Ask::Delete
+        } else {
+            Ask::Commit(outsider, Committing::default())
+        })
     }
 
     fn membership(&self, generation: i32) -> Membership {
@@ -210,13 +269,18 @@ impl Member {
         subscription.put_u16(DEFAULT_STREAM.len().try_into().expect("the name is short"));
         subscription.put_slice(DEFAULT_STREAM.as_bytes());
         subscription.put_u8(self.user_data);
+        let subscription = if self.group == MIXED {
+            self.reader.subscription(self.is_modern)
+        } else {
+            subscription.into()
+        };
         let request = Join {
             group: self.group.to_owned(),
             session_timeout: self.session_timeout,
             rebalance_timeout: REBALANCE_TIMEOUT,
             member: self.names.clone(),
             protocol_type: CONSUMER.to_owned(),
-            protocols: vec![("range".to_owned(), subscription.into())],
+            protocols: vec![("range".to_owned(), subscription)],
             requires_known_id: self.is_modern,
             may_skip_assignment: self.is_modern,
         };
@@ -228,6 +292,10 @@ impl Member {
     /// Each attempt of a group's leader has other assignments, so the checks can tell which one has counted.
     fn sync(&self, joined: &Joined) -> Ask {
         let assign = |(member, _): &(MemberId, Bytes)| {
+            if self.group == MIXED {
+                let own = (member.id == joined.id).then(|| (DEFAULT_STREAM, vec![0]));
+                return (member.id.clone(), encode_assignment(own.as_slice()));
+            }
             let text = format!("{} from m{}-{}", member.id, self.number, self.serial);
             (member.id.clone(), Bytes::from(text))
         };
@@ -251,7 +319,27 @@ impl Member {
                 (self.names.id, self.busy_until) = (joined.id.clone(), None);
                 self.state = State::Syncing(joined);
             }
-            (Reply::Answer(Answer::Synced(_)), State::Syncing(joined)) => {
+            (Reply::Answer(Answer::Assigned(answer)), state) => {
+                if let State::Stable { generation, .. } = *state
+                    && generation != answer.epoch
+                {
+                    self.reader.old_epoch = Some(generation);
+                }
+                *state = State::Stable {
+                    generation: answer.epoch,
+                    is_confirmed: self.reader.take(answer) && self.is_closed,
+                };
+                pause_ms = HEARTBEAT_MS;
+            }
+            // Its predecessor has died without leaving.
+            (Reply::Answer(Answer::Denied(why)), _) if why.code == Code::UnreleasedInstanceId => {
+                pause_ms = HEARTBEAT_MS;
+            }
+            (Reply::Answer(Answer::Synced(synced)), State::Syncing(joined)) => {
+                self.reader.owned = assigned(synced.assignment)
+                    .into_iter()
+                    .map(|(_, numbers)| (0, numbers))
+                    .collect();
                 self.state = State::Stable { generation: joined.generation, is_confirmed: false };
             }
             (Reply::Answer(Answer::Alive), State::Stable { is_confirmed, .. }) => {
@@ -280,7 +368,10 @@ impl Member {
     fn take_refusal(&mut self, code: Code) {
         match code {
             Code::NotCoordinator | Code::CoordinatorNotAvailable => self.coordinator = None,
-            Code::CoordinatorLoadInProgress => {}
+            Code::CoordinatorLoadInProgress | Code::StaleMemberEpoch => {}
+            Code::FencedMemberEpoch | Code::UnknownMemberId if self.reader.is_consumer => {
+                self.state = State::Joining;
+            }
             Code::RebalanceInProgress | Code::IllegalGeneration => self.state = State::Joining,
             // A fenced program ends, and its supervisor starts it again.
             Code::UnknownMemberId | Code::FencedInstanceId => {

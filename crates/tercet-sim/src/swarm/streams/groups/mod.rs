@@ -12,17 +12,20 @@
 mod causes;
 mod history;
 mod members;
+mod owners;
 mod process;
+mod reader;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tercet_kafka::coordinator::{Call, Phase, TICK};
+use tercet_kafka::coordinator::{Call, Phase, Snapshot, TICK};
 use tercet_raft::{Invariant, NodeId, Profile, Random, Time, Violation};
 use tercet_wal::CrashSurvival;
 
 use self::history::History;
 use self::members::{Member, SESSION_TIMEOUTS};
+use self::owners::owners;
 use self::process::{Context, Process, Reply};
 use super::PATIENCE;
 use super::oracle::{Oracle, ensure};
@@ -34,7 +37,9 @@ use crate::world::World;
 /// The percentage of the runs with streams that have groups.
 const RUNS_PERCENT: u64 = 50;
 /// The names of the groups. Cluster version 3 can store no offset of the second.
-pub(super) const GROUPS: [&str; 2] = ["billing", "audit log"];
+pub(super) const GROUPS: [&str; 3] = ["billing", "audit log", MIXED];
+/// The group whose members speak either protocol.
+const MIXED: &str = "mixed";
 /// How long the groups must stay as they are to count as stable. A store may still be in flight.
 const STABLE_FOR: Duration = Duration::from_millis(500);
 
@@ -77,7 +82,7 @@ impl Groups {
         let mut random = Random::new(seed ^ 0x6772_6f75);
         random.chance(RUNS_PERCENT).then_some(())?;
         let mut members = Vec::new();
-        for (group, most) in GROUPS.into_iter().zip([4, 2]) {
+        for (group, most) in GROUPS.into_iter().zip([4, 2, 4]) {
             for _ in 0..=random.below(most) {
                 members.push(Member::new(group, members.len(), &mut random, begins_at));
             }
@@ -156,14 +161,25 @@ impl Groups {
     }
 
     /// Returns the generation of each group, if all living members are in it, and the log has no others.
-    fn stable_generations(&self) -> Option<Vec<i32>> {
+    fn stable_generations(&self, stream_count: usize) -> Option<Vec<i32>> {
         let generation_of = |group: &&str| {
             let living = self.members.iter().filter(|it| it.group == *group && !it.is_down());
-            let claims = living.map(Member::confirmed).collect::<Option<BTreeSet<_>>>()?;
+            let claims = living.clone().map(Member::confirmed).collect::<Option<BTreeSet<_>>>()?;
             let (generation, snapshot) = self.history.latest(group);
             let ids = snapshot.iter().flat_map(|it| &it.members).map(|(id, ..)| id.as_str());
             let is_stable = snapshot.is_none_or(|it| it.phase == Phase::Stable);
-            let is_same = ids.map(|id| (id, generation)).collect::<BTreeSet<_>>() == claims;
+            let mut epoch = generation;
+            if let Some(Snapshot { assignment: Some(assignment), members, .. }) = snapshot {
+                let stored = owners(snapshot);
+                let reads_all = members
+                    .iter()
+                    .any(|(_, profile, _)| profile.options.pattern.as_deref() == Some(reader::ALL));
+                let is_whole =
+                    !reads_all || stored.values().map(BTreeSet::len).sum::<usize>() == stream_count;
+                epoch = (is_whole && stored == living.map(Member::owned).collect())
+                    .then_some(assignment.epoch)?;
+            }
+            let is_same = ids.map(|id| (id, epoch)).collect::<BTreeSet<_>>() == claims;
             (is_stable && is_same).then_some(if claims.is_empty() { 0 } else { generation })
         };
         GROUPS.iter().map(generation_of).collect()
@@ -221,9 +237,10 @@ impl SimulationRun<'_> {
     fn await_stable_groups(&mut self) -> Result<Vec<i32>, Violation> {
         let end = self.world.now().after(PATIENCE);
         loop {
-            let before = self.groups().stable_generations();
+            let stream_count = self.clients().oracle.latest().streams.len();
+            let before = self.groups().stable_generations(stream_count);
             self.pass_with_groups()?;
-            let after = self.groups().stable_generations();
+            let after = self.groups().stable_generations(stream_count);
             if let Some(generations) = after.filter(|it| before.as_ref() == Some(it)) {
                 return Ok(generations);
             }

@@ -91,6 +91,9 @@ async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply
             };
             return Reply::Answer(host.join(&Anonymous, joiner, new_id).await);
         }
+        Ask::ConsumerHeartbeat(from) => {
+            return Reply::Answer(host.consumer_heartbeat(&Anonymous, from).await);
+        }
         ask => return Reply::Answer(host.ask(&Anonymous, &call.group, ask).await),
     };
     let change = OffsetChange::new(call.group.parse().expect("it is a name"), purpose, offsets);

@@ -1,10 +1,11 @@
 //! The meaning of the requests for groups. A group is a generation and the bytes of its members. Its offsets
 //! are with their streams.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_replica::{ConsumerName, GroupChange, StreamRefusal};
+use tercet_replica::{ConsumerName, GroupChange, GroupKind, SettingChanges, StreamRefusal};
 
 use super::State;
 
@@ -16,6 +17,8 @@ const EMPTY_KEPT: Duration = Duration::from_mins(10);
 pub(in crate::swarm::streams) struct Group {
     pub(in crate::swarm::streams) generation: i32,
     pub(in crate::swarm::streams) protocol_type: String,
+    pub(in crate::swarm::streams) kind: GroupKind,
+    pub(in crate::swarm::streams) settings: BTreeMap<String, String>,
     /// The number of its internal stream among the lists, and the one record there.
     pub(in crate::swarm::streams) members: Option<(usize, Bytes)>,
     /// The log time of its last change.
@@ -50,12 +53,23 @@ impl State {
     ) -> Result<(), StreamRefusal> {
         match change {
             _ if !self.is_extended => return Err(StreamRefusal::UpgradeNeeded),
-            GroupChange::Store { group: name, generation, protocol_type, members } => {
+            GroupChange::Store { kind: GroupKind::Consumer, .. } if !self.is_upgraded => {
+                return Err(StreamRefusal::UpgradeNeeded);
+            }
+            GroupChange::Store { group: name, generation, kind, protocol_type, members } => {
                 let had = self.groups.get(name).and_then(|old| Some(old.members.as_ref()?.0));
                 let members = members.clone().map(|bytes| (had.unwrap_or(self.list_count), bytes));
                 self.list_count += usize::from(had.is_none() && members.is_some());
                 let (generation, protocol_type) = (*generation, protocol_type.clone());
-                let group = Group { generation, protocol_type, members, used_ms: log_ms };
+                let settings = self.groups.remove(name).unwrap_or_default().settings;
+                let group = Group {
+                    generation,
+                    kind: *kind,
+                    settings,
+                    protocol_type,
+                    members,
+                    used_ms: log_ms,
+                };
                 self.groups.insert(name.clone(), group);
             }
             GroupChange::Delete(name, _) if !self.admits_commit(name, None) => {
@@ -64,6 +78,25 @@ impl State {
             GroupChange::Delete(name, prefixes) => {
                 self.require_idle(name, Duration::ZERO, true, prefixes)?;
             }
+        }
+        Ok(())
+    }
+
+    pub(super) fn configure_group(
+        &mut self,
+        name: &ConsumerName,
+        changes: &SettingChanges,
+        log_ms: u64,
+    ) -> Result<(), StreamRefusal> {
+        let old = self.groups.get(name).cloned().unwrap_or_default();
+        let mut settings = old.settings.clone();
+        for (name, value) in changes {
+            settings.remove(name);
+            settings.extend(value.clone().map(|value| (name.clone(), value)));
+        }
+        if settings != old.settings {
+            self.is_upgraded.then_some(()).ok_or(StreamRefusal::UpgradeNeeded)?;
+            self.groups.insert(name.clone(), Group { settings, used_ms: log_ms, ..old });
         }
         Ok(())
     }
@@ -119,7 +152,11 @@ impl State {
         let is_idle = |(name, group): &(&ConsumerName, &Group)| {
             let has_offsets = self.streams.values().any(|it| it.of_groups.contains(*name));
             let has_pending = self.streams.values().any(|it| it.parts.has_pending(name));
-            let kept = if has_offsets { retention } else { Some(EMPTY_KEPT) };
+            let kept = if has_offsets {
+                retention
+            } else {
+                group.settings.is_empty().then_some(EMPTY_KEPT)
+            };
             let idle = Duration::from_millis(log_ms.saturating_sub(group.used_ms));
             group.members.is_none() && !has_pending && kept.is_some_and(|kept| idle > kept)
         };

@@ -20,6 +20,8 @@ pub(crate) struct Transactor {
     pub(crate) holder: ProducerEpoch,
     pub(crate) phase: TransactionPhase,
     previous: Option<ProducerEpoch>,
+    /// The epoch that has ended last, by a request of version 2 or by its timeout.
+    ended: Option<ProducerEpoch>,
     timeout: Duration,
     begun_ms: u64,
 }
@@ -129,18 +131,24 @@ impl State {
                 return self.init(id, (*timeout, *new_producer), *holds).map_err(unnamed);
             }
             TransactionStep::Add(by, _, names) => {
-                let own = self.held_by(id, *by).map_err(unnamed)?;
-                if std::mem::replace(&mut own.phase, TransactionPhase::Open)
-                    != TransactionPhase::Open
-                {
-                    own.begun_ms = log_ms;
+                self.held_by(id, *by).map_err(unnamed)?;
+                if let Some(name) = names.iter().find(|name| !self.streams.contains_key(*name)) {
+                    return Err(missing(name));
                 }
-                for name in names.iter().filter(|name| !name.is_default()) {
-                    let stream = self.streams.get_mut(name).ok_or_else(|| missing(name))?;
-                    stream.parts.open.entry(Arc::clone(id)).or_default();
-                }
+                self.open(id, names, log_ms);
+            }
+            TransactionStep::End(_, _, true) | TransactionStep::EndEpoch { commits: true, .. }
+                if !self.transactors.contains_key(id) =>
+            {
+                return Err(unnamed(TransactionRefusal::UnknownOutcome));
+            }
+            TransactionStep::EndEpoch { by, commits, .. } => {
+                return self.end_epoch(id, *by, commits.then_some(log_ms)).map_err(unnamed);
             }
             TransactionStep::Offsets(by, _, new) => {
+                if new.opens && self.held_by(id, *by).is_ok() {
+                    self.open(id, [], log_ms);
+                }
                 if self.held_by(id, *by).map_err(unnamed)?.phase != TransactionPhase::Open {
                     return Err(unnamed(TransactionRefusal::NotOpen));
                 } else if !self.admits_commit(&new.group, new.generation) {
@@ -160,6 +168,13 @@ impl State {
             TransactionStep::End(by, _, commits) => {
                 let new =
                     if *commits { TransactionPhase::Committed } else { TransactionPhase::Aborted };
+                if self
+                    .transactors
+                    .get(id)
+                    .is_some_and(|it| (it.ended, it.phase) == (Some(*by), new))
+                {
+                    return Ok(Vec::new());
+                }
                 let old =
                     std::mem::replace(&mut self.held_by(id, *by).map_err(unnamed)?.phase, new);
                 if old != TransactionPhase::Open && old != new {
@@ -181,6 +196,55 @@ impl State {
         Ok(Vec::new())
     }
 
+    /// Opens a transaction unless one is open, and adds streams that exist.
+    pub(super) fn open<'a>(
+        &mut self,
+        id: &Arc<str>,
+        names: impl IntoIterator<Item = &'a Name>,
+        log_ms: u64,
+    ) {
+        let own = self.transactors.get_mut(id).expect("it is held");
+        if own.phase != TransactionPhase::Open {
+            (own.phase, own.begun_ms, own.previous, own.ended) =
+                (TransactionPhase::Open, log_ms, None, None);
+        }
+        for name in names.into_iter().filter(|name| !name.is_default()) {
+            self.streams
+                .get_mut(name)
+                .expect("it exists")
+                .parts
+                .open
+                .entry(Arc::clone(id))
+                .or_default();
+        }
+    }
+
+    fn end_epoch(
+        &mut self,
+        id: &str,
+        by: ProducerEpoch,
+        commit_ms: Option<u64>,
+    ) -> Result<Vec<Outcome>, TransactionRefusal> {
+        use TransactionPhase::{Aborted, Committed, Open, TimedOut};
+        let own = self.transactors.get_mut(id).ok_or(TransactionRefusal::UnknownId)?;
+        let (new, next) = (
+            commit_ms.map_or(Aborted, |_| Committed),
+            ProducerEpoch::new(by.producer(), by.epoch() + 1),
+        );
+        match (own.holder == by, own.ended == Some(by), own.phase, new) {
+            (true, _, Open, _)
+            | (true, _, _, Aborted)
+            | (_, true, Committed, Committed)
+            | (_, true, Aborted | TimedOut, Aborted) => {}
+            (true, ..) | (_, true, Committed | Aborted, _) => {
+                return Err(TransactionRefusal::Ended);
+            }
+            _ => return Err(TransactionRefusal::Fenced(own.phase)),
+        }
+        (own.holder, own.phase, own.previous, own.ended) = (next, new, None, Some(by));
+        Ok([self.close(id, commit_ms), vec![Outcome::Holds(next)]].concat())
+    }
+
     fn init(
         &mut self,
         id: &Arc<str>,
@@ -192,14 +256,26 @@ impl State {
             Some(old) if holds.is_some() && holds == old.previous => {
                 return Ok(vec![Outcome::Holds(old.holder)]);
             }
+            Some(old)
+                if holds.is_some()
+                    && holds == old.ended
+                    && old.phase == TransactionPhase::TimedOut =>
+            {
+                old.holder
+            }
+            Some(old) if holds.is_some() && holds == old.ended => {
+                return Ok(vec![Outcome::Holds(old.holder)]);
+            }
             Some(old) if holds.is_some_and(|own| own != old.holder) => {
                 return Err(TransactionRefusal::Fenced(old.phase));
             }
             Some(old) => ProducerEpoch::new(old.holder.producer(), old.holder.epoch() + 1),
         };
         let (phase, previous) = (TransactionPhase::Empty, holds);
-        self.transactors
-            .insert(Arc::clone(id), Transactor { holder, phase, previous, timeout, begun_ms: 0 });
+        self.transactors.insert(
+            Arc::clone(id),
+            Transactor { holder, phase, previous, ended: None, timeout, begun_ms: 0 },
+        );
         Ok([self.close(id, None), vec![Outcome::Holds(holder)]].concat())
     }
 
@@ -237,6 +313,7 @@ impl State {
 
     fn fence(&mut self, id: &str, phase: TransactionPhase) -> Vec<Outcome> {
         let own = self.transactors.get_mut(id).expect("it is open");
+        own.ended = (self.is_upgraded && phase == TransactionPhase::TimedOut).then_some(own.holder);
         own.holder = ProducerEpoch::new(own.holder.producer(), own.holder.epoch() + 1);
         (own.phase, own.previous) = (phase, None);
         self.close(id, None)

@@ -17,7 +17,8 @@ use tercet_raft::{NodeId, Random, Time};
 use tercet_replica::{
     Action, ClientName, Command, Connection, Name, NewRecord, Operation, PendingOffset,
     PendingOffsets, ProducerEpoch, RecordBatch, Request, RequestName, Sequence, StreamError,
-    StreamRefusal, SubmitError, TransactionRefusal, TransactionRequest, TransactionStep,
+    StreamRefusal, SubmitError, TransactionPhase, TransactionRefusal, TransactionRequest,
+    TransactionStep,
 };
 
 use self::intents::Intent;
@@ -54,6 +55,8 @@ struct Instance {
     serial: u64,
     id: Arc<str>,
     holds: Option<ProducerEpoch>,
+    /// Whether it speaks version 2. Half of them switch at their first transaction after an upgrade.
+    raises_epochs: bool,
     steps: VecDeque<Step>,
     /// The number of its transaction, and the steps with content that are done.
     progress: (u64, u64),
@@ -117,6 +120,7 @@ impl Transactions {
             serial,
             id,
             holds,
+            raises_epochs: false,
             steps,
             progress,
             connection,
@@ -206,6 +210,11 @@ impl Transactions {
     fn attempt(&mut self, instance: &mut Instance, world: &mut World, oracle: &mut Oracle) {
         if instance.steps.is_empty() {
             (instance.steps, instance.progress) = (self.plan(oracle), (self.new_serial(), 0));
+            instance.raises_epochs =
+                oracle.latest().is_upgraded && !instance.serial.is_multiple_of(2);
+            if instance.raises_epochs && self.chance(90) {
+                instance.steps.retain(|step| !matches!(step, Step::Add(_)));
+            }
         }
         let (to, over) = *instance.connection.get_or_insert_with(|| self.connect(world));
         let (id, step, by) =
@@ -218,13 +227,17 @@ impl Transactions {
                 self.request_for(id, TransactionStep::Init { timeout, new_producer, holds })
             }
             Step::Add(streams) => self.request_for(id, TransactionStep::Add(by(), over, streams)),
+            Step::End(commits) if instance.raises_epochs => self
+                .request_for(id, TransactionStep::EndEpoch { by: by(), commits, new_producer: 0 }),
             Step::Offsets(offsets) => {
+                let offsets = PendingOffsets { opens: instance.raises_epochs, ..offsets };
                 self.request_for(id, TransactionStep::Offsets(by(), over, offsets))
             }
             Step::End(commits) => self.request_for(id, TransactionStep::End(by(), over, commits)),
             Step::Batch(stream, records, producer) => {
                 let mut batch = Box::new(RecordBatch::of(&records, records.len() > 2));
                 batch.transaction = Some((Arc::clone(id), by()));
+                batch.opens_transaction = instance.raises_epochs;
                 let name = RequestName::Producer(Sequence { producer, epoch: 0, first: 0 });
                 let append = Operation::new(stream, Action::Produce { batch, sent_bytes: 0 });
                 Request { name, ..Request::of([append]) }
@@ -276,7 +289,12 @@ impl Transactions {
                     if self.chance(70) { "app" } else { GROUPS[0] }.parse().expect("it is a name");
                 let stored = oracle.latest().groups.get(&group).filter(|it| it.members.is_some());
                 let generation = stored.map(|it| it.generation);
-                steps.push_back(Step::Offsets(PendingOffsets { group, generation, offsets }));
+                steps.push_back(Step::Offsets(PendingOffsets {
+                    group,
+                    generation,
+                    offsets,
+                    opens: false,
+                }));
                 continue;
             }
             // Now and then a producer forgets to add its partition.
@@ -331,6 +349,7 @@ impl Instance {
                     Step::Init => {
                         self.holds = Some(done.instance());
                     }
+                    Step::End(_) if self.raises_epochs => self.holds = Some(done.instance()),
                     Step::Batch(..) | Step::Offsets(_) => self.progress.1 += 1,
                     Step::Add(_) | Step::End(_) => {}
                 }
@@ -340,6 +359,12 @@ impl Instance {
             Answer::Refused { .. } | Answer::Unknown | Answer::Read(_) => None,
         };
         match why {
+            Some(StreamRefusal::Transaction(TransactionRefusal::Fenced(
+                TransactionPhase::TimedOut,
+            ))) if !matches!(self.steps[0], Step::Init | Step::End(false)) => {
+                self.steps =
+                    [if self.raises_epochs { Step::End(false) } else { Step::Init }].into();
+            }
             Some(StreamRefusal::Transaction(TransactionRefusal::Fenced(_))) => return false,
             None | Some(StreamRefusal::Transaction(TransactionRefusal::OldConnection)) => {
                 self.connection = None;
@@ -363,6 +388,7 @@ fn rare_state(request: &Request, answer: &Answer) -> Option<&'static str> {
     Some(match (step, why) {
         (Some(TransactionStep::End(_, _, true)), None) => "a transaction committed",
         (Some(TransactionStep::End(_, _, false)), None) => "a transaction aborted",
+        (Some(TransactionStep::EndEpoch { .. }), None) => "an epoch ended with its transaction",
         (Some(TransactionStep::Offsets(..)), None) => "offsets in a transaction",
         (Some(TransactionStep::Cancel(..)), None) => "a transaction aborted by an operator",
         (_, Some(StreamRefusal::Transaction(why))) => match (step, why) {

@@ -1,33 +1,26 @@
 //! The ids of topics: eight bytes of the generation's cluster id, and then the id of the stream of
 //! partition 0. So clients notice a topic that was created again, restored or recovered.
 
-use tercet_kafka::TopicId;
-
-use crate::service::NodeHandle;
+use crate::TopicId;
 
 /// The ids of the topics of one generation.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TopicIds(u128);
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TopicIds(u128);
 
 impl TopicIds {
-    /// Returns the ids of the node's present generation.
-    pub(super) fn of(node: &NodeHandle) -> Self {
-        Self::of_cluster(node.condition.borrow().cluster_id.unwrap_or_default())
-    }
-
     /// Kafka reserves the ids 0 and 1, so one bit is always set. The first bit is always clear, because
     /// Kafka's tools would take an id whose Base64 begins with `-` for an option.
-    const fn of_cluster(cluster_id: u128) -> Self {
+    pub const fn of_cluster(cluster_id: u128) -> Self {
         Self((cluster_id >> 65 | 1) << 64)
     }
 
     /// Returns the id of the topic whose partition 0 is the stream with this id.
-    pub(super) fn topic_id(self, stream_id: u64) -> TopicId {
+    pub fn topic_id(self, stream_id: u64) -> TopicId {
         TopicId(self.0 | u128::from(stream_id))
     }
 
     /// Returns the id of the stream of partition 0, or `None` if the topic is not of this generation.
-    pub(super) fn stream_id(self, id: TopicId) -> Option<u64> {
+    pub fn stream_id(self, id: TopicId) -> Option<u64> {
         (id.0 ^ self.0).try_into().ok()
     }
 }

@@ -1,0 +1,187 @@
+//! The functions that divide partitions among the members of a group. They know members only by their numbers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most steps of balancing. Only a huge group with very unequal subscriptions needs more, and stays uneven.
+const STEPS_MAX: usize = 1 << 21;
+
+/// A way to divide partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Assignor {
+    /// Gives all members about as many partitions, and moves as few as it can.
+    Uniform = 0,
+    /// Cuts each topic into consecutive ranges, so that a member gets the same numbers of topics of equal size.
+    Range = 1,
+}
+
+/// A topic to divide.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Division {
+    /// At least one, in the order in which they get their ranges.
+    pub(super) subscribers: Vec<u16>,
+    /// The member of each partition: before, and then after.
+    pub(super) targets: Vec<Option<u16>>,
+}
+
+impl Assignor {
+    pub(crate) const ALL: [Self; 2] = [Self::Uniform, Self::Range];
+
+    /// Returns its name in `group.remote.assignor`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Uniform => "uniform",
+            Self::Range => "range",
+        }
+    }
+
+    pub(super) fn assign(self, topics: &mut [Division]) {
+        match self {
+            Self::Uniform => {
+                let loads = place(topics);
+                balance(topics, loads);
+            }
+            Self::Range => topics.iter_mut().for_each(cut),
+        }
+    }
+}
+
+fn cut(Division { subscribers, targets }: &mut Division) {
+    let (each, extra) = (targets.len() / subscribers.len(), targets.len() % subscribers.len());
+    let range = |(at, member): (usize, &u16)| {
+        std::iter::repeat_n(Some(*member), each + usize::from(at < extra))
+    };
+    *targets = subscribers.iter().enumerate().flat_map(range).collect();
+}
+
+/// Keeps what can stay, and gives each other partition to its least loaded subscriber. Returns each member's load.
+fn place(topics: &mut [Division]) -> BTreeMap<u16, usize> {
+    let mut loads = BTreeMap::new();
+    for Division { subscribers, targets } in topics.iter_mut() {
+        subscribers.sort_unstable();
+        subscribers.iter().for_each(|member| _ = loads.entry(*member).or_insert(0));
+        for target in targets {
+            target.take_if(|member| subscribers.binary_search(member).is_err());
+            target.iter().for_each(|member| *loads.entry(*member).or_default() += 1);
+        }
+    }
+    let mut incomplete =
+        Vec::from_iter(topics.iter_mut().filter(|topic| topic.targets.contains(&None)));
+    // The topics with the least choice come first, so that the others can even out the loads.
+    incomplete.sort_by_key(|topic| topic.subscribers.len());
+    for Division { subscribers, targets } in incomplete {
+        let mut by_load =
+            BTreeSet::from_iter(subscribers.iter().map(|member| (loads[member], *member)));
+        for target in targets.iter_mut().filter(|target| target.is_none()) {
+            let (load, member) = by_load.pop_first().expect("a topic has subscribers");
+            by_load.insert((load + 1, member));
+            loads.insert(member, load + 1);
+            *target = Some(member);
+        }
+    }
+    loads
+}
+
+/// Moves a partition while another subscriber has at least two fewer. The most loaded member gives first, or a
+/// member could give one partition and then get another.
+fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
+    // The partitions of each member in each topic.
+    let mut shares = BTreeMap::<(u16, usize), Vec<usize>>::new();
+    for (topic, division) in topics.iter().enumerate() {
+        for (partition, member) in division.targets.iter().flatten().enumerate() {
+            shares.entry((*member, topic)).or_default().push(partition);
+        }
+    }
+    let (mut by_load, mut steps) =
+        (BTreeSet::from_iter(loads.into_iter().map(|(member, load)| (load, member))), 0);
+    loop {
+        let candidates = by_load.iter().rev().flat_map(|&from| {
+            by_load.range(..(from.0.saturating_sub(1), 0)).map(move |&to| (from, to))
+        });
+        let found = candidates
+            .flat_map(|(from, to)| {
+                shares
+                    .range((from.1, 0)..=(from.1, usize::MAX))
+                    .map(move |(&(_, topic), _)| (from, to, topic))
+            })
+            .take(STEPS_MAX - steps)
+            .inspect(|_| steps += 1)
+            .find(|(_, to, topic)| topics[*topic].subscribers.binary_search(&to.1).is_ok());
+        let Some(((from_load, from), (to_load, to), topic)) = found else { return };
+        let mut rest = shares.remove(&(from, topic)).expect("it was found");
+        let partition = rest.pop().expect("no share is empty");
+        shares.extend((!rest.is_empty()).then_some(((from, topic), rest)));
+        shares.entry((to, topic)).or_default().push(partition);
+        topics[topic].targets[partition] = Some(to);
+        by_load.remove(&(from_load, from));
+        by_load.remove(&(to_load, to));
+        by_load.extend([(from_load - 1, from), (to_load + 1, to)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_raft::Random;
+
+    use super::*;
+
+    fn topic(subscribers: impl IntoIterator<Item = u16>, partitions: u64) -> Division {
+        Division {
+            subscribers: subscribers.into_iter().collect(),
+            targets: (0..partitions).map(|_| None).collect(),
+        }
+    }
+
+    fn targets(topics: &[Division]) -> Vec<u16> {
+        topics.iter().flat_map(|topic| &topic.targets).map(|target| target.unwrap()).collect()
+    }
+
+    #[test]
+    fn ranges_are_the_same_in_topics_of_equal_size() {
+        let mut topics = [topic([7, 2], 3), topic([7, 2], 3), topic([7, 2], 1)];
+        Assignor::Range.assign(&mut topics);
+        assert_eq!(targets(&topics), [7, 7, 2, 7, 7, 2, 7]);
+    }
+
+    #[test]
+    fn only_the_share_of_a_new_member_moves() {
+        let mut topics = [topic([0], 100), topic([0], 7), topic([0], 1000)];
+        Assignor::Uniform.assign(&mut topics);
+        for member in 1..60 {
+            let before = targets(&topics);
+            topics.iter_mut().for_each(|topic| topic.subscribers.push(member));
+            Assignor::Uniform.assign(&mut topics);
+            let moved = targets(&topics).into_iter().zip(before).filter(|(new, old)| new != old);
+            assert_eq!(
+                Vec::from_iter(moved.map(|(new, _)| new)),
+                vec![member; 1107 / usize::from(member + 1)]
+            );
+        }
+    }
+
+    #[test]
+    fn no_subscriber_has_two_fewer_than_the_member_of_a_partition() {
+        for seed in 0..300 {
+            let mut random = Random::new(seed);
+            let mut topics = Vec::from_iter((0..5).map(|_| topic([], 1 + random.below(12))));
+            for _ in 0..3 {
+                for (sure, topic) in (0..).zip(&mut topics) {
+                    topic.subscribers =
+                        (0..7).filter(|member| *member == sure || random.chance(40)).collect();
+                }
+                Assignor::Uniform.assign(&mut topics);
+                let all = targets(&topics);
+                let load = |member| all.iter().filter(|other| *other == member).count();
+                for Division { subscribers, targets } in &topics {
+                    let least = subscribers.iter().map(load).min().unwrap();
+                    assert!(
+                        targets
+                            .iter()
+                            .flatten()
+                            .all(|to| subscribers.contains(to) && load(to) < least + 2),
+                        "seed {seed}"
+                    );
+                }
+            }
+        }
+    }
+}

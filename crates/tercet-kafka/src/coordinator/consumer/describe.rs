@@ -1,0 +1,78 @@
+//! A group of the consumer protocol, for people and tools.
+
+use bytes::Bytes;
+use tercet_streams::GroupKind;
+
+use super::Assignor;
+use crate::code::Code;
+use crate::coordinator::group::{Group, State, not_authorized};
+use crate::coordinator::{Answer, InLog, Rights};
+use crate::embedded::encode_subscription;
+use crate::groups::{ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, Partitions};
+
+impl<W> Group<W> {
+    pub(in crate::coordinator) fn describe_consumers(
+        &self,
+        rights: &Rights,
+        in_log: InLog,
+    ) -> Answer {
+        if !self.is_open_to(rights, in_log) {
+            return not_authorized();
+        }
+        // Admin clients ask this first, and fall back to `DescribeGroups` at this code.
+        if self.is_dead(in_log) || self.kind != GroupKind::Consumer {
+            return Answer::Refused(Code::GroupIdNotFound);
+        }
+        let mut owned = self.assignment.by_member(|slot| Some(slot.owner?.member));
+        let mut targets = self.assignment.by_member(|slot| slot.target);
+        let named = |partitions: Option<Partitions>| {
+            partitions
+                .into_iter()
+                .flatten()
+                .map(|(id, numbers)| (id, self.assignment.topics[&id].0.clone(), numbers))
+                .collect()
+        };
+        let members = self.members.iter().map(|(id, member)| {
+            let (profile, epochs) = (&member.profile, member.epochs());
+            ConsumerDescription {
+                member: member.named(id),
+                rack: profile.options.rack.clone(),
+                epoch: if epochs.has_left { ConsumerHeartbeat::RESTARTS } else { epochs.current },
+                client_id: profile.client_id.clone(),
+                host: profile.host.clone(),
+                topics: profile.topics.keys().cloned().collect(),
+                pattern: profile.options.pattern.clone(),
+                owned: named(owned.remove(&epochs.number)),
+                target: named(targets.remove(&epochs.number)),
+                is_classic: profile.is_classic(),
+            }
+        });
+        let (epoch, assignor) = match self.state == State::Consumer {
+            true => (self.assignment.epoch, self.protocol.as_str()),
+            false => (self.generation, Assignor::Uniform.name()),
+        };
+        Answer::ConsumersDescribed(ConsumerGroupDescription {
+            state: self.state_name(),
+            epoch,
+            assignment_epoch: epoch.saturating_sub(self.target.is_outdated.into()),
+            assignor: assignor.to_owned(),
+            members: members.collect(),
+            operations: None,
+        })
+    }
+
+    /// Returns the subscription and the assignment of each member, for tools that know only classic groups.
+    pub(in crate::coordinator) fn as_classic(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let mut owned = self.assignment.by_member(|slot| Some(slot.owner?.member));
+        self.members.values().map(move |member| {
+            let partitions = owned.remove(&member.epochs().number).unwrap_or_default();
+            (
+                encode_subscription(
+                    &Vec::from_iter(member.profile.topics.keys().map(String::as_str)),
+                    &[],
+                ),
+                self.assignment.to_classic(partitions),
+            )
+        })
+    }
+}

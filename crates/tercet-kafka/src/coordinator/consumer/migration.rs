@@ -1,0 +1,171 @@
+//! A rolling change between the two protocols. The first new member converts a classic group, and the last one to
+//! leave converts it back. In between the coordinator assigns, and translates for the classic members:
+//!
+//! | request | means |
+//! | --- | --- |
+//! | `JoinGroup` | "I have the partitions in my subscription". The generation in the answer is the member's epoch |
+//! | `SyncGroup` | asks for its partitions. No member leads |
+//! | `Heartbeat` | is told to join again when the member has something to give up or to get |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_streams::GroupKind;
+
+use super::assignment::claim_of;
+use super::{Assignment, Assignor, Epochs, Owner, Slot, Topics};
+use crate::code::Code;
+use crate::coordinator::Answer;
+use crate::coordinator::durable::Shared;
+use crate::coordinator::group::{Group, State};
+use crate::embedded::{assigned, encode_assignment, has_user_data, owned};
+use crate::groups::{CONSUMER, Joined, Membership, Partitions, SyncRequest, Synced};
+
+/// The assignors whose members need no user data in their assignments.
+const CONVERTIBLE: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
+impl Assignment {
+    /// Returns some of its partitions as a classic member gets them.
+    pub fn to_classic(&self, partitions: Partitions) -> Bytes {
+        encode_assignment(&Vec::from_iter(
+            partitions.into_iter().map(|(id, numbers)| (self.topics[&id].0.as_str(), numbers)),
+        ))
+    }
+
+    /// Gives an owner those of these partitions that exist and are free.
+    fn adopt(&mut self, topics: &Topics, (name, numbers): (String, Vec<i32>), owner: Owner) {
+        let Some(id) = topics.ids.get(name.as_str()) else { return };
+        let (name, count) = &topics.by_id[id];
+        let (_, slots) =
+            self.topics.entry(*id).or_insert_with(|| (name.clone(), vec![Slot::default(); *count]));
+        for number in numbers.into_iter().filter_map(|number| usize::try_from(number).ok()) {
+            if let Some(slot) = slots.get_mut(number).filter(|slot| slot.owner.is_none()) {
+                *slot = Slot {
+                    target: (!owner.is_revoking).then_some(owner.member),
+                    owner: Some(owner),
+                };
+            }
+        }
+    }
+}
+
+impl<W> Group<W> {
+    pub(super) fn convert_to_consumer(&mut self, shared: &mut Shared<W>) -> Result<(), Answer> {
+        if self.state == State::Consumer {
+            return Ok(());
+        }
+        let needs_user_data = !CONVERTIBLE.contains(&self.protocol.as_str())
+            && self.members.values().any(|member| has_user_data(member.assignment.clone()));
+        if self.state != State::Empty && (self.protocol_type != CONSUMER || needs_user_data) {
+            return Err(Answer::Denied(Code::GroupIdNotFound.because("its classic members need their own assignor: set group.protocol=classic, or stop them first")));
+        }
+        // During a classic rebalance nobody knows who has which partition. The client tries again.
+        let topics =
+            shared.topics.as_ref().filter(|_| matches!(self.state, State::Empty | State::Stable));
+        let topics = topics.ok_or(Answer::Refused(Code::CoordinatorLoadInProgress))?;
+        let since = self.generation;
+        // A cooperative member may still be giving up what it had before, and nobody has been assigned.
+        for is_revoking in [false, true] {
+            for (number, member) in (0..).zip(self.members.values_mut()) {
+                let mut partitions = match is_revoking {
+                    false => assigned(std::mem::take(&mut member.assignment)),
+                    true => owned(
+                        member.profile.subscription(&self.protocol).cloned().unwrap_or_default(),
+                    ),
+                };
+                partitions.retain(|(topic, _)| member.profile.topics.contains_key(topic));
+                for topic in partitions {
+                    self.assignment.adopt(
+                        topics,
+                        topic,
+                        Owner { member: number, since, is_revoking },
+                    );
+                }
+                member.epochs =
+                    Some(Epochs { number, current: since, previous: since, ..Epochs::default() });
+            }
+        }
+        self.assignments = Some(shared.memory.take_anyway(&self.owner, self.assignment.bytes()));
+        (self.state, self.kind, self.leader) =
+            (State::Consumer, GroupKind::Consumer, String::new());
+        (self.protocol_type, self.protocol) =
+            (CONSUMER.to_owned(), Assignor::Uniform.name().to_owned());
+        Ok(())
+    }
+
+    /// Ends the consumer protocol if no member speaks it. The classic members keep their epochs until the next
+    /// generation, so that they can commit before they join it.
+    pub(in crate::coordinator) fn convert_to_classic(&mut self, now: Duration) {
+        if self.state != State::Consumer || self.totals.classic < self.members.len() {
+            return;
+        }
+        (self.assignment, self.target, self.assignments) = Default::default();
+        self.members.values_mut().for_each(|member| member.sync_deadline = None);
+        if !self.members.is_empty() {
+            self.kind = GroupKind::Classic;
+        }
+        self.state = State::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
+        self.revision += 1;
+    }
+
+    /// Answers a classic member that has been admitted.
+    pub(in crate::coordinator) fn translate_join(
+        &mut self,
+        id: &str,
+        shared: &mut Shared<W>,
+    ) -> Answer {
+        self.update_target(shared);
+        let (protocol, subscription) = self.members[id].profile.protocols[0].clone();
+        let by_name = BTreeMap::from_iter(owned(subscription));
+        let by_id = self
+            .assignment
+            .topics
+            .iter()
+            .filter_map(|(id, (name, _))| Some((*id, by_name.get(name.as_str())?.clone())));
+        self.reconcile(shared.now, id, 0, Some(&claim_of(&by_id.collect())));
+        let member = self.members.get_mut(id).expect("it was admitted");
+        member.sync_deadline = Some(shared.now + member.profile.rebalance_timeout);
+        Answer::Joined(Box::new(Joined {
+            generation: member.epochs().current,
+            protocol_type: CONSUMER.to_owned(),
+            protocol,
+            id: id.to_owned(),
+            ..Joined::default()
+        }))
+    }
+
+    pub(in crate::coordinator) fn translate_sync(
+        &mut self,
+        now: Duration,
+        request: &SyncRequest,
+    ) -> Result<Synced, Code> {
+        let member = self.hear(now, &request.of)?;
+        let protocol = request.protocol.as_ref().unwrap_or(&member.profile.protocols[0].0).clone();
+        member.profile.subscription(&protocol).ok_or(Code::InconsistentGroupProtocol)?;
+        member.sync_deadline = None;
+        let number = member.epochs().number;
+        let assignment = self.assignment.to_classic(self.assignment.owned(number, false));
+        Ok(Synced { protocol_type: CONSUMER.to_owned(), protocol, assignment })
+    }
+
+    pub(in crate::coordinator) fn translate_heartbeat(
+        &mut self,
+        of: &Membership,
+        shared: &mut Shared<W>,
+    ) -> Result<(), Code> {
+        let Epochs { number, current, is_waiting, .. } = self.hear(shared.now, of)?.epochs();
+        self.update_target(shared);
+        let can_acquire = is_waiting
+            && self
+                .assignment
+                .slots()
+                .any(|slot| *slot == Slot { target: Some(number), owner: None });
+        if current == self.assignment.epoch && !can_acquire {
+            return Ok(());
+        }
+        let member = self.hear(shared.now, of)?;
+        member.sync_deadline.get_or_insert(shared.now + member.profile.rebalance_timeout);
+        Err(Code::RebalanceInProgress)
+    }
+}

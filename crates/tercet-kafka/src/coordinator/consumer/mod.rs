@@ -1,0 +1,200 @@
+//! The consumer protocol (KIP-848). The coordinator computes a target, and each member moves towards it in its own
+//! heartbeats. So only the partitions that move are paused:
+//!
+//! ```text
+//!  group epoch 1    a has 0 and 1
+//!  b joins          epoch 2, target: 0 to a, 1 to b     b gets epoch 2, and nothing yet
+//!  a: heartbeat                                         a keeps epoch 1, and hears "only 0"
+//!  a: "I have 0"    1 is free                           a gets epoch 2
+//!  b: heartbeat                                         b gets 1
+//! ```
+//! The invariants, each with its seeded bug:
+//! 1. No partition has two owners, counting one that is giving it up.
+//! 2. No epoch falls, also not through an empty group.
+//! 3. No member hears an epoch that is not committed.
+//! 4. Once a partition has moved, the log accepts no commit with the old epoch of its former owner.
+//! 5. A change of the leader alone moves nothing.
+//! 6. A calm group reaches its target.
+
+mod admission;
+mod assignment;
+mod assignors;
+mod describe;
+mod migration;
+mod target;
+mod topics;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tercet_streams::Name;
+
+pub use self::assignment::{Assignment, Epochs, Owner, Slot};
+use self::assignment::{Claim, claim_of};
+pub use self::assignors::Assignor;
+pub(super) use self::target::Target;
+pub(super) use self::topics::Topics;
+use super::durable::Shared;
+use super::group::{Group, Member, State};
+use super::{Answer, Heartbeater, InLog, Phase, Rights, TICK};
+use crate::code::Code;
+use crate::groups::{Assigned, ConsumerHeartbeat, Membership};
+
+/// The interval of the heartbeats while partitions move.
+const RECONCILING_INTERVAL: Duration = Duration::from_millis(500);
+
+impl<W> Member<W> {
+    fn epochs(&self) -> Epochs {
+        self.epochs.expect("each member of a consumer group has epochs")
+    }
+}
+
+impl<W> Group<W> {
+    pub(super) fn consumer_phase(&self) -> Phase {
+        let lags = |epochs: Epochs| {
+            epochs.current != self.assignment.epoch || epochs.is_waiting || epochs.has_left
+        };
+        if self.target.is_outdated {
+            Phase::Assigning
+        } else if self.members.values().map(Member::epochs).any(lags) {
+            Phase::Reconciling
+        } else {
+            Phase::Stable
+        }
+    }
+
+    /// Carries out a `ConsumerGroupHeartbeat`, by which a member joins, stays and leaves.
+    pub(super) fn consumer_heartbeat(
+        &mut self,
+        from: &Heartbeater,
+        client: (&Rights, InLog),
+        shared: &mut Shared<W>,
+    ) -> Result<Assigned, Answer> {
+        let (now, request @ ConsumerHeartbeat { of, owned, .. }) = (shared.now, &from.request);
+        let (id, claim) = (&of.member.id, owned.as_ref().map(claim_of));
+        request.check().map_err(Answer::Denied)?;
+        if of.generation != ConsumerHeartbeat::JOINS {
+            self.check_consumer(of, claim.as_ref()).map_err(Answer::Refused)?;
+        }
+        if of.generation < 0 {
+            self.leave_consumer(now, of);
+            return Ok(Assigned { id: id.clone(), epoch: of.generation, ..Assigned::default() });
+        }
+        self.admit_consumer(from, client, shared)?;
+        self.update_target(shared);
+        self.reconcile(now, id, of.generation, claim.as_ref());
+
+        let interval = match self.consumer_phase() {
+            _ if self.target.is_matching => TICK,
+            Phase::Stable => from.interval,
+            Phase::Preparing | Phase::Completing | Phase::Assigning | Phase::Reconciling => {
+                from.interval.min(RECONCILING_INTERVAL)
+            }
+        };
+        let member = self.members.get_mut(id).expect("it was admitted");
+        let Epochs { number, current: epoch, .. } = member.epochs();
+        member.renew(now);
+        // An answer may be lost, so the assignment is repeated until the member has confirmed it.
+        let mut partitions = (claim.is_some() || !member.has_confirmed)
+            .then(|| self.assignment.owned(number, false));
+        member.has_confirmed = partitions.as_ref().map(claim_of) == claim;
+        partitions.take_if(|_| member.has_confirmed && !request.is_full());
+        Ok(Assigned { id: id.clone(), epoch, interval, partitions, obstacle: self.target.obstacle })
+    }
+
+    fn check_consumer(&self, of: &Membership, claim: Option<&Claim>) -> Result<(), Code> {
+        self.check_member(&of.member)?;
+        if !self.is_consumer(&of.member.id) {
+            return Err(Code::UnknownMemberId);
+        }
+        let Epochs { number, current, previous, has_left, .. } =
+            self.members[&of.member.id].epochs();
+        let owns = |partition: &(u64, i32)| {
+            self.assignment.slot(*partition).is_some_and(|slot| slot.owned_by(number).is_some())
+        };
+        let has_missed_answer =
+            (previous..current).contains(&of.generation) && claim.into_iter().flatten().all(owns);
+        let is_valid =
+            of.generation < 0 || !has_left && (of.generation == current || has_missed_answer);
+        is_valid.then_some(()).ok_or(Code::FencedMemberEpoch)
+    }
+
+    /// Returns whether this is a member that speaks the consumer protocol.
+    pub(super) fn is_consumer(&self, id: &str) -> bool {
+        self.members.get(id).is_some_and(|member| !member.profile.is_classic())
+    }
+
+    fn leave_consumer(&mut self, now: Duration, of: &Membership) {
+        if of.generation == ConsumerHeartbeat::LEAVES {
+            return self.remove(now, &of.member.id);
+        }
+        let member = self.members.get_mut(&of.member.id).expect("it was checked");
+        (member.epochs, member.sync_deadline) =
+            (Some(Epochs { has_left: true, ..member.epochs() }), None);
+        member.renew(now);
+        self.revision += 1;
+    }
+
+    /// Brings a member as near to its target as it can get. `claimed` is the epoch in its request. Without a claim it
+    /// has given up nothing.
+    fn reconcile(&mut self, now: Duration, id: &str, claimed: i32, claim: Option<&Claim>) {
+        let old = self.members[id].epochs();
+        let (mut new, mut has_changed) = (old, false);
+        if old.current != self.assignment.epoch {
+            has_changed = self.assignment.revoke(old.number);
+            let revoking = claim_of(&self.assignment.owned(old.number, true));
+            // They are released all at once, so that the member has another epoch whenever one has moved.
+            if claim.map_or(revoking.is_empty(), |claim| claim.is_disjoint(&revoking)) {
+                if !revoking.is_empty() {
+                    self.assignment.release(old.number);
+                    self.raise_fence();
+                }
+                let previous = if claimed > 0 { claimed } else { old.current };
+                new = Epochs { current: self.assignment.epoch, previous, is_waiting: true, ..old };
+            }
+        }
+        let is_revoking = new.current != self.assignment.epoch;
+        if new.is_waiting && !is_revoking {
+            has_changed |= self.assignment.acquire(&mut new);
+        }
+        let member = self.members.get_mut(id).expect("it is a member");
+        let deadline = member
+            .sync_deadline
+            .filter(|_| !has_changed)
+            .unwrap_or(now + member.profile.rebalance_timeout);
+        (member.epochs, member.sync_deadline) = (Some(new), is_revoking.then_some(deadline));
+        member.has_confirmed &= !has_changed;
+        self.revision += u64::from(has_changed || new != old);
+    }
+
+    /// A member commits with its epoch. An older one passes for the partitions that it has owned since then, or each
+    /// rebalance would abort the transactions of all members (KIP-1251). Returns the topics to leave out.
+    pub(super) fn allow_consumer_commit(
+        &self,
+        of: &Membership,
+        topic_ids: &BTreeMap<String, u64>,
+        streams: &[Name],
+    ) -> Result<BTreeMap<String, Code>, Code> {
+        assert_eq!(self.state, State::Consumer);
+        let Epochs { number, current, has_left, .. } = self.members[&of.member.id].epochs();
+        let has_owned = |stream: &Name| {
+            let (topic, partition) = stream.split();
+            let slot = topic_ids
+                .get(topic)
+                .and_then(|id| self.assignment.slot((*id, partition.cast_signed())));
+            slot.and_then(|slot| slot.owned_by(number))
+                .is_some_and(|owner| (owner.since..current).contains(&of.generation))
+        };
+        if has_left || of.generation != current && !streams.iter().all(has_owned) {
+            return Err(Code::StaleMemberEpoch);
+        }
+        // Until it has given up a deleted topic, its offsets may be from there.
+        let deleted = self.assignment.topics.iter().filter(|(id, (name, slots))| {
+            topic_ids.get(name.as_str()).is_some_and(|new| new > id)
+                && slots.iter().any(|slot| slot.owned_by(number).is_some())
+        });
+        Ok(deleted
+            .map(|(_, (name, _))| (name.to_string(), Code::UnknownTopicOrPartition))
+            .collect())
+    }
+}

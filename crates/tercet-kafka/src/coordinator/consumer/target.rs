@@ -1,0 +1,222 @@
+//! Computes the target assignment after the members, their subscriptions or the topics have changed. The requests
+//! of the members drive this, and each does a bounded part.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::assignment::{Slot, topic_bytes};
+use super::assignors::{Assignor, Division};
+use super::topics::{Matches, Topics};
+use crate::Pattern;
+use crate::coordinator::durable::Shared;
+use crate::coordinator::group::{Group, OUT_OF_MEMORY, State};
+use crate::coordinator::memory::Memory;
+use crate::coordinator::{GROUP_BYTES_MAX, Rights};
+
+/// The most pairs of a member and a topic that it reads.
+const SUBSCRIPTIONS_MAX: usize = 1 << 19;
+/// The most different patterns in a group.
+pub(super) const PATTERNS_MAX: usize = 16;
+/// A group with more subscriptions and partitions pauses for a microsecond each before its next target.
+const UNPACED_MAX: usize = 4096;
+const BACKOFF: Duration = Duration::from_secs(1);
+const TOO_LARGE: &str =
+    "its members read too many topics: divide the group, or narrow its patterns";
+
+/// The work on the target of a group.
+#[derive(Default, Debug)]
+pub(in crate::coordinator) struct Target {
+    /// Whether the members or their subscriptions have changed since it was computed. Only this is stored.
+    pub(in crate::coordinator) is_outdated: bool,
+    pub(super) is_matching: bool,
+    /// The reason why it cannot be computed. The members then keep what they have.
+    pub(super) obstacle: Option<&'static str>,
+    /// The version of the topics for which it is right.
+    version: Option<u64>,
+    not_before: Duration,
+    matches: BTreeMap<(String, Rights), Matches>,
+}
+
+impl<W> Group<W> {
+    /// Records a change of the members. The epoch rises at once, so that a member which comes back cannot get the one
+    /// that it had.
+    pub(in crate::coordinator) fn outdate_target(&mut self) {
+        if self.state == State::Consumer {
+            self.target.is_outdated = true;
+            self.raise_epoch();
+        }
+    }
+
+    fn raise_epoch(&mut self) {
+        self.raise_fence();
+        self.assignment.epoch = self.generation;
+    }
+
+    /// Makes the log refuse the commits that were permitted so far, unless they come before this change.
+    pub(super) const fn raise_fence(&mut self) {
+        self.generation = self.generation.saturating_add(1);
+        self.revision += 1;
+    }
+
+    pub(super) fn update_target(&mut self, Shared { now, memory, topics, .. }: &mut Shared<W>) {
+        let is_due = |topics: &&Topics| {
+            self.target.is_outdated || self.target.version != Some(topics.version)
+        };
+        let Some(topics) =
+            topics.as_ref().filter(is_due).filter(|_| *now >= self.target.not_before)
+        else {
+            return;
+        };
+        let result = self.try_to_update(topics, memory);
+        self.target.obstacle = result.err();
+        self.target.not_before = *now
+            + match result {
+                Ok(..=UNPACED_MAX) => Duration::ZERO,
+                Ok(work) => Duration::from_micros(work as u64),
+                Err(_) => {
+                    (self.target.matches, self.target.is_matching) = Default::default();
+                    BACKOFF
+                }
+            };
+    }
+
+    /// Returns the number of subscriptions and partitions that it has gone through.
+    fn try_to_update(
+        &mut self,
+        topics: &Topics,
+        memory: &mut Memory,
+    ) -> Result<usize, &'static str> {
+        self.match_patterns(topics, memory)?;
+        if self.target.is_matching {
+            return Ok(0);
+        }
+        let subscribers = self.subscribers(topics)?;
+        let wanted = subscribers.keys().map(|id| (id, topics.by_id[id].1));
+        let work =
+            subscribers.values().map(Vec::len).chain(wanted.clone().map(|(_, count)| count)).sum();
+        let assigned = self
+            .assignment
+            .topics
+            .iter()
+            .filter(|(_, (_, slots))| slots.iter().any(|slot| slot.target.is_some()));
+        if self.target.is_outdated || !assigned.map(|(id, (_, slots))| (id, slots.len())).eq(wanted)
+        {
+            self.reserve(&subscribers, topics, memory)?;
+            self.assign(subscribers, topics);
+        }
+        (self.target.is_outdated, self.target.version) = (false, Some(topics.version));
+        Ok(work)
+    }
+
+    fn match_patterns(&mut self, topics: &Topics, memory: &mut Memory) -> Result<(), &'static str> {
+        let keys: BTreeMap<_, _> = self
+            .members
+            .values()
+            .filter_map(|member| Some((member.profile.pattern_key()?, &member.profile.rights.name)))
+            .collect();
+        self.target.matches.retain(|key, _| keys.contains_key(key));
+        let mut budget = Pattern::SLICE;
+        self.target.is_matching = false;
+        for (key, client) in keys {
+            let matches = self.target.matches.entry(key.clone()).or_default();
+            self.target.is_matching |= !matches.advance(&key, topics, &mut budget);
+            // The assigned topics are paid for, so a new leader can match them however full the memory is.
+            let bytes =
+                size_of::<u64>() * matches.ids.len().saturating_sub(self.assignment.topics.len());
+            matches.charge =
+                Some(memory.take(client, bytes, matches.charge.as_ref()).ok_or(OUT_OF_MEMORY)?);
+        }
+        Ok(())
+    }
+
+    /// Returns the subscribers of each topic. Static members come first, by their instances, so that a restart
+    /// moves no range.
+    fn subscribers(&self, topics: &Topics) -> Result<BTreeMap<u64, Vec<u16>>, &'static str> {
+        let mut members = Vec::from_iter(self.members.values());
+        members
+            .sort_by_key(|&member| (member.profile.instance.is_none(), &member.profile.instance));
+        let (mut all, mut count) = (BTreeMap::<u64, Vec<u16>>::new(), 0);
+        for member in members {
+            let named =
+                member.profile.topics.keys().filter_map(|name| topics.ids.get(name.as_str()));
+            let matched = member
+                .profile
+                .pattern_key()
+                .into_iter()
+                .flat_map(|key| &self.target.matches[&key].ids);
+            for id in named.chain(matched) {
+                all.entry(*id).or_default().push(member.epochs().number);
+                count += 1;
+            }
+            if count > SUBSCRIPTIONS_MAX {
+                return Err(TOO_LARGE);
+            }
+        }
+        all.values_mut().for_each(Vec::dedup);
+        Ok(all)
+    }
+
+    /// Takes the memory for these topics, and for those that members still own.
+    fn reserve(
+        &mut self,
+        wanted: &BTreeMap<u64, Vec<u16>>,
+        topics: &Topics,
+        memory: &mut Memory,
+    ) -> Result<(), &'static str> {
+        let old = self.assignment.topics.iter().filter(|(id, (_, slots))| {
+            !wanted.contains_key(id) && slots.iter().any(|slot| slot.owner.is_some())
+        });
+        let old: usize = old.map(|(_, (name, slots))| topic_bytes(name, slots.len())).sum();
+        let new: usize = wanted
+            .keys()
+            .map(|id| &topics.by_id[id])
+            .map(|(name, count)| topic_bytes(name, *count))
+            .sum();
+        if new > GROUP_BYTES_MAX || old + new > 2 * GROUP_BYTES_MAX {
+            return Err(TOO_LARGE);
+        }
+        let oldest = self.members.values().min_by_key(|member| member.rank).expect("a member asks");
+        let name = &oldest.profile.rights.name;
+        self.assignments = Some(match old + new <= self.assignment.bytes() {
+            true => memory.take_anyway(name, old + new),
+            false => {
+                memory.take(name, old + new, self.assignments.as_ref()).ok_or(OUT_OF_MEMORY)?
+            }
+        });
+        Ok(())
+    }
+
+    fn assign(&mut self, wanted: BTreeMap<u64, Vec<u16>>, topics: &Topics) {
+        let votes = |assignor| {
+            self.members
+                .values()
+                .filter(|member| member.profile.options.assignor == Some(assignor))
+                .count()
+        };
+        let assignor = if votes(Assignor::Range) > votes(Assignor::Uniform) {
+            Assignor::Range
+        } else {
+            Assignor::Uniform
+        };
+        let (all, ids) = (&mut self.assignment.topics, Vec::from_iter(wanted.keys().copied()));
+        let mut divisions = Vec::from_iter(wanted.into_iter().map(|(id, subscribers)| {
+            let (name, count) = &topics.by_id[&id];
+            let (_, slots) = all.entry(id).or_insert_with(|| (name.clone(), Vec::new()));
+            slots.resize(*count, Slot::default());
+            Division { subscribers, targets: slots.iter().map(|slot| slot.target).collect() }
+        }));
+        assignor.assign(&mut divisions);
+        for (id, (_, slots)) in all {
+            let targets = ids.binary_search(id).ok().map(|at| &divisions[at].targets);
+            for (number, slot) in slots.iter_mut().enumerate() {
+                slot.target = targets.and_then(|targets| targets[number]);
+            }
+        }
+        self.assignment.drop_unused();
+        self.protocol = assignor.name().to_owned();
+        self.revision += 1;
+        if self.members.values().any(|member| member.epochs().current == self.assignment.epoch) {
+            self.raise_epoch();
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Asks for the members of groups of the consumer protocol. Version 1 adds the protocol of each member.
+
+use tercet_streams::Name;
+
+use super::Request;
+use crate::TopicIds;
+use crate::cluster::Operations;
+use crate::code::{Code, code_of};
+use crate::groups::MemberId;
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `DescribeConsumerGroupsHandler`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotCoordinator,
+    Code::CoordinatorNotAvailable,
+    Code::CoordinatorLoadInProgress,
+    Code::GroupAuthorizationFailed,
+    Code::GroupIdNotFound,
+    Code::InvalidGroupId,
+];
+
+/// The result for each group.
+pub type Described = Vec<(String, Result<ConsumerGroupDescription, Code>)>;
+
+/// A group of the consumer protocol.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ConsumerGroupDescription {
+    /// Kafka's word for its state, such as `Reconciling`.
+    pub state: &'static str,
+    /// The group epoch.
+    pub epoch: i32,
+    /// The same, or a lower one while the target is outdated.
+    pub assignment_epoch: i32,
+    /// The assignor of the target.
+    pub assignor: String,
+    /// The members.
+    pub members: Vec<ConsumerDescription>,
+    /// The client's permissions for the group, if it has asked for them.
+    pub operations: Option<Operations>,
+}
+
+/// A member in a [`ConsumerGroupDescription`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConsumerDescription {
+    /// Its names.
+    pub member: MemberId,
+    /// Its rack.
+    pub rack: Option<String>,
+    /// Its epoch.
+    pub epoch: i32,
+    /// The name that its client has given itself.
+    pub client_id: String,
+    /// The address of that client.
+    pub host: String,
+    /// The topics that it names.
+    pub topics: Vec<String>,
+    /// The pattern of further ones.
+    pub pattern: Option<String>,
+    /// Its partitions with those that it is giving up, by the id and the name of their topic's first stream.
+    pub owned: Vec<(u64, Name, Vec<i32>)>,
+    /// Those that it is to have.
+    pub target: Vec<(u64, Name, Vec<i32>)>,
+    /// Whether it speaks the classic protocol.
+    pub is_classic: bool,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::ConsumerGroupDescribe {
+        names: r.array(Reader::string)?,
+        with_operations: r.bool()?,
+    })
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, ids: &TopicIds, groups: &Described) -> &'w mut Writer {
+    let none = ConsumerGroupDescription::default();
+    w.throttle(0).structs(groups, |w, (name, result)| {
+        let group = result.as_ref().unwrap_or(&none);
+        w.code(code_of(result)).nullable_string(None).string(name).string(group.state);
+        w.i32(group.epoch).i32(group.assignment_epoch).string(&group.assignor);
+        w.structs(&group.members, |w, it| {
+            it.member.encode(w, 0).nullable_string(it.rack.as_deref()).i32(it.epoch);
+            w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));
+            w.string(it.pattern.as_deref().unwrap_or_default());
+            for topics in [&it.owned, &it.target] {
+                w.structs(topics, |w, (id, name, numbers)| {
+                    w.topic_id(ids.topic_id(*id)).string(name.as_str()).numbers(numbers)
+                })
+                .tags();
+            }
+            w.since(1, |w| w.bool(!it.is_classic))
+        })
+        .operations(group.operations)
+    })
+}

@@ -1,0 +1,79 @@
+//! Asks for the state of Raft. Kafka calls that log partition 0 of `__cluster_metadata`.
+
+use super::Request;
+use crate::cluster::Broker;
+use crate::code::{Code, Refusal};
+use crate::wire::{Reader, TopicId, Topics, Writer};
+
+/// As in Java's `KafkaAdminClient`.
+pub(super) const CODES: &[Code] =
+    &[Code::NotLeaderOrFollower, Code::ClusterAuthorizationFailed, Code::UnknownTopicOrPartition];
+
+/// The topic that a request must name.
+pub const TOPIC: &str = "__cluster_metadata";
+
+/// The log as its leader sees it. Indexes count from 1, so the last index is Kafka's end offset.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Quorum {
+    /// The leader.
+    pub leader: i32,
+    /// Its term.
+    pub term: i32,
+    /// The last committed index.
+    pub commit: u64,
+    /// The voters.
+    pub voters: Vec<Replica>,
+    /// The learners.
+    pub observers: Vec<Replica>,
+}
+
+/// A member of a [`Quorum`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Replica {
+    /// Its slot.
+    pub id: i32,
+    /// The last index that it is known to have.
+    pub last: Option<u64>,
+    /// The present time in milliseconds since 1970, if it answers.
+    pub heard_ms: Option<u64>,
+    /// The same, if it also has all that is committed.
+    pub caught_up_ms: Option<u64>,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::DescribeQuorum(r.topics(|_| Some(()))?))
+}
+
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    topics: &Topics<Result<Quorum, Refusal>>,
+    nodes: &[Broker],
+) -> &'w mut Writer {
+    let none = Quorum::default();
+    w.code(Code::None).since(2, |w| w.nullable_string(None)).topics(topics, |w, result| {
+        let Quorum { leader, term, commit, voters, observers } = result.as_ref().unwrap_or(&none);
+        w.code_of(result)
+            .since(2, |w| w.message_of(result))
+            .i32(*leader)
+            .i32(*term)
+            .number(Some(*commit));
+        [voters, observers].into_iter().fold(w, |w, replicas| {
+            w.structs(replicas, |w, it| {
+                w.i32(it.id)
+                    .since(2, |w| w.topic_id(TopicId::NONE))
+                    .number(it.last)
+                    .since(1, |w| w.number(it.heard_ms).number(it.caught_up_ms))
+            })
+        })
+    });
+    w.since(2, |w| {
+        w.structs(nodes, |w, node| {
+            w.i32(node.id)
+                .length(Some(1))
+                .string("PEER")
+                .string(&node.host)
+                .i16(node.port.cast_signed())
+                .tags()
+        })
+    })
+}

@@ -1,0 +1,68 @@
+//! Asks for a page of the partitions of topics, or of all. It has the content of `Metadata`.
+
+use super::Request;
+use crate::cluster::Metadata;
+use crate::code::{Code, code_of};
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `KafkaAdminClient`.
+pub(super) const CODES: &[Code] = &[
+    Code::LeaderNotAvailable,
+    Code::UnknownTopicOrPartition,
+    Code::InvalidTopic,
+    Code::TopicAuthorizationFailed,
+];
+
+/// The most partitions in a response, as in Kafka.
+const PAGE_MAX: i32 = 2000;
+
+/// A part of the partitions, in the order of their topics' names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Page {
+    /// The first topic and partition.
+    pub from: (String, i32),
+    /// The most partitions.
+    pub limit: i32,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    let (names, limit) = (r.structs(Reader::string)?, r.i32()?.clamp(1, PAGE_MAX));
+    let from = if r.i8()? < 0 { Default::default() } else { (r.string()?, r.i32()?.max(0)) };
+    Some(Request::DescribeTopicPartitions(names, Page { from, limit }))
+}
+
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    metadata: &Metadata,
+    Page { from, limit }: &Page,
+) -> &'w mut Writer {
+    let named = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?, topic)));
+    let mut topics = Vec::from_iter(named.filter(|(name, _)| **name >= from.0));
+    topics.sort_unstable_by_key(|(name, _)| *name);
+    let (mut page, mut left, mut next) = (Vec::new(), *limit, None);
+    for (name, topic) in topics {
+        let count = topic.partitions.unwrap_or(0).cast_signed();
+        let first = if *name == from.0 { from.1.min(count) } else { 0 };
+        let end = count.min(first + left);
+        page.extend((left > 0).then(|| (name, topic, Vec::from_iter(first..end))));
+        if left == 0 || end < count {
+            next = Some((name, end));
+            break;
+        }
+        left -= end - first;
+    }
+    w.throttle(0)
+        .structs(&page, |w, (name, topic, numbers)| {
+            w.code(code_of(&topic.partitions)).string(name).topic_id(topic.id).bool(false);
+            // No replica is offline, or eligible without being in sync.
+            w.structs(numbers, |w, number| {
+                metadata
+                    .encode_partition(w, topic, *number, 0)
+                    .empty_array()
+                    .empty_array()
+                    .empty_array()
+            })
+            .operations(topic.operations)
+        })
+        .nullable_struct(next, |w, (name, number)| w.string(name).i32(number))
+}

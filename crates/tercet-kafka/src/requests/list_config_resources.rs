@@ -1,0 +1,30 @@
+//! Asks for the things of some kinds that have settings, or of all kinds. Version 0 asks only for the
+//! subscriptions to metrics of clients, of which there are none.
+
+use super::Request;
+use crate::admin::Resource;
+use crate::code::{Code, code_of};
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `KafkaAdminClient`.
+pub(super) const CODES: &[Code] =
+    &[Code::RequestTimedOut, Code::ClusterAuthorizationFailed, Code::UnsupportedVersion];
+
+const CLIENT_METRICS: i8 = 16;
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::ListConfigResources(if r.version == 0 {
+        vec![CLIENT_METRICS]
+    } else {
+        r.array(Reader::i8)?
+    }))
+}
+
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<Vec<Resource>, Code>,
+) -> &'w mut Writer {
+    w.throttle(0).code(code_of(result)).structs(result.as_deref().unwrap_or_default(), |w, it| {
+        w.string(&it.name).since(1, |w| w.i8(it.kind))
+    })
+}
