@@ -84,8 +84,8 @@ pub(crate) struct Cleaner {
     /// The last index at the last moment at which records were refused.
     refused_at: u64,
     plain: PlainSizes,
-    /// The end of a round that has begun because records were refused.
-    rescue: Option<u64>,
+    /// The end of a round that has begun because records were refused, and the live bytes at its start.
+    rescue: Option<(u64, u64)>,
     /// The fewest dead bytes since the last such round. Heads are dead, too, so another one would not free these.
     dead_min: u64,
     /// The entry up to which an operator wants the log cleaned.
@@ -240,7 +240,7 @@ impl Cleaner {
 
     /// Returns whether this disk will soon be full, a rescue goes on, or records were refused within the last round and a
     /// disk still is. A full minority alone is no reason for all nodes to copy.
-    pub(super) fn is_short_of_space(&self, view: &View<'_>) -> bool {
+    pub(crate) fn is_short_of_space(&self, view: &View<'_>) -> bool {
         view.sizes.is_short()
             || self.rescue.is_some()
             || self.refused_at >= view.log.first_index() && view.node.has_full_peers
@@ -276,11 +276,15 @@ impl Cleaner {
     fn plan_rescue(&mut self, view: &View<'_>, tally: &Tally) {
         let (dead, sizes) = (self.dead_bytes(view, tally), &view.sizes);
         let least = sizes.files / PART / 2 + sizes.segment / 2;
-        let has_ended =
-            self.rescue.take_if(|end| *end < view.log.first_index() || dead < least).is_some();
-        self.dead_min = if has_ended { dead } else { self.dead_min.min(dead) };
+        let live = view.catalog.live_bytes();
+        self.dead_min =
+            match self.rescue.take_if(|(end, _)| *end < view.log.first_index() || dead < least) {
+                // The round may have copied what was deleted meanwhile, and another one would free that.
+                Some((_, live_before)) => dead.saturating_sub(live_before.saturating_sub(live)),
+                None => self.dead_min.min(dead),
+            };
         if view.node.refuses_records && self.rescue.is_none() && dead > self.dead_min + least {
-            self.rescue = Some(view.catalog.index());
+            self.rescue = Some((view.catalog.index(), live));
         }
     }
 

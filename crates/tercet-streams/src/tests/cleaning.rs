@@ -181,3 +181,18 @@ fn the_copies_of_an_incomplete_group_are_not_kept_twice() {
     let (span, _) = live_batches(&at.catalog, &at.entries[6]).remove(0);
     assert!(!duplicates.is_copied(at.catalog.index + 1, &span), "that may be the only copy");
 }
+
+#[test]
+fn a_deletion_during_a_round_on_a_full_disk_earns_one_more() {
+    let mut at = situation("BBBLLLLLLLLLLLLLLLLL");
+    let mut cleaner = Cleaner::new(at.catalog.index);
+    let mut is_in_round = |at: &Situation| {
+        cleaner.plan(&at.view(), &Tally::default(), &mut MemberWait::default());
+        cleaner.is_short_of_space(&at.view())
+    };
+    at.node.refuses_records = true;
+    assert!(is_in_round(&at));
+    at.catalog.change(at.catalog.id_of("B").unwrap(), format::Change::Delete).unwrap();
+    at.first_index = at.catalog.index + 1;
+    assert_eq!([is_in_round(&at), is_in_round(&at)], [true, false]);
+}

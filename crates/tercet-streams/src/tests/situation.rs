@@ -19,6 +19,7 @@ pub(super) struct Situation {
     pub(super) entries: Vec<Entry>,
     pub(super) corrupt: Vec<u64>,
     pub(super) node: NodeView,
+    pub(super) first_index: u64,
     pub(super) spare: u64,
     pub(super) has_room: bool,
 }
@@ -28,7 +29,15 @@ impl Situation {
     pub(super) fn new(catalog: Catalog, entries: Vec<Entry>) -> Self {
         let log_ms = entries.len() as u64;
         let node = NodeView { slowest: u64::MAX, knows_head: true, log_ms, ..NodeView::default() };
-        Self { catalog, entries, corrupt: Vec::new(), node, spare: u64::MAX, has_room: true }
+        Self {
+            catalog,
+            entries,
+            corrupt: Vec::new(),
+            node,
+            first_index: 1,
+            spare: u64::MAX,
+            has_room: true,
+        }
     }
 
     pub(super) fn view(&self) -> View<'_> {
@@ -59,7 +68,7 @@ impl Situation {
 
 impl LogHeaders for Situation {
     fn first_index(&self) -> u64 {
-        1
+        self.first_index
     }
 
     fn last_index(&self) -> u64 {
