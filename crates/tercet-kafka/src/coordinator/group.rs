@@ -364,8 +364,10 @@ impl<W> Group<W> {
     ) -> Result<(), Answer> {
         let SyncRequest { of, protocol_type, protocol, mut assignments } = request;
         let name = self.hear(now, &of).map_err(Answer::Refused)?.profile.rights.name.clone();
+        // In a consumer group it has joined with its own protocol.
+        let was_translated = self.members[&of.member.id].epochs.is_some();
         if protocol_type.is_some_and(|it| it != self.protocol_type)
-            || protocol.is_some_and(|it| it != self.protocol)
+            || !was_translated && protocol.is_some_and(|it| it != self.protocol)
         {
             return Err(Answer::Refused(Code::InconsistentGroupProtocol));
         }

@@ -9,12 +9,16 @@ use super::*;
 impl World {
     /// Lets a member join with a pattern. The only topic is `default`.
     fn subscribe(&mut self, id: &str, pattern: &str) -> usize {
+        self.beat(of(named(id), 0), pattern)
+    }
+
+    fn beat(&mut self, of: Membership, pattern: &str) -> usize {
         self.coordinator.see(&Catalog::plain(0, 1), Some(self.lead.term));
         let request = ConsumerHeartbeat {
             rebalance_timeout: Some(REBALANCE),
             pattern: Some(pattern.to_owned()),
             owned: Some(Vec::new()),
-            ..ConsumerHeartbeat::of(of(named(id), 0))
+            ..ConsumerHeartbeat::of(of)
         };
         let (client_id, host) = Default::default();
         self.call(Ask::ConsumerHeartbeat(Heartbeater {
@@ -89,4 +93,28 @@ fn a_corrupt_group_is_refused_or_goes_on() {
         assert_eq!(world.code(waiter), Code::None, "bit {bit}");
         world.description();
     }
+}
+
+#[test]
+fn a_static_member_comes_back_as_a_classic_one_and_syncs_after_the_conversion() {
+    let mut world = World::new();
+    for epoch in [0, -2] {
+        world.beat(of(fixed("a", "i"), epoch), "");
+    }
+    world.subscribe("b", "");
+    let waiter = world.join(request(fixed("", "i"), &["range"]), "c");
+    world.subscribe("b", "");
+    assert_eq!(world.state(), "Stable");
+    world.beat(of(named("b"), -1), "");
+    let (of, protocol) =
+        (of(named("c"), world.joined(waiter).generation), Some("range".to_owned()));
+    assert_eq!(
+        world.ask(Ask::Sync(SyncRequest {
+            of,
+            protocol_type: None,
+            protocol,
+            assignments: Vec::new()
+        })),
+        Code::RebalanceInProgress
+    );
 }

@@ -125,6 +125,7 @@ impl<W> Group<W> {
             .filter_map(|(id, (name, _))| Some((*id, by_name.get(name.as_str())?.clone())));
         self.reconcile(shared.now, id, 0, Some(&claim_of(&by_id.collect())));
         let member = self.members.get_mut(id).expect("it was admitted");
+        member.epochs = Some(Epochs { has_left: false, ..member.epochs() });
         member.sync_deadline = Some(shared.now + member.profile.rebalance_timeout);
         Answer::Joined(Box::new(Joined {
             generation: member.epochs().current,
