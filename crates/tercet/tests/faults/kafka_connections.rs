@@ -130,8 +130,13 @@ fn requests_before_a_close_are_carried_out() {
             await_members(address, &group, 0)?;
         }
 
-        drop(send(address, &[frame(30, 1, &[])])?);
-        await_logged(cluster, leader, "CreateAcls (key 30) is not supported; there are no ACLs", 1)
+        drop(send(address, &[frame(38, 1, &[])])?);
+        await_logged(
+            cluster,
+            leader,
+            "CreateDelegationToken (key 38) is not supported; there are no",
+            1,
+        )
     });
 }
 
