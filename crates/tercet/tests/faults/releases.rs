@@ -72,7 +72,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
                 "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]",
             ),
             ("tercet streams", "stream [..]\ndefault [..]\n"),
-            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 4\n[...]"),
+            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 5\n[...]"),
         ],
     )?;
     cluster.kill(2)?;
