@@ -53,7 +53,8 @@ export function groupScreen(state, actions) {
         Members: group.kafka && grouped(members),
         Protocol: !!group.group_protocol && group.group_protocol,
         Assignor: !!group.protocol && shortened(group.protocol),
-        [group.group_protocol === 'consumer' ? 'Epoch' : 'Generation']: members > 0 && grouped(group.generation ?? 0),
+        [group.group_protocol === 'consumer' ? 'Epoch' : 'Generation']:
+          members > 0 && grouped(group.generation ?? 0),
         'Idle for': members === 0 && !!group.idle_ms && duration(group.idle_ms),
       }),
     notices(state, failure?.reason === 'NOT_FOUND' ? 'There is no such group.' : failure?.message),
