@@ -58,8 +58,8 @@ class BehindProxy(OnMachines):
         self.shell(documented("printf", "tercet.toml"))
         for key in ("kafka_advertise", "kafka_shared"):
             self.shell(documented(f"echo '{key}"))
-        self.shell(documented("tercet ca", "tercet-ca.pem"))
-        self.ca = self.dir / "tercet-ca.pem"
+        self.shell(documented("tercet ca "))
+        self.ca = self.dir / "ca.pem"
         for node in self.nodes:
             self.start_node(node)
         self.await_health()
