@@ -186,7 +186,7 @@ test('topics and groups', async context => {
       await has(page, '.groups tr', /Stable2payments0$/)
       await isAccessible(page, 'groups')
       await follow(page, name)
-      await has(page, '.figures', /StateStableTotal lag0Members2Assignorrange/)
+      await has(page, '.figures', /StateStableTotal lag0Members2ProtocolclassicAssignorrange/)
       await has(page, '.members tr', /^<b>one<\/b>.*payments \[0, 1\]0$/)
       await has(page, '.offsets tr', /^Partition 3.*two/)
       await has(page, '.needs', 'Stop its 2 members to reset or delete this group')
