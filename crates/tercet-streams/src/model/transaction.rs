@@ -178,7 +178,7 @@ pub enum TransactionRefusal {
 const fn why_fenced(phase: TransactionPhase) -> &'static str {
     match phase {
         TransactionPhase::TimedOut => {
-            "its transaction was aborted after transaction.timeout.ms: start it again"
+            "its transaction was aborted after transaction.timeout.ms: abort, and start it again if that fails"
         }
         TransactionPhase::Cancelled => "an operator has aborted its transaction: start it again",
         TransactionPhase::Recovered => "the cluster was restored or recovered: start it again",

@@ -36,14 +36,17 @@ impl<'a> Draft<'a> {
         {
             return Err(refuse(StreamRefusal::NotFound));
         }
-        let mut transaction = None;
+        let (mut transaction, mut begins) = (None, false);
         // A fenced producer must not hear that its batch is out of order, or it would try to repair that.
         if let Action::Produce { batch, .. } = &append.action
             && let Some(producer) = &batch.transaction
         {
-            transaction = Some(self.check_holder(producer).map_err(|why| refuse(why.into()))?);
+            let holder = self.check_holder(producer).map_err(|why| refuse(why.into()))?;
+            // A producer that counts on has written to a deleted topic of this name, and would commit only the rest.
+            begins = batch.opens_transaction && !id.is_some_and(|id| self.has_added(&holder, id));
+            transaction = Some(holder);
         }
-        let known = self.catalog().producers.check(&key, id, sequence, count);
+        let known = self.catalog().producers.check(&key, id, sequence, count, begins);
         if let Some((id, first_seq)) = id.zip(known.map_err(refuse)?) {
             // The open transaction would commit without this batch. Nor can it be appended: it may be a delayed copy.
             if transaction.is_some_and(|key| self.is_before_transaction(&key, id, first_seq)) {

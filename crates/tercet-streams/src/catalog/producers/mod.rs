@@ -138,18 +138,20 @@ impl Producers {
     }
 
     /// Returns the sequence number that a batch got before, or `None` if it is the next one. `stream` is the id
-    /// of its stream, if that exists.
+    /// of its stream, if that exists. With `begins`, a stream without earlier batches needs the sequence 0 in any case.
     pub(crate) fn check(
         &self,
         key: &ProducerKey,
         stream: Option<u64>,
         batch: Sequence,
         count: u32,
+        begins: bool,
     ) -> Result<Option<u64>, StreamRefusal> {
-        let Some(producer) = self.by_key.get(key) else { return Ok(None) };
-        match stream.and_then(|stream| producer.window(stream)) {
+        let producer = self.by_key.get(key);
+        let begins = begins || producer.is_some_and(|producer| producer.is_registered);
+        match producer.zip(stream).and_then(|(producer, stream)| producer.window(stream)) {
             Some(window) => window.check(batch, count),
-            None if !producer.is_registered || batch.first == 0 => Ok(None),
+            None if !begins || batch.first == 0 => Ok(None),
             // Otherwise the second batch could overtake the first, which would then be lost.
             None => Err(StreamRefusal::OutOfOrder { expected: 0 }),
         }

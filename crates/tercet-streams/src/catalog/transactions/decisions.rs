@@ -443,6 +443,11 @@ impl Draft<'_> {
         self.held_by(&key, *instance).map(|_| key)
     }
 
+    /// Returns whether an open transaction has added the stream with an id.
+    pub(crate) fn has_added(&self, key: &TransactionKey, id: u64) -> bool {
+        self.transaction(key).is_some_and(|it| it.streams.contains_key(&id))
+    }
+
     /// Returns whether an open transaction has added the stream with an id, and a record there is older than it.
     pub(crate) fn is_before_transaction(&self, key: &TransactionKey, id: u64, seq: u64) -> bool {
         let added = self.transaction(key).and_then(|it| it.streams.get(&id));
