@@ -322,10 +322,10 @@ impl<N: Node> Host<N> {
                 };
             }
         };
-        let recreated = permit.refused.iter().find(|(_, code)| **code == Code::IllegalGeneration);
-        if let Some((topic, _)) = recreated {
+        // A member's commit leaves a topic out only for this reason.
+        if let Some(topic) = change.membership().and(permit.refused.keys().next()) {
             client.log(&format_args!(
-                "the topic {topic} was created again, so the group {:?} must join again before it commits",
+                "the topic {topic} was created again, so the group {:?} must rebalance before it commits",
                 shortened(change.group.as_str())
             ));
         }

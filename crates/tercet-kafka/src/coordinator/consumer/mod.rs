@@ -188,13 +188,12 @@ impl<W> Group<W> {
         if has_left || of.generation != current && !streams.iter().all(has_owned) {
             return Err(Code::StaleMemberEpoch);
         }
-        // Until it has given up a deleted topic, its offsets may be from there.
+        // Until it has given up a deleted topic, its offsets may be from there. Only this code fails the commit at
+        // once in Java's client: at the others, it retries instead of giving the topic up.
         let deleted = self.assignment.topics.iter().filter(|(id, (name, slots))| {
             topic_ids.get(name.as_str()).is_some_and(|new| new > id)
                 && slots.iter().any(|slot| slot.owned_by(number).is_some())
         });
-        Ok(deleted
-            .map(|(_, (name, _))| (name.to_string(), Code::UnknownTopicOrPartition))
-            .collect())
+        Ok(deleted.map(|(_, (name, _))| (name.to_string(), Code::UnknownMemberId)).collect())
     }
 }
