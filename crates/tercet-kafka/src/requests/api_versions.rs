@@ -13,11 +13,11 @@ pub(super) const CODES: &[Code] = &[Code::UnsupportedVersion, Code::RebootstrapR
 /// The features with the levels that they have from cluster version 5 on.
 const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 /// The first versions that wait for these features. Some clients take a version alone for its feature.
-const WITH_FEATURES: [(Api, i16); 5] = [
+/// `ConsumerGroupHeartbeat` is offered and refused, as in Kafka: without it, librdkafka would wait for ever.
+const WITH_FEATURES: [(Api, i16); 4] = [
     (Api::Produce, 12),
     (Api::EndTxn, 5),
     (Api::TxnOffsetCommit, 5),
-    (Api::ConsumerGroupHeartbeat, 0),
     (Api::ConsumerGroupDescribe, 0),
 ];
 

@@ -431,8 +431,9 @@ fn the_features_and_their_versions_wait_for_the_upgrade() {
         theirs.api_keys.iter().find(|it| it.api_key == api as i16).map(|it| it.max_version)
     };
     assert_eq!(
-        [Api::Produce, Api::EndTxn, Api::ConsumerGroupHeartbeat].map(newest),
-        [Some(11), Some(4), None]
+        [Api::Produce, Api::EndTxn, Api::ConsumerGroupDescribe, Api::ConsumerGroupHeartbeat]
+            .map(newest),
+        [Some(11), Some(4), None, Some(1)]
     );
     assert_eq!((theirs.finalized_features_epoch, theirs.finalized_features.len()), (4, 0));
 }
