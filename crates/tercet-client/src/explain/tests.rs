@@ -300,9 +300,12 @@ fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
 
 #[test]
 fn all_nodes_may_have_one_address_if_all_declare_it() {
-    for (declaring, says) in
-        [(0..3, None), (1..3, Some("n1 does not declare")), (0..0, Some("--kafka-shared"))]
-    {
+    for (declaring, says) in [
+        (0..3, None),
+        (1..3, Some("n1 does not declare")),
+        (0..1, Some("does not declare")),
+        (0..0, Some("Without a proxy there")),
+    ] {
         let mut statuses = led(&["voter"; 3]);
         for (at, status) in statuses.iter_mut().enumerate() {
             (status.kafka_address, status.cluster_version) = ("proxy:9092".to_owned(), 5);
@@ -311,7 +314,25 @@ fn all_nodes_may_have_one_address_if_all_declare_it() {
                 .extend(declaring.contains(&at).then(|| status.kafka_address.clone()));
         }
         let found = explain_up(statuses).findings;
-        assert!(says.map_or(found.is_empty(), |says| found[0].contains(says)), "{found:?}");
+        assert_eq!(found.is_empty(), says.is_none(), "{found:?}");
+        assert!(found.iter().all(|it| says.is_some_and(|says| it.contains(says))), "{found:?}");
+    }
+}
+
+#[test]
+fn a_leader_with_another_shared_address_degrades_the_cluster() {
+    for (stray, level) in [(0, DEGRADED), (2, HEALTHY)] {
+        let mut statuses = led(&["voter"; 3]);
+        for (at, status) in statuses.iter_mut().enumerate() {
+            let address = if at == stray { "other:9092" } else { "proxy:9092" };
+            (status.kafka_address, status.cluster_version) = (address.to_owned(), 5);
+            status.kafka_shared_addresses = vec![address.to_owned()];
+        }
+        let explained = explain_up(statuses);
+        let says = format!("n{} lacks the shared Kafka address proxy:9092", stray + 1);
+        assert_eq!(explained.level, level, "{explained:?}");
+        assert!(explained.findings.iter().all(|it| it.contains(&says)), "{explained:?}");
+        assert_eq!(explained.findings.len(), 1);
     }
 }
 

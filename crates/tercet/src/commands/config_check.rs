@@ -53,7 +53,10 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
         config.cluster_name,
         data.display(),
         config.listen,
-        kafka.as_ref().map_or(String::new(), |address| format!(", Kafka's at {address}")),
+        kafka.as_ref().map_or(String::new(), |address| format!(
+            ", Kafka's at {address}{}",
+            shared(options.kafka.shared)
+        )),
         in_words(&config.retention)
     ))?;
     let mut unset = KafkaOptions::default();
@@ -64,10 +67,17 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
     }
     for listener @ KafkaListener { name, listen, .. } in &options.kafka.listeners {
         let address = listener.address(&config);
-        output::line(format!("kafka: the listener {name} on {listen} advertises {address}"))?;
+        output::line(format!(
+            "kafka: the listener {name} on {listen} advertises {address}{}",
+            shared(listener.shared)
+        ))?;
     }
     certificates.iter().try_for_each(|certificate| output::line(certificate.to_string()))?;
     Ok(0)
+}
+
+const fn shared(is_shared: bool) -> &'static str {
+    if is_shared { " (shared)" } else { "" }
 }
 
 /// Returns a warning for each variable that `serve` would prefer to the file.
