@@ -47,7 +47,10 @@ def transact(settings, topic):
 
 def describe(settings):
     admin = AdminClient(settings)
-    print(*admin.list_topics().brokers.values())
+    cluster = admin.list_topics()
+    print(*cluster.brokers.values())
+    partition = cluster.topics["orders"].partitions[0]
+    print(partition.leader, partition.replicas[0], len(partition.replicas))
     print(*(group.group_id for group in admin.list_consumer_groups().result().valid))
 
 

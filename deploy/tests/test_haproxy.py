@@ -24,7 +24,7 @@ class OneAddress(BehindProxy):
 
         transact("before")
         flow.longest_delay()
-        self.assertEqual(run(*self.librdkafka("describe")), f"{ADDRESS}/0\norders")
+        self.assertEqual(run(*self.librdkafka("describe")), f"{ADDRESS}/0\n0 0 3\norders")
 
         began = time.time()
         for fault in self.faults:

@@ -54,7 +54,7 @@ pub struct Metadata {
     pub leader: Option<i32>,
     /// The voters.
     pub replicas: Vec<i32>,
-    /// The voters that the answering node reaches.
+    /// The voters that the answering node reaches, and that keep up with the leader.
     pub in_sync: Vec<i32>,
     /// The topics.
     pub topics: Vec<TopicMetadata>,

@@ -78,12 +78,18 @@ impl Client {
             names_topics && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
         // Java's client forgets its topics and rebalances when it loses its only broker. So behind a shared address it
         // gets the nodes as spare ones, except in the request by which its tools find all brokers.
-        let needs_spares = self.is_java && (names_topics || wanted.is_none());
+        let wants_topics = names_topics || wanted.is_none();
+        let needs_spares = self.is_java && wants_topics;
         let keeps_down = if self.is_shared() { needs_spares } else { keeps_down };
         let found = seen.map(|(found, _)| found);
         let Ok(mut metadata) = self.nodes_with(is_current, keeps_down).await else {
             return Reply::HANG_UP;
         };
+        if is_current && wants_topics {
+            let lagging = self.port.lagging.ids(self.node()).await;
+            metadata.in_sync.retain(|id| Some(*id) == metadata.leader || !lagging.contains(id));
+        }
+        self.rename_replica(&mut metadata);
         let is_current = is_current && found.is_ok();
         let describe = |Found { name, stream_id, partitions, assignments }| TopicMetadata {
             operations: with_topic_operations.then(|| self.topic_operations(&name)),

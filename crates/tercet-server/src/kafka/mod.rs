@@ -20,6 +20,7 @@ mod fill;
 mod frames;
 mod groups;
 mod host;
+mod in_sync;
 mod listener;
 mod locate;
 mod memory;
@@ -71,6 +72,7 @@ pub(crate) struct Port {
     options: KafkaOptions,
     host: Arc<Host<ServerNode>>,
     gaps: Gaps,
+    lagging: in_sync::Lagging,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
     /// The memory of large requests that read records. They keep it while they wait for the memory of those records,
@@ -94,6 +96,7 @@ impl Port {
             options,
             host,
             gaps: Gaps::default(),
+            lagging: Default::default(),
             followed: Semaphore::new(locate::FOLLOWED_MAX).into(),
             is_open,
             old_before: watch::Sender::new(0),

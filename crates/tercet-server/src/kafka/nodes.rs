@@ -26,6 +26,15 @@ impl Client {
         if self.is_shared() { SHARED_BROKER } else { self.node().id() }
     }
 
+    /// Lists this node among the replicas under the id that the client knows. Tools look for a broker's partitions there.
+    pub(super) fn rename_replica(&self, metadata: &mut Metadata) {
+        let (own, known) = (i32::from(self.node().id()), i32::from(self.broker_id()));
+        for ids in [&mut metadata.replicas, &mut metadata.in_sync] {
+            ids.iter_mut().filter(|id| **id == own).for_each(|id| *id = known);
+            ids.sort_by_key(|id| *id != i32::from(SHARED_BROKER));
+        }
+    }
+
     /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to be down.
     pub(super) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
         self.nodes_with(is_current, false).await

@@ -150,6 +150,17 @@ async fn reports_for(
             .metadata_mut()
             .insert_bin(FOR_CLIENT, MetadataValue::from_bytes(client.as_str().as_bytes()));
     }
+    let mut client = cluster_client(address, access)?;
+    let answer = tokio::time::timeout(2 * PATIENCE, client.watch(wanted)).await;
+    let answer = answer.map_err(|_| "it does not answer".to_owned())?;
+    Ok(answer.map_err(|status| root_cause(&status))?.into_inner().boxed())
+}
+
+/// Returns a client of the node at this address, which connects at its first call.
+pub(crate) fn cluster_client(
+    address: &str,
+    access: Option<&Access>,
+) -> Result<ClusterClient<Channel>, String> {
     let channel = Channel::new(address, access, |endpoint| {
         endpoint
             .connect_timeout(PATIENCE)
@@ -157,10 +168,7 @@ async fn reports_for(
             .keep_alive_timeout(PATIENCE)
             .keep_alive_while_idle(true)
     });
-    let mut client = ClusterClient::new(channel?);
-    let answer = tokio::time::timeout(2 * PATIENCE, client.watch(wanted)).await;
-    let answer = answer.map_err(|_| "it does not answer".to_owned())?;
-    Ok(answer.map_err(|status| root_cause(&status))?.into_inner().boxed())
+    Ok(ClusterClient::new(channel?))
 }
 
 /// Returns the reports of this node or of one of its peers.

@@ -1,7 +1,10 @@
 //! What cluster version 5 gives Kafka's clients, with librdkafka. `cargo xtask kafka java` has Java's client.
 
+use rustix::process::Signal;
+
 use crate::kafka::{Target, has_clients};
 use crate::operator::{at, says, soon};
+use crate::secrets::init;
 use crate::{await_logged_anywhere, on_three, on_three_with};
 
 #[test]
@@ -44,4 +47,24 @@ fn the_operator_decides_on_large_records_and_long_transactions() {
             await_logged_anywhere(cluster, "min.insync.replicas is 5")
         });
     }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn no_node_calls_a_follower_that_hangs_in_sync() {
+    const NAME: &str = "no_node_calls_a_follower_that_hangs_in_sync";
+    if !has_clients(NAME) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    init(dir.path(), "demo").unwrap();
+    let config = format!("--config={}", dir.path().join("demo.toml").display());
+    on_three_with(NAME, 1, &[&config], |cluster, _| {
+        let target = Target::start(cluster)?.with_token(dir.path(), "--name=ops --may=read")?;
+        let follower = cluster.await_leader()? % 3 + 1;
+        cluster.signal(follower, Signal::STOP)?;
+        soon(|| target.run(&["in_sync.py", &follower.to_string()]))?;
+        cluster.signal(follower, Signal::CONT)?;
+        soon(|| target.run(&["in_sync.py", "0"]))
+    });
 }
