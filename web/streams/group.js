@@ -143,7 +143,8 @@ function memberTable({ members, offsets }) {
         shortened(member.client_id),
         member.instance && h('small', null, ' static: ', shortened(member.instance)),
         member.pattern && h('small', null, ' pattern: ', shortened(member.pattern)),
-        !!member.epoch && h('small', null, ` ${member.group_protocol}, epoch ${member.epoch}`),
+        !!member.epoch &&
+          h('small', null, member.epoch < 0 ? ' closed' : ` ${member.group_protocol}, epoch ${member.epoch}`),
       ],
       h('small', null, shortened(member.id)),
       shortened(member.host),

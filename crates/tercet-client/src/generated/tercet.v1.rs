@@ -713,7 +713,7 @@ pub struct GroupMember {
     /// "classic" or "consumer". A group has both during a rolling change.
     #[prost(string, tag = "7")]
     pub group_protocol: ::prost::alloc::string::String,
-    /// In a group of the consumer protocol: its member epoch.
+    /// In a group of the consumer protocol: its member epoch, or -2 for a static member that has closed.
     #[prost(int32, optional, tag = "8")]
     pub epoch: ::core::option::Option<i32>,
     /// It also subscribes to the topics that match this.

@@ -103,7 +103,7 @@ impl Limits {
     fn check_size(&self, kind: &str, bytes: usize) -> Result<(), ApiError> {
         let allowed = self.value_bytes_max;
         if bytes > allowed {
-            let why = format!("a {kind} of {bytes} bytes; {allowed} are allowed");
+            let why = format!("a {kind} of {bytes} bytes; {allowed} are allowed (limits.value)");
             return Err(ApiError::new(Reason::TooLarge, why));
         }
         Ok(())

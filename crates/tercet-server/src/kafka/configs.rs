@@ -97,7 +97,7 @@ impl Client {
         }
         let forbidden = || {
             Code::GroupAuthorizationFailed
-                .because("this client may not read the topics of the group")
+                .because("this client needs the permission read, for all topics of the group")
         };
         let group = self.group(name).map_err(|_| forbidden())?;
         let found =

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_kafka::coordinator::{InLog, Rights, Snapshot};
+use tercet_kafka::coordinator::{Epochs, InLog, Rights, Snapshot};
 use tercet_kafka::embedded::assigned;
 use tercet_kafka::groups::CONSUMER;
 use tercet_kafka::host::in_log;
@@ -180,11 +180,7 @@ impl Group {
                 topics: profile.topics.keys().cloned().collect(),
                 streams,
                 pattern: profile.options.pattern.clone(),
-                epoch: self
-                    .members
-                    .as_ref()
-                    .and_then(|it| it.epochs.get(id))
-                    .map(|epochs| epochs.current),
+                epoch: self.members.as_ref().and_then(|it| it.epochs.get(id)).map(Epochs::shown),
                 group_protocol: if profile.is_classic() {
                     GroupKind::Classic
                 } else {

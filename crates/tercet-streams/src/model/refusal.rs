@@ -110,7 +110,10 @@ pub enum StreamRefusal {
     #[error("the group has other members by now")]
     OtherGeneration,
     /// A group must be unused, and has members.
-    #[error("the group has members, whose next commit would undo this: stop them first")]
+    #[error(
+        "the group has members, whose next commit would undo this: stop them first. \
+         One that is static or was killed stays until its session timeout"
+    )]
     HasMembers,
     /// A group has not been idle for long enough.
     #[error("the group was used lately")]

@@ -129,7 +129,7 @@ fn consumers_table(group: &v1::GroupInfo) -> String {
         [
             number.to_string(),
             member.group_protocol.clone(),
-            member.epoch().to_string(),
+            if member.epoch() < 0 { "closed".to_owned() } else { member.epoch().to_string() },
             cell(member.instance()),
             cell(member.pattern()),
         ]

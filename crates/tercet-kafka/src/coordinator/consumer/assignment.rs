@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_streams::Name;
 
-use crate::groups::Partitions;
+use crate::groups::{ConsumerHeartbeat, Partitions};
 
 /// The partitions of a group whose coordinator assigns them.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -53,6 +53,13 @@ pub struct Epochs {
     pub is_waiting: bool,
     /// Whether it is a static member that has left. Its partitions wait for its successor.
     pub has_left: bool,
+}
+
+impl Epochs {
+    /// Returns the member epoch for people and tools. As in Kafka, it is −2 after a static member has left.
+    pub const fn shown(&self) -> i32 {
+        if self.has_left { ConsumerHeartbeat::RESTARTS } else { self.current }
+    }
 }
 
 /// The partitions that a member says it has, each with the id of its topic.

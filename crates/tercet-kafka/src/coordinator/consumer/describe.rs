@@ -8,7 +8,7 @@ use crate::code::Code;
 use crate::coordinator::group::{Group, State, not_authorized};
 use crate::coordinator::{Answer, InLog, Rights};
 use crate::embedded::encode_subscription;
-use crate::groups::{ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, Partitions};
+use crate::groups::{ConsumerDescription, ConsumerGroupDescription, Partitions};
 
 impl<W> Group<W> {
     pub(in crate::coordinator) fn describe_consumers(
@@ -37,7 +37,7 @@ impl<W> Group<W> {
             ConsumerDescription {
                 member: member.named(id),
                 rack: profile.options.rack.clone(),
-                epoch: if epochs.has_left { ConsumerHeartbeat::RESTARTS } else { epochs.current },
+                epoch: epochs.shown(),
                 client_id: profile.client_id.clone(),
                 host: profile.host.clone(),
                 topics: profile.topics.keys().cloned().collect(),
