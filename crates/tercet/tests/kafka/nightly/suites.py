@@ -160,7 +160,7 @@ def kafka_python():
         uri = f"kafka://{brokers.split(',')[0]}"
         return {
             "KAFKA_URI": uri,
-            "KAFKA_VERSION": KAFKA,
+            "KAFKA_VERSION": install.APACHE_KAFKA,
             "KAFKA_ROOT": str(ADAPTERS),
             "PYTEST_PLUGINS": "late_topics",
         }
