@@ -12,6 +12,7 @@ use tercet_kafka::{Code, Refusal, Response, Topics};
 use tercet_replica::TopicInfo;
 
 use super::errors::refusal_of;
+use super::in_sync::status_of_leader;
 use super::{
     BARRIER_TIMEOUT, Client, Reply, map_partitions, no_such_partition, remove_repeated_partitions,
 };
@@ -88,15 +89,15 @@ impl Client {
         Reply { response: Some(Response::DescribeCluster(Ok(nodes))), is_last: !is_current }
     }
 
-    /// Only the leader knows how far the others are. A follower ends the connection, so that the client asks another.
+    /// Only the leader knows how far the others are. A node that cannot ask it ends the connection, so that the
+    /// client asks another.
     pub(super) async fn describe_quorum(&self, mut topics: Topics<()>) -> Reply {
         let found = async {
             self.allow(Right::Read, Scope::Cluster)?;
             self.barrier().await.map_err(refusal_of)?;
-            let status = self.node().status().await.map_err(refusal_of)?;
-            let leads = status.leader == Some(status.node);
-            leads
-                .then_some(status)
+            let status = tokio::time::timeout(BARRIER_TIMEOUT, status_of_leader(self.node())).await;
+            (status.ok().flatten())
+                .filter(|status| status.leader == Some(status.node))
                 .ok_or_else(|| Code::NotLeaderOrFollower.because("ask the leader"))
         }
         .await;

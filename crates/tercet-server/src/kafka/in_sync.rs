@@ -33,7 +33,8 @@ impl Lagging {
     }
 }
 
-async fn status_of_leader(node: &NodeHandle) -> Option<v1::StatusResponse> {
+/// Returns the status of the node that this one takes for the leader, or else its own.
+pub(super) async fn status_of_leader(node: &NodeHandle) -> Option<v1::StatusResponse> {
     let own = node.status().await.ok()?;
     let Some(leader) = own.peers.iter().find(|peer| Some(peer.id) == own.leader) else {
         return Some(own);

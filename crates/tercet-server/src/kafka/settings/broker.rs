@@ -114,11 +114,9 @@ impl Facts {
         let kept = options.offsets_retention.unwrap_or(Duration::MAX);
         let note_bytes = if self.stores { GROUP_NOTE_BYTES_MAX } else { NOTE_BYTES_MAX };
         let mut all = vec![
-            // Kafka, too, calls this writable and then refuses a change.
             Setting {
-                is_read_only: false,
                 synonyms: Vec::new(),
-                ..setting("advertised.listeners", ValueType::String, listener, Source::Default)
+                ..setting("advertised.listeners", ValueType::String, listener, Source::Node)
             },
             flag("auto.create.topics.enable", options.auto_create_topics),
             int("broker.id", id.into()),

@@ -12,7 +12,6 @@ from pathlib import Path
 import install
 
 ADAPTERS = install.HERE / "adapters"
-KAFKA = "3.9.0"
 # The settings that the suites assume of their brokers. The first two have librdkafka's names.
 SCENARIOS = {
     "default": {"TERCET_KAFKA_PARTITIONS": "4"},
@@ -52,8 +51,6 @@ VARIATIONS = {
         for variation in range(3)
     ]
 }
-# These have a part with the protocols before Kafka 0.11, which they leave out for Kafka 4.
-AS_KAFKA_4 = {"0052"}
 
 
 def librdkafka():
@@ -78,7 +75,7 @@ def librdkafka():
 
 def librdkafka_consumer():
     """The same tests with the group protocol of Kafka 4."""
-    added = {"TEST_CONSUMER_GROUP_PROTOCOL": "consumer", "TEST_KAFKA_VERSION": install.APACHE_KAFKA}
+    added = {"TEST_CONSUMER_GROUP_PROTOCOL": "consumer"}
     for test in librdkafka():
         yield replace(test, variables=lambda brokers, test=test: test.variables(brokers) | added)
 
@@ -112,7 +109,7 @@ def librdkafka_test(directory, name, scenario, function=None, variation=""):
         settings.write_text(f"bootstrap.servers={brokers}\ntest.topic.random=true\n")
         return {
             "TESTS": number,
-            "TEST_KAFKA_VERSION": "4.0.0" if number in AS_KAFKA_4 else KAFKA,
+            "TEST_KAFKA_VERSION": install.APACHE_KAFKA,
             "RDKAFKA_TEST_CONF": str(settings),
             "BROKERS": brokers,
             "KAFKA_PATH": str(ADAPTERS),
