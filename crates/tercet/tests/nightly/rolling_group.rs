@@ -76,11 +76,8 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     };
     let (_members, count) = ([member(0)?, member(1)?], &mut 0);
     let stores_groups = cluster.status(1).context("n1 is down")?.cluster_version >= VERSION_GROUPS;
-    let (with_rebalances, without): (&[&str], &[&str]) = if stores_groups {
-        (&[], &[TERCET, old, TERCET])
-    } else {
-        (&[TERCET, old, TERCET], &[TERCET])
-    };
+    let (with_rebalances, without): (&[&str], &[&str]) =
+        if stores_groups { (&[], &[TERCET, old, TERCET]) } else { (&[TERCET, old, TERCET], &[]) };
     for program in with_rebalances {
         roll(cluster, program, count)?;
     }
@@ -95,12 +92,13 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     pass_records(cluster, count)?;
     let (assigned, read, passed) =
         (assignments(cluster), lines(cluster, "read").concat().len(), *count);
-    let mut raise = Command::new(TERCET);
-    ensure!(raise.args(["upgrade", "--node", &cluster.addresses().join(",")]).status()?.success());
-    pass_records(cluster, count)?;
     for program in without {
         roll(cluster, program, count)?;
     }
+    let mut raise = Command::new(TERCET);
+    ensure!(raise.args(["upgrade", "--node", &cluster.addresses().join(",")]).status()?.success());
+    pass_records(cluster, count)?;
+    roll(cluster, TERCET, count)?;
     ensure!(assignments(cluster) == assigned, "a rebalance: {:#?}", lines(cluster, "said"));
     let all = lines(cluster, "read").concat();
     ensure!((all.len() - read) as u64 == 2 * (*count - passed), "a record came twice: {all:?}");
