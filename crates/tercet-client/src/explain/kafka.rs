@@ -28,7 +28,7 @@ struct Fault {
     what: String,
     /// The clients that it concerns.
     whom: &'static str,
-    /// What to set in order to correct it.
+    /// The setting that corrects it.
     flag: &'static str,
 }
 
@@ -57,7 +57,7 @@ impl Cluster<'_> {
                 whom,
                 flag: "--kafka-listen",
             }),
-            // A proxy may also run on loopback, beside each client.
+            // A proxy may also run on loopback, next to each client.
             _ if self.sharing(address).is_some() => None,
             Some(twin) => Some(Fault {
                 what: format!("has the Kafka address of n{}, {address}", twin.node),
