@@ -129,14 +129,12 @@ function show(visit) {
 }
 
 /** Returns whether the address names a place in the console. */
-const wantsStreams = () => /^#(streams?|topics?|groups?|nodes)(=|&|$)/.test(location.hash)
+const wantsStreams = () => /^#(streams?|topics?|groups?|clients|nodes)(=|&|$)/.test(location.hash)
 
-/** Shows the place in the console that the address names. Its code is loaded only now. */
+/** Shows the place in the console that the address names. Its code runs only now. */
 async function openStreams() {
   if (!state.visit) return
-  const { StreamsView } = await import('./streams/view.js').catch(() => {
-    throw new Error(`${location.host} does not serve the console. Load the page from a node that runs.`)
-  })
+  const { StreamsView } = await import('./streams/view.js')
   streams ??= await StreamsView.load(state.visit)
   streams.show()
   change({ showsStreams: true })
@@ -548,8 +546,8 @@ async function findScenarios() {
 
 async function start() {
   element('now').replaceChildren(`Connecting to ${location.host} …`)
-  // The console loads meanwhile. If that fails, opening it says so.
-  if (wantsStreams() && !module) import('./streams/view.js').catch(() => {})
+  // The console's stylesheet loads meanwhile.
+  if (wantsStreams() && !module) import('./streams/view.js')
   const live = await visit()
   change({ hasLive: live !== null })
   // A node has no simulator. A cluster does not wait for one.

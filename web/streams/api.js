@@ -2,6 +2,7 @@
 import { Failure } from './nodes.js'
 import { ofStream } from './place.js'
 /** @import { Nodes, Params } from './nodes.js' */
+/** @import { Place } from './place.js' */
 
 /** @typedef {string | {base64: string}} Bytes */
 /** @typedef {{age_ms: number | null, bytes: number | null, records: number | null}} Retention */
@@ -24,19 +25,26 @@ import { ofStream } from './place.js'
  *   compacted_seq?: number, aborted_seq?: number,
  * }} Page
  */
+/**
+ * A step of a search.
+ * @typedef {{
+ *   matches: {partition: number, record: StreamRecord}[], finished: boolean, cursor?: string,
+ *   searched: number, total: number, held_back: number,
+ * }} Step
+ */
 /** @typedef {{id: string, instance?: string | null, client_id: string, host: string, topics: string[], streams: string[], group_protocol?: string, epoch?: number | null, pattern?: string | null}} Member */
 /**
- * Where nothing is committed, `next_seq` and `lag` are absent.
+ * Where nothing is committed, `next_seq` and `lag` are absent. `lag_age_ms` is the age of the oldest unread record.
  * @typedef {{
  *   stream: string, topic: string, partition: number, next_seq?: number | null, first_seq: number, end_seq: number,
- *   lag?: number | null, member?: string | null, note?: string,
+ *   lag?: number | null, lag_age_ms?: number | null, member?: string | null, note?: string,
  * }} Offset
  */
 /**
  * A group that is not of `kafka` is a consumer of the other APIs.
  * @typedef {{
  *   name: string, kafka: boolean, state: string, protocol?: string | null, generation?: number | null, lag: number,
- *   group_protocol?: string, idle_ms?: number | null, members: Member[], offsets: Offset[],
+ *   group_protocol?: string, idle_ms?: number | null, lag_age_ms?: number | null, members: Member[], offsets: Offset[],
  * }} Group
  */
 /** An answer `isOld` if it comes from a release without topics and groups. */
@@ -48,7 +56,7 @@ import { ofStream } from './place.js'
 export const LOCAL = { consistency: 'local' }
 
 /** How many rows a page of a list has. */
-const LISTED = 50
+export const LISTED = 50
 
 export const NO_GROUPS =
   'These nodes run an older release, which does not describe groups. Upgrade them to see groups here.'
@@ -79,17 +87,17 @@ const ifOld = instead => (/** @type {unknown} */ error) => {
  * @param {Params} params
  * @param {AbortSignal} signal
  */
-const read = async (nodes, path, params, signal) =>
+export const read = async (nodes, path, params, signal) =>
   (await nodes.ask(path, { ...LOCAL, ...params }, signal)).body
 
 /**
  * @param {Nodes} nodes
- * @param {{prefix?: string, after?: string}} which
+ * @param {Place} place
  * @param {AbortSignal} signal
  * @returns {Promise<Topics>}
  */
-export function listTopics(nodes, { prefix, after }, signal) {
-  const params = { prefix, after, limit: LISTED }
+export function listTopics(nodes, { prefix, contains, after, sort, skip }, signal) {
+  const params = { prefix, contains, after, sort, skip, limit: LISTED }
   return read(nodes, 'topics', params, signal).catch(
     ifOld(async () => {
       /** @type {{streams: Stream[], more: boolean}} */
@@ -122,12 +130,12 @@ export const getTopic = async (nodes, name, signal) =>
 
 /**
  * @param {Nodes} nodes
- * @param {{prefix?: string, after?: string, topic?: string}} which
+ * @param {Place} place
  * @param {AbortSignal} signal
  * @returns {Promise<Groups>}
  */
-export const listGroups = (nodes, { prefix, after, topic }, signal) =>
-  read(nodes, 'groups', { prefix, after, topic, limit: LISTED }, signal).catch(
+export const listGroups = (nodes, { prefix, contains, after, sort, skip, name: topic }, signal) =>
+  read(nodes, 'groups', { prefix, contains, after, sort, skip, topic, limit: LISTED }, signal).catch(
     ifOld(() => ({ groups: [], more: false, isOld: true })),
   )
 

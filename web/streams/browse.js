@@ -1,7 +1,9 @@
 /** A topic that is open: reads its figures and its records, all of one history. */
-import { LOCAL, endOf, getTopic, pathOf } from './api.js'
+import { LOCAL, endOf, getTopic, pathOf, read } from './api.js'
 import { TopicReader } from './merge.js'
 import { Failure, pause } from './nodes.js'
+import { isSearch } from './place.js'
+import { Search } from './search.js'
 /** @import { Page, Stream, Topic } from './api.js' */
 /** @import { Bounds, Excerpt } from './merge.js' */
 /** @import { Nodes, Params } from './nodes.js' */
@@ -19,6 +21,8 @@ export class OpenTopic {
   #partitions = []
   /** @type {string | undefined} */
   #generation
+  /** @type {Search | undefined} */
+  #search
 
   /**
    * @param {Nodes} nodes
@@ -48,25 +52,31 @@ export class OpenTopic {
   }
 
   /**
-   * Yields the page of records that a place names, and the later ones if it follows.
+   * Yields the page of records that a place names, and the later ones if it follows. A search yields each step.
    * It yields failures, too, and goes on after those that may pass.
    * @param {Place} place
    * @param {AbortSignal} signal
+   * @param {boolean} resumes whether the last search goes on
    * @returns {AsyncGenerator<Excerpt | Failure>}
    */
-  async *read({ partition, from, before, find, follow }, signal) {
-    const reader = new TopicReader((partition, params) => this.#page(partition, params, signal), find)
+  async *read(place, signal, resumes) {
+    const { partition, from, before, follow } = place
+    const reader = new TopicReader((partition, params) => this.#page(partition, params, signal))
+    if (!resumes) this.#search = undefined
     /** @type {(Excerpt & {isBehind?: boolean}) | null} */
     let excerpt = null
     while (!signal.aborted) {
       try {
         const bounds = await this.#bounds(partition, signal)
-        if (excerpt) excerpt = await reader.extended(bounds, excerpt)
-        else excerpt = await (from ? reader.forwards(bounds, from) : reader.backwards(bounds, before))
-        signal.throwIfAborted()
-        yield excerpt
+        if (isSearch(place)) yield* this.#searched(place, bounds, signal)
+        else {
+          if (excerpt) excerpt = await reader.extended(bounds, excerpt)
+          else excerpt = await (from ? reader.forwards(bounds, from) : reader.backwards(bounds, before))
+          signal.throwIfAborted()
+          yield excerpt
+        }
         if (!follow) return
-        if (!excerpt.isBehind) await pause(FOLLOW_EVERY, signal)
+        if (!excerpt?.isBehind) await pause(FOLLOW_EVERY, signal)
       } catch (error) {
         if (signal.aborted) return
         if (!(error instanceof Failure)) throw error
@@ -76,6 +86,40 @@ export class OpenTopic {
         await pause(RETRY_EVERY, signal)
       }
     }
+  }
+
+  /**
+   * Searches to the end, or until the page is full.
+   * @param {Place} place
+   * @param {Bounds[]} bounds
+   * @param {AbortSignal} signal
+   */
+  async *#searched(place, bounds, signal) {
+    const search = (this.#search ??= new Search(place, bounds))
+    const ask = async (/** @type {Params} */ params) => {
+      const step = await read(this.#nodes, `${pathOf('topics', this.#name)}/search`, params, signal)
+      for (const { record } of step.matches) delete record.json
+      signal.throwIfAborted()
+      return step
+    }
+    const [partition, seq = 0] = place.record ?? []
+    const isKept = bounds.some(one => one.partition === partition && one.first <= seq && seq < one.end)
+    if (partition !== undefined && isKept && !place.latest && !search.named) {
+      const [record] = (await this.#page(partition, { from: seq, limit: 1 }, signal)).records
+      search.named = record && { partition, ...record }
+    }
+    if (place.follow && !search.goesOn) await search.follow(ask, bounds)
+    signal.throwIfAborted()
+    yield search.excerpt
+    while (search.goesOn) {
+      await search.step(ask)
+      yield search.excerpt
+    }
+  }
+
+  /** Makes room for further matches, if the search has paused with a full page. */
+  turnSearch() {
+    this.#search?.turn()
   }
 
   /**

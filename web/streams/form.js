@@ -18,9 +18,9 @@ import { PLAIN, button } from './parts.js'
  * @typedef {{change: Change, question?: ComponentChildren, confirm?: string, result(answer: any): Result}} Plan
  */
 /**
- * `plan` changes nothing, and throws a `Failure` if the values are wrong.
+ * `plan` changes nothing, and throws a `Failure` if the values are wrong. A task without `fields` begins with its question.
  * @typedef {{
- *   title: string, submit: string, isDestructive?: boolean, values: Values, fields(fields: Fields): ComponentChildren,
+ *   title: string, submit: string, isDestructive?: boolean, values: Values, fields?(fields: Fields): ComponentChildren,
  *   plan(values: Values, nodes: Nodes, signal: AbortSignal): Plan | Promise<Plan>,
  * }} Task
  */
@@ -90,6 +90,10 @@ export class Form extends Component {
   /** @type {State} */
   state = { values: this.props.task.values }
 
+  componentDidMount() {
+    if (!this.props.task.fields) this.#submit()
+  }
+
   async #submit() {
     const { task, nodes, close, onResult } = this.props
     let { plan } = this.state
@@ -144,15 +148,14 @@ export class Form extends Component {
       { class: 'console task', ref: this.#form, onSubmit },
       plan?.question
         ? h('div', { class: 'question', tabIndex: -1, ref: takeFocus }, plan.question)
-        : h('fieldset', { disabled: isBusy }, task.fields(new Fields(values, this.#edit))),
+        : h('fieldset', { disabled: isBusy }, task.fields?.(new Fields(values, this.#edit))),
       failure && h('p', { class: 'notice', role: 'alert' }, verdict(failure, isUnknown)),
       h(
         'div',
         { class: 'tools' },
-        plan?.question && button('Back', !isBusy && (() => this.#edit({}))),
+        plan?.question && task.fields && button('Back', !isBusy && (() => this.#edit({}))),
         h(
           'button',
-
           { class: kind, 'aria-disabled': !!isBusy },
           isBusy ? 'Sending …' : isUnknown ? 'Send again' : (plan?.question && plan.confirm) || task.submit,
         ),

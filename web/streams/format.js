@@ -94,20 +94,55 @@ export function localTime(milliseconds) {
 }
 
 /** @param {Bytes} value */
-export const bytesOf = value =>
-  typeof value === 'string'
-    ? new TextEncoder().encode(value)
-    : Uint8Array.from(atob(value.base64), character => character.charCodeAt(0))
+export function bytesOf(value) {
+  if (typeof value === 'string') return new TextEncoder().encode(value)
+  const binary = atob(value.base64)
+  return new Uint8Array(binary.length).map((_, i) => binary.charCodeAt(i))
+}
+
+/** @param {Bytes} value */
+export const lengthOf = value => (typeof value === 'string' ? bytesOf(value) : atob(value.base64)).length
+
+const DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /**
- * Escapes the characters that have no shape, or that reorder the text around them. Tabs and line feeds stay.
+ * Returns the text of bytes, or null if they are not UTF-8.
+ * @param {Uint8Array} bytes
+ */
+export function utf8(bytes) {
+  try {
+    return DECODER.decode(bytes)
+  } catch {
+    return null
+  }
+}
+
+/** The characters that have no shape, look like a space, or reorder the text around them. */
+const INVISIBLE = String.raw`(?! )[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}]`
+/** A joiner or a selector in an emoji has an effect that one sees. */
+const IN_EMOJI = String.raw`(?<=[\p{Extended_Pictographic}\p{Emoji_Modifier}]\ufe0f?)(?:\ufe0f|\u200d\p{Extended_Pictographic})`
+const IN_LINE = new RegExp(`((?:(?=${INVISIBLE})(?!${IN_EMOJI})[^]){1,1000})`, 'u')
+const IN_LINES = new RegExp(`((?:(?=${INVISIBLE})(?![\\t\\n]|${IN_EMOJI})[^]){1,1000})`, 'u')
+
+/** @param {string} character */
+function escapeOf(character) {
+  const digits = (character.codePointAt(0) ?? 0).toString(16).padStart(4, '0')
+  const named = { '\t': '\\t', '\n': '\\n', '\r': '\\r' }[character]
+  return named ?? (digits.length > 4 ? `\\u{${digits}}` : `\\u${digits}`)
+}
+
+/**
+ * Splits a text into what is visible and, at the odd places, the escapes of what is not.
+ * Tabs and line feeds stay, unless the text must fit in a line.
  * @param {string} text
  */
-export const visible = text =>
-  text.replace(
-    /(?![\t\n])[\p{Cc}\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]/gu,
-    character => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  )
+export const escapes = (text, isLine = false) =>
+  text
+    .split(isLine ? IN_LINE : IN_LINES)
+    .map((part, i) => (i % 2 ? Array.from(part, escapeOf).join('') : part))
+
+/** @param {string} text */
+export const visible = (text, isLine = false) => escapes(text, isLine).join('')
 
 /**
  * Replaces the escapes of JSON by their characters.

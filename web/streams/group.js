@@ -1,12 +1,15 @@
 /** One group: its state, its offsets and lag in each partition, and its members with their assignments. */
 import { h } from '../vendor/preact.js'
 import { counted, duration, grouped, offset, sequence, sum } from './format.js'
-import { deleteGroup, resetGroup } from './offsets.js'
+import { deleteGroup, resetGroup, setOffset, skipRecord } from './offsets.js'
 import {
+  button,
   commands,
   figures,
   lag,
+  lagAge,
   link,
+  may,
   notices,
   partly,
   shortened,
@@ -25,7 +28,7 @@ import { ofStream, toAddress } from './place.js'
 export function groupScreen(state, actions) {
   const { place, group, failure } = state
   const members = group?.members.length ?? 0
-  const why = `Stop its ${counted(members, 'member')} to reset or delete this group: the next commit would overwrite the offsets.`
+  const why = `Stop its ${counted(members, 'member')} to skip a record, or to reset or delete this group: the next commit would overwrite the offsets.`
   return h(
     'div',
     { class: 'sheet', key: 'group' },
@@ -50,6 +53,7 @@ export function groupScreen(state, actions) {
       figures({
         State: stateOf(group),
         'Total lag': group.offsets.some(one => one.next_seq) ? [grouped(group.lag), partly(group)] : '–',
+        'Oldest unread': typeof group.lag_age_ms === 'number' && lagAge(group.lag_age_ms),
         Members: group.kafka && grouped(members),
         Protocol: !!group.group_protocol && group.group_protocol,
         Assignor: !!group.protocol && shortened(group.protocol),
@@ -58,7 +62,8 @@ export function groupScreen(state, actions) {
         'Idle for': members === 0 && !!group.idle_ms && duration(group.idle_ms),
       }),
     notices(state, failure?.reason === 'NOT_FOUND' ? 'There is no such group.' : failure?.message),
-    group && [...new Set(group.offsets.map(one => one.topic))].map(topic => offsets(topic, group)),
+    group &&
+      [...new Set(group.offsets.map(one => one.topic))].map(topic => offsets(topic, group, state, actions)),
     group && members > 0 && h('section', null, h('h2', null, 'Members'), memberTable(group)),
   )
 }
@@ -66,10 +71,11 @@ export function groupScreen(state, actions) {
 /**
  * @param {string} topic
  * @param {Group} group
+ * @param {ViewState} state
+ * @param {ViewActions} actions
  */
-function offsets(topic, group) {
+function offsets(topic, group, state, actions) {
   const rows = group.offsets.filter(one => one.topic === topic)
-
   const owners = new Map(group.members.map(member => [member.id, member]))
   const committed = (/** @type {Offset} */ { partition, next_seq, first_seq }) =>
     next_seq
@@ -93,6 +99,14 @@ function offsets(topic, group) {
           h('small', null, ` …${member.id.slice(-6)}`),
         )
       : '–'
+  const mayMove = group.members.length === 0 && may(state, 'operate')
+  const moves = (/** @type {Offset} */ one) =>
+    h(
+      'div',
+      { class: 'tools' },
+      button('Set', mayMove && (() => actions.ask(setOffset(group, one)))),
+      !!one.lag && button('Skip this record', mayMove && (() => actions.ask(skipRecord(group, one)))),
+    )
   return h(
     'section',
     { key: topic },
@@ -107,18 +121,22 @@ function offsets(topic, group) {
       [
         ['Partition'],
         ['Committed offset', 'number'],
+        ['Move', 'moves'],
         ['Next seq', 'number seq'],
         ['End offset', 'number'],
         ['Lag', 'number'],
+        ['Oldest unread', 'number'],
         ['Member', 'words'],
       ],
       rows.map(one => [
         one.partition,
         `Partition ${one.partition}`,
         committed(one),
+        moves(one),
         one.next_seq ? sequence(one.next_seq) : '–',
         offset(one.end_seq),
         typeof one.lag === 'number' ? [lag(one.lag), bar(one)] : '–',
+        lagAge(one.lag_age_ms),
         owner(owners.get(one.member ?? '')),
       ]),
     ),

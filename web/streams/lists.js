@@ -1,13 +1,16 @@
-/** The lists of topics and of groups. */
+/** The lists of topics, groups and clients. */
 import { h } from '../vendor/preact.js'
 import { NO_GROUPS, topicsOf } from './api.js'
-import { counted, grouped, recordCount, retention, size, sum, totalSize } from './format.js'
+import { clientTable, missingClients } from './clients.js'
+import { counted, grouped, recordCount, retention, size, sum, totalSize, visible } from './format.js'
+import { tokenForm } from './overview.js'
 import {
   PLAIN,
   button,
   commands,
   groupLink,
   lag,
+  lagAge,
   lagging,
   partly,
   link,
@@ -19,6 +22,7 @@ import {
 } from './parts.js'
 import { ofStream } from './place.js'
 import { createTopic } from './settings.js'
+import { clusterStatus } from './survey.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Group } from './api.js' */
 /** @import { FieldEvent } from './parts.js' */
@@ -35,18 +39,18 @@ const OLD_TOPICS =
  * @param {ViewActions} actions
  */
 export function topicsScreen(state, actions) {
-  const { place, topics: list, totals, rates } = state
-  const isWhole = list && !list.more && !list.isOld && !place.prefix && !place.after
-  const sums = [
-    isWhole && counted(list.topics.length, 'topic'),
-    totals?.has('streams') && counted(totals.get('streams') ?? 0, 'partition'),
-    totals?.has('streams_bytes') && size(totals.get('streams_bytes') ?? 0),
+  const { place, topics: list, rates } = state
+  const { totals } = clusterStatus(state) ?? {}
+  const sums = totals && [
+    counted(totals.topics, 'topic'),
+    counted(totals.streams, 'partition'),
+    size(totals.bytes),
   ]
   return screen(
     state,
     actions,
     [
-      h('h1', null, 'Topics', h('small', null, sums.filter(Boolean).join(' · '))),
+      h('h1', null, 'Topics', h('small', null, sums?.join(' · '))),
       commands(state, [['Create topic', 'operate', () => actions.ask(createTopic()), 'main']]),
     ],
     list?.isOld && OLD_TOPICS,
@@ -55,10 +59,10 @@ export function topicsScreen(state, actions) {
       : table(
           'Topics',
           [
-            ['Name'],
+            ['Name', '', 'name'],
             ['Partitions', 'number'],
-            ['Records', 'number'],
-            ['Size', 'number'],
+            ['Records', 'number', 'records'],
+            ['Size', 'number', 'bytes'],
             ['Rate', 'number'],
             ['Retention', 'words'],
             ['Groups'],
@@ -73,6 +77,7 @@ export function topicsScreen(state, actions) {
             retention(topic.partitions[0]),
             lagging(topic, NAMED),
           ]),
+          place,
         ),
   )
 }
@@ -83,9 +88,31 @@ export function topicsScreen(state, actions) {
  */
 export function groupsScreen(state, actions) {
   const { place, groups: list } = state
-  const isWhole = list && !list.more && !list.isOld && !place.prefix && !place.after
+  const isWhole =
+    list && !list.more && !list.isOld && !(place.prefix || place.contains || place.after || place.skip)
   const heading = h('h1', null, 'Groups', h('small', null, isWhole && counted(list.groups.length, 'group')))
   return screen(state, actions, heading, false, groupList(state))
+}
+
+/**
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+export const clientsScreen = (state, actions) =>
+  screen(state, actions, h('h1', null, 'Clients'), false, clientList(state, actions))
+
+/**
+ * Draws a page of all clients, or of those of the open topic.
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+export function clientList(state, actions) {
+  const { place, clients: list } = state
+  const missing = missingClients(list)
+  return [
+    tokenForm(state, actions) || (missing && h('p', { class: 'notice' }, missing)),
+    list?.clients.length === 0 ? nothing(state, 'clients') : clientTable(list?.clients ?? [], place),
+  ]
 }
 
 /**
@@ -103,14 +130,17 @@ export function groupList(state) {
   }
   const lagHere = (/** @type {Group} */ { offsets }) =>
     sum(offsets, one => (one.topic === place.name && one.lag) || 0)
+  const ageHere = (/** @type {Group} */ { offsets }) =>
+    offsets.flatMap(one => (one.topic === place.name ? (one.lag_age_ms ?? []) : [])).sort((a, b) => b - a)[0]
   return table(
     'Groups',
     [
-      ['Name'],
+      ['Name', '', 'name'],
       ['State'],
       ['Members', 'number'],
       ['Topics', 'words'],
-      [place.name ? 'Lag in this topic' : 'Lag', 'number'],
+      [place.name ? 'Lag in this topic' : 'Lag', 'number', 'lag'],
+      ['Oldest unread', 'number', 'age'],
     ],
     (list?.groups ?? []).map(group => [
       group.name,
@@ -121,7 +151,10 @@ export function groupList(state) {
       group.offsets.some(one => one.next_seq)
         ? [lag(place.name ? lagHere(group) : group.lag), partly(group, place.name)]
         : '–',
+      lagAge(place.name ? ageHere(group) : group.lag_age_ms),
     ]),
+    // The nodes sort by the lag in all topics.
+    place.name ? undefined : place,
   )
 }
 
@@ -129,26 +162,24 @@ export function groupList(state) {
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-export function pager({ place, topics, groups }, actions) {
-  const more = (topics ?? groups)?.more
-  const buttons = [
-    button('← Previous', !!place.after && actions.previous),
-    button('Next →', more && actions.next),
-  ]
-  return (place.after || more) && h('div', { class: 'group pager' }, buttons)
+export function pager({ place, topics, groups, clients }, actions) {
+  const more = (topics ?? groups ?? clients)?.more
+  const isLater = !!(place.after || place.skip)
+  const buttons = [button('← Previous', isLater && actions.previous), button('Next →', more && actions.next)]
+  return (isLater || more) && h('div', { class: 'group pager' }, buttons)
 }
 
 /**
  * @param {ViewState} state
  * @param {string} things
  */
-function nothing({ place: { after, prefix, name } }, things) {
-  const none = name ? 'No group reads this topic.' : `There are no ${things} yet.`
-  return h(
-    'p',
-    { class: 'nothing' },
-    after ? `There are no more ${things}.` : prefix ? `No name begins with “${prefix}”.` : none,
-  )
+function nothing({ place: { after, skip, prefix, contains, name } }, things) {
+  const text =
+    ((after || skip) && `There are no more ${things}.`) ||
+    (contains && `No name contains “${visible(contains, true)}”.`) ||
+    (prefix && `No name begins with “${visible(prefix, true)}”.`) ||
+    (name ? `This topic has no ${things}.` : `There are no ${things} yet.`)
+  return h('p', { class: 'nothing' }, text)
 }
 
 /**
@@ -159,16 +190,23 @@ function nothing({ place: { after, prefix, name } }, things) {
  * @param {ComponentChildren} list
  */
 function screen(state, actions, header, notice, list) {
-  const { place, failure, topics, groups } = state
+  const { place, failure, topics, groups, clients } = state
   const filter = h('input', {
     ...PLAIN,
     type: 'search',
-    value: place.prefix ?? '',
-    placeholder: 'Name begins with …',
-    'aria-label': 'The beginning of the names',
+    value: place.contains ?? place.prefix ?? '',
+    placeholder: 'Name contains …',
+    'aria-label': 'A part of the names',
     // The name of a group may have spaces.
     onInput: (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
-      actions.go({ screen: place.screen, prefix: place.screen === 'topics' ? value.trim() : value }, true),
+      actions.go(
+        {
+          screen: place.screen,
+          contains: place.screen === 'topics' ? value.trim() : value,
+          sort: place.sort,
+        },
+        true,
+      ),
   })
   return h(
     'div',
@@ -176,7 +214,7 @@ function screen(state, actions, header, notice, list) {
     h('header', { class: 'tools' }, header),
     notices(
       state,
-      failure && [failure.message, (topics ?? groups) && ' This is the last list that was read.'],
+      failure && [failure.message, (topics ?? groups ?? clients) && ' This is the last list that was read.'],
       notice,
     ),
     h('div', { class: 'tools filter' }, filter, pager(state, actions)),

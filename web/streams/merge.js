@@ -8,6 +8,7 @@ import { Reader, empty, isFull } from './reader.js'
 /** @import { Page, StreamRecord } from './api.js' */
 /** @import { Params } from './nodes.js' */
 /** @import { Stretch } from './reader.js' */
+/** @import { Progress } from './search.js' */
 
 /** A partition has the numbers from `first` up to, but without, `end`. */
 /** @typedef {{partition: number, first: number, end: number}} Bounds */
@@ -16,22 +17,20 @@ import { Reader, empty, isFull } from './reader.js'
  * A range `isOvertaken` if a trim took the records before it while they were followed.
  * @typedef {{partition: number, from: number, to: number, isOvertaken?: boolean}} Range
  */
-/** `records` are all that match within the `ranges`. @typedef {{ranges: Range[], records: TopicRecord[]}} Excerpt */
+/**
+ * `records` are all within the `ranges`. Those of a `search` have no ranges, and its address may have `named` another.
+ * @typedef {{ranges: Range[], records: TopicRecord[], search?: Progress, named?: TopicRecord}} Excerpt
+ */
 
 /** How many requests run at once. All tabs of a browser share six connections to a host. */
 const AT_ONCE = 3
 
 export class TopicReader {
   #read
-  #find
 
-  /**
-   * @param {(partition: number, params: Params) => Promise<Page>} read asks for a page of a partition
-   * @param {string} find what a record must contain, in any case
-   */
-  constructor(read, find = '') {
+  /** @param {(partition: number, params: Params) => Promise<Page>} read asks for a page of a partition */
+  constructor(read) {
     this.#read = read
-    this.#find = find
   }
 
   /**
@@ -67,7 +66,7 @@ export class TopicReader {
 
   /**
    * Returns the excerpt with the new records at its end, and without the oldest. It does not wait for any: that
-   * would hold a connection. Without a filter it skips what would be pushed out at once.
+   * would hold a connection. It skips what would be pushed out at once.
    * @param {Bounds[]} bounds
    * @param {Excerpt} old
    * @returns {Promise<Excerpt & {isBehind: boolean}>}
@@ -75,9 +74,9 @@ export class TopicReader {
   async extended(bounds, old) {
     const stretches = await this.#each(bounds, (reader, { first, end }, i) => {
       const from = Math.max(first, old.ranges[i]?.to ?? first)
-      return from >= end ? empty(from) : this.#find ? reader.forwards(from) : reader.backwards(from, end)
+      return from >= end ? empty(from) : reader.backwards(from, end)
     })
-    const added = merged(bounds, stretches, this.#find ? 1 : -1)
+    const added = merged(bounds, stretches, -1)
     const ranges = added.ranges.map((range, i) => {
       const { from, to, isOvertaken } = old.ranges[i] ?? { from: range.from, to: range.from }
       return to === range.from
@@ -94,15 +93,14 @@ export class TopicReader {
   }
 
   /**
-   * Reads all partitions, within one limit on the search.
+   * Reads all partitions.
    * @param {Bounds[]} bounds
    * @param {(reader: Reader, bounds: Bounds, i: number) => Stretch | Promise<Stretch>} job
    */
   #each(bounds, job) {
-    const searched = { records: 0, characters: 0 }
     const read = queued(this.#read)
     const reader = (/** @type {Bounds} */ { partition }) =>
-      new Reader(params => read(partition, params), this.#find, searched, 1 / bounds.length)
+      new Reader(params => read(partition, params), 1 / bounds.length)
     return Promise.all(bounds.map((one, i) => job(reader(one), one, i)))
   }
 }
@@ -145,7 +143,7 @@ function merged(bounds, stretches, direction) {
 }
 
 /**
- * Lets calls take turns, so that a search advances in all partitions alike.
+ * Lets calls take turns.
  * @param {(partition: number, params: Params) => Promise<Page>} read
  * @returns {typeof read}
  */

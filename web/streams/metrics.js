@@ -22,7 +22,7 @@ const GAP = 20_000
  */
 export function parseMetrics(text) {
   const wanted =
-    /^tercet_((?:records_total|submits_total|submit_seconds_bucket|streams|streams_bytes)(?:\{.*\})?) (\S+)$/gm
+    /^tercet_((?:records_total|submits_total|submit_seconds_bucket|streams_bytes)(?:\{.*\})?) (\S+)$/gm
   const series = Array.from(
     text.matchAll(wanted),
     ([, name, value]) => /** @type {const} */ ([name, Number(value)]),

@@ -1,5 +1,5 @@
 /** The requests of the console. Each goes to the next node when one fails. */
-import { leaders, shownIds } from '../cluster.js'
+import { leaders, runs, shownIds } from '../cluster.js'
 /** @import { Visit } from '../visit.js' */
 
 /** @typedef {{[name: string]: string | number | boolean | undefined}} Params */
@@ -13,6 +13,8 @@ const TIMEOUT = 5000
 /** For how long a change begins further rounds over the nodes, and the pause between two, in milliseconds. */
 const RETRY_FOR = 4000
 const RETRY_EVERY = 400
+
+const OLD = 'The node runs an older release, which cannot do this. Upgrade the nodes.'
 
 /** A request that has failed. `reason` is that of docs/reference/errors.md, or empty if no node has said one. */
 export class Failure extends Error {
@@ -55,6 +57,15 @@ export class Nodes {
 
   get ids() {
     return shownIds(this.#visit.cluster)
+  }
+
+  /**
+   * Returns whether a node runs, as far as the events of the cluster tell.
+   * @param {number} id
+   */
+  runs(id) {
+    const { members, silentSince } = this.#visit.cluster
+    return silentSince === null && runs(members[id - 1])
   }
 
   /**
@@ -174,7 +185,7 @@ export class Nodes {
  * @param {string} path
  * @param {Params} params
  */
-function target(path, params) {
+export function target(path, params) {
   const given = Object.entries(params).filter(([, value]) => value !== undefined)
   return `v1/${path}?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`
 }
@@ -187,7 +198,9 @@ function failureOf({ status, headers }, text) {
   if (!headers.get('content-type')?.includes('json'))
     return new Failure(text.trim().slice(0, 300), status, '', status >= 500)
   const { detail, reason, outcome } = JSON.parse(text)
-  return new Failure(detail, status, reason, outcome !== 'not_appended')
+  // The console sends only what its own release knows.
+  const isOld = /^(there is no [A-Z]+ \/|unknown parameter)/.test(detail)
+  return new Failure(isOld ? OLD : detail, status, reason, outcome !== 'not_appended')
 }
 
 /**

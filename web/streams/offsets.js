@@ -1,13 +1,16 @@
-/** The dialogs that reset and delete the offsets of a group. */
+/** The dialogs that move and delete the offsets of a group. */
 import { h } from '../vendor/preact.js'
-import { pathOf, topicsOf } from './api.js'
-import { counted, grouped, offset } from './format.js'
+import { pathOf, read, topicsOf } from './api.js'
+import { chosenFormats, withGuesses } from './decode.js'
+import { counted, grouped, offset, position } from './format.js'
 import { labelled } from './form.js'
 import { Failure } from './nodes.js'
 import { shortened, table } from './parts.js'
 import { jumpOf } from './place.js'
-/** @import { Group } from './api.js' */
+import { summary } from './record.js'
+/** @import { Group, Offset, Page } from './api.js' */
 /** @import { Task } from './form.js' */
+/** @import { Nodes, Params } from './nodes.js' */
 
 /** @typedef {{stream: string, topic: string, partition: number, old_seq?: number | null, next_seq: number}} Move */
 
@@ -45,11 +48,9 @@ export const resetGroup = group => ({
   ],
   async plan({ topic, to, time }, nodes, signal) {
     const params = { topic: topic || undefined, ...(to === 'time' ? { since: instant(time) } : { to }) }
-    const path = `${pathOf('groups', group.name)}/reset`
-    /** @type {{offsets: Move[]}} */
-    const { offsets } = (await nodes.ask(path, { ...params, dry_run: true }, signal, 'POST')).body
+    const { change, offsets } = await preview(group, params, nodes, signal)
     return {
-      change: { method: 'POST', path, params },
+      change,
       question: [
         moves(offsets),
         'since' in params &&
@@ -70,6 +71,102 @@ export const resetGroup = group => ({
       result: ({ offsets }) => ({
         said: `The offsets of ${counted(offsets.length, 'partition')} are reset.`,
       }),
+    }
+  },
+})
+
+/**
+ * Returns the request of a reset, and what it would do now.
+ * @param {Group} group
+ * @param {Params} params
+ * @param {Nodes} nodes
+ * @param {AbortSignal} signal
+ */
+async function preview(group, params, nodes, signal) {
+  const path = `${pathOf('groups', group.name)}/reset`
+  /** @type {{offsets: Move[]}} */
+  const { offsets } = (await nodes.ask(path, { ...params, dry_run: true }, signal, 'POST')).body
+  return { change: { method: 'POST', path, params }, offsets }
+}
+
+/** @param {{offsets: Move[]}} answer */
+const moved = ({ offsets: [{ topic, partition, next_seq }] }) => ({
+  said: `In partition ${partition} of ${topic}, the group continues at ${position(next_seq)}.`,
+})
+
+/**
+ * @param {Group} group
+ * @param {Offset} one
+ * @returns {Task}
+ */
+export const setOffset = (group, { topic, partition, next_seq, first_seq, end_seq }) => ({
+  title: 'Set the offset',
+  submit: 'Preview',
+  values: { to: offset(next_seq ?? first_seq) },
+  fields: fields => [
+    h(
+      'p',
+      null,
+      'The group ',
+      h('b', null, shortened(group.name)),
+      ` continues there in partition ${partition} of ${topic}.`,
+    ),
+    labelled(
+      `Offset from ${offset(first_seq)} to ${offset(end_seq)}, or #seq`,
+      fields.input('to', { required: true, autofocus: true }),
+    ),
+  ],
+  async plan({ to }, nodes, signal) {
+    const target = jumpOf(to, new Date())
+    if (!target || !('seq' in target))
+      throw new Failure('enter an offset such as 12, or a sequence number such as #13')
+    const { change, offsets } = await preview(
+      group,
+      { topic, partition, next_seq: target.seq },
+      nodes,
+      signal,
+    )
+    return { change, question: moves(offsets), confirm: 'Set', result: moved }
+  },
+})
+
+/**
+ * The node refuses the change if the group has moved since, so no other record is skipped than the one shown.
+ * @param {Group} group
+ * @param {Offset} one
+ * @returns {Task}
+ */
+export const skipRecord = (group, { stream, topic, partition, next_seq, first_seq }) => ({
+  title: 'Skip this record',
+  submit: 'Try again',
+  values: {},
+  async plan(_, nodes, signal) {
+    const { change, offsets } = await preview(
+      group,
+      { topic, partition, skip: next_seq ?? first_seq },
+      nodes,
+      signal,
+    )
+    const from = offsets[0].next_seq - 1
+    /** @type {Page} */
+    const { records } = await read(nodes, `${pathOf('streams', stream)}/records`, { from, limit: 1 }, signal)
+    if (records[0]?.seq !== from)
+      throw new Failure(`there is no record at ${position(from)}; set the offset instead`)
+    return {
+      change,
+      question: [
+        h(
+          'p',
+          null,
+          'Shall ',
+          h('b', null, shortened(group.name)),
+          ` skip the record at ${position(from)}? It stays in the topic.`,
+        ),
+        summary(records[0], withGuesses(chosenFormats(topic), records)),
+        moves(offsets),
+      ],
+      confirm: 'Skip',
+      result: moved,
     }
   },
 })

@@ -1,9 +1,10 @@
-/** The screen of the nodes: the diagnosis, a row for each node, and the graphs. */
+/** The screen of the nodes: the diagnosis, the totals, a row for each node, and the graphs. */
 import { h } from '../vendor/preact.js'
 import { subject } from '../words.js'
-import { duration, size } from './format.js'
+import { duration, grouped, size } from './format.js'
 import { graphs } from './graph.js'
-import { form, table } from './parts.js'
+import { figures, form, link, table } from './parts.js'
+import { clusterStatus } from './survey.js'
 /** @import { NodeRow } from './survey.js' */
 /** @import { ViewActions, ViewState } from './view.js' */
 
@@ -19,6 +20,7 @@ export const nodesScreen = (state, actions) =>
     'div',
     { class: 'sheet overview', key: 'nodes' },
     diagnosis(state),
+    totals(state),
     nodes(state, actions),
     h(
       'section',
@@ -43,11 +45,40 @@ function diagnosis({ explained }) {
   )
 }
 
+/** @param {ViewState} state */
+function totals(state) {
+  const { totals, space } = clusterStatus(state) ?? {}
+  return [
+    figures({
+      ...(totals && {
+        Topics: grouped(totals.topics),
+        Partitions: grouped(totals.streams),
+        Records: link({ screen: 'topics', sort: 'records' }, grouped(totals.records)),
+        Size: link({ screen: 'topics', sort: 'bytes' }, size(totals.bytes)),
+      }),
+      'Waits for cleaning': !!space && size(space.dead_bytes),
+    }),
+    !!space?.dead_bytes &&
+      h(
+        'p',
+        null,
+        h(
+          'small',
+          null,
+          `Deleted records keep their space until the leader cleans the log, at the latest when they take ${size(space.dead_bytes_max)}. `,
+          h('code', null, 'tercet clean'),
+          ' frees it now.',
+        ),
+      ),
+  ]
+}
+
 /**
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function nodes({ rows, needsToken, hasToken }, actions) {
+function nodes(state, actions) {
+  const { rows, needsToken } = state
   const known = (
     /** @type {number | null | undefined} */ value,
     /** @type {(value: number) => string} */ write,
@@ -94,19 +125,27 @@ function nodes({ rows, needsToken, hasToken }, actions) {
         `${subject(unreached, 'runs', 'run')}, but this page gets no answer from there, so the graphs are incomplete. `,
         'This machine must reach each address, and the browser must trust its certificate.',
       ),
-    needsToken &&
-      h(
-        'div',
-        { class: 'notice' },
-        hasToken
-          ? 'The other nodes refuse this token. '
-          : 'The browser sends your token only to the node of this page. ',
-        'Without the others, their figures are missing here and in the graphs.',
-        form(
-          actions.useToken,
-          { type: 'password', 'aria-label': 'The token', placeholder: 'Token' },
-          'Use for all nodes',
-        ),
-      ),
+    tokenForm(state, actions),
   )
 }
+
+/**
+ * Asks for the token, if the other nodes want it.
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+export const tokenForm = ({ needsToken, hasToken }, actions) =>
+  needsToken &&
+  h(
+    'div',
+    { class: 'notice' },
+    hasToken
+      ? 'The other nodes refuse this token. '
+      : 'The browser sends your token only to the node of this page. ',
+    'Without the others, their figures are missing here.',
+    form(
+      actions.useToken,
+      { type: 'password', 'aria-label': 'The token', placeholder: 'Token' },
+      'Use for all nodes',
+    ),
+  )

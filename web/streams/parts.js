@@ -1,8 +1,8 @@
 /** What several screens of the console draw. */
 import { h } from '../vendor/preact.js'
 import { lagsOf } from './api.js'
-import { grouped, rounded, visible } from './format.js'
-import { toAddress } from './place.js'
+import { duration, escapes, grouped, rounded } from './format.js'
+import { SORTS, toAddress } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Group, Topic } from './api.js' */
 /** @import { Place } from './place.js' */
@@ -12,14 +12,27 @@ import { toAddress } from './place.js'
 
 export const PLAIN = { spellcheck: false, autocomplete: 'off', autocapitalize: 'off' }
 
+/** A group is behind if its oldest unread record is older than this, in milliseconds. */
+const BEHIND = 60_000
+
+/** The most escapes of a text that get a colour. Each is an element. */
+const ESCAPES_MAX = 500
+
 /**
- * Draws a table. A column has a heading and a class; on a phone, each cell shows its heading.
+ * Draws a table. A column has a heading, a class and perhaps an order; on a phone, each cell shows its heading.
  * @param {string} name
- * @param {[string, string?][]} columns
+ * @param {[heading: string, kind?: string, sort?: string][]} columns
  * @param {[string | number, ...ComponentChildren[]][]} rows each with its key first
+ * @param {Place} [place] the list, if it can be sorted
  */
-export function table(name, columns, rows) {
-  const headings = columns.map(([heading, kind]) => h('th', { scope: 'col', class: kind }, heading))
+export function table(name, columns, rows, place) {
+  const headings = columns.map(([heading, kind, sort]) => {
+    if (!place || !sort) return h('th', { scope: 'col', class: kind }, heading)
+    const [first] = SORTS[place.tab ?? place.screen]
+    const order = sort === (place.sort ?? first) ? (sort === 'name' ? 'ascending' : 'descending') : undefined
+    const sorted = { ...place, sort: sort === first ? undefined : sort, after: undefined, skip: undefined }
+    return h('th', { scope: 'col', class: kind, 'aria-sort': order }, link(sorted, heading))
+  })
   const cell = (/** @type {ComponentChildren} */ content, /** @type {number} */ i) => {
     const [heading, kind] = columns[i + 1]
     return h('td', { class: kind, 'data-name': content === '–' ? null : heading }, content)
@@ -69,6 +82,25 @@ export const form = (submit, field, button) =>
   )
 
 /**
+ * @template {string} T
+ * @param {string} label
+ * @param {Record<T, string>} options their texts
+ * @param {T} value
+ * @param {(value: T) => void} choose
+ */
+export const select = (label, options, value, choose) =>
+  h(
+    'select',
+    {
+      value,
+      'aria-label': label,
+      onChange: (/** @type {Event & {currentTarget: {value: any}}} */ event) =>
+        choose(event.currentTarget.value),
+    },
+    Object.entries(options).map(([value, text]) => h('option', { value }, String(text))),
+  )
+
+/**
  * Draws a button. One that can do nothing keeps the focus.
  * @param {string} name
  * @param {false | null | undefined | (() => void)} action
@@ -78,14 +110,21 @@ export const button = (name, action, kind) =>
   h('button', { type: 'button', class: kind, 'aria-disabled': !action, onClick: action || undefined }, name)
 
 /**
+ * @param {ViewState} state
+ * @param {string} permission
+ */
+export const may = ({ permissions }, permission) =>
+  !!permissions?.may.some(one => [permission, 'operate'].includes(one))
+
+/**
  * Draws the buttons that change the cluster, and says which permission is missing for them.
  * @param {ViewState} state
  * @param {[name: string, permission: 'append' | 'operate', action: false | (() => void), kind?: string][]} all
  */
-export function commands({ permissions, isRelayed }, all) {
+export function commands(state, all) {
+  const { permissions, isRelayed } = state
   if (!permissions || permissions.isOld) return null
-  const lacks = (/** @type {string} */ permission) =>
-    !permissions.may.some(one => [permission, 'operate'].includes(one))
+  const lacks = (/** @type {string} */ permission) => !may(state, permission)
   const needs = ['append', 'operate'].filter(lacks).flatMap(permission => {
     const names = all.filter(one => one[1] === permission).map(([name]) => name)
     if (names.length === 0) return []
@@ -137,10 +176,20 @@ export const topicLink = name => link({ screen: 'topic', name }, name)
 export const groupLink = name => link({ screen: 'group', name }, shortened(name))
 
 /**
+ * Draws a text with escapes for its invisible characters. Their colour tells them from a backslash in the text.
+ * @param {string} text
+ */
+export function escaped(text, isLine = false) {
+  const parts = escapes(text, isLine)
+  if (parts.length > 2 * ESCAPES_MAX) return parts.join('')
+  return parts.map((part, i) => (i % 2 ? h('span', { class: 'escape' }, part) : part))
+}
+
+/**
  * Draws a text that a client has chosen, which may have 32,767 characters of any kind.
  * @param {string} text
  */
-export const shortened = text => h('bdi', null, visible(text.slice(0, 120)), text.length > 120 && '…')
+export const shortened = text => h('bdi', null, escaped(text.slice(0, 120), true), text.length > 120 && '…')
 
 /** @param {number} count */
 export const lag = count => (count > 0 ? h('b', null, grouped(count)) : '0')
@@ -182,6 +231,23 @@ export function lagging(topic, most) {
   return lags.length === 0 ? '–' : [named, lags.length > most && others]
 }
 
-/** @param {Group} group */
-export const stateOf = ({ kafka, state }) =>
-  h('span', { class: `state ${kafka ? state : ''}` }, kafka ? state : 'Offsets only')
+/**
+ * Draws the age of an oldest unread record.
+ * @param {number | null | undefined} milliseconds
+ */
+export const lagAge = milliseconds =>
+  typeof milliseconds !== 'number'
+    ? '–'
+    : milliseconds > BEHIND
+      ? h('b', { class: 'behind' }, duration(milliseconds))
+      : duration(milliseconds)
+
+/**
+ * Kafka's state tells only of the members: a group that is stuck on a record is stable.
+ * @param {Group} group
+ */
+export function stateOf({ kafka, state, lag_age_ms }) {
+  const name = kafka ? state : 'Offsets only'
+  if ((lag_age_ms ?? 0) > BEHIND) return h('span', { class: 'state behind' }, `${name}, behind`)
+  return h('span', { class: `state ${kafka ? state : ''}` }, name)
+}

@@ -1,16 +1,38 @@
 /** A place in the console, and its address. */
 
 /**
- * `name` is that of the topic or the group. A list has the names that begin with `prefix` and come `after` a name.
+ * `name` is that of the topic or the group. A list has the names that begin with `prefix` or that `contains` a text.
+ * Its page comes `after` a name, or in the order `sort` after `skip` rows.
  * A topic shows a `tab`, or else the records of one `partition` or of all. Their page begins at `from` or ends at
  * `before`, which have a sequence number for each partition that is shown; with neither it is the latest.
- * `find` filters the records, `record` is the one that is open, and `follow` adds new ones.
+ * A search is for the text `find`, or for a `key`, which is text unless it is meant `as` hex or as a number,
+ * and perhaps only for its `latest` value. `record` is the one that is open, and `follow` adds new ones.
  * @typedef {{
- *   screen: 'topics' | 'groups' | 'nodes' | 'topic' | 'group', name?: string, prefix?: string, after?: string,
- *   tab?: 'partitions' | 'groups', partition?: number, from?: number[], before?: number[],
- *   record?: [partition: number, seq: number], find?: string, follow?: boolean,
+ *   screen: 'topics' | 'groups' | 'clients' | 'nodes' | 'topic' | 'group', name?: string,
+ *   prefix?: string, contains?: string, after?: string, sort?: string, skip?: number,
+ *   tab?: (typeof TABS)[number], partition?: number, from?: number[], before?: number[],
+ *   find?: string, key?: string, as?: 'hex' | `int${number}`, latest?: boolean,
+ *   record?: [partition: number, seq: number], follow?: boolean,
  * }} Place
  */
+
+const TABS = /** @type {const} */ (['partitions', 'groups', 'clients'])
+
+/** The orders of the lists. The first needs no name in an address. @type {Record<string, string[]>} */
+export const SORTS = {
+  topics: ['name', 'records', 'bytes'],
+  groups: ['name', 'lag', 'age'],
+  clients: ['writes', 'written', 'reads', 'read'],
+}
+
+/** @param {Place} place */
+export const isSearch = ({ find, key }) => !!(find || key)
+
+/**
+ * Returns what a place searches for.
+ * @param {Place} place
+ */
+export const queryOf = ({ find, key, as, latest }) => ({ find, key, as, latest })
 
 /**
  * Returns the address of a place, with its `#`. One partition is named by its stream: `#stream=orders:3`.
@@ -35,7 +57,7 @@ const encode = value => new URLSearchParams({ v: [value].flat().join('.') }).toS
  * @returns {Place & {partition: number}}
  */
 export function ofStream(stream) {
-  const [, name = stream, partition = 0] = /^(.+):([1-9]\d?)$/.exec(stream) ?? []
+  const [, name = stream, partition = 0] = /^(.+):([1-9]\d{0,2})$/.exec(stream) ?? []
   return { screen: 'topic', name, partition: Number(partition) }
 }
 
@@ -52,21 +74,32 @@ export function fromAddress(address) {
       .exec(text(name) ?? '')?.[0]
       .split('.')
       .map(Number)
-  const [stream, topic, group, tab, after] = ['stream', 'topic', 'group', 'tab', 'after'].map(text)
+  const [stream, topic, group, after, key] = ['stream', 'topic', 'group', 'after', 'key'].map(text)
+  const paged = (/** @type {string} */ list) => {
+    const sort = SORTS[list].slice(1).find(sort => sort === text('sort'))
+    return sort || list === 'clients' ? { sort, skip: numbers('skip')?.[0] } : { after }
+  }
   if (group) return { screen: 'group', name: group }
   if (fields.has('nodes')) return { screen: 'nodes' }
-  if (!stream && !topic)
-    return { screen: fields.has('groups') ? 'groups' : 'topics', prefix: text('prefix'), after }
-  if (topic && (tab === 'partitions' || tab === 'groups')) return { screen: 'topic', name: topic, tab, after }
+  if (!stream && !topic) {
+    const screen = fields.has('groups') ? 'groups' : fields.has('clients') ? 'clients' : 'topics'
+    return { screen, prefix: text('prefix'), contains: text('contains'), ...paged(screen) }
+  }
+  const tab = TABS.find(tab => tab === text('tab'))
+  if (topic && tab)
+    return { screen: 'topic', name: topic, tab, ...(tab === 'clients' ? paged(tab) : { after }) }
+  const as = /** @type {Place['as']} */ (/^(hex|int(8|16|32|64))$/.exec(text('as') ?? '')?.[0])
+  const query = key ? { key, as, latest: fields.has('latest') || undefined } : { find: text('find') }
   /** @type {Place} */
-  const place = { screen: 'topic', name: topic, ...(stream && ofStream(stream)), find: text('find') }
+  const place = { screen: 'topic', name: topic, ...(stream && ofStream(stream)), ...query }
   if (fields.has('follow')) return { ...place, follow: true }
-  const [from, before] = [numbers('from'), numbers('before')]
+  // A search covers all records.
+  const [from, before] = isSearch(place) ? [] : [numbers('from'), numbers('before')]
   const [partition, seq] = stream
     ? [place.partition, numbers('record')?.[0]]
-    : (numbers('record', /^\d\d?\.[1-9]\d{0,14}$/) ?? [])
+    : (numbers('record', /^\d{1,3}\.[1-9]\d{0,14}$/) ?? [])
   if (partition === undefined || !seq) return { ...place, from, before }
-  const page = from || before ? { from, before } : { partition, from: [seq] }
+  const page = from || before || isSearch(place) ? { from, before } : { partition, from: [seq] }
   return { ...place, ...page, record: [partition, seq] }
 }
 

@@ -1,43 +1,29 @@
-/** Records of one partition: forwards, backwards and filtered. Nodes read only forwards, and do not filter. */
-import { bytesOf, sum, unescaped } from './format.js'
+/** Records of one partition, forwards and backwards. Nodes read only forwards. */
+import { sum } from './format.js'
 import { Failure } from './nodes.js'
-/** @import { Bytes, Page, StreamRecord } from './api.js' */
+/** @import { Page, StreamRecord } from './api.js' */
 /** @import { Params } from './nodes.js' */
 
 /**
- * `records` are all that match among those from `from` up to, but without, `to`.
+ * `records` are all from `from` up to, but without, `to`.
  * It `isCut` if it has ended only because it was full.
  * @typedef {{from: number, to: number, records: StreamRecord[], isCut?: boolean}} Stretch
  */
-/** @typedef {{records: number, characters: number}} Searched */
 
 /** The most records of a page, and the number of their characters at which it takes no more. */
 export const SHOWN_MAX = 50
-const SHOWN_CHARACTERS = 8 << 20
-
-/** The numbers of records and characters after which a search stops, and of the records in one request. */
-export const SEARCHED_MAX = 50_000
-const SEARCHED_CHARACTERS = 64 << 20
-const CHUNK = 1000
+export const SHOWN_CHARACTERS = 8 << 20
 
 export class Reader {
   #read
-  #find
-  #chunk
-  #searched
   #share
 
   /**
    * @param {(params: Params) => Promise<Page>} read asks for a page of the stream
-   * @param {string} find what a record must contain, in any case
-   * @param {Searched} searched what the readers of all partitions have read for this page
    * @param {number} share the part of the page's characters that this one may hold
    */
-  constructor(read, find, searched, share) {
+  constructor(read, share) {
     this.#read = read
-    this.#find = find.toLowerCase()
-    this.#chunk = find ? CHUNK : SHOWN_MAX
-    this.#searched = searched
     this.#share = share
   }
 
@@ -48,16 +34,15 @@ export class Reader {
    */
   async forwards(from) {
     for (let stretch = empty(from); ;) {
-      const page = await this.#readFrom(stretch.to, this.#chunk)
+      const page = await this.#readFrom(stretch.to, SHOWN_MAX)
       if (page.first_seq > stretch.to) stretch = empty(page.first_seq)
       for (const record of page.records) {
         stretch.to = record.seq + 1
-        count(this.#searched, record)
-        if (this.#matches(record) && stretch.records.push(record) && isFull(stretch.records, this.#share))
+        if (stretch.records.push(record) && isFull(stretch.records, this.#share))
           return { ...stretch, isCut: stretch.to < page.end_seq }
       }
       stretch.to = Math.max(stretch.to, page.next_seq)
-      if (stretch.to >= page.end_seq || page.records.length === 0 || isSpent(this.#searched)) return stretch
+      if (stretch.to >= page.end_seq || page.records.length === 0) return stretch
     }
   }
 
@@ -69,9 +54,9 @@ export class Reader {
    */
   async backwards(first, before) {
     const stretch = empty(before)
-    for (let span = this.#chunk; stretch.from > first;) {
+    for (let span = SHOWN_MAX; stretch.from > first;) {
       const from = Math.max(first, stretch.from - span)
-      const page = await this.#readFrom(from, Math.min(this.#chunk, stretch.from - from))
+      const page = await this.#readFrom(from, Math.min(SHOWN_MAX, stretch.from - from))
       first = Math.max(first, page.first_seq)
       const isAborted = from < Math.min(page.aborted_seq ?? 0, page.next_seq)
       if (page.records.length === 0 && !isAborted) break
@@ -83,14 +68,12 @@ export class Reader {
       const records = page.records.filter(({ seq }) => seq < stretch.from)
       for (const record of records.reverse()) {
         stretch.from = record.seq
-        count(this.#searched, record)
-        if (this.#matches(record) && stretch.records.unshift(record) && isFull(stretch.records, this.#share))
+        if (stretch.records.unshift(record) && isFull(stretch.records, this.#share))
           return { ...stretch, isCut: stretch.from > first }
       }
       stretch.from = Math.min(stretch.from, Math.max(from, first))
-      if (isSpent(this.#searched)) break
       // A hole may have billions of numbers.
-      if ((isAborted || from < (page.compacted_seq ?? 0)) && 2 * records.length < this.#chunk) span *= 2
+      if ((isAborted || from < (page.compacted_seq ?? 0)) && 2 * records.length < SHOWN_MAX) span *= 2
     }
     return stretch
   }
@@ -106,19 +89,6 @@ export class Reader {
       throw error
     })
   }
-
-  /** @param {StreamRecord} record */
-  #matches(record) {
-    const text = (/** @type {Bytes} */ part) =>
-      typeof part === 'string' ? part : new TextDecoder().decode(bytesOf(part))
-    const has = (/** @type {string} */ text) => text.toLowerCase().includes(this.#find)
-    return (
-      !this.#find ||
-      partsOf(record)
-        .map(text)
-        .some(part => has(part) || has(unescaped(part)))
-    )
-  }
 }
 
 /**
@@ -132,7 +102,7 @@ const partsOf = ({ key, value, headers = [] }) =>
   [key, value, ...headers.flatMap(header => [header.name, header.value])].flatMap(part => part ?? [])
 
 /** @param {StreamRecord} record */
-const weight = record =>
+export const weight = record =>
   partsOf(record).reduce((sum, part) => sum + (typeof part === 'string' ? part : part.base64).length, 0)
 
 /**
@@ -141,15 +111,3 @@ const weight = record =>
  */
 export const isFull = (records, share = 1) =>
   records.length >= SHOWN_MAX || sum(records, weight) >= SHOWN_CHARACTERS * share
-
-/**
- * @param {Searched} searched
- * @param {StreamRecord} record
- */
-function count(searched, record) {
-  searched.records += 1
-  searched.characters += weight(record)
-}
-
-/** @param {Searched} searched */
-const isSpent = ({ records, characters }) => records >= SEARCHED_MAX || characters >= SEARCHED_CHARACTERS

@@ -1,113 +1,168 @@
 /** The keys, values and headers of records: their beginnings for a row, and one record in full. */
-import { h } from '../vendor/preact.js'
-import {
-  bytesOf,
-  counted,
-  hex,
-  hexDump,
-  localTime,
-  offset,
-  sequence,
-  size,
-  unescaped,
-  visible,
-} from './format.js'
-import { indented, isJson, pieces } from './json.js'
+import { Component, h } from '../vendor/preact.js'
+import { FORMATS, decode, typedKey } from './decode.js'
+import { counted, lengthOf, localTime, offset, sequence, unescaped } from './format.js'
+import { pieces } from './json.js'
+import { escaped, link, select } from './parts.js'
+import { isSearch } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
-/** @import { Bytes } from './api.js' */
+/** @import { Bytes, StreamRecord } from './api.js' */
+/** @import { Decoded, Format, Formats } from './decode.js' */
 /** @import { TopicRecord } from './merge.js' */
 /** @import { ViewActions, ViewState } from './view.js' */
 
-/** How many characters of a value a row shows, and how many characters or bytes the detail does. */
-const IN_ROW = 300
-const IN_DETAIL = 200_000
-const BYTES_IN_DETAIL = 4096
+/** @typedef {Bytes | null | undefined} Part */
+/** @typedef {{draw(...inputs: any[]): ComponentChildren, inputs: unknown[]}} Drawing */
 
 /** The most characters of JSON that get colours. Each token is an element. */
 const COLOURED = 50_000
 
 /**
+ * Draws again only if an input has changed: the console is drawn with each answer, and a value may have 1 MiB.
+ * @extends {Component<Drawing, {}>}
+ */
+class Memo extends Component {
+  /** @param {Drawing} next */
+  shouldComponentUpdate({ draw, inputs }) {
+    return draw !== this.props.draw || inputs.some((input, i) => input !== this.props.inputs[i])
+  }
+
+  render() {
+    return this.props.draw(...this.props.inputs)
+  }
+}
+
+/**
  * Draws the beginning of a key, a value or a header. What is no text of the user stands in italics.
- * @param {Bytes | null | undefined} value
+ * @param {Part} part
+ * @param {Format} [format] a header has none
  * @param {string} [find] what is marked; the excerpt begins shortly before it
  */
-export function short(value, find = '') {
-  if (value === null || value === undefined) return h('i', null, 'none')
-  if (value === '') return h('i', null, 'empty')
-  if (typeof value !== 'string') {
-    const { base64 } = value
-    const length = Math.floor((base64.replace(/=+$/, '').length * 3) / 4)
-    return [
-      h('i', null, `binary, ${size(length)}`),
-      ' ',
-      hex(bytesOf({ base64: base64.slice(0, 64) })),
-      length > 48 && ' …',
-    ]
-  }
+export const short = (part, format, find) => h(Memo, { draw: drawShort, inputs: [part, format, find] })
+
+/**
+ * @param {Part} part
+ * @param {Format} [format]
+ */
+function drawShort(part, format = typeof part === 'string' ? 'text' : 'hex', find = '') {
+  if (!part) return h('i', null, part === '' ? 'empty' : 'none')
+  const { most, notes, isCut, ...decoded } = decode(part, format)
   const pattern = find && new RegExp(find.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu')
-  if (pattern && !pattern.test(value) && pattern.test(unescaped(value))) value = unescaped(value)
-  const draw = painter(value)
-  const at = pattern ? value.search(pattern) : -1
-  if (at < 0) return [draw(0, IN_ROW), value.length > IN_ROW && '…']
+  if (pattern && !pattern.test(decoded.text) && pattern.test(unescaped(decoded.text)))
+    Object.assign(decoded, { text: unescaped(decoded.text), isJson: false })
+  const { text } = decoded
+  const draw = painter(decoded, true)
+  const at = pattern && format !== 'hex' ? text.search(pattern) : -1
+  const note = notes.length > 0 && [h('i', null, notes.join(', ')), ' ']
+  if (at < 0) return [note, draw(0, most), isCut && '…']
   const [start, end] = [at > 40 ? at - 24 : 0, at + find.length]
-  return [
-    start > 0 && '…',
-    draw(start, at),
-    h('mark', null, visible(value.slice(at, end))),
-    draw(end, end + IN_ROW),
-  ]
+  const mark = h('mark', null, escaped(text.slice(at, end), true))
+  return [note, start > 0 && '…', draw(start, at), mark, draw(end, end + most)]
 }
 
 /**
  * Returns a function that draws a part of a text, in colours if it is JSON.
- * @param {string} text
+ * @param {Pick<Decoded, 'text' | 'isJson'>} decoded
+ * @param {boolean} isLine
  * @returns {(from: number, to: number) => ComponentChildren}
  */
-function painter(text) {
-  if (text.length > COLOURED || !isJson(text)) return (from, to) => visible(text.slice(from, to))
+function painter({ text, isJson }, isLine) {
+  if (!isJson || text.length > COLOURED)
+    return (from, to) =>
+      isLine && from < text.length && to >= text.length && text.endsWith(' ')
+        ? [escaped(text.slice(from, -1), isLine), h('span', { class: 'escape' }, ' ')]
+        : escaped(text.slice(from, to), isLine)
   return (from, to) =>
     pieces(text, from, to).map(([kind, piece]) =>
-      kind ? h('span', { class: `json-${kind}` }, visible(piece)) : visible(piece),
+      kind
+        ? h('span', { class: `json-${kind}` }, escaped(piece))
+        : isLine
+          ? piece.replace(/\s+/g, ' ')
+          : piece,
     )
 }
 
 /**
- * Returns what a value is, its text, and whether that is only its beginning.
- * @param {Bytes} value
- * @param {boolean} isRaw
+ * Draws a key or a header in full.
+ * @param {Part} part
+ * @param {Format} [format]
  */
-function inFull(value, isRaw) {
-  const bytes = bytesOf(value)
-  const json = typeof value === 'string' ? indented(value) : null
-  const kind = typeof value !== 'string' ? 'binary' : json ? 'JSON' : 'text'
-  const about = { kind, length: bytes.length }
-  if (typeof value !== 'string')
-    return {
-      ...about,
-      text: hexDump(bytes.subarray(0, BYTES_IN_DETAIL)),
-      isCut: bytes.length > BYTES_IN_DETAIL,
-    }
-  const text = isRaw ? value : (json ?? value)
-  return { ...about, text: painter(text)(0, IN_DETAIL), isCut: text.length > IN_DETAIL }
+function drawWhole(part, format = typeof part === 'string' ? 'text' : 'hex') {
+  if (!part) return drawShort(part)
+  const decoded = decode(part, format, format !== 'hex' || lengthOf(part) > 32)
+  const { notes, most, isCut } = decoded
+  const isLine = format === 'text' || (format === 'json' && !decoded.isJson)
+  return [
+    notes.length > 0 && h('i', null, `${notes.join(', ')} `),
+    painter(decoded, isLine)(0, most),
+    isCut && '…',
+  ]
 }
+
+/**
+ * @param {Part} part
+ * @param {Format} format
+ */
+function drawValue(part, format) {
+  if (!part) return h('pre', null, drawShort(part))
+  const decoded = decode(part, format, true)
+  return [
+    h('small', null, [counted(lengthOf(part), 'byte'), ...decoded.notes].join(', ')),
+    decoded.isCut && h('p', { class: 'notice' }, 'This is only the beginning. “Save” gives the whole value.'),
+    h('pre', null, painter(decoded, false)(0, decoded.most)),
+  ]
+}
+
+/**
+ * @param {Part} part
+ * @param {Format} [format]
+ */
+const whole = (part, format) => h(Memo, { draw: drawWhole, inputs: [part, format] })
+
+/**
+ * @param {ComponentChildren} name
+ * @param {ComponentChildren} content
+ */
+const field = (name, content) => [h('dt', null, name), h('dd', null, content)]
+
+/**
+ * Draws the choice of a format, which holds for all records of the topic.
+ * @param {keyof Formats} part
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+export const formatChoice = (part, { formats }, actions) =>
+  select(`Format of ${part}s`, FORMATS, formats[part] ?? 'text', format => actions.setFormat(part, format))
+
+/**
+ * Draws a record in a few lines, for a question about it.
+ * @param {StreamRecord} record
+ * @param {Formats} formats
+ */
+export const summary = ({ time_ms, key, value }, formats) =>
+  h(
+    'dl',
+    { class: 'record' },
+    field('Time', localTime(time_ms).join(' ')),
+    field('Key', short(key, formats.key)),
+    field('Value', short(value, formats.value)),
+  )
 
 /**
  * @param {TopicRecord} record
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-export function detail({ partition, seq, time_ms, key, value, headers = [] }, { isRaw, topic }, actions) {
-  const whole = (/** @type {Bytes | null | undefined} */ part) =>
-    !part
-      ? short(part)
-      : typeof part === 'string'
-        ? visible(part)
-        : [h('i', null, 'binary'), ' ', hex(bytesOf(part))]
-  const field = (/** @type {ComponentChildren} */ name, /** @type {ComponentChildren} */ content) => [
-    h('dt', null, name),
-    h('dd', null, content),
+export function detail({ partition, seq, time_ms, key, value, headers = [] }, state, actions) {
+  const { place, topic, formats } = state
+  const { screen, name } = place
+  const ofKey = key && { screen, name, ...typedKey(key, formats.key) }
+  const links = [
+    ofKey && link(ofKey, 'Records with this key'),
+    ofKey && !place.latest && link({ ...ofKey, latest: true }, 'Its latest value'),
+    isSearch(place) &&
+      link({ screen, name, partition, from: [seq], record: [partition, seq] }, 'Show in its partition'),
   ]
-  const full = value === null ? null : inFull(value, isRaw)
   return h(
     'section',
     { class: 'detail', tabIndex: 0, 'aria-labelledby': 'record' },
@@ -119,28 +174,30 @@ export function detail({ partition, seq, time_ms, key, value, headers = [] }, { 
     ),
     h(
       'dl',
-      null,
-      field('Sequence number', [sequence(seq), topic && ` of ${topic.partitions[partition].name}`]),
+      { class: 'record' },
+      field('Sequence number', [sequence(seq), topic && ` of ${topic.partitions[partition]?.name ?? name}`]),
       field('Time', localTime(time_ms).join(' ')),
       field('UTC', new Date(time_ms).toJSON() ?? '–'),
-      field('Key', whole(key)),
+      field('Key', whole(key, formats.key)),
     ),
+    h('p', { class: 'links' }, links),
     headers.length > 0 && [
       h('h3', null, 'Headers'),
       h(
         'dl',
-        null,
+        { class: 'record' },
         headers.map(one => field(whole(one.name), whole(one.value))),
       ),
     ],
     h(
       'div',
       { class: 'tools' },
-      h('h3', null, 'Value', full && h('small', null, `${full.kind}, ${counted(full.length, 'byte')}`)),
-      full?.kind === 'JSON' && h('button', { 'aria-pressed': isRaw, onClick: actions.toggleRaw }, 'Raw'),
-      full && h('button', { onClick: actions.saveValue }, 'Save'),
+      h('h3', null, 'Value'),
+      value !== null && [
+        formatChoice('value', state, actions),
+        h('button', { onClick: actions.saveValue }, 'Save'),
+      ],
     ),
-    h('pre', null, full?.text || short(value)),
-    full?.isCut && h('p', { class: 'notice' }, 'This is only the beginning. “Save” gives the whole value.'),
+    h(Memo, { draw: drawValue, inputs: [value, formats.value ?? 'text'] }),
   )
 }

@@ -2,9 +2,10 @@
 import { h } from '../vendor/preact.js'
 import { endOf } from './api.js'
 import { counted, grouped, localTime, offset, position, sequence, sum } from './format.js'
+import { heldBack, noMatch, searchField, searchFooter, whole } from './found.js'
 import { button, form } from './parts.js'
-import { dayOf } from './place.js'
-import { detail, short } from './record.js'
+import { dayOf, isSearch, queryOf } from './place.js'
+import { detail, formatChoice, short } from './record.js'
 /** @import { Stream } from './api.js' */
 /** @import { Excerpt, Range, TopicRecord } from './merge.js' */
 /** @import { FieldEvent } from './parts.js' */
@@ -18,7 +19,9 @@ const holesEnd = stream => Math.max(stream?.compaction?.compacted_seq ?? 0, stre
 
 /** @param {ViewState} state */
 export const openRecord = ({ place: { record }, excerpt }) =>
-  excerpt?.records.find(({ partition, seq }) => partition === record?.[0] && seq === record[1])
+  excerpt?.records
+    .concat(excerpt.named ?? [])
+    .find(({ partition, seq }) => partition === record?.[0] && seq === record[1])
 
 /**
  * Writes how many records some ranges have, or nothing if they have none.
@@ -36,7 +39,7 @@ function extent(ranges, streams) {
  * @param {ViewState} state
  */
 export function beyond({ place, topic, excerpt }) {
-  const streams = (excerpt && topic?.partitions) || []
+  const streams = (excerpt && !excerpt.search && topic?.partitions) || []
   const sides = streams.flatMap((stream, partition) => {
     if (partition !== (place.partition ?? partition)) return []
     const first = stream.first_seq
@@ -70,7 +73,12 @@ export const recordsTab = (state, actions, open) => [
     { class: 'panes' },
     h(
       'section',
-      { class: 'rows', tabIndex: 0, 'aria-label': 'Records', 'aria-busy': state.isReading },
+      {
+        class: 'rows',
+        tabIndex: 0,
+        'aria-label': 'Records',
+        'aria-busy': state.isReading && !state.excerpt?.search,
+      },
       state.excerpt &&
         (state.excerpt.records.length > 0
           ? rows(state.excerpt, open, state, actions)
@@ -85,13 +93,12 @@ export const recordsTab = (state, actions, open) => [
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function tools({ place, topic, excerpt, typed }, actions) {
-  const { screen, name, find, follow } = place
+function tools(state, actions) {
+  const { place, topic, excerpt } = state
+  const { screen, name, follow } = place
   const count = topic?.partitions.length ?? 0
-  const onInput = (/** @type {FieldEvent} */ event) => actions.type(event.currentTarget.value)
   const onChange = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
-    actions.go({ screen, name, find, follow, partition: value ? Number(value) : undefined })
-  const search = { type: 'search', value: typed, onInput, placeholder: 'Text in key, value or headers' }
+    actions.go({ screen, name, ...queryOf(place), follow, partition: value ? Number(value) : undefined })
   const target = {
     placeholder: 'Offset, #seq, 14:05 or 5m',
     'aria-label': 'An offset, a sequence number, a time or an age',
@@ -106,7 +113,7 @@ function tools({ place, topic, excerpt, typed }, actions) {
         h('option', { value: '' }, 'All partitions'),
         topic?.partitions.map((_, i) => h('option', { value: i }, `Partition ${i} of ${count}`)),
       ),
-    form(actions.find, { ...search, 'aria-label': 'The text that records must contain' }, 'Search'),
+    searchField(state, actions),
     form(actions.jump, target, 'Go to'),
     h(
       'div',
@@ -123,6 +130,7 @@ function tools({ place, topic, excerpt, typed }, actions) {
  */
 export function recordNotices({ place, topic, excerpt, remark, isReading }) {
   if (!topic || !excerpt || isReading) return [remark]
+  if (excerpt.search) return [remark, heldBack(excerpt.search)]
   const trimmed = excerpt.ranges.filter(
     ({ partition, from, isOvertaken }, i) =>
       isOvertaken || Math.min(from, place.from?.[i] ?? from) < topic.partitions[partition].first_seq,
@@ -139,7 +147,7 @@ export function recordNotices({ place, topic, excerpt, remark, isReading }) {
       `The records before ${at(trimmed, stream => stream.first_seq)} have been trimmed.${others(trimmed)}`,
     waiting.length > 0 &&
       `A transaction is open from ${at(waiting, endOf)} on, and readers wait there.${others(waiting)}`,
-    place.record && !place.find && whyAbsent(place.record, topic.partitions[place.record[0]], excerpt),
+    place.record && whyAbsent(place.record, topic.partitions[place.record[0]], excerpt),
   ]
 }
 
@@ -174,42 +182,35 @@ function scope(ranges, { topic }) {
  * @param {Excerpt} excerpt
  * @param {ViewState} state
  */
-function nothing({ ranges }, state) {
-  const { place, topic } = state
+function nothing({ ranges, search }, state) {
+  if (search) return noMatch(search, state)
+  const { topic } = state
   const isWaiting = ranges.some(({ partition }) => topic?.partitions[partition].stable_seq)
   if (ranges.every(({ from, to }) => from >= to))
     return `This ${whole(state)} has no ${isWaiting ? 'committed ' : ''}records.`
-  if (place.find) return `“${place.find}” is not in ${scope(ranges, state)}.`
   return `There are no records at ${ranges.length > 1 ? 'these offsets' : scope(ranges, state)}.`
 }
 
-/** @param {ViewState} state */
-const whole = ({ place, topic }) =>
-  place.partition === undefined || topic?.partitions.length === 1 ? 'topic' : 'partition'
-
 /**
- * Says which records are shown or were searched, and leads to the others.
+ * Says which records are shown, and leads to the others.
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
 function footer(state, actions) {
   const { place, topic, excerpt, isReading, readFailure, source } = state
-  const { screen, name, partition, find, follow } = place
+  const { screen, name, partition, follow } = place
+  const from = `${follow && !readFailure ? 'following' : 'read from'} n${source}`
+  if (excerpt?.search) return searchFooter(excerpt.search, state, actions, from)
   const { ranges = [], records = [] } = excerpt ?? {}
   const { older, newer } = beyond(state)
   const others = [older && `${older} older`, newer && `${newer} newer`].filter(Boolean).join(' and ')
   const trimmed = records.filter(record => isTrimmed(record, state)).length
   const hasRange = !isReading && ranges.some(({ from, to }) => from < to)
   const shown = () =>
-    find
-      ? `${grouped(records.length)} found in ${scope(ranges, state)}`
-      : `${counted(records.length, 'record')} ${ranges.length > 1 ? `of ${ranges.length} partitions` : `at ${scope(ranges, state)}`}`
+    `${counted(records.length, 'record')} ${ranges.length > 1 ? `of ${ranges.length} partitions` : `at ${scope(ranges, state)}`}`
   const status = hasRange && `${shown()}${trimmed > 0 ? `, ${trimmed} of them trimmed` : ''}.`
-  const aside = [
-    hasRange && !find && others,
-    `${follow && !readFailure ? 'following' : 'read from'} n${source}`,
-  ]
-  const go = (/** @type {object} */ where) => () => actions.go({ screen, name, partition, find, ...where })
+  const aside = [hasRange && others, from]
+  const go = (/** @type {object} */ where) => () => actions.go({ screen, name, partition, ...where })
   return h(
     'footer',
     { class: 'tools' },
@@ -219,9 +220,8 @@ function footer(state, actions) {
       h(
         'span',
         { role: 'status', 'aria-live': follow ? 'off' : 'polite' },
-        isReading ? (find ? 'Searching …' : 'Reading …') : status,
+        isReading ? (isSearch(place) ? 'Searching …' : 'Reading …') : status,
       ),
-      hasRange && find && (others ? ` Not searched: ${others}.` : ` That is the whole ${whole(state)}.`),
       excerpt && h('small', null, aside.filter(Boolean).join(' · ')),
     ),
     h(
@@ -231,8 +231,8 @@ function footer(state, actions) {
         'Oldest',
         !!older && go({ from: ranges.map(range => topic?.partitions[range.partition].first_seq) }),
       ),
-      button(find ? '← Search older' : '← Older', !!older && actions.previous),
-      button(find ? 'Search newer →' : 'Newer →', !!newer && actions.next),
+      button('← Older', !!older && actions.previous),
+      button('Newer →', !!newer && actions.next),
       button('Latest', !!newer && go({})),
     ),
   )
@@ -242,7 +242,7 @@ function footer(state, actions) {
  * @param {TopicRecord} record
  * @param {ViewState} state
  */
-const isTrimmed = ({ partition, seq }, { topic }) => seq < (topic?.partitions[partition].first_seq ?? 0)
+const isTrimmed = ({ partition, seq }, { topic }) => seq < (topic?.partitions[partition]?.first_seq ?? 0)
 
 /**
  * @param {Excerpt} excerpt
@@ -250,8 +250,10 @@ const isTrimmed = ({ partition, seq }, { topic }) => seq < (topic?.partitions[pa
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function rows({ ranges, records }, open, state, actions) {
-  const { find } = state.place
+function rows({ records }, open, state, actions) {
+  const { place, topic, formats } = state
+  const { find } = place
+  const hasPartitions = place.partition === undefined && topic?.partitions.length !== 1
   const today = dayOf(new Date())
   const hasKeys = records.some(({ key }) => key !== undefined)
   const hasHeaders = records.some(({ headers }) => headers)
@@ -259,7 +261,9 @@ function rows({ ranges, records }, open, state, actions) {
     const { partition, seq, time_ms, key, value, headers = [] } = record
     const [day, time] = localTime(time_ms)
     const id = `${partition}.${seq}`
-    const pairs = headers.slice(0, 8).map(one => [short(one.name, find), '=', short(one.value, find), ' '])
+    const pairs = headers
+      .slice(0, 8)
+      .map(one => [short(one.name, undefined, find), '=', short(one.value, undefined, find), ' '])
     return h(
       'tr',
       {
@@ -267,7 +271,7 @@ function rows({ ranges, records }, open, state, actions) {
         class: record === open ? 'open' : isTrimmed(record, state) ? 'trimmed' : '',
         onClick: () => actions.select([partition, seq]),
       },
-      ranges.length > 1 && h('td', { class: 'number partition' }, partition),
+      hasPartitions && h('td', { class: 'number partition' }, partition),
       h(
         'th',
         { scope: 'row', class: 'number offset' },
@@ -275,20 +279,22 @@ function rows({ ranges, records }, open, state, actions) {
       ),
       h('td', { class: 'number seq' }, sequence(seq)),
       h('td', { class: 'time' }, day === today ? time : `${day} ${time}`),
-      hasKeys && h('td', { class: 'key' }, key !== undefined && short(key, find)),
-      h('td', { class: 'value' }, short(value, find)),
+      hasKeys && h('td', { class: 'key' }, key !== undefined && short(key, formats.key, find)),
+      h('td', { class: 'value' }, short(value, formats.value, find)),
       hasHeaders && h('td', { class: 'headers' }, pairs),
     )
   }
   const heading = (/** @type {string} */ name, kind = '', title = '') =>
     h('th', { scope: 'col', class: `${kind} ${name.toLowerCase()}`, title }, name)
+  const formatted = (/** @type {'key' | 'value'} */ part, /** @type {string} */ name) =>
+    h('th', { scope: 'col', class: `${part} formatted` }, name, formatChoice(part, state, actions))
   const headings = [
-    ranges.length > 1 && heading('Partition', 'number'),
+    hasPartitions && heading('Partition', 'number'),
     heading('Offset', 'number', 'Kafka’s offset, from 0'),
     heading('Seq', 'number', 'Tercet’s sequence number, from #1'),
     heading('Time'),
-    hasKeys && heading('Key'),
-    heading('Value'),
+    hasKeys && formatted('key', 'Key'),
+    formatted('value', 'Value'),
     hasHeaders && heading('Headers'),
   ]
   return h('table', null, h('thead', null, h('tr', null, headings)), h('tbody', null, records.map(row)))

@@ -8,7 +8,7 @@ import { Failure } from './nodes.js'
 /** @import { Fields, Task, Values } from './form.js' */
 /** @import { Params } from './nodes.js' */
 
-const PARTITIONS_MAX = 100
+const PARTITIONS_MAX = 1000
 
 /**
  * The limits of retention, by their fields in a stream. `suffix` is the unit of the parameter, and the first of

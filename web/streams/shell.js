@@ -1,7 +1,7 @@
 /** The frame of the console: its navigation, and the screen of the place. */
 import { h } from '../vendor/preact.js'
 import { groupScreen } from './group.js'
-import { groupsScreen, topicsScreen } from './lists.js'
+import { clientsScreen, groupsScreen, topicsScreen } from './lists.js'
 import { nodesScreen } from './overview.js'
 import { shortened } from './parts.js'
 import { topicScreen } from './topic.js'
@@ -12,6 +12,7 @@ const SCREENS = {
   topic: topicScreen,
   groups: groupsScreen,
   group: groupScreen,
+  clients: clientsScreen,
   nodes: nodesScreen,
 }
 
@@ -34,7 +35,7 @@ export function shell(state, actions) {
     h(
       'nav',
       { class: 'side', 'aria-label': 'Console' },
-      ['Topics', 'Groups', 'Nodes'].map(item),
+      ['Topics', 'Groups', 'Clients', 'Nodes'].map(item),
       h('ul', null, nodes),
       permissions?.name &&
         h('p', null, h('b', null, shortened(permissions.name)), ` may ${permissions.may.join(', ')}`),

@@ -1,5 +1,5 @@
 /** How the nodes are: their status and their metrics, round after round. */
-import { leaders, runs } from '../cluster.js'
+import { leaders } from '../cluster.js'
 import { HISTORY, parseMetrics, pointOf } from './metrics.js'
 import { pause } from './nodes.js'
 /** @import { Visit } from '../visit.js' */
@@ -9,6 +9,8 @@ import { pause } from './nodes.js'
 /**
  * @typedef {{
  *   role: string, version: string, free_bytes?: number | null, log_bytes?: number, uptime_ms: number,
+ *   totals?: {topics: number, streams: number, records: number, bytes: number},
+ *   space?: {dead_bytes: number, dead_bytes_max: number} | null,
  *   members?: {id: number, state: string, client_address: string}[],
  * }} Status
  */
@@ -19,12 +21,16 @@ import { pause } from './nodes.js'
  */
 
 /**
- * The cluster as of the time `surveyed`. `totals` are the metrics of the node that has answered last.
- * @typedef {{
- *   surveyed: number, rows: NodeRow[], points: Point[], totals?: Map<string, number>, needsToken: boolean,
- *   hasToken: boolean,
- * }} Surveyed
+ * The cluster as of the time `surveyed`.
+ * @typedef {{surveyed: number, rows: NodeRow[], points: Point[], needsToken: boolean, hasToken: boolean}} Surveyed
  */
+
+/**
+ * Returns the status that speaks for the cluster: the leader's, or else any.
+ * @param {Surveyed} surveyed
+ */
+export const clusterStatus = ({ rows }) =>
+  (rows.find(({ status }) => status?.role === 'leader') ?? rows.find(({ status }) => status))?.status
 
 /** How long a round waits for a node, in milliseconds. */
 const ROUND_TIMEOUT = 1000
@@ -37,7 +43,7 @@ const ROUND_TIMEOUT = 1000
 /** Asks each node for its status and metrics on its own, so that one that hangs holds up no other. */
 export class Survey {
   /** The last metrics of each node. @type {Map<number, Scrape>} */
-  scrapes = new Map()
+  #scrapes = new Map()
   /** @type {Map<number, Answer>} */
   #answers = new Map()
   /** @type {Set<number>} */
@@ -80,13 +86,15 @@ export class Survey {
     const nodes = this.#nodes
     const answers = await this.round()
     const surveyed = performance.now()
-    const { members, silentSince } = visit.cluster
-    const rows = answers.map(({ id, status, scrape, failure }) => {
-      const seen = members[id - 1]
-      const isUnreached = !!failure && silentSince === null && runs(seen)
-      const role = status?.role ?? (isUnreached ? seen.role : 'no answer')
+    const rows = answers.map(({ id, failure, ...answer }) => {
+      const runs = nodes.runs(id)
+      // An answer is also late if this page is busy. So only a failure, or the cluster, tells that none comes.
+      const last = runs && !failure ? known.rows.find(row => row.id === id) : undefined
+      const status = answer.status ?? last?.status
+      const isUnreached = !!failure && runs
+      const role = answer.status?.role ?? (runs ? visit.cluster.members[id - 1].role : 'no answer')
       const { state = 'voter' } = status?.members?.find(member => member.id === id) ?? {}
-      const kept = scrape?.series.get('streams_bytes')
+      const kept = answer.scrape?.series.get('streams_bytes') ?? last?.kept
       return {
         id,
         status,
@@ -107,7 +115,6 @@ export class Survey {
       surveyed,
       rows,
       points: known.points.concat(point ?? []).filter(({ at }) => surveyed - at <= HISTORY),
-      totals: this.scrapes.get(nodes.source)?.series,
       needsToken: visit.isOfNode && answers.some(({ failure }) => failure?.status === 401),
       hasToken: nodes.token !== '',
     }
@@ -126,9 +133,9 @@ export class Survey {
       const metrics = await nodes.askNode(id, 'metrics', this.#signal).catch(() => undefined)
       const scrape = metrics && { at, series: parseMetrics(metrics.text) }
       // An answer that no round has taken must not lose what it counted.
-      const old = this.#answers.get(id)?.old ?? this.scrapes.get(id)
+      const old = this.#answers.get(id)?.old ?? this.#scrapes.get(id)
       this.#answers.set(id, { id, status, old, scrape })
-      if (scrape) this.scrapes.set(id, scrape)
+      if (scrape) this.#scrapes.set(id, scrape)
     } catch (error) {
       this.#answers.set(id, { id, failure: /** @type {Failure} */ (error) })
     }

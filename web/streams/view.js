@@ -1,22 +1,28 @@
 /** The console: what it asks of the nodes and when, and what it does when someone presses something. */
 import { leaders } from '../cluster.js'
-import { keyList } from '../dialogs.js'
 import { closeDialog, element, hasDialog, showDialog } from '../screen.js'
 import { h, render } from '../vendor/preact.js'
-import { getGroup, getPermissions, listGroups, listTopics } from './api.js'
+import { LISTED, getGroup, getPermissions, listGroups, listTopics } from './api.js'
 import { OpenTopic } from './browse.js'
+import { listClients } from './clients.js'
+import { chooseFormat, chosenFormats, keyType, withGuesses } from './decode.js'
 import { Form } from './form.js'
-import { bytesOf, localTime, position } from './format.js'
+import { bytesOf } from './format.js'
+import { destination } from './jump.js'
 import { Rates } from './metrics.js'
 import { Failure, Nodes, pause } from './nodes.js'
-import { fromAddress, jumpOf, toAddress } from './place.js'
+import { fromAddress, isSearch, queryOf, toAddress } from './place.js'
 import { beyond, openRecord } from './records.js'
 import { shell } from './shell.js'
+import { shortcuts } from './shortcuts.js'
 import { Survey } from './survey.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Visit } from '../visit.js' */
-/** @import { Group, Groups, Permissions, Topic, Topics } from './api.js' */
+/** @import { Bytes, Group, Groups, Permissions, Topic, Topics } from './api.js' */
+/** @import { Clients } from './clients.js' */
+/** @import { Format, Formats } from './decode.js' */
 /** @import { Result, Task } from './form.js' */
+/** @import { Mode } from './found.js' */
 /** @import { Excerpt } from './merge.js' */
 /** @import { Place } from './place.js' */
 /** @import { Surveyed } from './survey.js' */
@@ -25,21 +31,25 @@ import { Survey } from './survey.js'
  * - `lists` are the pages of the lists that were shown last. `done` is the result of the user's last change.
  * - Of the cluster: what is surveyed, and its diagnosis `explained`, which is null if no node answers.
  *   The console `isRelayed` if a program serves it, whose `permissions` it then has.
- * - Of the place: `topics`, `groups`, `topic` or `group`, and why they could not be read, `failure`.
- * - Of its records: `excerpt`, and `readFailure`. `remark` answers what was typed, and `typed` is the next filter.
+ * - Of the place: `topics`, `groups`, `clients`, `topic` or `group`, and why they could not be read, `failure`.
+ * - Of its records: `excerpt`, `readFailure` and their `formats`. `remark` answers what was typed.
+ *   `typed` and `mode` are the next search, and `someKey` tells how wide a number in it is.
  * @typedef {Surveyed & {
  *   place: Place, lists: {topics: Place, groups: Place}, done?: ComponentChildren, source: number, isLeaderless: boolean,
  *   explained?: {level: number, summary: string, findings: string[]} | null, permissions?: Permissions, isRelayed?: boolean,
- *   topics?: Topics, groups?: Groups, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
- *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, remark: string, typed: string, isRaw: boolean,
+ *   topics?: Topics, groups?: Groups, clients?: Clients, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
+ *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, formats: Formats, remark: string,
+ *   typed: string, mode: Mode, someKey?: Bytes,
  * }} ViewState
  */
 
 /**
  * @typedef {{
  *   go(place: Place, replaces?: boolean): void, previous(): void, next(): void, select(record: Place['record']): void,
- *   type(text: string): void, find(text: string): void, jump(text: string): void, toggleFollow(): void, reload(): void,
- *   download(): void, saveValue(): void, toggleRaw(): void, useToken(token: string): void, ask(task: Task): void,
+ *   focusSearch(): void, type(text: string): void, setMode(mode: Mode): void, find(text: string): void,
+ *   stop(): void, searchOn(): void, jump(text: string): void, toggleFollow(): void, reload(): void,
+ *   setFormat(part: keyof Formats, format: Format): void, download(): void, saveValue(): void,
+ *   useToken(token: string): void, ask(task: Task): void,
  * }} ViewActions
  */
 
@@ -49,21 +59,27 @@ const REFRESH = 2000
 /** How long the survey lets the first screen go ahead, in milliseconds. */
 const HEAD_START = 1000
 
-/** @type {[string, string][]} */
-const KEYS = [
-  ['/', 'filter or search'],
-  ['← →', 'the previous or the next page'],
-  ['j k', 'open the next or the previous record'],
-  ['f', 'follow'],
-  ['Esc', 'close the record, the topic or the group'],
-  ['v', 'consensus'],
-  ['d', 'dark or light'],
-]
+const UNDESCRIBED = {
+  topics: undefined,
+  groups: undefined,
+  clients: undefined,
+  topic: undefined,
+  group: undefined,
+}
 
-const UNDESCRIBED = { topics: undefined, groups: undefined, topic: undefined, group: undefined }
+/** The fields of a place that say which records it shows, on any page. @type {(keyof Place)[]} */
+const WHICH = ['tab', 'partition', 'find', 'key', 'as', 'latest']
 
-/** The stylesheet, once it is asked for. @type {Promise<unknown> | undefined} */
-let style
+/** The stylesheet. It loads while the page still waits for the nodes. */
+const style = new Promise(resolve => {
+  const link = {
+    rel: 'stylesheet',
+    href: 'streams/view.css',
+    onload: () => resolve(true),
+    onerror: () => resolve(false),
+  }
+  document.head.append(Object.assign(document.createElement('link'), link))
+})
 
 export class StreamsView {
   #visit
@@ -93,7 +109,8 @@ export class StreamsView {
     isReading: false,
     remark: '',
     typed: '',
-    isRaw: false,
+    mode: 'text',
+    formats: {},
   }
 
   /** @param {Visit} visit */
@@ -108,10 +125,8 @@ export class StreamsView {
    * @param {Visit} visit
    */
   static async load(visit) {
-    await (style ??= new Promise(resolve => {
-      const link = { rel: 'stylesheet', href: 'streams/view.css', onload: resolve, onerror: resolve }
-      document.head.append(Object.assign(document.createElement('link'), link))
-    }))
+    if (!(await style))
+      throw new Error(`${location.host} does not serve the console. Load the page from a node that runs.`)
     return new StreamsView(visit)
   }
 
@@ -171,6 +186,7 @@ export class StreamsView {
     if (isElsewhere) {
       this.#topic = place.screen === 'topic' ? this.#open(place.name ?? '') : undefined
       this.#change({ ...UNDESCRIBED, place, excerpt: undefined, failure: undefined, readFailure: undefined })
+      this.#change({ formats: chosenFormats(place.name ?? ''), someKey: undefined, mode: 'text' })
       element('streams').scrollTop = 0
       element('streams').focus()
     }
@@ -179,8 +195,15 @@ export class StreamsView {
       done: undefined,
       remark: '',
       ...(place.screen in lists && { lists: { ...lists, [place.screen]: place } }),
-      ...(differs('find') && { typed: place.find ?? '' }),
-      ...(differs('tab', 'partition') && { excerpt: undefined, readFailure: undefined, groups: undefined }),
+      ...(differs('find', 'key') && { typed: place.key ?? place.find ?? '' }),
+      ...(differs(...WHICH) &&
+        isSearch(place) && { mode: place.latest ? 'latest' : place.key ? 'key' : 'text' }),
+      ...(differs(...WHICH) && {
+        excerpt: undefined,
+        readFailure: undefined,
+        groups: undefined,
+        clients: undefined,
+      }),
     })
     // Opening a record, or an end of following, names the page that is shown already.
     const isPinned =
@@ -190,11 +213,11 @@ export class StreamsView {
       place.before &&
       `${place.before}` === `${edges(excerpt, 'to')}`
     const isOpening = differs('record') && !differs('from', 'before', 'follow')
-    const isOther = differs('tab', 'partition', 'find')
+    const isOther = differs(...WHICH)
     if (isOther || !isOpening) this.#read.abort()
     return Promise.all([
-      !place.tab && (isOther || !(isOpening || isPinned)) && this.#readRecords(),
-      differs('tab', 'prefix', 'after') && this.#refresh(),
+      !place.tab && (isOther || !(isOpening || isPinned)) && this.#readRecords(!isOther && differs('follow')),
+      differs('tab', 'prefix', 'contains', 'after', 'sort', 'skip') && this.#refresh(),
     ])
   }
 
@@ -234,7 +257,8 @@ export class StreamsView {
       await this.#topic?.describe(signal)
       const topics = screen === 'topics' ? await listTopics(nodes, place, signal) : undefined
       const hasGroups = screen === 'groups' || tab === 'groups'
-      const groups = hasGroups ? await listGroups(nodes, { ...place, topic: place.name }, signal) : undefined
+      const groups = hasGroups ? await listGroups(nodes, place, signal) : undefined
+      const clients = (tab ?? screen) === 'clients' ? await listClients(nodes, place, signal) : undefined
       const group = screen === 'group' ? await getGroup(nodes, name, signal) : undefined
       if (signal.aborted) return
       if (topics)
@@ -242,7 +266,7 @@ export class StreamsView {
           topics.topics.flatMap(topic => topic.partitions),
           performance.now(),
         )
-      this.#change({ topics, groups, group, failure: undefined })
+      this.#change({ topics, groups, clients, group, failure: undefined })
     } catch (error) {
       if (signal.aborted) return
       if (!(error instanceof Failure)) throw error
@@ -250,23 +274,33 @@ export class StreamsView {
     }
   }
 
-  async #readRecords() {
+  /** @param {boolean} resumes whether the last search goes on */
+  async #readRecords(resumes) {
     if (!this.#topic) return
     const { signal } = (this.#read = new AbortController())
     const { place } = this.#state
     let isFirst = true
     this.#change({ isReading: true, readFailure: undefined })
-    for await (const read of this.#topic.read(place, signal)) {
+    for await (const read of this.#topic.read(place, signal, resumes)) {
       if (read instanceof Failure) {
         this.#change({ isReading: false, readFailure: read })
         continue
       }
       const box = document.querySelector('#streams .rows')
       const isAtEnd = box !== null && box.scrollHeight - box.scrollTop - box.clientHeight < 40
-      this.#change({ excerpt: read, isReading: false, readFailure: undefined })
+      const { records, search } = read
+      this.#change({
+        excerpt: read,
+        isReading: !!search && !search.isFinished && !search.isFull,
+        readFailure: undefined,
+        formats: withGuesses(this.#state.formats, records),
+        someKey: this.#state.someKey ?? records.find(({ key }) => key)?.key,
+      })
       if (box && (isFirst || isAtEnd)) box.scrollTop = place.from ? 0 : box.scrollHeight
       if (isFirst) revealOpen()
       isFirst = false
+      if (place.latest && search?.isFinished && !place.follow && !resumes)
+        this.#actions.go({ ...place, record: records[0] && [records[0].partition, records[0].seq] }, true)
     }
   }
 
@@ -277,12 +311,12 @@ export class StreamsView {
   }
 
   /**
-   * Goes to another page of the same records.
+   * Goes to other records of the same topic or partition.
    * @param {Partial<Place>} page
    */
   #turn(page) {
-    const { screen, name, partition, find } = this.#state.place
-    this.#actions.go({ screen, name, partition, find, ...page })
+    const { screen, name, partition } = this.#state.place
+    this.#actions.go({ screen, name, partition, ...page })
   }
 
   /** @type {ViewActions} */
@@ -294,13 +328,20 @@ export class StreamsView {
     },
     previous: () => {
       const { place, excerpt } = this.#state
-      if (place.after) this.#actions.go(this.#trail.get(toAddress(place)) ?? { ...place, after: undefined })
+      if (place.skip) this.#actions.go({ ...place, skip: Math.max(0, place.skip - LISTED) })
+      else if (place.after)
+        this.#actions.go(this.#trail.get(toAddress(place)) ?? { ...place, after: undefined })
       else if (beyond(this.#state).older) this.#turn({ before: edges(excerpt, 'from') })
     },
     next: () => {
-      const { place, excerpt, topics, groups } = this.#state
-      const after = (topics ?? groups)?.more && (topics?.topics ?? groups?.groups)?.at(-1)?.name
-      if (after && after !== place.after) {
+      const { place, excerpt, topics, groups, clients } = this.#state
+      const rows = (topics ?? groups ?? clients)?.more
+        ? (topics?.topics ?? groups?.groups ?? clients?.clients)
+        : []
+      const after = rows?.at(-1)?.name
+      if (rows?.length && (place.sort || clients))
+        this.#actions.go({ ...place, skip: (place.skip ?? 0) + rows.length })
+      else if (after && after !== place.after) {
         this.#trail.set(toAddress({ ...place, after }), place)
         this.#actions.go({ ...place, after })
       } else if (beyond(this.#state).newer) this.#turn({ from: edges(excerpt, 'to') })
@@ -311,15 +352,36 @@ export class StreamsView {
       focus(record ? '.detail' : `button[value="${old?.join('.')}"]`)
       revealOpen()
     },
+    focusSearch: () => focus('[type=search]'),
     type: typed => {
       this.#change({ typed })
-      if (typed === '' && this.#state.place.find) this.#actions.find('')
+      if (typed === '' && isSearch(this.#state.place)) this.#actions.find('')
     },
-    // A search begins at the latest records, or else it would pass over those beyond the page.
-    find: find => this.#turn({ find, follow: this.#state.place.follow }),
+    setMode: mode => {
+      this.#change({ mode })
+      if (this.#state.typed) this.#actions.find(this.#state.typed)
+    },
+    find: text => {
+      const { place, mode, formats, someKey } = this.#state
+      const as = (!someKey && place.as) || keyType(formats.key, someKey)
+      const query = mode === 'text' ? { find: text } : { key: text, as, latest: mode === 'latest' }
+      this.#turn({ ...(text && query), follow: place.follow })
+    },
+    stop: () => {
+      this.#read.abort()
+      this.#change({ isReading: false })
+    },
+    searchOn: () => {
+      this.#read.abort()
+      this.#topic?.turnSearch()
+      this.#readRecords(true)
+    },
     jump: text => this.#jump(text),
-    toggleFollow: () =>
-      this.#state.place.follow ? this.#actions.go(this.#fixedPlace()) : this.#turn({ follow: true }),
+    toggleFollow: () => {
+      const { place } = this.#state
+      if (place.follow) this.#actions.go(this.#fixedPlace())
+      else this.#turn({ ...queryOf(place), follow: true })
+    },
     reload: () => {
       const place = { screen: this.#state.place.screen, name: this.#state.place.name }
       history.replaceState(null, '', toAddress(place))
@@ -337,7 +399,10 @@ export class StreamsView {
       const name = `${this.#state.place.name}-${partition}-${seq - 1}.${typeof value === 'string' ? 'txt' : 'bin'}`
       save(name, [bytesOf(value ?? '')])
     },
-    toggleRaw: () => this.#change({ isRaw: !this.#state.isRaw }),
+    setFormat: (part, format) => {
+      chooseFormat(this.#state.place.name ?? '', part, format)
+      this.#change({ formats: { ...this.#state.formats, [part]: format } })
+    },
     // It also takes all that `tercet token` prints.
     useToken: token => {
       this.#nodes.token = encodeURI(token.trim().replace(/^tercet:\/\/|@.*/g, ''))
@@ -355,33 +420,13 @@ export class StreamsView {
 
   /** @param {string} text */
   async #jump(text) {
-    const target = jumpOf(text, new Date())
-    const { place, topic } = this.#state
-    const examples =
-      'Enter an offset such as 12, a sequence number such as #13, a time such as 14:05 or 2026-12-24 18:00, or an age such as 5m.'
-    if (!target) return this.#change({ remark: examples })
-    if ('seq' in target) {
-      const { seq } = target
-      const partition = place.partition ?? (topic?.partitions.length === 1 ? 0 : undefined)
-      if (partition !== undefined) {
-        this.#turn({ find: undefined, from: [seq], record: [partition, seq] })
-        const isAhead = seq >= (topic?.partitions[partition]?.next_seq ?? Infinity)
-        return this.#change({ remark: isAhead ? `This partition has not reached ${position(seq)}.` : '' })
-      }
-      const from = topic?.partitions.map(() => seq)
-      this.#turn({ find: undefined, from })
-      const isLate = topic?.partitions.every(stream => seq >= stream.next_seq)
-      return this.#change({
-        remark: isLate
-          ? `No partition has reached ${position(seq)}.`
-          : `Each partition is shown from ${position(seq)} on.`,
-      })
-    }
     const { signal } = this.#described
+    const seek = async (/** @type {number} */ time) =>
+      this.#topic?.seek(this.#state.place.partition, time, signal)
     try {
-      const from = await this.#topic?.seek(place.partition, target.time, signal)
-      this.#turn({ from })
-      if (!from) this.#change({ remark: `No record is from ${localTime(target.time).join(' ')} or later.` })
+      const { page, remark } = await destination(text, this.#state, seek)
+      if (page) this.#turn(page)
+      this.#change({ remark })
     } catch (error) {
       if (!signal.aborted) this.#change({ remark: /** @type {Error} */ (error).message })
     }
@@ -391,29 +436,10 @@ export class StreamsView {
   #onKey(event) {
     const isTyping = event.target instanceof Element && event.target.matches('input, select')
     if (event.ctrlKey || event.metaKey || event.altKey || isTyping || hasDialog()) return
-    const { place, excerpt, lists } = this.#state
-    const actions = this.#actions
-    const open = openRecord(this.#state)
-    const step = (/** @type {number} */ by) => {
-      const records = excerpt?.records ?? []
-      const record = open ? records[records.indexOf(open) + by] : records.at(by > 0 ? 0 : -1)
-      if (record) actions.select([record.partition, record.seq])
-    }
-    /** @type {Record<string, (() => unknown) | undefined>} */
-    const keys = {
-      '/': () => focus('[type=search]'),
-      '?': () => showDialog('Keys', keyList(KEYS)),
-      ArrowLeft: actions.previous,
-      ArrowRight: actions.next,
-      ...(this.#topic && { j: () => step(1), k: () => step(-1), f: actions.toggleFollow }),
-      ...(place.name && {
-        Escape: () =>
-          open ? actions.select(undefined) : actions.go(this.#topic ? lists.topics : lists.groups),
-      }),
-    }
-    if (!keys[event.key]) return
+    const action = shortcuts(this.#state, this.#actions)[event.key]
+    if (!action) return
     event.preventDefault()
-    keys[event.key]?.()
+    action()
   }
 }
 

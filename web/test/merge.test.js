@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TopicReader } from '../streams/merge.js'
 import { Failure } from '../streams/nodes.js'
-import { SEARCHED_MAX, SHOWN_MAX } from '../streams/reader.js'
+import { SHOWN_MAX } from '../streams/reader.js'
+import { FOUND_MAX, Search } from '../streams/search.js'
 import { random, range } from './random.js'
 
 const numbers = ({ records }) => records.map(({ seq }) => seq)
@@ -40,18 +41,28 @@ class Served {
     return { records, next_seq, first_seq: first, end_seq: end, compacted_seq: this.compacted_seq }
   }
 
-  /** Returns all records that contain a text, partition by partition. */
-  matching(find) {
-    const all = this.partitions.flatMap((records, partition) =>
-      records.map(record => ({ partition, ...record })),
-    )
-    return all.filter(({ value }) => value.toLowerCase().includes(find.toLowerCase()))
+  /** All records, partition by partition. */
+  get all() {
+    return this.partitions.flatMap((records, partition) => records.map(record => ({ partition, ...record })))
+  }
+
+  /** A step of a search looks at `most` records. Its cursor names the next one. */
+  search = async ({ text, partition: only, from = 1, before = Infinity, cursor, limit }) => {
+    const isIn = ({ partition, seq }) => partition === (only ?? partition) && from <= seq && seq < before
+    const all = this.all.filter(isIn).sort((a, b) => a.partition - b.partition || b.seq - a.seq)
+    const left = all.slice(cursor ? names(all).indexOf(cursor) : 0)
+    const matches = []
+    for (let i = 0; i < this.most && left.length > 0 && matches.length < limit; i++) {
+      const { partition, ...record } = left.shift()
+      if (record.value.includes(text)) matches.push({ partition, record })
+    }
+    return { matches, finished: left.length === 0, cursor: names(left)[0] }
   }
 
   /** Returns the records of all pages, read forwards and read backwards. */
-  async paged(find) {
+  async paged() {
     const { bounds } = this
-    const reader = new TopicReader(this.read, find)
+    const reader = new TopicReader(this.read)
     const [forwards, backwards] = [[], []]
     for (let from = []; bounds.some(({ first, end }, i) => (from[i] ?? first) < end);) {
       const page = await reader.forwards(bounds, from)
@@ -68,17 +79,16 @@ class Served {
   }
 }
 
-test('paging either way gives each match once and in the order of its partition, whatever the times', async () => {
+test('paging either way gives each record once and in the order of its partition, whatever the times', async () => {
   const below = random(3)
-  for (let i = 0; i < 60; i++) {
+  for (let i = 0; i < 30; i++) {
     const partitions = range(0, 1 + below(5)).map(() => {
       const first = 1 + below(200)
-      return recordsOf(first, first + below(4) * below(400), () => below(20))
+      return recordsOf(first, first + below(4) * below(150), () => below(20))
     })
     const topic = new Served(partitions, { most: [7, 70, 1000][below(3)] })
-    const find = ['', '7;', 'VALUE 12', 'absent'][below(4)]
-    for (const all of await topic.paged(find))
-      assert.deepEqual(names(all.toSorted((a, b) => a.partition - b.partition)), names(topic.matching(find)))
+    for (const all of await topic.paged())
+      assert.deepEqual(names(all.toSorted((a, b) => a.partition - b.partition)), names(topic.all))
   }
 })
 
@@ -90,7 +100,7 @@ test('pages are in the order of time, also if large values fill them early', asy
       const records = partitions[below(1 + below(3))]
       records.push({ seq: records.length + 1, time_ms, value: padding })
     }
-    for (const all of await new Served(partitions).paged(''))
+    for (const all of await new Served(partitions).paged())
       assert.deepEqual(
         all.map(({ time_ms }) => time_ms),
         range(0, padding ? 40 : 700),
@@ -110,75 +120,83 @@ test('a page beyond either end is the nearest that has records, and an empty par
 test('pages cross holes of any length in both directions, with few requests', async () => {
   const seqs = [...range(1, 80).map(n => n * n * n * 1000), ...range(600_000_000, 600_000_130)]
   const topic = new Served([seqs.flatMap(seq => recordsOf(seq, seq + 1))], { compacted_seq: 600_000_100 })
-  for (const find of ['', '000;'])
-    for (const all of await topic.paged(find)) assert.deepEqual(all, topic.matching(find))
+  for (const all of await topic.paged()) assert.deepEqual(all, topic.all)
   assert.ok(topic.requests < 200, `${topic.requests} requests`)
 })
 
-test('a search sees through the escapes of JSON, and also finds them as they are written', async () => {
-  const values = [
-    String.raw`{"name":"M\u00FCller"}`,
-    String.raw`["a\/b \"\ud83d\ude00\""]`,
-    String.raw`"M\\u00fcller \u12"`,
-  ]
-  const topic = new Served([values.map((value, i) => ({ seq: i + 1, time_ms: 0, value }))])
-  for (const [find, found] of [
-    ['müller', [1]],
-    ['a/b "😀"', [2]],
-    ['u00fc', [1, 3]],
-  ])
-    assert.deepEqual(numbers(await new TopicReader(topic.read, find).forwards(topic.bounds, [])), found, find)
-})
-
-test('the partitions share the limit of a search, and advance alike', async () => {
-  const long = recordsOf(1, 60_001)
-  const one = new Served([long, recordsOf(1, 1001)])
-  const page = await new TopicReader(one.read, 'value 5;').backwards(one.bounds)
-  assert.deepEqual([edges(page, 'from'), names(page.records)], [[60_001 - (SEARCHED_MAX - 1000), 1], ['1.5']])
-  const ten = new Served(range(0, 10).map(() => long))
-  const reached = edges(await new TopicReader(ten.read, 'absent').forwards(ten.bounds, []), 'to')
-  assert.ok(
-    reached.every(to => to > 4000 && to < 8000),
-    `${reached}`,
-  )
-})
-
-test('a trim that overtakes a search ends its range', async () => {
-  const topic = new Served([recordsOf(1, 5001)])
-  const read = (partition, params) => {
-    if (topic.requests === 1) topic.partitions[0] = recordsOf(3500, 5001)
-    return topic.read(partition, params)
-  }
-  const { ranges } = await new TopicReader(read, 'absent').backwards(topic.bounds)
-  assert.deepEqual(ranges, [{ partition: 0, from: 3500, to: 5001 }])
-})
-
-test('following shows exactly the matches of its ranges, as partitions grow and are added', async () => {
-  const below = random(5)
-  for (const find of ['', '7;']) {
-    const topic = new Served([[], recordsOf(1, 9)])
-    const reader = new TopicReader(topic.read, find)
-    let page = await reader.backwards(topic.bounds)
-    for (let round = 0; round < 60; round++) {
-      if (below(20) === 0) topic.partitions.push([])
-      for (const records of topic.partitions)
-        records.push(
-          ...recordsOf(records.length + 1, records.length + 1 + below(2) * below(1 + below(300)), () =>
-            below(99),
-          ),
-        )
-      do page = await reader.extended(topic.bounds, page)
-      while (page.isBehind)
-      const isIn = ({ partition, seq }) => seq >= page.ranges[partition].from
-      assert.deepEqual(names(page.records).sort(), names(topic.matching(find).filter(isIn)).sort())
+test('a search gives each match once, in pages that keep the order of each partition', async () => {
+  const below = random(7)
+  for (let i = 0; i < 30; i++) {
+    const partitions = range(0, 1 + below(4)).map(() => recordsOf(1, 1 + below(300), () => below(20)))
+    const topic = new Served(partitions, { most: [70, 1000][below(2)] })
+    const find = ['Value', '7;', 'absent'][below(3)]
+    const search = new Search({ find }, topic.bounds)
+    const found = []
+    for (; search.goesOn; search.turn()) {
+      while (search.goesOn) await search.step(topic.search)
+      const { records } = search.excerpt
+      const own = records.toSorted((a, b) => a.partition - b.partition)
       assert.deepEqual(
-        edges(page, 'to'),
-        topic.bounds.map(({ end }) => end),
+        own,
+        own.toSorted((a, b) => a.partition - b.partition || a.seq - b.seq),
       )
-      assert.ok(page.records.length <= SHOWN_MAX && !page.ranges.some(range => range.isOvertaken))
+      assert.ok(records.length <= FOUND_MAX)
+      found.push(...records)
     }
-    assert.equal(page.records.length, SHOWN_MAX)
+    assert.deepEqual(names(found).sort(), names(topic.all.filter(({ value }) => value.includes(find))).sort())
   }
+})
+
+test('a search that follows adds each new match once, and drops the oldest', async () => {
+  const topic = new Served([recordsOf(1, 11)], { most: 70 })
+  const search = new Search({ find: 'Value' }, topic.bounds)
+  for (const [end, first] of [
+    [21, 1],
+    [31, 1],
+    [1001, 1001 - FOUND_MAX],
+  ]) {
+    topic.partitions[0] = recordsOf(1, end)
+    if (search.goesOn) await search.step(topic.search)
+    await search.follow(topic.search, topic.bounds)
+    assert.deepEqual(numbers(search.excerpt), range(first, end))
+  }
+})
+
+test('a latest value is shown only when the search is finished', async () => {
+  const search = new Search({ key: 'k', latest: true }, [])
+  for (const [partition, finished, shown] of [
+    [3, false, []],
+    [1, true, ['1.9']],
+  ]) {
+    await search.step(async () => ({ matches: [{ partition, record: { seq: 9 } }], finished }))
+    assert.deepEqual(names(search.excerpt.records), shown)
+  }
+})
+
+test('following shows exactly the records of its ranges, as partitions grow and are added', async () => {
+  const below = random(5)
+  const topic = new Served([[], recordsOf(1, 9)])
+  const reader = new TopicReader(topic.read)
+  let page = await reader.backwards(topic.bounds)
+  for (let round = 0; round < 60; round++) {
+    if (below(20) === 0) topic.partitions.push([])
+    for (const records of topic.partitions)
+      records.push(
+        ...recordsOf(records.length + 1, records.length + 1 + below(2) * below(1 + below(300)), () =>
+          below(99),
+        ),
+      )
+    do page = await reader.extended(topic.bounds, page)
+    while (page.isBehind)
+    const isIn = ({ partition, seq }) => seq >= page.ranges[partition].from
+    assert.deepEqual(names(page.records).sort(), names(topic.all.filter(isIn)).sort())
+    assert.deepEqual(
+      edges(page, 'to'),
+      topic.bounds.map(({ end }) => end),
+    )
+    assert.ok(page.records.length <= SHOWN_MAX && !page.ranges.some(range => range.isOvertaken))
+  }
+  assert.equal(page.records.length, SHOWN_MAX)
 })
 
 test('following puts a record with an old time last, and says when a trim has overtaken it', async () => {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newCluster, reduce } from '../cluster.js'
-import { grouped, hexDump, localTime, retention, size, visible } from '../streams/format.js'
+import { grouped, hexDump, localTime, retention, size } from '../streams/format.js'
 import { ceiling, stretches } from '../streams/graph.js'
 import { indented, pieces } from '../streams/json.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
@@ -99,7 +99,7 @@ test('a number in a field is read exactly, or refused', () => {
   for (const field of ['partitions', 'age_ms', 'bytes', 'records'])
     for (const text of ['1.000', '10,000', '2.500', '1.000.000', '1 0', '0', '-3', '0x10', 'many', '1e99'])
       assert.throws(() => read(field, text), Failure, `${field}: ${text}`)
-  for (const text of ['', '1', '2.5', '101']) assert.throws(() => read('partitions', text), /Partitions/)
+  for (const text of ['', '1', '2.5', '1001']) assert.throws(() => read('partitions', text), /Partitions/)
   assert.throws(() => read('records', '1.5'), /whole number/)
   assert.throws(() => read('age_ms', '0.0001'), /Retention time/)
   for (const text of ['0.5', '0,5', '.5', '0.500', ' 0.5 ']) assert.equal(read('bytes', text), '512B')
@@ -114,7 +114,6 @@ test('sizes, limits, times and bytes are written for people', () => {
   assert.equal(retention({ retention: { age_ms: null, bytes: null, records: null } }), 'unlimited')
   assert.deepEqual(localTime(new Date(2026, 0, 2, 3, 4, 5, 6).getTime()), ['2026-01-02', '03:04:05.006'])
   assert.deepEqual(localTime(9e15), ['', '9000000000000000 ms'])
-  assert.equal(visible('a\0\u202eb\n\té'), 'a\\u0000\\u202eb\n\té')
   assert.equal(hexDump(Uint8Array.of(255, 65)), `0000  ff 41${' '.repeat(18)}  .A`)
 })
 
@@ -128,6 +127,10 @@ test('a place survives its address, and nonsense in an address is left out', () 
     for (const place of [
       { screen: 'topics', prefix: text, after: text },
       { screen: 'groups', prefix: text },
+      { screen: 'groups', contains: text, sort: 'age', skip: 50 },
+      { screen: 'clients', contains: text, sort: 'read' },
+      { screen: 'topic', name: 'a', tab: 'clients', skip: 50 },
+      { screen: 'topic', name: 'a', key: text, as: 'int64', latest: true, record: [999, 1] },
       { screen: 'group', name: text },
       { screen: 'nodes' },
       { screen: 'topic', name: text, find: text, follow: true },
@@ -150,6 +153,9 @@ test('a place survives its address, and nonsense in an address is left out', () 
     ['#stream=a:3&find=refund&follow', { ...a, partition: 3, find: 'refund', follow: true }],
     ['#topic=a&record=2.7', { ...a, partition: 2, from: [7], record: [2, 7] }],
     ['#stream=a&from=-1&before=1e9&record=0&x=%', { ...a, partition: 0 }],
+    ['#stream=a:999&find=x&before=9&record=7', { ...a, partition: 999, find: 'x', record: [999, 7] }],
+    ['#topic=a&key=k&as=int7', { ...a, key: 'k' }],
+    ['#topics&sort=lag&skip=50&after=a', { screen: 'topics', after: 'a' }],
     ['#topic=a&from=1..2&record=7&tab=x', a],
   ])
     assert.deepEqual(given(fromAddress(address)), place, address)
@@ -264,6 +270,24 @@ test('a node that hangs holds up neither the survey nor a read', { timeout: 4000
   hung[1]()
   await roles()
   assert.deepEqual(await roles(), ['follower', 'leader', 'follower'])
+})
+
+test('a node that runs is not called silent because this page was busy', async () => {
+  const cluster = [1, 2].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(2))
+  const visit = { cluster, addresses: {} }
+  const survey = new Survey(new Nodes(visit), new AbortController().signal)
+  // The time of a round passes while a large value is drawn.
+  survey.round = async () => [{ id: 1 }, { id: 2 }]
+  cluster.members[1].up = false
+  const status = { role: 'follower' }
+  const { rows } = await survey.next(visit, { rows: [1, 2].map(id => ({ id, status })), points: [] })
+  assert.deepEqual(
+    rows.map(row => [row.role, row.status]),
+    [
+      ['follower', status],
+      ['no answer', undefined],
+    ],
+  )
 })
 
 test('a change goes from node to node with one key, and an outcome that was unknown stays so', async context => {

@@ -39,6 +39,8 @@ export const has = (page, selector, hasText) =>
     .waitFor()
     .catch(async () => assert.fail(`No ${selector} has ${hasText}:\n${await page.innerText('body')}`))
 
+export const column = (page, selector) => page.locator(`.console tbody ${selector}`).allTextContents()
+
 export const press = (page, name) => page.getByRole('button', { name, exact: true }).click()
 
 export async function jump(page, text) {

@@ -73,7 +73,7 @@ test('a stream shows what transactions have committed, and says why it shows no 
   await close()
 })
 
-test('the console is loaded when it is opened, changes nothing by itself, and shows a cluster with only default', async context => {
+test('the console is started when it is opened, changes nothing by itself, and shows a cluster with only default', async context => {
   const cluster = await startNodes(context)
   const { page, failed, close } = await open(cluster.page)
   await says(page, 'leads term')
@@ -165,8 +165,10 @@ test('streams and records', async context => {
     await page.reload()
     await has(page, '.topics tbody tr:first-child', 'user.150')
     await page.fill('#streams [type=search]', 'nobody')
-    await has(page, '.nothing', 'No name begins with “nobody”.')
-    await page.fill('#streams [type=search]', '<b>*')
+    await has(page, '.nothing', 'No name contains “nobody”.')
+    await page.goto(`${node}#streams&prefix=user.21`)
+    await has(page, '.topics tbody tr:first-child', 'user.210')
+    await page.goto(`${node}#streams&prefix=<b>*`)
     await has(page, '.notice', '"<b>*": a prefix is the beginning of a name')
     await close()
   })
@@ -205,7 +207,7 @@ test('streams and records', async context => {
     await has(page, '.detail', markup)
     assert.equal(await page.textContent('.detail pre'), '{\n  "z": 12345678901234567890,\n  "1": 1.50\n}')
     const values = await page.locator('.rows td.value').allTextContents()
-    assert.deepEqual(values.slice(0, 4), [json, 'binary, 3 B ff 00 41', 'none', 'empty'])
+    assert.deepEqual(values.slice(0, 4), [json, 'not UTF-8 \ufffd\\u0000A', 'none', 'empty'])
     assert.equal(await page.locator('img').count(), 0)
     const colour = element => getComputedStyle(element).color
     const colours = ['pre', 'pre >> text=z', 'pre >> text=1.50'].map(part =>
@@ -219,7 +221,7 @@ test('streams and records', async context => {
       lines.map(line => JSON.parse(line)),
       odd.map((record, i) => ({ partition: 0, offset: i, seq: i + 1, ...record })),
     )
-    await page.click('.rows >> text=binary')
+    await page.click('.rows >> text=not UTF-8')
     assert.deepEqual([...(await download(page, 'Save'))], [255, 0, 65])
     await jump(page, '2021-06-01')
     await has(page, 'footer', '3 records at offsets 2 to 4.')
@@ -249,18 +251,6 @@ test('streams and records', async context => {
     await fill(node, 'shared', 3, 5)
     for (const tab of page.context().pages()) await lists(tab, 1, 5)
     assert.deepEqual(waiting, [])
-    await close()
-  })
-
-  await context.test('a search says how far it came, and goes on', async () => {
-    await fill(node, 'long', 1, 60_001)
-    const { page, close } = await open(`${cluster.page}#stream=long`)
-    await page.fill('#streams [type=search]', 'VALUE 7;')
-    await page.keyboard.press('Enter')
-    await has(page, 'footer', /0 found in offsets 10\s000 to 59\s999\. Not searched: 10\s000 older\./)
-    await press(page, '← Search older')
-    await has(page, 'footer', /1 found in offsets 0 to 9\s999\./)
-    assert.equal(await page.textContent('.rows mark'), 'value 7;')
     await close()
   })
 

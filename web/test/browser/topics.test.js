@@ -9,6 +9,7 @@ import {
   PHONE,
   REFUSALS,
   append,
+  column,
   download,
   fill,
   follow,
@@ -25,7 +26,6 @@ const MARKUP = '<img src=x onerror=alert(1)> & #/?%41 ü'
 
 const field = (page, label) => page.locator('.task').getByLabel(label, { exact: true })
 const submit = (page, name) => page.locator('.task').getByRole('button', { name, exact: true }).click()
-const column = (page, selector) => page.locator(`.console tbody ${selector}`).allTextContents()
 
 test('topics and groups', async context => {
   const cluster = await startNodes(context)
@@ -69,14 +69,14 @@ test('topics and groups', async context => {
 
     await page.fill('#streams [type=search]', 'REFUND')
     await page.keyboard.press('Enter')
-    await has(page, 'footer', '3 found in 120 records of 4 partitions. That is the whole topic.')
+    await has(page, 'footer', '3 found. The whole topic was searched.')
     const { partition, offset } = consumed.find(({ key }) => key === 'user-80')
     await has(page, '.rows tr', new RegExp(`^${partition}${offset}#${offset + 1}.*user-80`))
     await page.click('.rows >> text=user-80')
     await page.reload()
     await has(page, '.detail', `Partition ${partition}, offset ${offset}`)
     await page.getByLabel('Partition', { exact: true }).selectOption(String(partition))
-    await has(page, 'footer', 'That is the whole partition.')
+    await has(page, 'footer', 'The whole partition was searched.')
     await jump(page, String(offset))
     await has(page, '.detail', 'user-80')
     await follow(page, 'Partitions')
@@ -183,13 +183,13 @@ test('topics and groups', async context => {
       const path = `groups/${encodeURIComponent(name)}`
       const members = ['<b>one</b>', 'two'].map(id => kcat.join(context, name, 'payments', id))
       const { page, close } = await open(`${address}#groups`, viewport, { ...REFUSALS, bypassCSP: true })
-      await has(page, '.groups tr', /Stable2payments0$/)
+      await has(page, '.groups tr', /Stable2payments0–$/)
       await isAccessible(page, 'groups')
       await follow(page, name)
       await has(page, '.figures', /StateStableTotal lag0Members2ProtocolclassicAssignorrange/)
       await has(page, '.members tr', /^<b>one<\/b>.*payments \[0, 1\]0$/)
       await has(page, '.offsets tr', /^Partition 3.*two/)
-      await has(page, '.needs', 'Stop its 2 members to reset or delete this group')
+      await has(page, '.needs', 'Stop its 2 members to skip a record, or to reset or delete this group')
       assert.equal(await page.locator('.commands [aria-disabled=true]').count(), 2)
       await isAccessible(page, 'group')
       await Promise.all(members.map(leave => leave()))
@@ -212,7 +212,7 @@ test('topics and groups', async context => {
         assert.equal((await get(path)).lag, before)
         if (time) await isAccessible(page, 'reset')
         await submit(page, 'Reset')
-        await has(page, '.figures', `Total lag${after}Members`)
+        await has(page, '.figures', new RegExp(`Total lag${after}\\D`))
       }
       await press(page, 'Delete')
       await has(page, 'p', `This deletes ${name} with its 4 offsets.`)

@@ -1,0 +1,127 @@
+/** Who writes and reads most. Each node knows only the clients that talk to it, so all are asked. */
+import { h } from '../vendor/preact.js'
+import { subject } from '../words.js'
+import { LISTED } from './api.js'
+import { duration, size } from './format.js'
+import { Failure, target } from './nodes.js'
+import { shortened, table, topicLink } from './parts.js'
+/** @import { Nodes } from './nodes.js' */
+/** @import { Place } from './place.js' */
+
+/**
+ * `name` is that of its token or certificate, or empty.
+ * @typedef {{
+ *   name: string, client_id: string, host: string, protocol: string, topic: string, idle_ms: number,
+ *   written_bytes: number, written_bytes_per_s: number, read_bytes: number, read_bytes_per_s: number,
+ * }} Client
+ */
+/** A page of the list. The clients of the `missing` nodes are not in it. */
+/** @typedef {{clients: Client[], more: boolean, missing: {id: number}[]}} Clients */
+
+const COUNTS = /** @type {const} */ ([
+  'written_bytes',
+  'written_bytes_per_s',
+  'read_bytes',
+  'read_bytes_per_s',
+])
+
+/** The orders, by their names in an address. @type {Record<string, (typeof COUNTS)[number]>} */
+const ORDERS = {
+  writes: 'written_bytes_per_s',
+  written: 'written_bytes',
+  reads: 'read_bytes_per_s',
+  read: 'read_bytes',
+}
+
+/** @param {Client} client */
+const namesOf = ({ name, client_id, host, protocol, topic }) => [name, client_id, host, protocol, topic]
+
+/**
+ * Adds up what the nodes say of each client, and returns those of a place in its order.
+ * @param {Client[]} all
+ * @param {Place} place
+ */
+export function ranked(all, { contains = '', sort = 'writes' }) {
+  /** @type {Map<string, Client>} */
+  const sums = new Map()
+  for (const client of all) {
+    const key = JSON.stringify(namesOf(client))
+    const known = sums.get(key)
+    const sum = { ...client, idle_ms: Math.min(client.idle_ms, known?.idle_ms ?? Infinity) }
+    for (const count of COUNTS) sum[count] += known?.[count] ?? 0
+    sums.set(key, sum)
+  }
+  const order = [ORDERS[sort], ...COUNTS]
+  return [...sums.values()]
+    .filter(client => namesOf(client).some(name => name.toLowerCase().includes(contains.toLowerCase())))
+    .sort((a, b) => order.map(count => b[count] - a[count]).find(Boolean) ?? 0)
+}
+
+/**
+ * @param {Nodes} nodes
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ * @returns {Promise<Clients>}
+ */
+export async function listClients(nodes, place, signal) {
+  const { ids } = nodes
+  const path = target('clients', { topic: place.name })
+  // One that hangs would hold up the list.
+  const ask = async (/** @type {number} */ id) =>
+    nodes.runs(id) ? nodes.askNode(id, path, signal) : Promise.reject(new Failure('No node answers.'))
+  const answers = await Promise.allSettled(ids.map(ask))
+  const failures = answers.flatMap(answer => (answer.status === 'rejected' ? answer.reason : []))
+  if (failures.length === ids.length) throw failures.find(failure => failure.isFinal) ?? failures[0]
+  const rows = answers.flatMap(answer =>
+    answer.status === 'fulfilled' ? JSON.parse(answer.value.text).clients : [],
+  )
+  const clients = ranked(rows, place).slice(place.skip)
+  return {
+    clients: clients.slice(0, LISTED),
+    more: clients.length > LISTED,
+    missing: ids.filter((_, i) => answers[i].status === 'rejected').map(id => ({ id })),
+  }
+}
+
+/** @param {Clients | undefined} list */
+export const missingClients = list =>
+  !!list?.missing.length &&
+  `${subject(list.missing, 'gives', 'give')} no list, so clients and bytes may be missing here.`
+
+/**
+ * @param {Client[]} clients
+ * @param {Place} place
+ */
+export const clientTable = (clients, place) =>
+  table(
+    'Clients',
+    [
+      ['Client'],
+      ['Host'],
+      ['Protocol'],
+      ['Topic'],
+      ['Writes', 'number', 'writes'],
+      ['Written', 'number', 'written'],
+      ['Reads', 'number', 'reads'],
+      ['Read', 'number', 'read'],
+      ['Idle for', 'number'],
+    ],
+    clients.map(client => [
+      JSON.stringify(namesOf(client)),
+      client.name
+        ? [shortened(client.name), ' ', h('small', null, shortened(client.client_id))]
+        : client.client_id
+          ? shortened(client.client_id)
+          : h('i', null, 'unnamed'),
+      client.host,
+      client.protocol,
+      topicLink(client.topic),
+      ...[client.written_bytes, client.read_bytes].flatMap((bytes, i) =>
+        bytes > 0
+          ? [`${size(i ? client.read_bytes_per_s : client.written_bytes_per_s)}/s`, size(bytes)]
+          : ['–', '–'],
+      ),
+      client.idle_ms < 1000 ? '–' : duration(client.idle_ms),
+    ]),
+    place,
+  )
