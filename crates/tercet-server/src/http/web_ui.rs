@@ -4,93 +4,27 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 
 macro_rules! files {
-    ($($name:literal,)*) => {
-        &[$(#[cfg(feature = "page")] ($name, include_bytes!(concat!("../../../../web/", $name))),)*]
+    ($($name:literal $(in $folder:literal)?,)*) => {
+        &[$(
+            #[cfg(feature = "page")]
+            ($name, include_bytes!(concat!("../../../../web/", $($folder,)? $name))),
+        )*]
     };
 }
 
-/// The files in `web/`; none without the feature `page`.
+/// The files in `web/`; none without the feature `page`. `npm run bundle` joins the modules,
+/// because a browser takes a second to load them one by one.
 static FILES: &[(&str, &[u8])] = files![
-    "app.js",
-    "board.js",
-    "client.js",
-    "clock.js",
-    "cluster.js",
+    "app.js" in "bundle/",
     "course.css",
-    "course.js",
-    "details.js",
-    "dialogs.js",
-    "errors.js",
-    "fields.js",
-    "files.js",
-    "flights.js",
     "fonts/LICENSE.txt",
     "fonts/atkinson-hyperlegible-mono-latin-wght-normal.woff2",
     "fonts/atkinson-hyperlegible-next-latin-wght-normal.woff2",
-    "frame.js",
-    "hands.js",
-    "headline.js",
-    "health.js",
     "icon.svg",
     "index.html",
-    "keys.js",
-    "lanes.js",
-    "layout.js",
-    "legend.js",
-    "link.js",
-    "live.js",
-    "log.js",
-    "marks.js",
-    "messages.js",
-    "pace.js",
     "page.css",
-    "paused.js",
-    "play.js",
-    "player.js",
-    "reasons.js",
-    "screen.js",
-    "script.js",
-    "sentence.js",
-    "simulator.js",
-    "source.js",
-    "spans.js",
-    "stops.js",
-    "storage.js",
-    "story.js",
-    "streams/api.js",
-    "streams/browse.js",
-    "streams/form.js",
-    "streams/format.js",
-    "streams/graph.js",
-    "streams/group.js",
-    "streams/json.js",
-    "streams/lists.js",
-    "streams/merge.js",
-    "streams/metrics.js",
-    "streams/nodes.js",
-    "streams/offsets.js",
-    "streams/overview.js",
-    "streams/parts.js",
-    "streams/place.js",
-    "streams/produce.js",
-    "streams/reader.js",
-    "streams/record.js",
-    "streams/records.js",
-    "streams/settings.js",
-    "streams/shell.js",
-    "streams/survey.js",
-    "streams/topic.js",
     "streams/view.css",
-    "streams/view.js",
-    "table.js",
-    "trace.js",
     "vendor/preact.LICENSE.txt",
-    "vendor/preact.js",
-    "visit.js",
-    "watch.js",
-    "widths.js",
-    "wording.js",
-    "words.js",
 ];
 
 /// The page may load only its own files, so that a value with markup in it can do no harm. It may ask
@@ -147,7 +81,7 @@ mod tests {
         for folder in ["", "fonts/", "streams/", "vendor/"] {
             for file in std::fs::read_dir(format!("../../web/{folder}")).unwrap() {
                 let name = format!("{folder}{}", file.unwrap().file_name().display());
-                if content_type(&name).is_some() {
+                if content_type(&name).is_some() && (name == "app.js" || !name.ends_with(".js")) {
                     assert!(find(&name).is_some(), "add {name} to FILES");
                     served += 1;
                 }
