@@ -12,6 +12,17 @@ const [TOPICS, PARTITIONS, GROUPS, RUNS] = [3000, 10, 3000, 9]
 const topic = n => `topic-${String(n % TOPICS).padStart(4, '0')}`
 const streamsOf = n => range(0, PARTITIONS).map(i => (i ? `${topic(n)}:${i}` : topic(n)))
 
+const PLACES = [
+  'topics',
+  'topics&sort=bytes',
+  'groups',
+  'groups&sort=age',
+  `topic=${topic(1500)}`,
+  'group=group-1500',
+  'clients',
+  'nodes',
+]
+
 /** Gives each partition a record, and each group an offset in all partitions of one topic. */
 async function load(node) {
   for (let from = 0; from < Math.max(TOPICS, GROUPS); from += 10) {
@@ -58,7 +69,7 @@ try {
     ['a node', cluster.nodes[0]],
     ['tercet dev', cluster.page],
   ])
-    for (const place of ['topics', 'groups', `topic=${topic(1500)}`, 'group=group-1500']) {
+    for (const place of PLACES) {
       const times = []
       while (times.length < RUNS) times.push(await timeToRows(browser, `${address}#${place}`))
       times.sort((a, b) => a - b)
