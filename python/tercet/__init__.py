@@ -5,23 +5,44 @@
     for record in orders.read():
         print(record.seq, record.value)
 
-`tercet.testing` starts real clusters for tests.
+`tercet.aio` has the same for asyncio, and `tercet.testing` starts real clusters for tests.
 """
 
-from .client import Atomic, Client, Consumer, Stream
-from .errors import Conflict, Error
-from .reader import Reader
-from .records import Appended, NewRecord, Record
+import importlib
+from typing import TYPE_CHECKING
+
+from . import aio as aio
+from ._version import __version__ as __version__
+from .client import Atomic, Client, Consumer, Stream, Topic
+from .errors import Closed, Conflict, Error
+from .reader import Reader, Search
+from .records import Appended, Match, NewRecord, Record
+from .settings import TopicInfo
 
 __all__ = [
     "Appended",
     "Atomic",
     "Client",
+    "Closed",
     "Conflict",
     "Consumer",
     "Error",
+    "Match",
     "NewRecord",
     "Reader",
     "Record",
+    "Search",
     "Stream",
+    "Topic",
+    "TopicInfo",
 ]
+
+if TYPE_CHECKING:
+    from . import testing as testing
+else:
+
+    def __getattr__(name: str) -> object:
+        # A program that runs no tests should not pay for their imports.
+        if name == "testing":
+            return importlib.import_module(".testing", __name__)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,4 +1,4 @@
-"""Finds a cluster, and opens verified connections to its nodes.
+"""Finds a cluster, and decides which nodes to trust.
 
 A URL with a token has only the fingerprint of the cluster's certificate authority. So a first
 connection, which carries no request, fetches the authority's certificate. If that has the
@@ -11,9 +11,8 @@ import codecs
 import hashlib
 import os
 import re
-import socket
 import ssl
-from contextlib import ExitStack
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Iterator
 
@@ -41,7 +40,9 @@ class Access:
     token: str | None = field(default=None, repr=False)
     fingerprint: str | None = None
     tls: ssl.SSLContext | None = None
-    """With a fingerprint, it is made by the first connection."""
+    """With a fingerprint, `trust` makes it."""
+    url_file: str | None = field(default=None, compare=False)
+    """The file that the URL is from, in which its token may be renewed."""
 
     @staticmethod
     def parse(url: str, source: str = "the URL") -> Access:
@@ -60,6 +61,7 @@ class Access:
             access = Access.parse(url, "TERCET_URL")
         elif path := os.getenv("TERCET_URL_FILE"):
             access = Access.parse(_read_url_file(path), f"the text in {path}")
+            access.url_file = os.path.abspath(path)
         else:
             access = Access.parse(_DEV_URL)
         if not access.token:
@@ -68,43 +70,69 @@ class Access:
             access.addresses = _addresses(nodes, "TERCET_NODES")
         return access
 
-    def connect(self, address: str, timeout: float) -> socket.socket:
-        """Returns a connection. Raises `Error` for a node that is not trusted, or `OSError`."""
-        try:
-            if self.fingerprint and not self.tls:
-                self.tls = self._trust_authority(address, timeout)
-            with ExitStack() as on_failure:
-                sock = on_failure.enter_context(_dial(address, timeout))
-                if self.tls:
-                    sock = self.tls.wrap_socket(sock, server_hostname=self._server_name(address))
-                on_failure.pop_all()
-                return sock
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
-            raise  # The connection broke, which says nothing about trust.
-        except ssl.SSLError as error:
-            if isinstance(error, ssl.SSLCertVerificationError):
-                why = f"is not trusted: {error.verify_message}. Check the address and the authority"
-            else:
-                why = f"fails in TLS: {error.reason}. A cluster without TLS needs no credentials"
-            raise Error("UNAUTHENTICATED", f"{address} {why}") from error
+    def renewed(self) -> Access:
+        """Returns the access with the token that the file has now, or itself if that is the same."""
+        if self.url_file and self.token:
+            with suppress(ValueError):  # Somebody may be writing the file.
+                new = Access.parse(_read_url_file(self.url_file))
+                if new.token and new.token != self.token:
+                    tls = self.tls if new.fingerprint == self.fingerprint else None
+                    return Access(self.addresses, new.token, new.fingerprint, tls, self.url_file)
+        return self
 
-    def _server_name(self, address: str) -> str:
+    def server_name(self, address: str) -> str:
         # All nodes have the first name, so a client can reach them through a tunnel, too.
-        return f"node.{self.fingerprint}.tercet" if self.fingerprint else _split(address)[0]
+        return f"node.{self.fingerprint}.tercet" if self.fingerprint else split(address)[0]
 
-    def _trust_authority(self, address: str, timeout: float) -> ssl.SSLContext:
-        with _dial(address, timeout) as sock:
-            handshake = _record_handshake(sock, self._server_name(address))
-        for certificate in _certificates(handshake):
+    def trust(self, address: str, handshake: Handshake) -> None:
+        """Trusts the authority in a node's handshake, if it has the fingerprint."""
+        for certificate in _certificates(handshake.received):
             if hashlib.sha256(certificate).hexdigest()[:32] == self.fingerprint:
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 context.load_verify_locations(cadata=certificate)
-                return context
+                self.tls = self.tls or context
+                return
         raise Error(
             "UNAUTHENTICATED",
             f"{address} has another secret than the URL is for, which has the fingerprint "
             f"{self.fingerprint}: make a new one with `tercet token`",
         )
+
+
+class Handshake:
+    """Records what a server sends in a handshake of TLS 1.2, where certificates are in the clear.
+
+    Before Python 3.13, `ssl` shows no chain that it has not verified.
+    """
+
+    def __init__(self, server_name: str) -> None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=server_name)
+        self.received = b""
+
+    def to_send(self) -> bytes | None:
+        """Returns what to send before the next `receive`, or `None` at the end."""
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            if len(self.received) < _HANDSHAKE_BYTES_MAX:
+                return self._outgoing.read()
+        return None
+
+    def receive(self, data: bytes) -> None:
+        if not data:
+            raise ConnectionError("it closed the connection in the TLS handshake")
+        self._incoming.write(data)
+        self.received += data
+
+
+def split(address: str) -> tuple[str, int]:
+    host, port = address.rsplit(":", 1)
+    return host.strip("[]"), int(port)
 
 
 def _addresses(text: str, source: str) -> tuple[str, ...]:
@@ -144,41 +172,6 @@ def _own_pki() -> ssl.SSLContext | None:
             f"certificate; {cert}, {key} and {ca} give: {error}"
         ) from error
     return context
-
-
-def _split(address: str) -> tuple[str, int]:
-    host, port = address.rsplit(":", 1)
-    return host.strip("[]"), int(port)
-
-
-def _dial(address: str, timeout: float) -> socket.socket:
-    sock = socket.create_connection(_split(address), timeout)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return sock
-
-
-def _record_handshake(sock: socket.socket, server_name: str) -> bytes:
-    """Returns what a server sends in a handshake of TLS 1.2, where certificates are in the clear.
-
-    Before Python 3.13, `ssl` shows no chain that it has not verified.
-    """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
-    incoming, outgoing, received = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
-    tls = context.wrap_bio(incoming, outgoing, server_hostname=server_name)
-    while len(received) < _HANDSHAKE_BYTES_MAX:
-        try:
-            tls.do_handshake()
-            break
-        except ssl.SSLWantReadError:
-            sock.sendall(outgoing.read())
-        if not (data := sock.recv(16 << 10)):
-            raise ConnectionError("it closed the connection in the TLS handshake")
-        incoming.write(data)
-        received += data
-    return received
 
 
 def _certificates(handshake: bytes) -> list[bytes]:

@@ -1,12 +1,11 @@
 """The attempts of a request: which node is next, when to give up, and what is known then.
 
-There are no locks, so that neither `fork` nor an exception can leave one held. A connection
-belongs to one request at a time, and returns to the pool only after a complete response.
+This is the one retry loop of both clients. It waits only in its `Network`, which either blocks or
+yields to asyncio. There are no locks, so that neither `fork` nor an exception can leave one held.
 """
 
 from __future__ import annotations
 
-import http.client
 import itertools
 import json
 import os
@@ -14,14 +13,13 @@ import random
 import socket
 import ssl
 import time
-import weakref
-from collections import deque
-from contextlib import suppress
-from typing import Any, Dict
-from urllib.parse import urlencode
+from typing import Any, Dict, NamedTuple, Protocol
+from urllib.parse import quote, urlencode
 
-from ._access import Access
-from .errors import Conflict, Error
+from ._access import Access, Handshake
+from ._arguments import instance, seconds, text
+from ._version import __version__
+from .errors import Closed, Conflict, Error
 
 Json = Dict[str, Any]
 
@@ -49,201 +47,262 @@ _GRACE = 0.2
 # No attempt begins this near the deadline: a certain refusal is better than an unknown outcome.
 _LEAST_TIME = 0.02
 
-_CHUNK_BYTES = 64 << 10
+# Half the time for which a cluster remembers an idempotency key.
+_TIMEOUT_MAX = 300
+
+CHUNK_BYTES = 64 << 10
+"""A timeout is for each chunk of a body, so a slow link is no stalled node."""
 
 # Unlike `random.uniform`, it leaves the sequence of a program that has set a seed alone.
 _jitter = random.SystemRandom()
 
 
+class Request(NamedTuple):
+    method: str
+    target: str
+    headers: dict[str, str]
+    body: bytes = b""
+    wait: float = 0
+    """For how long the node may wait for records."""
+
+
+class Response(NamedTuple):
+    status: int
+    phrase: str
+    cluster: str | None
+    generation: str | None
+    content: bytes
+
+    @property
+    def keeps_connection(self) -> bool:
+        """After other refusals, the node may not have read all of the request."""
+        return self.status in (200, 404, 412)
+
+
+class Network(Protocol):
+    """All input and output of a client. It repeats nothing, so that outcomes stay true."""
+
+    close_ends_all: bool
+    """Whether `close` ends every request under way, and not only those that wait for records."""
+
+    async def exchange(
+        self, access: Access, address: str, request: Request, timeout: float
+    ) -> Response:
+        """Sends a request once. Raises the `Error` of `no_connection` or of `no_answer`."""
+
+    async def shake_hands(self, address: str, handshake: Handshake, timeout: float) -> None:
+        """Runs a handshake on a connection of its own. Raises `OSError`."""
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    async def close(self) -> None: ...
+
+
 class Transport:
     """Sends requests to the nodes of one cluster."""
 
-    def __init__(self, access: Access, timeout: float) -> None:
-        self.access = access
+    def __init__(
+        self, network: Network, url: str | None, timeout: float, tls: ssl.SSLContext | None
+    ) -> None:
+        if not 0 < seconds("timeout", timeout) <= _TIMEOUT_MAX:
+            raise ValueError(f"timeout must be above 0 and at most {_TIMEOUT_MAX} s, not {timeout}")
+        self.access = Access.from_environment() if url is None else Access.parse(text("a URL", url))
+        if tls:
+            instance(
+                "tls", tls, ssl.SSLContext, "an ssl.SSLContext (a URL with a token needs none)"
+            )
+            if self.access.token:
+                raise ValueError("a URL with a token names its own authority: leave out tls")
+            self.access.tls = tls
+        self.network = network
+        self.closes = 0
+        """How often `close` was called. A wait ends when this changes."""
         self._timeout = timeout
         self._preferred = 0
         self._cluster: str | None = None
         self._generation: str | None = None
-        self._pid = os.getpid()
-        self._idle: dict[str, deque[http.client.HTTPConnection]] = {
-            address: deque() for address in access.addresses
-        }
-        weakref.finalize(self, _close_all, self._idle)
 
-    def close(self) -> None:
-        _close_all(self._idle)
+    async def close(self) -> None:
+        self.closes += 1
+        await self.network.close()
 
-    def get(self, path: str, query: Json, *, has_seq: bool = False, wait: float = 0) -> Json:
+    def raise_if_closed(self, closes: int) -> None:
+        """Raises `Closed` if `close` was called since `self.closes` had this value."""
+        if self.closes != closes:
+            raise _closed()
+
+    async def get(self, path: str, query: Json, *, has_seq: bool = False, wait: float = 0) -> Json:
         """Reads. `has_seq` ties a request to the generation, since another has other records."""
         if wait:
             query = {**query, "wait": _duration(wait)}
-        return self._retry(f"{path}?{urlencode(query)}", None, {}, has_seq, wait)
+        request = Request("GET", f"{path}?{urlencode(query)}", {}, wait=wait)
+        return await self._retry(request, has_seq, self._timeout)
 
-    def append(self, body: bytes, idempotency_key: str | None, *, has_seq: bool) -> Json:
-        """Sends an atomic request. All attempts have the same idempotency key."""
-        key = os.urandom(16).hex() if idempotency_key is None else idempotency_key
-        if not isinstance(key, str):
-            raise TypeError(f"an idempotency key must be str, not {type(key).__name__}")
-        # HTTP would drop the spaces, so two keys could become one.
-        if not key.isprintable() or key != key.strip():
-            raise ValueError(f"the idempotency key {key!r} must be printable, with no outer spaces")
-        headers: dict[str, str | bytes] = {
+    async def get_briefly(self, path: str) -> Json:
+        """Reads what is not worth the whole timeout."""
+        return await self._retry(Request("GET", path, {}), False, min(self._timeout, 2 * _ATTEMPT))
+
+    async def write(
+        self,
+        method: str,
+        path: str,
+        query: Json,
+        body: bytes = b"",
+        *,
+        idempotency_key: str | None = None,
+        has_seq: bool = False,
+    ) -> Json:
+        """Changes something. All attempts have the same idempotency key."""
+        headers = {
             "Content-Type": "application/json",
             "Content-Length": str(len(body)),
-            "Idempotency-Key": key.encode(),
+            "Idempotency-Key": key_or_random(idempotency_key),
         }
-        return self._retry("/v1/append", body, headers, has_seq, 0)
+        # Each attempt adds its timeout.
+        target = f"{path}?{urlencode({**query, 'timeout': ''})}"
+        return await self._retry(Request(method, target, headers, body), has_seq, self._timeout)
 
-    def _retry(
-        self,
-        target: str,
-        body: bytes | None,
-        headers: dict[str, str | bytes],
-        has_seq: bool,
-        wait: float,
-    ) -> Json:
-        addresses, first = self.access.addresses, self._preferred
-        deadline, backoff = time.monotonic() + self._timeout + wait, _BACKOFF_MIN
+    async def _retry(self, request: Request, has_seq: bool, timeout: float) -> Json:
+        addresses, first, closes = self.access.addresses, self._preferred, self.closes
+        deadline, backoff = time.monotonic() + timeout + request.wait, _BACKOFF_MIN
         errors: dict[str, Error] = {}
         timeouts, may_have_happened = 0, False
         for attempt in itertools.count(first):
-            address = addresses[attempt % len(addresses)]
+            access, address = self.access, addresses[attempt % len(addresses)]
             limit = max(deadline - time.monotonic(), _LEAST_TIME)
             if len(addresses) > 1:
-                limit = min(limit, wait + _ATTEMPT * 2 ** (timeouts // len(addresses)))
+                limit = min(limit, request.wait + _ATTEMPT * 2 ** (timeouts // len(addresses)))
             try:
-                answer = self._attempt(address, target, body, self._pinned(headers, has_seq), limit)
+                answer = await self._attempt(access, address, request, has_seq, limit)
             except Error as failure:
                 error = errors[address] = failure
             else:
                 self._preferred = attempt % len(addresses)
                 return answer
             # No later refusal says anything about an attempt that may have got through.
-            may_have_happened |= body is not None and error.may_have_happened
+            may_have_happened |= request.method != "GET" and error.may_have_happened
+            if error.reason in ("UNAUTHENTICATED", "FORBIDDEN") and self._renew(access):
+                errors.clear()
+                continue
             if error.reason not in _RETRYABLE and error.reason not in _OF_ONE_NODE:
                 break
             self._preferred = (attempt + 1) % len(addresses)
             timeouts += error.reason == "DEADLINE"
             if all(it in errors and errors[it].reason in _OF_ONE_NODE for it in addresses):
                 break
-            time.sleep(_jitter.uniform(backoff / 2, backoff))
+            await self.network.sleep(_jitter.uniform(backoff / 2, backoff))
             backoff = min(backoff * 2, _BACKOFF_MAX)
+            if self.closes != closes and (request.wait or self.network.close_ends_all):
+                error = _closed()
+                break
             if time.monotonic() + _LEAST_TIME >= deadline:
-                # A node that is down gives `NO_LEADER`, and any other reason says more.
-                reasons = [it.reason for it in errors.values() if it.reason != "NO_LEADER"]
-                reason = reasons[-1] if reasons else "NO_LEADER"
-                messages = "; ".join(dict.fromkeys(it.message for it in errors.values()))
-                error = Error(reason, f"no success within {self._timeout:g} s: {messages}")
+                error = _timed_out(timeout, list(errors.values()))
                 break
         error.outcome = "unknown" if may_have_happened else "not_appended"
         raise error
 
-    def _pinned(self, headers: dict[str, str | bytes], has_seq: bool) -> dict[str, str | bytes]:
+    def _renew(self, refused: Access) -> bool:
+        """Returns whether there is a newer token, which another request may have found."""
+        if self.access is refused:
+            self.access = refused.renewed()
+        return self.access is not refused
+
+    async def _attempt(
+        self, access: Access, address: str, request: Request, has_seq: bool, limit: float
+    ) -> Json:
+        if access.fingerprint and not access.tls:
+            closes, handshake = self.closes, Handshake(access.server_name(address))
+            try:
+                await self.network.shake_hands(address, handshake, limit + _GRACE)
+            except OSError as error:
+                raise no_connection(address, error) from error
+            access.trust(address, handshake)
+            if self.network.close_ends_all:
+                self.raise_if_closed(closes)
         known = {
-            "Authorization": self.access.token and f"Bearer {self.access.token}",
+            "User-Agent": f"tercet-python/{__version__}",
+            "Authorization": access.token and f"Bearer {access.token}",
             "Tercet-Cluster": self._cluster,
             "Tercet-Generation": self._generation if has_seq else None,
         }
-        return {**headers, **{name: value for name, value in known.items() if value}}
-
-    def _attempt(
-        self,
-        address: str,
-        target: str,
-        body: bytes | None,
-        headers: dict[str, str | bytes],
-        limit: float,
-    ) -> Json:
-        connection = self._connection(address, limit + _GRACE)
-        try:
-            if body is None:
-                connection.request("GET", target, headers=headers)
-            else:
-                # The socket's timeout is for each chunk, so a slow link is no stalled node.
-                chunks = (body[at : at + _CHUNK_BYTES] for at in range(0, len(body), _CHUNK_BYTES))
-                # A node may refuse a request before it has read it. Its response says why.
-                with suppress(ConnectionError, ssl.SSLError):
-                    target = f"{target}?timeout={_duration(limit)}"
-                    connection.request("POST", target, chunks, headers)
-            with connection.getresponse() as response:
-                content = response.read()
-        except (OSError, http.client.HTTPException) as error:
-            connection.close()
-            raise _no_answer(address, error) from error
-        except BaseException:
-            connection.close()
-            raise
-        if response.status in (200, 404, 412) and connection.sock:
-            self._idle[address].append(connection)
-        else:
-            connection.close()  # The node may not have read all of the request.
-        answer = _parse(address, response, content)
-        self._cluster = self._cluster or response.getheader("Tercet-Cluster")
-        self._generation = self._generation or response.getheader("Tercet-Generation")
+        request = request._replace(
+            target=request.target + ("" if request.method == "GET" else _duration(limit)),
+            headers={**request.headers, **{name: it for name, it in known.items() if it}},
+        )
+        response = await self.network.exchange(access, address, request, limit + _GRACE)
+        answer = _parse(address, response)
+        self._cluster = self._cluster or response.cluster
+        self._generation = self._generation or response.generation
         return answer
 
-    def _connection(self, address: str, timeout: float) -> http.client.HTTPConnection:
-        if self._pid != os.getpid():
-            self.close()  # These are the parent's. Closing a copy does not disturb it.
-            self._pid = os.getpid()
-        with suppress(IndexError):
-            while not _is_open(connection := self._idle[address].pop()):
-                connection.close()
-            connection.sock.settimeout(timeout)
-            return connection
-        connection = http.client.HTTPConnection(address)
-        connection.auto_open = False  # It would reconnect without TLS.
-        try:
-            connection.sock = self.access.connect(address, timeout)
-        except OSError as error:
-            raise Error("NO_LEADER", f"{address} cannot be reached: {error}") from error
-        return connection
+
+def path_of(*parts: str) -> str:
+    return "/".join(["/v1", *(quote(part, safe="") for part in parts)])
 
 
-def _no_answer(address: str, error: Exception) -> Error:
+def key_or_random(idempotency_key: str | None) -> str:
+    if idempotency_key is None:
+        return os.urandom(16).hex()
+    key = instance("an idempotency key", idempotency_key, str, "str")
+    # HTTP would drop the spaces, so two keys could become one.
+    if not key.isprintable() or key != key.strip():
+        raise ValueError(f"the idempotency key {key!r} must be printable, with no outer spaces")
+    return key
+
+
+def no_connection(address: str, error: BaseException) -> Error:
+    """Explains a failure before any of the request was sent."""
+    # A connection that broke says nothing about trust.
+    broken = (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
+    if not isinstance(error, ssl.SSLError) or isinstance(error, broken):
+        return Error("NO_LEADER", f"{address} cannot be reached: {error}")
+    if isinstance(error, ssl.SSLCertVerificationError):
+        why = f"is not trusted: {error.verify_message}. Check the address and the authority"
+    else:
+        why = f"fails in TLS: {error.reason}. A cluster without TLS needs no credentials"
+    return Error("UNAUTHENTICATED", f"{address} {why}")
+
+
+def no_answer(address: str, error: BaseException) -> Error:
+    """Explains a failure after some of the request may have been sent."""
     # In TLS 1.3, a client learns only after its handshake that its certificate is refused.
     alert = getattr(error, "reason", None) or ""
     if "ALERT" in alert and ("CERTIFICATE" in alert or "UNKNOWN_CA" in alert):
         return Error("UNAUTHENTICATED", f"{address} refuses the client's certificate: {alert}")
     if isinstance(error, socket.timeout):
         return Error("DEADLINE", f"{address} did not answer in time", "unknown")
-    return Error("LEADERSHIP_LOST", f"{address} gave no answer in HTTP: {error!r}", "unknown")
+    why = f"{type(error).__name__}: {error}"
+    return Error("LEADERSHIP_LOST", f"{address} gave no answer in HTTP: {why}", "unknown")
 
 
-def _parse(address: str, response: http.client.HTTPResponse, content: bytes) -> Json:
+def _closed() -> Closed:
+    return Closed("CLOSED", "the client was closed during this call")
+
+
+def _timed_out(timeout: float, errors: list[Error]) -> Error:
+    # A node that is down gives `NO_LEADER`, and any other reason says more.
+    reasons = ["NO_LEADER", *(it.reason for it in errors if it.reason != "NO_LEADER")]
+    messages = "; ".join(dict.fromkeys(it.message for it in errors))
+    return Error(reasons[-1], f"no success within {timeout:g} s: {messages}")
+
+
+def _parse(address: str, response: Response) -> Json:
     """Returns the body of a successful response, and raises the error in any other."""
     try:
-        body = json.loads(content)
+        body = json.loads(response.content)
     except ValueError:
         body = None
-    if isinstance(body, dict) and response.status == 200 and response.getheader("Tercet-Cluster"):
+    if isinstance(body, dict) and response.status == 200 and response.cluster:
         return body
     if not isinstance(body, dict) or "reason" not in body:
         reason = "NO_LEADER" if response.status >= 500 or response.status == 429 else "INVALID"
-        why = f"{address} answers HTTP {response.status} {response.reason}, but not as a node does"
+        why = f"{address} answers HTTP {response.status} {response.phrase}, but not as a node does"
         raise Error(reason, f"{why}: check the address, and any proxy", "unknown")
     kind = Conflict if body["reason"] == "CONFLICT" else Error
     error = kind(body["reason"], body.get("detail", ""), body.get("outcome", "unknown"))
     error.stream, error.consumer = body.get("stream"), body.get("consumer")
     error.first_seq, error.next_seq = body.get("first_seq"), body.get("next_seq")
     raise error
-
-
-def _is_open(connection: http.client.HTTPConnection) -> bool:
-    """Finds a connection that the node has closed, on which a write would end as `unknown`."""
-    try:
-        connection.sock.settimeout(0)
-        connection.sock.recv(1)
-    except OSError as error:
-        return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
-    return False
-
-
-def _close_all(idle: dict[str, deque[http.client.HTTPConnection]]) -> None:
-    for connections in idle.values():
-        with suppress(IndexError):
-            while True:
-                connections.pop().close()
 
 
 def _duration(seconds: float) -> str:

@@ -1,25 +1,23 @@
-"""The client, its streams, their consumers, and atomic requests."""
+"""The blocking client. Each class runs its namesake in `tercet.aio` on blocking sockets."""
 
 from __future__ import annotations
 
-import json
 import ssl
-import warnings
-from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import TypeVar
-from urllib.parse import quote
+from typing import TYPE_CHECKING, Iterator
 
-from ._access import Access
-from ._transport import Json, Transport
-from .errors import Conflict, Error
-from .reader import PAGE_RECORDS, Reader, stream_path
-from .records import Appended, Data, Headers, Record, Values, encode, milliseconds
+from . import aio
+from ._arguments import instance
+from ._blocking import Forwarded, Sockets, run
+from ._transport import Network
+from .aio.reader import PAGE_RECORDS
+from .partitioners import Partitioner
+from .reader import Blocking, Reader, Search
+from .records import Appended, Data, Headers, Record, Values
+from .settings import Settings, TopicInfo
 
-# Half the time for which a cluster remembers an idempotency key, in seconds.
-_TIMEOUT_MAX = 300
-
-_Opened = TypeVar("_Opened")
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 
 class Client:
@@ -34,30 +32,41 @@ class Client:
     def __init__(
         self, url: str | None = None, *, timeout: float = 10, tls: ssl.SSLContext | None = None
     ) -> None:
-        if not 0 < timeout <= _TIMEOUT_MAX:
-            raise ValueError(f"timeout must be above 0 and at most {_TIMEOUT_MAX} s, not {timeout}")
-        access = Access.from_environment() if url is None else Access.parse(_text("a URL", url))
-        if tls and access.token:
-            raise ValueError("a URL with a token names its own authority: leave out tls")
-        access.tls = tls or access.tls
-        self._transport = Transport(access, timeout)
+        self._core = _OnSockets(url, timeout=timeout, tls=tls)
 
     def stream(self, name: str) -> Stream:
         """Returns a handle to a stream, without a request. The first append creates a stream."""
-        return Stream(self._transport, name)
+        return Stream(self._core.stream(name))
+
+    def topic(
+        self, name: str, *, partitioner: Partitioner = "murmur2", partitions: int | None = None
+    ) -> Topic:
+        """Returns a handle to a topic, without a request.
+
+        All writers of a topic need the same `partitioner`: `"murmur2"` is the default of Java's
+        client and kafka-python, and `"crc32"` that of librdkafka and confluent-kafka. With
+        `partitions`, an append does not ask how many there are, and so needs no `read`.
+        """
+        return Topic(self._core.topic(name, partitioner=partitioner, partitions=partitions))
+
+    def topics(self, prefix: str = "") -> list[TopicInfo]:
+        """Returns the topics that the client may read, in the order of their names."""
+        return run(self._core.topics(prefix))
 
     def partitions(self, topic: str) -> list[Stream]:
         """Returns the streams of a topic, in order: `orders`, `orders:1` and so on."""
-        names = _partitions(self._transport, _text("the name of a topic", topic))
-        return [Stream(self._transport, name, is_partition=True) for name in names]
+        return self.topic(topic).partitions()
 
     def atomic(self) -> Atomic:
         """Begins a request of which all parts happen, or none."""
-        return Atomic(self._transport)
+        return Atomic(self._core.atomic())
 
     def close(self) -> None:
-        """Closes the idle connections. A later request opens another."""
-        self._transport.close()
+        """Closes the idle connections, and ends each wait for records with `Closed`.
+
+        A later request opens another connection.
+        """
+        run(self._core.close())
 
     def __enter__(self) -> Client:
         return self
@@ -66,16 +75,21 @@ class Client:
         self.close()
 
     def __repr__(self) -> str:
-        return f"<tercet.Client of {','.join(self._transport.access.addresses)}>"
+        return f"<tercet.Client of {','.join(self._core._transport.access.addresses)}>"
+
+
+class _OnSockets(aio.Client):
+    def _network(self) -> Network:
+        return Sockets()
 
 
 class Stream:
     """A handle to a stream, from `Client.stream`. Threads may share it."""
 
-    def __init__(self, transport: Transport, name: str, *, is_partition: bool = False) -> None:
-        self.name = _text("the name of a stream", name)
-        self._transport = transport
-        self._may_mean_topic = not is_partition and ":" not in name and name != "default"
+    name: Forwarded[str] = Forwarded()
+
+    def __init__(self, core: aio.Stream) -> None:
+        self._core = core
 
     def append(
         self,
@@ -93,8 +107,16 @@ class Stream:
         the call raises `Conflict` unless the first record gets that number. With an
         `idempotency_key` of your own, you can repeat the call itself safely.
         """
-        part = _append(self, values, key, headers, time, expect_next)
-        return _send(self._transport, {"appends": [part]}, idempotency_key)[0]
+        return run(
+            self._core.append(
+                values,
+                key=key,
+                headers=headers,
+                time=time,
+                expect_next=expect_next,
+                idempotency_key=idempotency_key,
+            )
+        )
 
     def read(
         self, start: int | None = None, *, since: datetime | None = None, last: int | None = None
@@ -104,108 +126,143 @@ class Stream:
         They begin at the number `start`, at the time `since`, with the `last` so many, or else
         with the first that is kept.
         """
-        reader = Reader(self._transport, self.name, _start(start, since, last), follows=False)
-        return self._warn_of_partitions(reader._open())
+        return Reader(run(self._core.read(start, since=since, last=last)))
 
     def follow(
         self, start: int | None = None, *, since: datetime | None = None, last: int | None = None
     ) -> Reader:
         """Does the same as `read`, but waits for the stream and for new records."""
-        reader = Reader(self._transport, self.name, _start(start, since, last), follows=True)
-        return self._warn_of_partitions(reader._open())
+        return Reader(run(self._core.follow(start, since=since, last=last)))
 
     def consumer(self, name: str) -> Consumer:
         """Reads the stored offset of a consumer, and returns the consumer at that offset."""
-        return self._warn_of_partitions(Consumer(self._transport, self.name, name))
-
-    def _warn_of_partitions(self, opened: _Opened) -> _Opened:
-        """Warns once if the name is also that of a topic with further partitions."""
-        count = 1
-        if self._may_mean_topic:
-            self._may_mean_topic = False
-            with suppress(Error):  # It is only a warning, and older nodes know no topics.
-                count = len(_partitions(self._transport, self.name))
-        if count > 1:
-            warnings.warn(
-                f"the stream {self.name} is only the first of {count} partitions: "
-                f"client.partitions({self.name!r}) returns all",
-                stacklevel=3,
-            )
-        return opened
+        return Consumer(run(self._core.consumer(name)))
 
     def __repr__(self) -> str:
         return f"<tercet.Stream {self.name}>"
 
 
+class Topic:
+    """A handle to all partitions of a topic, from `Client.topic`. Threads may share it."""
+
+    name: Forwarded[str] = Forwarded()
+
+    def __init__(self, core: aio.Topic) -> None:
+        self._core = core
+
+    def append(
+        self,
+        values: Values,
+        *,
+        key: Data | None = None,
+        headers: Headers | None = None,
+        time: datetime | None = None,
+        idempotency_key: str | None = None,
+    ) -> list[Appended]:
+        """Appends each record to the partition of its key, all in one atomic request.
+
+        The arguments are those of `Stream.append`. It returns a result for each partition.
+        """
+        return run(
+            self._core.append(
+                values, key=key, headers=headers, time=time, idempotency_key=idempotency_key
+            )
+        )
+
+    def partition_of(self, key: Data) -> Stream:
+        """Returns the stream to which `append` sends a key."""
+        return Stream(run(self._core.partition_of(key)))
+
+    def partitions(self) -> list[Stream]:
+        """Returns the streams of the topic, in order: `orders`, `orders:1` and so on."""
+        return [Stream(core) for core in run(self._core.partitions())]
+
+    def get(self, key: Data) -> Record | None:
+        """Returns the latest record of a key, or `None` if there is none or it is a tombstone.
+
+        It is a search without an index, so its time grows with the topic.
+        """
+        return run(self._core.get(key))
+
+    def search(self, *, key: Data | None = None, text: str | None = None) -> Search:
+        """Returns the records that have exactly this key, or that contain this text in any case.
+
+        They come partition by partition, each from its newest record backwards.
+        """
+        return Search(self._core.search(key=key, text=text))
+
+    def create(self, **settings: Unpack[Settings]) -> Topic:
+        """Creates the topic, and returns this handle. Other settings of it raise `EXISTS`."""
+        run(self._core.create(**settings))
+        return self
+
+    def configure(self, **settings: Unpack[Settings]) -> None:
+        """Changes the settings that are given. `None` removes a limit."""
+        run(self._core.configure(**settings))
+
+    def delete(self) -> None:
+        """Deletes all partitions, with their consumer offsets."""
+        run(self._core.delete())
+
+    def describe(self) -> TopicInfo:
+        """Returns the size and the settings of the topic."""
+        return run(self._core.describe())
+
+    def __repr__(self) -> str:
+        return f"<tercet.Topic {self.name}>"
+
+
 class Consumer:
     """A reader whose offset the cluster stores, from `Stream.consumer`, for one thread at a time.
 
-    Each commit expects the offset that this instance has seen last, so of two instances only one
-    commits a record. After a failed commit, `next_page` returns the uncommitted records again.
+        for record in consumer:
+            handle(record)
+            consumer.commit(record)
+
+    Each loop begins after the last commit, so a record whose work has failed comes again. Each
+    commit expects the offset that this instance has seen last, so of two instances only one
+    commits a record.
     """
 
-    def __init__(self, transport: Transport, stream: str, name: str) -> None:
-        self.name = _text("the name of a consumer", name)
-        self.offset: int | None = None
-        """The stored offset as this instance has seen it last, if there is one."""
-        self._transport = transport
-        self._stream = stream
-        stream_id = None
-        try:
-            stored = transport.get(f"{stream_path(stream)}/consumers/{quote(name, safe='')}", {})
-            self.offset, stream_id = stored["next_seq"], stored["stream_id"]
-        except Error as error:
-            if error.reason != "NOT_FOUND":
-                raise
-        self._reader = self._reader_at_offset(stream_id)
+    name: Forwarded[str] = Forwarded()
+    offset: Forwarded[int | None] = Forwarded()
+    """The stored offset as this instance has seen it last, if there is one."""
+
+    def __init__(self, core: aio.Consumer) -> None:
+        self._core = core
+
+    def __iter__(self) -> Iterator[Record]:
+        return self.records()
+
+    def records(self, *, wait: float | None = None) -> Iterator[Record]:
+        """Returns the records after the last commit, until none comes for `wait` seconds."""
+        return Blocking(self._core.records(wait=wait))
 
     def next_page(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
-        """Waits for the next records, and returns up to `limit`; none after `wait` seconds."""
-        return self._reader.next_page(limit, wait=wait)
+        """Waits for the next records, and returns up to `limit`; none after `wait` seconds.
 
-    def commit(self) -> None:
-        """Stores the offset after all pages so far, or raises `Conflict` if another moved it."""
-        if self._has_uncommitted():
-            self.commit_with(Atomic(self._transport))
+        If your work on them fails, call `rewind`: the next `commit()` would cover them.
+        """
+        return run(self._core.next_page(limit, wait=wait))
 
-    def commit_with(self, atomic: Atomic) -> list[Appended]:
-        """Does the same as `commit`, in one request with `atomic`: both happen, or neither."""
-        # An offset that does not move would not stop a second copy of the results.
-        if not self._has_uncommitted():
-            raise RuntimeError(
-                "there is no page to commit: call next_page first, also after a failed commit"
-            )
-        next_seq, stream_id = self._reader.next_seq, self._reader.stream_id
-        position = _position(self._stream, self.name, next_seq, self.offset or 0)
-        positions = [*atomic._parts["positions"], {**position, "stream_id": stream_id}]
-        try:
-            appended = _send(self._transport, {**atomic._parts, "positions": positions}, None)
-        except Conflict as error:
-            if (error.stream, error.consumer) != (self._stream, self.name):
-                raise
-            if not error.next_seq:
-                # A program goes on after a `Conflict`, and would repeat all its work.
-                why = (
-                    f"the offset of {self.name} in {self._stream} was deleted while it ran: store "
-                    "one with `tercet consumer set`, or a new consumer begins at the first record"
-                )
-                raise Error("NOT_FOUND", why, error.outcome) from error
-            self.offset = error.next_seq
-            raise
-        else:
-            self.offset = next_seq
-            return appended
-        finally:
-            # If a failed commit has happened after all, the next one learns that by its `Conflict`.
-            if self._has_uncommitted():
-                self._reader = self._reader_at_offset(stream_id)
+    def rewind(self) -> None:
+        """Goes back to the last commit, so that the uncommitted records are returned again."""
+        self._core.rewind()
 
-    def _has_uncommitted(self) -> bool:
-        return self._reader.next_seq != self.offset
+    def commit(self, record: Record | None = None) -> None:
+        """Stores the offset after `record`, or after all pages so far.
 
-    def _reader_at_offset(self, stream_id: int | None) -> Reader:
-        start = _start(self.offset, None, None)
-        return Reader(self._transport, self._stream, start, follows=True, stream_id=stream_id)
+        It raises `Conflict` if another has moved the offset, and then continues there.
+        """
+        run(self._core.commit(record))
+
+    def commit_with(self, atomic: Atomic, record: Record | None = None) -> list[Appended]:
+        """Does the same as `commit`, in one request with `atomic`: both happen, or neither.
+
+        If it fails, the uncommitted records are returned again.
+        """
+        core = instance("atomic", atomic, Atomic, "from client.atomic()")._core
+        return run(self._core.commit_with(core, record))
 
 
 class Atomic:
@@ -214,9 +271,8 @@ class Atomic:
     Each method but `send` adds a part, and returns this request.
     """
 
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
-        self._parts: dict[str, list[Json]] = {"trims": [], "appends": [], "positions": []}
+    def __init__(self, core: aio.Atomic) -> None:
+        self._core = core
 
     def append(
         self,
@@ -229,9 +285,9 @@ class Atomic:
         expect_next: int | None = None,
     ) -> Atomic:
         """Adds an append, as of `Stream.append`. An empty batch adds nothing."""
-        part = _append(stream, values, key, headers, time, expect_next)
-        if part["records"] != "[]" or expect_next is not None:
-            self._parts["appends"].append(part)
+        self._core.append(
+            _core_of(stream), values, key=key, headers=headers, time=time, expect_next=expect_next
+        )
         return self
 
     def position(
@@ -246,7 +302,7 @@ class Atomic:
 
         `expect_seq` is the offset that must be stored, or 0 if there must be none.
         """
-        self._parts["positions"].append(_position(stream, consumer, next_seq, expect_seq))
+        self._core.position(_core_of(stream), consumer, next_seq, expect_seq=expect_seq)
         return self
 
     def trim(
@@ -258,95 +314,13 @@ class Atomic:
         older_than: timedelta | None = None,
     ) -> Atomic:
         """Deletes the oldest records: `before` a number, all but `keep`, or those `older_than`."""
-        age = None if older_than is None else older_than // timedelta(milliseconds=1)
-        bound = _numbers(before=before, keep=keep, older_than_ms=age)
-        if len(bound) != 1:
-            raise ValueError("a trim needs exactly one of before, keep and older_than")
-        self._parts["trims"].append({"stream": _name(stream), **bound})
+        self._core.trim(_core_of(stream), before=before, keep=keep, older_than=older_than)
         return self
 
     def send(self, *, idempotency_key: str | None = None) -> list[Appended]:
         """Sends the request, and returns the result of each append."""
-        return _send(self._transport, self._parts, idempotency_key)
+        return run(self._core.send(idempotency_key=idempotency_key))
 
 
-def _send(
-    transport: Transport, parts: dict[str, list[Json]], idempotency_key: str | None
-) -> list[Appended]:
-    numbers = {"expect_next", "next_seq", "before"}
-    has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
-    lists = (f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
-    answer = transport.append(f"{{{','.join(lists)}}}".encode(), idempotency_key, has_seq=has_seq)
-    if parts.get("trims"):
-        for warning in answer.get("warnings", []):
-            warnings.warn(warning, stacklevel=3)
-    return [
-        Appended(part["stream"], part["first_seq"], part["last_seq"], answer["duplicate"])
-        for part in answer["appends"]
-    ]
-
-
-def _dumps(part: Json) -> str:
-    """Returns a part of a request as JSON, which its records are already."""
-    fields = (
-        f'"{name}":{it if name == "records" else json.dumps(it)}' for name, it in part.items()
-    )
-    return f"{{{','.join(fields)}}}"
-
-
-def _append(
-    stream: Stream | str,
-    values: Values,
-    key: Data | None,
-    headers: Headers | None,
-    time: datetime | None,
-    expect_next: int | None,
-) -> Json:
-    records = encode(values, key, headers, time)
-    return _given(stream=_name(stream), records=records, **_numbers(expect_next=expect_next))
-
-
-def _position(
-    stream: Stream | str, consumer: str, next_seq: int | None, expect_seq: int | None
-) -> Json:
-    condition = _numbers(next_seq=next_seq, expect_seq=expect_seq)
-    return {"stream": _name(stream), "consumer": consumer, "next_seq": None, **condition}
-
-
-def _start(start: int | None, since: datetime | None, last: int | None) -> Json:
-    _numbers(start=start, last=last)
-    since_ms = None if since is None else milliseconds(since)
-    query = _given(**{"from": start, "since": since_ms, "last": last})
-    if len(query) > 1:
-        raise ValueError("a read begins at only one of start, since and last")
-    return query
-
-
-def _given(**fields: object) -> Json:
-    return {name: value for name, value in fields.items() if value is not None}
-
-
-def _numbers(**fields: int | None) -> Json:
-    for name, value in _given(**fields).items():
-        if isinstance(value, bool) or not isinstance(value, int):
-            raise TypeError(f"{name} must be int, not {type(value).__name__}")
-        if value < 0:
-            raise ValueError(f"{name} must be 0 or more, not {value}")
-    return _given(**fields)
-
-
-def _name(stream: Stream | str) -> str:
-    return stream.name if isinstance(stream, Stream) else _text("the name of a stream", stream)
-
-
-def _text(what: str, text: str) -> str:
-    if not isinstance(text, str):
-        raise TypeError(f"{what} must be str, not {type(text).__name__}")
-    if not text:
-        raise ValueError(f"{what} must not be empty")
-    return text
-
-
-def _partitions(transport: Transport, topic: str) -> list[str]:
-    found = transport.get(f"/v1/topics/{quote(topic, safe='')}", {})
-    return [partition["name"] for partition in found["partitions"]]
+def _core_of(stream: Stream | str) -> aio.Stream | str:
+    return stream._core if isinstance(stream, Stream) else stream

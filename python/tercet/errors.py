@@ -36,3 +36,7 @@ class Error(Exception):
 
 class Conflict(Error):
     """A condition has failed: another writer has appended first, or moved the consumer offset."""
+
+
+class Closed(Error):
+    """`close()` of the client has ended this call. Its reason is `CLOSED`."""

@@ -13,6 +13,7 @@ Data = Union[bytes, bytearray, memoryview, str]
 Headers = Union[Mapping[str, Optional[Data]], Iterable[Tuple[str, Optional[Data]]]]
 
 _DATA = (bytes, bytearray, memoryview, str)
+_HEADERS = "headers must be a dict, or a list of (name, value), with str as names"
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
@@ -61,19 +62,33 @@ class Appended(NamedTuple):
     """Whether an earlier attempt with the same idempotency key had appended them."""
 
 
+class Match(NamedTuple):
+    """A record that a search has found."""
+
+    partition: int
+    stream: str
+    """The name of the partition's stream."""
+    record: Record
+
+
+def batch(values: Values) -> Iterable[Data | NewRecord | None]:
+    """Returns one value as a batch, and a batch as it is."""
+    if values is None or isinstance(values, (bytes, bytearray, memoryview, str, NewRecord)):
+        return [values]
+    if isinstance(values, (Mapping, Record)) or not isinstance(values, Iterable):
+        raise _no_data("a value", values)
+    return values
+
+
 def encode(values: Values, key: Data | None, headers: Headers | None, time: datetime | None) -> str:
     """Returns records as a JSON list. The other arguments apply to each that lacks its own.
 
     It writes the text itself, which is twice as fast as `json.dumps` of a dict for each.
     """
-    if values is None or isinstance(values, (*_DATA, NewRecord)):
-        values = [values]
-    elif isinstance(values, (Mapping, Record)) or not isinstance(values, Iterable):
-        raise _no_data("a value", values)
     shared = _encode_fields(key, headers, time)
     shared_text = "".join(shared.values())
     records = []
-    for value in values:
+    for value in batch(values):
         fields = shared_text
         if isinstance(value, NewRecord):
             own = _encode_fields(value.key, value.headers, value.time)
@@ -105,6 +120,12 @@ def milliseconds(time: datetime) -> int:
     return (time - _EPOCH) // timedelta(milliseconds=1)
 
 
+def to_bytes(what: str, data: object) -> bytes:
+    if not isinstance(data, _DATA):
+        raise _no_data(what, data)
+    return data.encode() if isinstance(data, str) else bytes(data)
+
+
 def _encode_fields(
     key: Data | None, headers: Headers | None, time: datetime | None
 ) -> dict[str, str]:
@@ -114,6 +135,8 @@ def _encode_fields(
         fields["key"] = f',"key":{_encode_data("a key", key)}'
     if headers is not None:
         pairs = headers.items() if isinstance(headers, Mapping) else headers
+        if not isinstance(pairs, Iterable):
+            raise TypeError(_HEADERS)
         fields["headers"] = f',"headers":[{",".join(map(_encode_header, pairs))}]'
     if time is not None:
         fields["time"] = f',"time_ms":{milliseconds(time)}'
@@ -122,7 +145,7 @@ def _encode_fields(
 
 def _encode_header(pair: object) -> str:
     if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and isinstance(pair[0], str)):
-        raise TypeError("headers must be a dict, or a list of (name, value), with str as names")
+        raise TypeError(_HEADERS)
     value = _encode_data("the value of a header", pair[1])
     return f'{{"name":{json.dumps(pair[0])},"value":{value}}}'
 
@@ -130,11 +153,8 @@ def _encode_header(pair: object) -> str:
 def _encode_data(what: str, data: object) -> str:
     if data is None:
         return "null"
-    if not isinstance(data, _DATA):
-        raise _no_data(what, data)
     # Text is base64 as well, because escapes could make it six times as long.
-    raw = data.encode() if isinstance(data, str) else bytes(data)
-    return f'{{"base64":"{base64.b64encode(raw).decode()}"}}'
+    return f'{{"base64":"{base64.b64encode(to_bytes(what, data)).decode()}"}}'
 
 
 def _decode_data(data: str | dict[str, str] | None) -> bytes | None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import json
 import os
+import secrets
 import selectors
 import shutil
 import subprocess
@@ -22,10 +23,13 @@ import threading
 import time
 import weakref
 from contextlib import suppress
+from datetime import timedelta
 from importlib import metadata
 from pathlib import Path
-from typing import IO, Any, Mapping
+from typing import IO, Any, Mapping, Sequence
 
+from . import aio
+from ._arguments import age_ms, instance
 from .client import Client
 
 __all__ = ["Cluster", "ClusterError"]
@@ -43,7 +47,8 @@ class Cluster:
 
     `program` is the path of `tercet`; the default is that of this package, or else the one on the
     `PATH`. `env` has settings for the nodes, such as `TERCET_KAFKA_PARTITIONS`. They get no other
-    `TERCET_*` variable. Nodes are numbered from 1.
+    `TERCET_*` variable. With `tokens`, the cluster has a secret, and `url` has a token that may do
+    everything. Nodes are numbered from 1.
     """
 
     def __init__(
@@ -52,13 +57,20 @@ class Cluster:
         *,
         program: str | os.PathLike[str] | None = None,
         env: Mapping[str, str] | None = None,
+        tokens: bool = False,
     ) -> None:
-        for name, value in (env or {}).items():
+        for name, value in instance("env", env or {}, Mapping, "a dict").items():
             if not isinstance(value, str):
                 raise TypeError(f"{name} in env must be str, not {type(value).__name__}")
         inherited = {name: it for name, it in os.environ.items() if not name.startswith("TERCET_")}
-        command = [os.fspath(program or _find_program()), "dev", "--temp", "--json"]
-        self._dev = _Dev([*command, f"--nodes={nodes}"], {**inherited, **(env or {})})
+        self._program, self._env = os.fspath(program or _find_program()), inherited
+        if tokens and "TERCET_CONFIG" in (env or {}):
+            raise ValueError("a cluster with tokens has a file of its own: leave out TERCET_CONFIG")
+        self._secret = f'[cluster]\nsecret = "{secrets.token_hex(32)}"\n' if tokens else None
+        # `tercet dev` itself asks its nodes without a token.
+        config = self._secret and f"{self._secret}[tls]\naccept_plain = true\n"
+        command = [self._program, "dev", "--temp", "--json", f"--nodes={nodes}"]
+        self._dev = _Dev(command, {**inherited, **(env or {})}, config)
         self._stop = weakref.finalize(self, self._dev.stop)
         try:
             started = self._dev.read()
@@ -75,10 +87,35 @@ class Cluster:
         """The URL of the web UI."""
         self.dir = Path(started["dir"])
         """The directory with the data, and with the logs `n1.log`, `n2.log` and so on."""
+        if tokens:
+            self.url = self.token("test", may="operate")
 
     def client(self, *, timeout: float = 10) -> Client:
         """Returns a new client of this cluster."""
         return Client(self.url, timeout=timeout)
+
+    def aio_client(self, *, timeout: float = 10) -> aio.Client:
+        """Returns a new client of this cluster for asyncio."""
+        return aio.Client(self.url, timeout=timeout)
+
+    def token(
+        self,
+        name: str,
+        *,
+        may: str = "append,read",
+        prefixes: Sequence[str] = (),
+        valid_for: timedelta | None = None,
+    ) -> str:
+        """Returns a URL with a new token. The arguments are those of `tercet token`."""
+        prefixes = [prefixes] if isinstance(prefixes, str) else prefixes
+        flags = [f"--name={name}", f"--may={may}", *(f"--prefix={it}" for it in prefixes)]
+        if valid_for is not None:
+            flags.append(f"--valid-for={age_ms('valid_for', valid_for)}ms")
+        return self._run_token(*flags)
+
+    def revoke(self, name: str) -> None:
+        """Revokes all tokens with this name."""
+        self._run_token("revoke", name)
 
     def leader(self) -> int:
         """Waits until a node leads with a majority, and returns its number."""
@@ -127,7 +164,26 @@ class Cluster:
         self.close()
 
     def __repr__(self) -> str:
-        return f"<tercet.testing.Cluster {self.url} in {self.dir}>"
+        return f"<tercet.testing.Cluster tercet://{','.join(self.nodes)} in {self.dir}>"
+
+    def _run_token(self, *arguments: str) -> str:
+        if not self._secret:
+            raise ClusterError("this cluster has no secret: make it with Cluster(tokens=True)")
+        # The command takes the addresses for clients from the file, and does not use the peers'.
+        members = (
+            f'[[cluster.node]]\nid = {number}\npeer = "127.0.0.1:{number}"\nclient = "{address}"\n'
+            for number, address in enumerate(self.nodes, 1)
+        )
+        with tempfile.NamedTemporaryFile("w", suffix=".toml", dir=self.dir) as config:
+            config.write(self._secret + "".join(members))
+            config.flush()
+            command = [self._program, "token", *arguments, "--config", config.name]
+            done = subprocess.run(
+                command, env=self._env, capture_output=True, text=True, check=False
+            )
+        if done.returncode:
+            raise ClusterError(f"`tercet token` failed: {done.stderr.strip()}")
+        return done.stdout.strip()
 
     def _name(self, node: int) -> str:
         if type(node) is not int or not 1 <= node <= len(self.nodes):
@@ -138,7 +194,13 @@ class Cluster:
 class _Dev:
     """The process of `tercet dev`, which answers each line with one line of JSON."""
 
-    def __init__(self, command: list[str], env: dict[str, str]) -> None:
+    def __init__(self, command: list[str], env: dict[str, str], config: str | None) -> None:
+        self._config: Path | None = None
+        if config:
+            file, name = tempfile.mkstemp(".toml", "tercet-")
+            with open(file, "w") as it:
+                it.write(config)
+            self._config, env = Path(name), {**env, "TERCET_CONFIG": name}
         self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 (`stop` closes it)
         try:
             # In a session of its own, it survives a signal to this process group, and cleans up.
@@ -153,6 +215,7 @@ class _Dev:
             )
         except OSError as error:
             self._errors.close()
+            self._remove_config()
             raise ClusterError(f"the program cannot be started: {error}") from error
         assert self._process.stdin and self._process.stdout
         self.stdin, self._stdout = self._process.stdin, self._process.stdout
@@ -197,8 +260,13 @@ class _Dev:
         if self.stdin.closed:
             return  # This is the child of a `fork`.
         self.stdin.close()
+        self._remove_config()
         with self._stdout, self._errors:
             self._reap()
+
+    def _remove_config(self) -> None:
+        if self._config:
+            self._config.unlink(missing_ok=True)
 
     def _reap(self) -> int:
         try:

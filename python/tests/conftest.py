@@ -1,12 +1,14 @@
 """The tests run the program in `TERCET`, or else target/debug/tercet."""
 
+import asyncio
 import itertools
 import os
 from pathlib import Path
 
 import pytest
 import tercet
-from support import TIMEOUT
+from support import TIMEOUT, background
+from tercet._aiohttp import Sessions
 from tercet.pytest_plugin import tercet_cluster  # noqa: F401 (a checkout has no entry point)
 from tercet.testing import Cluster
 
@@ -25,6 +27,33 @@ def environment(tmp_path_factory):
         patch.setenv("PATH", str(programs), prepend=os.pathsep)
         patch.setenv("PYTHONPATH", str(Path(tercet.__file__).parents[1]))
         yield
+
+
+@pytest.fixture(autouse=True)
+def network(request, monkeypatch):
+    """With "aiohttp", the blocking classes run their cores as asyncio does, in another thread."""
+    if getattr(request, "param", "sockets") == "sockets":
+        yield
+        return
+    loop, networks = asyncio.new_event_loop(), []
+    running = background(loop.run_forever)
+
+    def run(coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+
+    def new_network():
+        networks.append(Sessions())
+        return networks[-1]
+
+    monkeypatch.setattr("tercet.client.Sockets", new_network)
+    monkeypatch.setattr("tercet.client.run", run)
+    monkeypatch.setattr("tercet.reader.run", run)
+    yield
+    for it in networks:
+        run(it.close())
+    loop.call_soon_threadsafe(loop.stop)
+    running.result(TIMEOUT)
+    loop.close()
 
 
 @pytest.fixture(scope="session")

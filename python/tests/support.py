@@ -1,5 +1,7 @@
 """What the tests share."""
 
+import asyncio
+import functools
 import json
 import os
 import socket
@@ -16,6 +18,8 @@ import tercet
 
 # In seconds. Only a test that fails waits so long.
 TIMEOUT = 60
+
+on_both_networks = pytest.mark.parametrize("network", ["sockets", "aiohttp"], indirect=True)
 
 
 def eventually(check):
@@ -39,6 +43,16 @@ def background(function, *arguments):
 
     threading.Thread(target=run, daemon=True).start()
     return future
+
+
+def in_loop(test):
+    """Runs a test that is a coroutine function."""
+
+    @functools.wraps(test)
+    def run(*arguments, **fixtures):
+        asyncio.run(asyncio.wait_for(test(*arguments, **fixtures), TIMEOUT))
+
+    return run
 
 
 def values(records):
@@ -128,7 +142,7 @@ class Relay(BaseHTTPRequestHandler):
                 self.end_headers()
                 self.wfile.write(content)
 
-    do_POST = do_GET
+    do_POST = do_PUT = do_DELETE = do_GET
 
 
 def refusal(status, reason):

@@ -2,14 +2,26 @@
 
 import os
 import random
+import re
 import socket
 import ssl
 from contextlib import suppress
 
 import pytest
 import tercet
-from support import TIMEOUT, Config, background, fails, run, url_of, values, with_secret
-from tercet._access import Access, _certificates, _dial, _record_handshake
+from support import (
+    TIMEOUT,
+    Config,
+    background,
+    fails,
+    on_both_networks,
+    run,
+    url_of,
+    values,
+    with_secret,
+)
+from tercet import _blocking
+from tercet._access import Access, Handshake, _certificates
 
 SEED = int(os.getenv("SEED", "1"))
 FINGERPRINT = "171e96a6f9886c36d9cde4fab58ab802"
@@ -76,6 +88,15 @@ def test_no_retry_may_outlast_its_idempotency_key(timeout):
         tercet.Client("tercet://127.0.0.1:1", timeout=timeout)
 
 
+@pytest.mark.parametrize("client", [tercet.Client, tercet.aio.Client])
+def test_arguments_of_the_wrong_type(client):
+    with pytest.raises(TypeError, match="timeout must be a number of seconds, not NoneType"):
+        client(timeout=None)
+    with pytest.raises(TypeError, match="tls must be an ssl.SSLContext.*not bool"):
+        client(tls=True)
+    client(tls=False)
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_precedence_of_the_variables(monkeypatch, tmp_path, encoding):
     assert Access.from_environment().addresses[0] == "127.0.0.1:7101"
@@ -104,6 +125,7 @@ def secure(tmp_path_factory):
         yield config
 
 
+@on_both_networks
 def test_a_token_in_the_environment(secure, monkeypatch):
     monkeypatch.setenv("TERCET_URL", secure.url("shop"))
     stream = orders(None)
@@ -123,21 +145,59 @@ def test_a_token_that_may_only_read(secure):
     report.commit()
 
 
+@on_both_networks
 def test_a_revoked_token(secure):
-    stream = orders(secure.url("former"))
+    name = f"former-{os.urandom(4).hex()}"
+    stream = orders(secure.url(name))
     reader = stream.follow(last=0)
-    run("tercet", "token", "revoke", "former", "--config", secure.path)
+    run("tercet", "token", "revoke", name, "--config", secure.path)
     with fails("UNAUTHENTICATED", match="revoked"):
         next(reader)
     with fails("UNAUTHENTICATED", match="revoked"):
         stream.append("a")
 
 
+@on_both_networks
+def test_a_renewed_token_is_read_from_its_file(secure, monkeypatch, tmp_path):
+    name, file = f"old-{os.urandom(4).hex()}", tmp_path / "url"
+    file.write_text(secure.url(name))
+    monkeypatch.setenv("TERCET_URL_FILE", str(file))
+    stream = orders(None)
+    reader = stream.follow(last=0)
+    run("tercet", "token", "revoke", name, "--config", secure.path)
+    for unusable in ["", url_of(secure.address)]:
+        file.write_text(unusable)
+        with fails("UNAUTHENTICATED", match="revoked"):
+            stream.append("a")
+    file.write_text(secure.url("renewed", "read"))
+    assert reader.next_page(wait=0) == []
+    file.write_text(secure.url("renewed"))
+    stream.append("a")
+    assert next(reader).value == b"a"
+
+
+@on_both_networks
+def test_a_token_of_a_new_secret_is_read_from_its_file(monkeypatch, tmp_path):
+    config, file = with_secret(tmp_path), tmp_path / "url"
+    file.write_text(config.url("shop"))
+    monkeypatch.setenv("TERCET_URL_FILE", str(file))
+    stream = orders(None)
+    with config.serve():
+        stream.append("a")
+    secret = f'secret = "{run("tercet", "secret")}"'
+    config.path.write_text(re.sub('secret = ".*"', secret, config.path.read_text()))
+    file.write_text(config.url("shop"))
+    with config.serve():
+        assert stream.append("b").first_seq == 2
+
+
+@on_both_networks
 def test_a_wrong_fingerprint(secure):
     with fails("UNAUTHENTICATED", match="another secret.*`tercet token`"):
         orders(secure.url("shop")[:-32] + FINGERPRINT).append("a")
 
 
+@on_both_networks
 def test_tls_on_one_side_only(secure, shared):
     with fails("UNAUTHENTICATED", match="without TLS"):
         orders(secure.url("shop").replace(secure.address, shared.nodes[0])).append("a")
@@ -146,6 +206,7 @@ def test_tls_on_one_side_only(secure, shared):
     assert not caught.value.may_have_happened
 
 
+@on_both_networks
 def test_a_wrong_address_does_not_hide_the_right_one(secure, shared):
     url = secure.url("shop").replace("@", f"@{shared.nodes[0]},")
     assert next(orders(url).read()).value == b"first"
@@ -158,6 +219,7 @@ def certify(directory, name, subject, *extensions, issuer=None):
     run(*command, *(it for text in extensions for it in ("-addext", text)), cwd=directory)
 
 
+@on_both_networks
 def test_a_server_that_only_shows_the_authority_gets_no_token(secure, tmp_path):
     url = secure.url("shop")
     certify(tmp_path, "mock", "/CN=mock", f"subjectAltName=DNS:node.{url[-32:]}.tercet")
@@ -182,8 +244,9 @@ def test_a_server_that_only_shows_the_authority_gets_no_token(secure, tmp_path):
 
 
 def test_a_cut_handshake_gives_no_other_authority(secure):
-    with _dial(secure.address, TIMEOUT) as sock:
-        handshake = _record_handshake(sock, "localhost")
+    recorded = Handshake("localhost")
+    _blocking.run(_blocking.Sockets().shake_hands(secure.address, recorded, TIMEOUT))
+    handshake = recorded.received
     chain = _certificates(handshake)
     assert chain[-1] == ssl.PEM_cert_to_DER_cert(run("tercet", "ca", "--config", secure.path))
     for end in range(len(handshake)):
@@ -191,6 +254,7 @@ def test_a_cut_handshake_gives_no_other_authority(secure):
         assert all(whole.startswith(part) for whole, part in zip(chain, parts))
 
 
+@on_both_networks
 def test_a_pki_of_its_own(tmp_path, monkeypatch):
     leaf = "basicConstraints=CA:FALSE"
     certify(tmp_path, "root", "/CN=root")

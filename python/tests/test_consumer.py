@@ -1,5 +1,7 @@
 """Consumer offsets, and what two instances of a consumer do to each other."""
 
+from contextlib import suppress
+
 import pytest
 import tercet
 from support import TIMEOUT, Proxy, background, eventually, fails, refusal, run, values
@@ -117,8 +119,113 @@ def test_a_reader_of_one_partition_is_warned_once(shared, client, stream, begin)
     run("tercet", "stream", "create", stream.name, "--partitions=2", url=shared.url)
     with pytest.warns(UserWarning, match="first of 2 partitions") as caught:
         begin(stream)
-    assert caught[0].category is UserWarning and "client.py" not in caught[0].filename
+    assert caught[0].category is UserWarning and "/tercet/" not in caught[0].filename
     partitions = client.partitions(stream.name)
     assert [it.name for it in partitions] == [stream.name, f"{stream.name}:1"]
     for quiet in [stream, *partitions]:
         begin(quiet)  # The tests turn warnings into errors.
+
+
+def test_a_loop_begins_again_at_the_record_whose_work_has_failed(stream):
+    stream.append(["1", "2", "3", "4"])
+    mailer, sent, failures = stream.consumer("mailer"), [], [b"2"]
+    for _ in range(2):
+        try:
+            for mail in mailer.records(wait=0):
+                if mail.value in failures:
+                    raise OSError(failures.pop())
+                sent.append(mail.value)
+                mailer.commit(mail)
+        except OSError:
+            with pytest.raises(RuntimeError, match="pass the last record that is done"):
+                mailer.commit()
+            assert stream.consumer("mailer").offset == 2
+            stream.append("5")
+    mailer.commit()
+    assert (sent, stream.consumer("mailer").offset) == ([b"1", b"2", b"3", b"4", b"5"], 6)
+
+
+def test_a_commit_of_a_record_covers_no_later_one_and_never_moves_back(stream):
+    stream.append(["a", "b", "c", "d"])
+    billing = stream.consumer("billing")
+    a, b, c = billing.next_page(3)
+    billing.commit(b)
+    billing.commit(a)
+    with pytest.raises(ValueError, match="record 4 is not one that billing has returned"):
+        billing.commit(next(stream.read(4)))
+    billing.rewind()
+    billing.commit(c)
+    assert (stream.consumer("billing").offset, values(billing.next_page())) == (3, [b"c", b"d"])
+
+
+def test_a_loop_continues_where_another_has_moved_the_offset(client, stream):
+    stream.append(["a", "b", "c", "d"])
+    billing, seen, moves = stream.consumer("billing"), [], {2: 4, 4: 3}
+    for record in billing.records(wait=0):
+        seen.append(record.seq)
+        if record.seq in moves:
+            client.atomic().position(stream, "billing", moves.pop(record.seq)).send()
+            with fails("CONFLICT"):
+                billing.commit(record)
+        billing.commit(record)
+    assert seen == [1, 2, 4, 3, 4]
+
+
+@pytest.mark.parametrize(("rewinds", "rest"), [(False, [3]), (True, [1, 3])])
+def test_a_consumer_has_no_conflict_with_its_own_lost_commit(shared, stream, rewinds, rest):
+    stream.append(["a", "b", "c"])
+    with Proxy(shared.nodes[0]) as proxy:
+        billing = tercet.Client(proxy.url, timeout=TIMEOUT).stream(stream.name).consumer("billing")
+        page = billing.next_page(2)
+        proxy.script = ["lose", refusal(403, "FORBIDDEN")]
+        with fails("FORBIDDEN", "unknown"):
+            billing.commit(page[1])
+        if rewinds:
+            billing.rewind()
+        for seq in rest:
+            [record] = billing.next_page(1)
+            assert record.seq == seq
+            billing.commit(record)
+    assert stream.consumer("billing").offset == 4
+
+
+def test_two_loops_write_each_result_once(client, stream):
+    results, sent = client.stream(f"{stream.name}.results"), [b"%d" % it for it in range(30)]
+    stream.append(sent)
+
+    def bill(billing):
+        for order in billing.records(wait=0):
+            with suppress(tercet.Conflict):
+                billing.commit_with(client.atomic().append(results, order.value), order)
+
+    for instance in [background(bill, stream.consumer("billing")) for _ in "ab"]:
+        instance.result(TIMEOUT)
+    assert values(results.read()) == sent
+
+
+@pytest.mark.parametrize(
+    ("failing", "then"), [(2, "commit"), (2, "next_page"), (3, "next_page"), (2, "rewind")]
+)
+def test_a_page_that_a_loop_has_left_is_not_committed_silently(stream, failing, then):
+    stream.append(["a", "b", "c", "d"])
+    mailer = stream.consumer("mailer")
+    for mail in mailer.next_page(3):
+        if mail.seq == failing:
+            break
+    if then == "rewind":
+        mailer.rewind()
+        assert len(mailer.next_page()) == 4
+    else:
+        with pytest.warns(UserWarning, match=f"stopped at record {failing}.*rewind"):
+            getattr(mailer, then)()
+    mailer.commit()
+
+
+def test_a_commit_within_the_loop_over_a_page_needs_no_warning(stream):
+    stream.append(["a", "b", "c"])
+    mailer = stream.consumer("mailer")
+    for _ in mailer.next_page(1):
+        mailer.commit()
+    for mail in mailer.next_page():
+        mailer.commit(mail)
+    assert mailer.offset == 4

@@ -5,8 +5,10 @@ import socket
 
 import pytest
 import tercet
-from support import TIMEOUT, Proxy, fails, free_address, refusal, url_of, values
+from support import TIMEOUT, Proxy, fails, free_address, on_both_networks, refusal, url_of, values
 from tercet.testing import Cluster
+
+pytestmark = on_both_networks
 
 
 def through(proxy, stream):
@@ -26,6 +28,14 @@ def test_a_refusal_after_a_lost_response_is_unknown_only_for_a_write(shared, str
             through(proxy, stream).append("a")
         with fails("FORBIDDEN"):
             through(proxy, stream).read()
+
+
+def test_a_lost_response_to_a_change_of_a_topic(shared, stream):
+    with Proxy(shared.nodes[0], "pass", "lose", "pass", "lose", refusal(403, "FORBIDDEN")) as proxy:
+        topic = tercet.Client(proxy.url, timeout=TIMEOUT).topic(stream.name).create()
+        topic.delete()
+        with fails("FORBIDDEN", "unknown"):
+            topic.create()
 
 
 def test_a_connection_that_the_node_has_closed_makes_nothing_unknown(shared, stream):
@@ -54,11 +64,12 @@ def test_nothing_has_happened_if_no_node_is_reached():
         tercet.Client(url_of(*addresses), timeout=1).stream("orders").append("a")
 
 
-def test_a_silent_node_leaves_the_outcome_unknown():
+@pytest.mark.parametrize("batch", [["a"], [b"a" * 1000_000] * 6], ids=["small", "stalled"])
+def test_a_silent_node_leaves_the_outcome_unknown(batch):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         client = tercet.Client(url_of(f"127.0.0.1:{silent.getsockname()[1]}"), timeout=0.1)
         with fails("DEADLINE", "unknown", match="did not answer in time"):
-            client.stream("orders").append("a")
+            client.stream("orders").append(batch)
 
 
 @pytest.mark.parametrize("response", [(200, "<html>"), (200, "{}"), (404, "[]")])

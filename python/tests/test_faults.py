@@ -104,7 +104,11 @@ class Workload:
             thread.result(TIMEOUT)
 
 
-@pytest.mark.parametrize("fault", [kill, pause, wipe, transfer])
+@pytest.mark.parametrize(
+    ("fault", "network"),
+    [*((it, "sockets") for it in [kill, pause, wipe, transfer]), (pause, "aiohttp")],
+    indirect=["network"],
+)
 def test_nothing_is_lost_or_doubled(tercet_cluster, fault):
     workload = Workload(tercet_cluster)
     try:

@@ -64,6 +64,12 @@ def test_keys_headers_and_times(stream):
         (lambda it: it.append(tercet.Record(1, b"", None, (), 0, False)), TypeError, "NewRecord"),
         (lambda it: it.follow().next_page(0), ValueError, "limit"),
         (lambda it: it.follow().next_page(wait=-1), ValueError, "wait"),
+        (lambda it: it.follow().next_page("9"), TypeError, "limit must be int"),
+        (lambda it: it.follow().next_page(wait=timedelta(1)), TypeError, "number of seconds"),
+        (lambda it: it.append("a", headers=5), TypeError, "headers must be a dict"),
+        (lambda it: it.consumer("c").commit(5), TypeError, "must be a Record"),
+        (lambda it: it.consumer("c").commit_with([]), TypeError, "client.atomic"),
+        (lambda it: tercet.Client().atomic().trim(it, older_than=7), TypeError, "days=7"),
         (lambda it: it.consumer(""), ValueError, "must not be empty"),
     ],
 )

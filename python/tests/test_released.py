@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Any, Iterator
 
 import tercet
-from tercet import pytest_plugin, testing
+from tercet import aio, pytest_plugin, testing
 
 RELEASED = Path(__file__).parents[2] / "released"
 PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__"}
+PROTOCOLS |= {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
 
 
 def call_facts(path: str, function: Any) -> Iterator[str]:
@@ -35,8 +36,8 @@ def class_facts(path: str, of: Any) -> Iterator[str]:
         # Programs unpack these, so even a further field would break them.
         yield f"{path} unpacks to {', '.join(vars(of)['_fields'])}"
     has_constructor = "__init__" in vars(of) or "__new__" in vars(of)
-    # Only the package itself has a transport to pass.
-    if has_constructor and "transport" not in inspect.signature(of).parameters:
+    # Only the package itself has a transport or a core to pass.
+    if has_constructor and not {"transport", "core"} & {*inspect.signature(of).parameters}:
         yield from call_facts(path, of)
     assigned = re.findall(r"self\.(\w+)(?::.*)? = ", inspect.getsource(of))
     for name in {*vars(of), *getattr(of, "__dataclass_fields__", ()), *assigned}:
@@ -51,8 +52,8 @@ def class_facts(path: str, of: Any) -> Iterator[str]:
 
 
 def facts() -> Iterator[str]:
-    for module, names in [(tercet, tercet.__all__), (testing, ["Cluster", "ClusterError"])]:
-        for name in names:
+    for module in [tercet, aio, testing]:
+        for name in module.__all__:
             yield from class_facts(f"{module.__name__}.{name}", getattr(module, name))
     yield from (f"fixture {name}" for name in vars(pytest_plugin) if name.startswith("tercet_"))
 

@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from datetime import timedelta
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -161,4 +162,34 @@ def test_faults_reach_the_node_that_is_named(tercet_cluster):
 
 def test_the_package_needs_only_the_standard_library():
     # -S hides site-packages.
-    assert run(sys.executable, "-S", "-c", "import tercet.testing; print(tercet.Client)")
+    assert run(sys.executable, "-S", "-c", "import tercet; print(tercet.testing.Cluster)")
+
+
+def test_the_version_is_that_of_the_program():
+    assert run("tercet", "--version").split()[1] == tercet.__version__
+
+
+def test_a_cluster_with_tokens(temp):
+    with Cluster(tokens=True) as cluster:
+        cluster.client().topic("shop.orders").create()
+        url = cluster.token("shop", may="append", prefixes=["shop."], valid_for=timedelta(days=1))
+        shop = tercet.Client(url, timeout=TIMEOUT)
+        cluster.restart(cluster.kill_leader())
+        shop.stream("shop.orders").append("a", key="k")
+        shop.topic("shop.orders", partitions=1).append("b", key="k")
+        with fails("FORBIDDEN", match="partitions=N"):
+            shop.topic("shop.orders").append("c")
+        with fails("FORBIDDEN"):
+            shop.stream("other").append("a")
+        cluster.revoke("shop")
+        with fails("UNAUTHENTICATED", match="revoked"):
+            shop.stream("shop.orders").append("d")
+        with pytest.raises(ClusterError, match="`tercet token` failed.*fly"):
+            cluster.token("shop", may="fly")
+        assert "@" in cluster.url and "@" not in repr(cluster)
+    assert is_clean(temp)
+
+
+def test_a_cluster_without_tokens_says_how_to_get_them(shared):
+    with pytest.raises(ClusterError, match="tokens=True"):
+        shared.token("shop")

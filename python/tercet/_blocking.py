@@ -1,0 +1,167 @@
+"""Runs the coroutines of `tercet.aio` without an event loop, on blocking sockets.
+
+A coroutine that awaits only this network is never suspended, so one `send` runs it to its end.
+A connection belongs to one request at a time, and returns to the pool only after a whole response.
+"""
+
+from __future__ import annotations
+
+import http.client
+import os
+import socket
+import ssl
+import time
+import weakref
+from collections import deque
+from contextlib import ExitStack, suppress
+from typing import Any, Coroutine, Deque, Dict, Generic, Optional, Tuple, TypeVar, cast
+
+from ._access import Access, Handshake, split
+from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
+
+_T = TypeVar("_T")
+# By address, and by the fingerprint of the authority that has verified them.
+_Pool = Dict[Tuple[str, Optional[str]], Deque[http.client.HTTPConnection]]
+
+
+def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return cast(_T, end.value)
+    raise AssertionError("a coroutine on blocking sockets is never suspended")
+
+
+class Forwarded(Generic[_T]):
+    """An attribute of a blocking object that its `_core` holds under the same name."""
+
+    def __set_name__(self, _: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, wrapper: Any, _: type | None = None) -> _T:
+        return cast(_T, self if wrapper is None else getattr(wrapper._core, self._name))
+
+    def __set__(self, wrapper: Any, value: _T) -> None:
+        setattr(wrapper._core, self._name, value)
+
+
+class Sockets:
+    """The `Network` of the blocking client. Threads may share it."""
+
+    close_ends_all = False
+
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+        self._idle: _Pool = {}
+        self._waiting: set[socket.socket] = set()
+        weakref.finalize(self, _close_all, self._idle)
+
+    async def exchange(
+        self, access: Access, address: str, request: Request, timeout: float
+    ) -> Response:
+        self._leave_parent()
+        idle = self._idle.setdefault((address, access.fingerprint), deque())
+        connection = _reuse(idle, timeout) or _connect(access, address, timeout)
+        sock = connection.sock
+        try:
+            if request.wait:
+                self._waiting.add(sock)
+            response = _exchange(connection, request)
+        except (OSError, http.client.HTTPException) as error:
+            connection.close()
+            raise no_answer(address, error) from error
+        except BaseException:
+            connection.close()
+            raise
+        finally:
+            self._waiting.discard(sock)
+        if response.keeps_connection and connection.sock:
+            idle.append(connection)
+        else:
+            connection.close()
+        return response
+
+    async def shake_hands(self, address: str, handshake: Handshake, timeout: float) -> None:
+        with _dial(address, timeout) as sock:
+            while (data := handshake.to_send()) is not None:
+                sock.sendall(data)
+                handshake.receive(sock.recv(CHUNK_BYTES))
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251 (there is no event loop)
+
+    async def close(self) -> None:
+        self._leave_parent()
+        _close_all(self._idle)
+        for sock in self._waiting.copy():
+            # The `shutdown` of an `SSLSocket` would take TLS away under the thread that uses it.
+            with suppress(OSError):
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)
+
+    def _leave_parent(self) -> None:
+        """After a `fork`, the connections are the parent's. Closing a copy does not disturb it."""
+        if self._pid != os.getpid():
+            _close_all(self._idle)
+            self._waiting.clear()
+            self._pid = os.getpid()
+
+
+def _exchange(connection: http.client.HTTPConnection, request: Request) -> Response:
+    body = request.body
+    chunks = [body[at : at + CHUNK_BYTES] for at in range(0, len(body), CHUNK_BYTES)]
+    headers = {name: value.encode() for name, value in request.headers.items()}
+    # A node may refuse a request before it has read it. Its response says why.
+    with suppress(ConnectionError, ssl.SSLError):
+        connection.request(request.method, request.target, chunks or None, headers)
+    with connection.getresponse() as it:
+        cluster, generation = it.getheader("Tercet-Cluster"), it.getheader("Tercet-Generation")
+        return Response(it.status, it.reason, cluster, generation, it.read())
+
+
+def _reuse(
+    idle: deque[http.client.HTTPConnection], timeout: float
+) -> http.client.HTTPConnection | None:
+    with suppress(IndexError):
+        while not _is_open(connection := idle.pop()):
+            connection.close()
+        connection.sock.settimeout(timeout)
+        return connection
+    return None
+
+
+def _connect(access: Access, address: str, timeout: float) -> http.client.HTTPConnection:
+    connection = http.client.HTTPConnection(address)
+    connection.auto_open = False  # It would reconnect without TLS.
+    try:
+        with ExitStack() as on_failure:
+            sock = on_failure.enter_context(_dial(address, timeout))
+            if access.tls:
+                sock = access.tls.wrap_socket(sock, server_hostname=access.server_name(address))
+            on_failure.pop_all()
+    except OSError as error:
+        raise no_connection(address, error) from error
+    connection.sock = sock
+    return connection
+
+
+def _dial(address: str, timeout: float) -> socket.socket:
+    sock = socket.create_connection(split(address), timeout)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
+
+
+def _is_open(connection: http.client.HTTPConnection) -> bool:
+    """Finds a connection that the node has closed, on which a write would end as `unknown`."""
+    try:
+        connection.sock.settimeout(0)
+        connection.sock.recv(1)
+    except OSError as error:
+        return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
+    return False
+
+
+def _close_all(idle: _Pool) -> None:
+    for connections in list(idle.values()):
+        with suppress(IndexError):
+            while True:
+                connections.pop().close()

@@ -1,0 +1,141 @@
+"""Reads a stream page by page. Each request names its place, so any node can answer the next."""
+
+from __future__ import annotations
+
+import math
+import numbers
+import time
+from collections import deque
+from typing import AsyncIterator
+
+from .._arguments import instance, seconds
+from .._transport import Json, Transport, path_of
+from ..errors import Error
+from ..records import Record, decode
+
+PAGE_RECORDS = 1000
+# The longest wait of one request, in seconds. A paused node is noticed only after it.
+_LONG_POLL = 1.0
+# A node cannot wait for a stream that does not exist, so the reader polls.
+_CREATION_POLL = 0.1
+
+
+class Reader(AsyncIterator[Record]):
+    """As `tercet.Reader`, for asyncio. A cancelled call leaves it at its place."""
+
+    def __init__(
+        self,
+        transport: Transport,
+        stream: str,
+        start: Json,
+        *,
+        follows: bool,
+        stream_id: int | None = None,
+    ) -> None:
+        self.stream_id = stream_id
+        self.has_missed_tombstones = False
+        self._transport = transport
+        self._path = path_of("streams", stream, "records")
+        self._start = start
+        self._follows = follows
+        self._buffer: deque[Record] = deque()
+        self._end_seq = 0
+        self._compacted_seq = 0
+        self._purged_seq: int | None = None
+        # The end of the stream, and `Transport.closes`, when the present loop began.
+        self._until: int | None = None
+        self._closes: int | None = None
+
+    @property
+    def next_seq(self) -> int | None:
+        """The number at which the reader continues; `None` until it is known."""
+        return self._buffer[0].seq if self._buffer else self._start.get("from")
+
+    def __aiter__(self) -> Reader:
+        self._until, self._closes = None, self._transport.closes
+        return self
+
+    async def __anext__(self) -> Record:
+        while not self._buffer:
+            if self._follows:
+                await self._wait_in_loop()
+            elif self._until is None:
+                await self._fetch(PAGE_RECORDS, 0)
+                self._until = self._end_seq
+            # A compaction may have replaced an unread record by one beyond `_until`.
+            elif self._is_before(min(max(self._until, self._compacted_seq), self._end_seq)):
+                await self._fetch(PAGE_RECORDS, 0)
+            else:
+                raise StopAsyncIteration
+        return self._buffer.popleft()
+
+    async def next_page(
+        self, limit: int = PAGE_RECORDS, *, wait: float | None = None
+    ) -> list[Record]:
+        """Returns up to `limit` records, or none if `wait` seconds pass at the end."""
+        if instance("limit", limit, numbers.Integral, "int") < 1:
+            raise ValueError(f"limit must be 1 or more, not {limit}")
+        await self._fill(limit, 0 if wait is None and not self._follows else wait_seconds(wait))
+        return [self._buffer.popleft() for _ in range(min(limit, len(self._buffer)))]
+
+    async def _open(self) -> None:
+        """Fixes the stream's id, and what a start such as `last` means now."""
+        start = self._start
+        await self._fetch(0, 0)
+        if not start:
+            self._start = start  # A trim must not overtake a reader that has read nothing.
+
+    async def _wait_in_loop(self) -> None:
+        """A `close` ends a loop also if it came while the program handled a record."""
+        closes, self._closes = self._closes, None
+        if closes is not None:
+            self._transport.raise_if_closed(closes)
+        await self._fill(PAGE_RECORDS, math.inf)
+        self._closes = closes
+
+    async def _fill(self, limit: int, wait: float) -> None:
+        """Waits until the buffer has records, or for `wait` seconds at the end of the stream."""
+        deadline, closes = time.monotonic() + wait, self._transport.closes
+        while not self._buffer:
+            if wait:
+                self._transport.raise_if_closed(closes)
+            await self._fetch(limit, min(max(deadline - time.monotonic(), 0), _LONG_POLL))
+            # A page within a hole is empty, too.
+            if time.monotonic() >= deadline and not self._is_before(self._end_seq):
+                break
+
+    def _is_before(self, seq: int) -> bool:
+        return bool(self._start.get("from", seq) < seq)
+
+    async def _fetch(self, limit: int, wait: float) -> None:
+        start = self._start
+        query = {**start, "limit": limit}
+        if self.stream_id is not None:
+            query["stream_id"] = self.stream_id
+        has_seq = "from" in query or "stream_id" in query
+        try:
+            page = await self._transport.get(self._path, query, has_seq=has_seq, wait=wait)
+        except Error as error:
+            if error.reason != "NOT_FOUND" or "stream_id" in query or not self._follows:
+                raise
+            if "last" in self._start:
+                self._start = {}  # All records of the stream will be new.
+            await self._transport.network.sleep(min(wait, _CREATION_POLL))
+            return
+        if self._start is not start:
+            return  # Another task has read on, and this page would move the reader back.
+        records = [decode(record) for record in page["records"]]
+        purged_seq = page.get("purged_seq", 0)
+        if self._purged_seq is not None and purged_seq > self._purged_seq:
+            self.has_missed_tombstones |= self._is_before(purged_seq)
+        self._purged_seq, self._compacted_seq = purged_seq, page.get("compacted_seq", 0)
+        self.stream_id, self._end_seq = page["stream_id"], page["end_seq"]
+        # Both at once, so that Ctrl-C cannot separate the records from their place.
+        self._buffer, self._start = deque(records), {"from": page["next_seq"]}
+
+
+def wait_seconds(wait: float | None) -> float:
+    """Checks a `wait` whose default is forever."""
+    if wait is not None and not seconds("wait", wait) >= 0:
+        raise ValueError(f"wait must be 0 or more seconds, not {wait}")
+    return math.inf if wait is None else wait

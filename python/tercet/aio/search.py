@@ -1,0 +1,47 @@
+"""A search of a topic. Each request is one bounded step, and any node can take the next."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import AsyncIterator
+
+from .._arguments import warn
+from .._transport import Json, Transport, path_of
+from ..records import Match, decode
+
+
+class Search(AsyncIterator[Match]):
+    """As `tercet.Search`, for asyncio. A cancelled call leaves it at its place."""
+
+    def __init__(self, transport: Transport, topic: str, query: Json) -> None:
+        self._transport = transport
+        self._topic = topic
+        # It is `None` when the search has finished.
+        self._query: Json | None = query
+        self._buffer: deque[Match] = deque()
+        self._held_back = 0
+
+    async def __anext__(self) -> Match:
+        while not self._buffer and self._query is not None:
+            await self._step(self._query)
+        if self._buffer:
+            return self._buffer.popleft()
+        if self._held_back:
+            warn(
+                f"{self._held_back} records of {self._topic} were not searched, because they lie "
+                "behind an open transaction"
+            )
+        raise StopAsyncIteration
+
+    async def _step(self, query: Json) -> None:
+        path = path_of("topics", self._topic, "search")
+        step = await self._transport.get(path, query, has_seq="cursor" in query)
+        if self._query is not query:
+            return  # Another task has taken this step.
+        matches = (
+            Match(it["partition"], it["stream"], decode(it["record"])) for it in step["matches"]
+        )
+        rest = None if step["finished"] else {**query, "cursor": step["cursor"]}
+        self._held_back = max(self._held_back, step["held_back"])
+        # Both at once, so that Ctrl-C cannot separate the matches from their place.
+        self._buffer, self._query = deque(matches), rest

@@ -1,0 +1,173 @@
+"""A handle to a topic: it sends each key to its partition, and manages all partitions at once."""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from datetime import datetime
+from typing import TYPE_CHECKING, Iterator
+
+from .. import _arguments
+from .._transport import Json, Transport, key_or_random, path_of
+from ..errors import Error
+from ..partitioners import HASHES, Partitioner
+from ..records import Appended, Data, Headers, NewRecord, Record, Values, batch, to_bytes
+from ..settings import Settings, TopicInfo, decode_topic, encode_settings
+from .atomic import Atomic
+from .partitions import Partitions
+from .search import Search
+from .stream import Stream
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class Topic:
+    """As `tercet.Topic`, for asyncio. Tasks may share it."""
+
+    def __init__(
+        self,
+        transport: Transport,
+        partitions: Partitions,
+        name: str,
+        partitioner: Partitioner,
+        count: int | None,
+    ) -> None:
+        self.name = _arguments.text("the name of a topic", name)
+        if partitioner not in tuple(HASHES):
+            raise ValueError(
+                f'partitioner must be "murmur2" (Java) or "crc32" (librdkafka), not {partitioner!r}'
+            )
+        if count is not None and _arguments.count("partitions", count) < 1:
+            raise ValueError("partitions must be 1 or more")
+        self._transport = transport
+        self._partitions = partitions
+        self._hash = HASHES[partitioner]
+        self._fixed_count = count
+
+    async def append(
+        self,
+        values: Values,
+        *,
+        key: Data | None = None,
+        headers: Headers | None = None,
+        time: datetime | None = None,
+        idempotency_key: str | None = None,
+    ) -> list[Appended]:
+        """Appends each record to the partition of its key, all in one atomic request."""
+        request_key = key_or_random(idempotency_key)
+        # Records without a key need no certain partition, but a repeated call must find the same.
+        shared = zlib.crc32(request_key.encode()) if key is None else self._hash_of(key)
+        hashed = [
+            (
+                self._hash_of(it.key)
+                if isinstance(it, NewRecord) and it.key is not None
+                else shared,
+                it,
+            )
+            for it in batch(values)
+        ]
+        if not hashed:
+            return []
+        # Each partition encodes them, and an iterator would serve only the first.
+        headers = list(headers) if isinstance(headers, Iterator) else headers
+
+        async def send(count: int) -> list[Appended]:
+            batches: dict[int, list[Data | NewRecord | None]] = {}
+            for number, value in hashed:
+                batches.setdefault(number % count, []).append(value)
+            request = Atomic(self._transport, self._partitions)
+            for index in sorted(batches):
+                request.append(
+                    self._stream(index), batches[index], key=key, headers=headers, time=time
+                )
+            return await request.send(idempotency_key=request_key)
+
+        try:
+            return await send(await self._count())
+        except Error as error:
+            self._partitions.forget(self.name)
+            if error.reason != "KEY_REUSED":
+                raise
+            # The first call may have seen another count. While the cluster remembers the key, a
+            # request can only get that call's result or this refusal.
+            for count in range(await self._count(), 0, -1):
+                try:
+                    return await send(count)
+                except Error as other:
+                    if other.reason != "KEY_REUSED":
+                        raise
+            raise
+
+    async def partition_of(self, key: Data) -> Stream:
+        """Returns the stream to which `append` sends a key."""
+        return self._stream(self._hash_of(key) % await self._count())
+
+    async def partitions(self) -> list[Stream]:
+        """Returns the streams of the topic, in order."""
+        return [self._stream(index) for index in range(await self._partitions.fetch(self.name))]
+
+    async def get(self, key: Data) -> Record | None:
+        """Returns the latest record of a key, or `None` if there is none or it is a tombstone."""
+        latest = None
+        async for match in Search(self._transport, self.name, {**_by_key(key), "latest": "true"}):
+            latest = match.record
+        return None if latest is None or latest.is_tombstone else latest
+
+    def search(self, *, key: Data | None = None, text: str | None = None) -> Search:
+        """Returns the records that have exactly this key, or that contain this text."""
+        if key is not None and text is None:
+            return Search(self._transport, self.name, _by_key(key))
+        if text is not None and key is None:
+            return Search(self._transport, self.name, {"text": _arguments.text("text", text)})
+        raise ValueError("a search needs exactly one of key and text")
+
+    async def create(self, **settings: Unpack[Settings]) -> Topic:
+        """Creates the topic, unless it exists with these settings, and returns this handle."""
+        query = {name: it for name, it in encode_settings(settings).items() if it != "none"}
+        await self._change("PUT", query)
+        return self
+
+    async def configure(self, **settings: Unpack[Settings]) -> None:
+        """Changes the settings that are given."""
+        await self._change("PATCH", encode_settings(settings))
+
+    async def delete(self) -> None:
+        """Deletes all partitions, with their consumer offsets."""
+        await self._change("DELETE", {})
+
+    async def describe(self) -> TopicInfo:
+        """Returns the size and the settings of the topic."""
+        return decode_topic(await self._transport.get(path_of("topics", self.name), {}))
+
+    def __repr__(self) -> str:
+        return f"<tercet.aio.Topic {self.name}>"
+
+    async def _change(self, method: str, query: Json) -> None:
+        try:
+            answer = await self._transport.write(method, path_of("streams", self.name), query)
+        finally:
+            self._partitions.forget(self.name)
+        for warning in answer.get("warnings", []):
+            _arguments.warn(warning)
+
+    async def _count(self) -> int:
+        try:
+            return self._fixed_count or await self._partitions.count(self.name)
+        except Error as error:
+            if error.reason == "NOT_FOUND":
+                return 1  # The first append creates a topic with one partition.
+            if error.reason == "FORBIDDEN":
+                error.message += f"; without `read`, use client.topic({self.name!r}, partitions=N)"
+            raise
+
+    def _hash_of(self, key: Data) -> int:
+        return self._hash(to_bytes("a key", key))
+
+    def _stream(self, index: int) -> Stream:
+        name = f"{self.name}:{index}" if index else self.name
+        return Stream(self._transport, self._partitions, name, is_partition=True)
+
+
+def _by_key(key: Data) -> Json:
+    return {"key_base64": base64.b64encode(to_bytes("a key", key)).decode()}

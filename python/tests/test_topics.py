@@ -1,0 +1,152 @@
+"""Topics: the partitions of keys, and their settings."""
+
+import random
+import sys
+from datetime import timedelta
+
+import confluent_kafka
+import pytest
+from support import TIMEOUT, eventually, fails, run, values
+from tercet import NewRecord
+
+KEYS = [random.Random(size).randbytes(1 + size % 40) for size in range(200)]
+
+
+@pytest.fixture
+def topic(client, stream):
+    # No power of two, so that all bits of a hash count.
+    return client.topic(stream.name).create(partitions=7)
+
+
+def keys_by_partition(topic, value):
+    return [[it.key for it in part.read() if it.value == value] for part in topic.partitions()]
+
+
+@pytest.mark.parametrize(
+    ("partitioner", "settings"), [("crc32", {}), ("murmur2", {"partitioner": "murmur2_random"})]
+)
+def test_keys_go_where_librdkafka_sends_them(shared, client, topic, partitioner, settings):
+    producer = confluent_kafka.Producer({"bootstrap.servers": shared.bootstrap_servers, **settings})
+    for key in KEYS:
+        producer.produce(topic.name, b"theirs", key)
+    assert producer.flush(TIMEOUT) == 0
+    client.topic(topic.name, partitioner=partitioner).append(NewRecord("ours", it) for it in KEYS)
+    assert keys_by_partition(topic, b"ours") == keys_by_partition(topic, b"theirs")
+
+
+# kafka-python has Java's hash. It runs apart, because it causes warnings.
+KAFKA_PYTHON = """
+import kafka, sys
+producer = kafka.KafkaProducer(bootstrap_servers=sys.argv[1].split(","))
+sent = [producer.send(sys.argv[2], b"theirs", bytes.fromhex(key)) for key in sys.argv[3:]]
+print(*(future.get(60).partition for future in sent))
+"""
+
+
+def test_keys_go_where_javas_hash_sends_them_by_default(shared, topic):
+    keys, names = [b"", *KEYS], [it.name for it in topic.partitions()]
+    command = [sys.executable, "-c", KAFKA_PYTHON, shared.bootstrap_servers, topic.name]
+    theirs = run(*command, *(key.hex() for key in keys)).split()
+    assert [topic.partition_of(key).name for key in keys] == [names[int(it)] for it in theirs]
+
+
+def test_a_batch_is_split_in_order_and_is_atomic(topic):
+    batch = ["a", NewRecord("b", key="4711"), None]
+    done = topic.append(batch, key="tea", headers=iter([("by", "card")]))
+    tea, other = topic.partition_of("tea"), topic.partition_of(b"4711")
+    assert {it.stream: it.last_seq for it in done} == {tea.name: 2, other.name: 1}
+    assert [it.is_tombstone for it in tea.read()] == [False, True]
+    assert next(tea.read()).headers == next(other.read()).headers == (("by", b"card"),)
+    with fails("TOO_LARGE"):
+        topic.append([NewRecord("c", key="tea"), NewRecord(b"d" * (2 << 20), key="4711")])
+    assert (topic.append([]), topic.describe().records) == ([], 3)
+
+
+def test_calls_without_a_key_are_spread_but_a_batch_stays_together(topic):
+    used = {it.stream for [it] in (topic.append(["a", "b"]) for _ in range(20))}
+    assert len(used) > 1
+
+
+@pytest.mark.parametrize(
+    "batch", ["a", [NewRecord("a", key) for key in KEYS]], ids=["plain", "keys"]
+)
+def test_a_repeated_call_finds_its_result_after_partitions_were_added(topic, batch):
+    first = topic.append(batch, idempotency_key=topic.name)
+    topic.configure(partitions=12)
+    assert topic.append(batch, idempotency_key=topic.name) == [(*it[:3], True) for it in first]
+    with fails("KEY_REUSED"):
+        topic.append("other", idempotency_key=topic.name)
+
+
+def test_partitions_that_another_has_added_are_noticed(shared, client, stream, monkeypatch):
+    monkeypatch.setattr("tercet.aio.partitions._AGE_MAX", 0.05)
+    topic, batch = client.topic(stream.name), [NewRecord("a", key) for key in KEYS]
+    for _ in ("creates the topic", "learns its count"):
+        assert len(topic.append(batch)) == 1
+    run("tercet", "stream", "set", topic.name, "--partitions=3", url=shared.url)
+    eventually(lambda: len(topic.append(batch)) == 3)
+
+
+@pytest.mark.parametrize(
+    "append",
+    [
+        lambda client, name: client.stream(name).append(None, key="tea"),
+        lambda client, name: client.atomic().append(name, [NewRecord("a", key="tea")]).send(),
+    ],
+)
+def test_a_stream_takes_a_key_as_before_but_warns_once(client, topic, append):
+    client.stream(topic.name).append("no key", headers={',"key":': "key"})
+    topic.partitions()[0].append("meant for this partition", key="tea")
+    with pytest.warns(UserWarning, match=r"first of 7 partitions: client.topic") as caught:
+        append(client, topic.name)
+    assert caught[0].filename == __file__
+    append(client, topic.name)
+    assert len(values(topic.partitions()[0].read())) == 4
+
+
+def test_a_topic_is_created_configured_listed_and_deleted(client, stream):
+    topic, week = client.topic(f"{stream.name}.a"), timedelta(days=7)
+    for _ in "12":
+        topic.create(partitions=2, retention_age=week, retention_size=10**9, retention_records=None)
+    with fails("EXISTS"):
+        topic.create(partitions=3)
+    info = topic.describe()
+    assert (info.partitions, info.retention_age, info.retention_size) == (2, week, 10**9)
+    topic.configure(retention_age=None, retention_size=None, compact=True, compaction_lag=week)
+    other = client.topic(f"{stream.name}.b").create(retention_records=5)
+    a, b = client.topics(f"{stream.name}.")
+    assert (a.name, a.retention_age, a.compact, a.compaction_lag) == (topic.name, None, True, week)
+    assert (b, b.retention_records, b.compact) == (other.describe(), 5, False)
+    topic.delete()
+    assert client.topics(f"{stream.name}.") == [b]
+    with fails("NOT_FOUND"):
+        topic.delete()
+
+
+def test_a_list_has_more_topics_than_a_page(tercet_cluster):
+    client, names = tercet_cluster.client(timeout=TIMEOUT), [f"t{it:04}" for it in range(1100)]
+    for start in range(0, len(names), 100):
+        request = client.atomic()
+        for name in names[start : start + 100]:
+            request.append(name, "a")
+        request.send()
+    assert [it.name for it in client.topics()] == ["default", *names]
+
+
+@pytest.mark.parametrize(
+    ("call", "kind", "advice"),
+    [
+        (lambda it: it.topic("t", partitioner="java"), ValueError, "murmur2.*crc32"),
+        (lambda it: it.topic("t", partitions=0), ValueError, "1 or more"),
+        (lambda it: it.topic("t").append("a", key=4711), TypeError, "a key must be bytes or str"),
+        (lambda it: it.topic("t").create(retention=7), TypeError, "no setting.*retention_age"),
+        (lambda it: it.topic("t").create(retention_age=7), TypeError, "must be a timedelta"),
+        (lambda it: it.topic("t").create(compact="no"), TypeError, "must be bool"),
+        (lambda it: it.topic("t").search(), ValueError, "one of key and text"),
+        (lambda it: it.topic("t").get(None), TypeError, "a key must be bytes or str"),
+        (lambda it: it.atomic().append(it.topic("t"), "a"), TypeError, "partition_of"),
+    ],
+)
+def test_wrong_arguments_are_explained(client, call, kind, advice):
+    with pytest.raises(kind, match=advice):
+        call(client)
