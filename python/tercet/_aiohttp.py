@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from typing import AsyncIterator
+from typing import Any, AsyncIterator, Coroutine, TypeVar
 
 from ._access import Access, Handshake, split
 from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
@@ -26,6 +26,8 @@ if tuple(map(int, aiohttp.__version__.split(".")[:2])) < (3, 12):
 # To each node. More requests queue, so that a burst does not use up the files of the process.
 _CONNECTIONS_MAX = 100
 
+_T = TypeVar("_T")
+
 
 class Sessions:
     """The `Network` of the asyncio client."""
@@ -36,14 +38,17 @@ class Sessions:
         # A session belongs to one event loop, which may not run yet. Readers that wait have one
         # of their own, so that no other request queues behind them.
         self._sessions: dict[tuple[asyncio.AbstractEventLoop, bool], aiohttp.ClientSession] = {}
+        self._tasks: set[asyncio.Task[Any]] = set()
 
     async def exchange(
         self, access: Access, address: str, request: Request, timeout: float
     ) -> Response:
         session = self._session(waits=request.wait > 0)
-        send = _send if len(request.body) <= CHUNK_BYTES else _send_in_chunks
+        # aiohttp has no timeout for a node that takes no more of a body.
+        chunks = _Chunks(request.body) if len(request.body) > CHUNK_BYTES else None
+        sending = _send(session, access, address, request, timeout, chunks)
         try:
-            return await send(session, access, address, request, timeout)
+            return await self._run(sending, timeout if chunks else None, chunks)
         except aiohttp.ConnectionTimeoutError as error:
             raise no_connection(address, socket.timeout("timed out")) from error
         except aiohttp.ClientConnectorError as error:
@@ -52,31 +57,43 @@ class Sessions:
             raise no_answer(address, socket.timeout()) from error
         except (aiohttp.ClientError, OSError) as error:
             raise no_answer(address, _cause(error)) from error
-        except asyncio.CancelledError as error:
-            # A session that closes cancels the requests in its queue. Before Python 3.11, that
-            # cannot be told from a cancellation of the task.
-            if session.closed and not getattr(asyncio.current_task(), "cancelling", lambda: 1)():
-                raise no_connection(address, error) from error
-            raise
 
     async def shake_hands(self, address: str, handshake: Handshake, timeout: float) -> None:
-        task = asyncio.ensure_future(_shake_hands(address, handshake))
-        try:
-            # Before Python 3.12, `wait_for` can swallow a cancellation.
-            await asyncio.wait([task], timeout=timeout)
-            if not task.done():
-                raise socket.timeout("timed out")
-            task.result()
-        finally:
-            task.cancel()
+        await self._run(_shake_hands(address, handshake), timeout, None)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
     async def close(self) -> None:
-        keys = [(asyncio.get_running_loop(), waits) for waits in (False, True)]
-        sessions = [self._sessions.pop(key) for key in keys if key in self._sessions]
-        await asyncio.gather(*(session.close() for session in sessions))
+        loop = asyncio.get_running_loop()
+        keys = [(loop, waits) for waits in (False, True) if (loop, waits) in self._sessions]
+        tasks = [task for task in self._tasks.copy() if task.get_loop() is loop]
+        for task in tasks:
+            task.cancel()
+        closing = [self._sessions.pop(key).close() for key in keys]
+        await asyncio.gather(*tasks, *closing, return_exceptions=True)
+
+    async def _run(
+        self, work: Coroutine[Any, Any, _T], timeout: float | None, chunks: _Chunks | None
+    ) -> _T:
+        """Runs work until it ends, `close` cancels it, or `timeout` passes without a chunk sent.
+
+        Closing a session is not enough: that can leave a read of a body waiting forever.
+        """
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        try:
+            while not task.done():
+                sent = chunks and chunks.sent
+                await asyncio.wait([task], timeout=timeout)
+                if not task.done() and sent == (chunks and chunks.sent):
+                    raise socket.timeout("timed out")
+        finally:
+            task.cancel()
+        if task.cancelled():
+            raise ConnectionError("the client was closed")
+        return task.result()
 
     def _session(self, *, waits: bool) -> aiohttp.ClientSession:
         key = (asyncio.get_running_loop(), waits)
@@ -91,16 +108,29 @@ class Sessions:
         return self._sessions[key]
 
 
+class _Chunks(AsyncIterator[bytes]):
+    """A large body, and how much of it aiohttp has taken."""
+
+    def __init__(self, body: bytes) -> None:
+        self._body = body
+        self.sent = 0
+
+    async def __anext__(self) -> bytes:
+        await asyncio.sleep(0)  # Otherwise aiohttp goes on writing to a broken connection.
+        if not (chunk := self._body[self.sent : self.sent + CHUNK_BYTES]):
+            raise StopAsyncIteration
+        self.sent += len(chunk)
+        return chunk
+
+
 async def _send(
     session: aiohttp.ClientSession,
     access: Access,
     address: str,
     request: Request,
     timeout: float,
-    chunks: AsyncIterator[bytes] | None = None,
+    chunks: _Chunks | None,
 ) -> Response:
-    if session.closed:
-        raise ConnectionError("the client is closed")
     async with session.request(
         request.method,
         URL(f"{'https' if access.tls else 'http'}://{address}{request.target}", encoded=True),
@@ -115,31 +145,6 @@ async def _send(
     ) as it:
         cluster, generation = it.headers.get("Tercet-Cluster"), it.headers.get("Tercet-Generation")
         return Response(it.status, it.reason or "", cluster, generation, await it.read())
-
-
-async def _send_in_chunks(
-    session: aiohttp.ClientSession, access: Access, address: str, request: Request, timeout: float
-) -> Response:
-    """Gives up when a node takes no more of the body, for which aiohttp has no timeout."""
-    sent = 0
-
-    async def chunks() -> AsyncIterator[bytes]:
-        nonlocal sent
-        while chunk := request.body[sent : sent + CHUNK_BYTES]:
-            yield chunk
-            sent += len(chunk)
-            await asyncio.sleep(0)  # Otherwise aiohttp goes on writing to a broken connection.
-
-    task = asyncio.ensure_future(_send(session, access, address, request, timeout, chunks()))
-    try:
-        while not task.done():
-            before = sent
-            await asyncio.wait([task], timeout=timeout)
-            if sent == before and not task.done():
-                raise asyncio.TimeoutError
-        return task.result()
-    finally:
-        task.cancel()
 
 
 async def _shake_hands(address: str, handshake: Handshake) -> None:

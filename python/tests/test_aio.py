@@ -126,8 +126,26 @@ async def test_close_ends_the_writes_under_way():
             await loop.sock_recv(connection, 1)
             await client.close()
             errors = await asyncio.gather(*writes, return_exceptions=True)
-    assert {type(error) for error in errors} == {tercet.Closed}
-    assert (errors[0].outcome, errors[-1].outcome) == ("unknown", "not_appended")
+    assert {(type(error), error.outcome) for error in errors} == {(tercet.Closed, "unknown")}
+
+
+@in_loop
+async def test_close_ends_a_call_in_the_middle_of_its_response():
+    async def answer(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{")
+        for _ in range(20):  # The client takes the headers.
+            await asyncio.sleep(0)
+        await client.close()
+        writer.close()
+        closed.set()
+
+    closed = asyncio.Event()
+    async with await asyncio.start_server(answer, "127.0.0.1") as server:
+        client = aio.Client(url_of(f"127.0.0.1:{server.sockets[0].getsockname()[1]}"))
+        with pytest.raises(tercet.Closed):
+            await client.topics()
+        await closed.wait()
 
 
 def test_a_client_is_made_before_its_loops(shared, stream):
