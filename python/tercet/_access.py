@@ -40,7 +40,7 @@ class Access:
     token: str | None = field(default=None, repr=False)
     fingerprint: str | None = None
     tls: ssl.SSLContext | None = None
-    """With a fingerprint, `trust` makes it."""
+    """With a fingerprint, the first connection makes it."""
     url_file: str | None = field(default=None, compare=False)
     """The file that the URL is from, in which its token may be renewed."""
 
@@ -84,14 +84,13 @@ class Access:
         # All nodes have the first name, so a client can reach them through a tunnel, too.
         return f"node.{self.fingerprint}.tercet" if self.fingerprint else split(address)[0]
 
-    def trust(self, address: str, handshake: Handshake) -> None:
-        """Trusts the authority in a node's handshake, if it has the fingerprint."""
-        for certificate in _certificates(handshake.received):
+    def authority_in(self, address: str, handshake: bytes) -> ssl.SSLContext:
+        """Returns a context that trusts only the authority with the fingerprint."""
+        for certificate in _certificates(handshake):
             if hashlib.sha256(certificate).hexdigest()[:32] == self.fingerprint:
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 context.load_verify_locations(cadata=certificate)
-                self.tls = self.tls or context
-                return
+                return context
         raise Error(
             "UNAUTHENTICATED",
             f"{address} has another secret than the URL is for, which has the fingerprint "

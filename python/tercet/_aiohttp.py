@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from typing import Any, AsyncIterator, Coroutine, TypeVar
+from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, TypeVar
 
 from ._access import Access, Handshake, split
 from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
@@ -23,8 +23,8 @@ except ImportError as missing:
 if tuple(map(int, aiohttp.__version__.split(".")[:2])) < (3, 12):
     raise ImportError(_NEEDS)
 
-# To each node. More requests queue, so that a burst does not use up the files of the process.
-_CONNECTIONS_MAX = 100
+# More calls queue. In a burst of thousands, all would otherwise time out while they connect.
+_CALLS_MAX = 100
 
 _T = TypeVar("_T")
 
@@ -35,18 +35,24 @@ class Sessions:
     close_ends_all = True
 
     def __init__(self) -> None:
-        # A session belongs to one event loop, which may not run yet. Readers that wait have one
-        # of their own, so that no other request queues behind them.
-        self._sessions: dict[tuple[asyncio.AbstractEventLoop, bool], aiohttp.ClientSession] = {}
+        # These belong to one event loop, which may not run yet.
+        self._sessions: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
+        self._turns: dict[asyncio.AbstractEventLoop, asyncio.Semaphore] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
+
+    async def in_turn(self, call: Callable[[], Awaitable[_T]]) -> _T:
+        loop = asyncio.get_running_loop()
+        if loop not in self._turns:
+            self._turns[loop] = asyncio.Semaphore(_CALLS_MAX)
+        async with self._turns[loop]:
+            return await call()
 
     async def exchange(
         self, access: Access, address: str, request: Request, timeout: float
     ) -> Response:
-        session = self._session(waits=request.wait > 0)
         # aiohttp has no timeout for a node that takes no more of a body.
         chunks = _Chunks(request.body) if len(request.body) > CHUNK_BYTES else None
-        sending = _send(session, access, address, request, timeout, chunks)
+        sending = _send(self._session(), access, address, request, timeout, chunks)
         try:
             return await self._run(sending, timeout if chunks else None, chunks)
         except aiohttp.ConnectionTimeoutError as error:
@@ -58,19 +64,19 @@ class Sessions:
         except (aiohttp.ClientError, OSError) as error:
             raise no_answer(address, _cause(error)) from error
 
-    async def shake_hands(self, address: str, handshake: Handshake, timeout: float) -> None:
-        await self._run(_shake_hands(address, handshake), timeout, None)
+    async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
+        return await self._run(_shake_hands(address, server_name), timeout, None)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
     async def close(self) -> None:
         loop = asyncio.get_running_loop()
-        keys = [(loop, waits) for waits in (False, True) if (loop, waits) in self._sessions]
+        self._turns.pop(loop, None)
         tasks = [task for task in self._tasks.copy() if task.get_loop() is loop]
         for task in tasks:
             task.cancel()
-        closing = [self._sessions.pop(key).close() for key in keys]
+        closing = [self._sessions.pop(loop).close()] if loop in self._sessions else []
         await asyncio.gather(*tasks, *closing, return_exceptions=True)
 
     async def _run(
@@ -95,17 +101,15 @@ class Sessions:
             raise ConnectionError("the client was closed")
         return task.result()
 
-    def _session(self, *, waits: bool) -> aiohttp.ClientSession:
-        key = (asyncio.get_running_loop(), waits)
-        if key not in self._sessions:
-            limit = 0 if waits else _CONNECTIONS_MAX
-            self._sessions[key] = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=0, limit_per_host=limit),
-                cookie_jar=aiohttp.DummyCookieJar(),
+    def _session(self) -> aiohttp.ClientSession:
+        loop = asyncio.get_running_loop()
+        if loop not in self._sessions:
+            self._sessions[loop] = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(limit=0), cookie_jar=aiohttp.DummyCookieJar()
             )
             # It would repeat a PUT or a DELETE, and hide that the first may have got through.
-            self._sessions[key]._retry_connection = False
-        return self._sessions[key]
+            self._sessions[loop]._retry_connection = False
+        return self._sessions[loop]
 
 
 class _Chunks(AsyncIterator[bytes]):
@@ -147,7 +151,8 @@ async def _send(
         return Response(it.status, it.reason or "", cluster, generation, await it.read())
 
 
-async def _shake_hands(address: str, handshake: Handshake) -> None:
+async def _shake_hands(address: str, server_name: str) -> bytes:
+    handshake = Handshake(server_name)
     reader, writer = await asyncio.open_connection(*split(address))
     try:
         while (data := handshake.to_send()) is not None:
@@ -155,6 +160,7 @@ async def _shake_hands(address: str, handshake: Handshake) -> None:
             handshake.receive(await reader.read(CHUNK_BYTES))
     finally:
         writer.close()
+    return handshake.received
 
 
 def _cause(error: BaseException) -> BaseException:

@@ -14,7 +14,19 @@ import time
 import weakref
 from collections import deque
 from contextlib import ExitStack, suppress
-from typing import Any, Coroutine, Deque, Dict, Generic, Optional, Tuple, TypeVar, cast
+from typing import (
+    Any,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Deque,
+    Dict,
+    Generic,
+    Optional,
+    Tuple,
+    TypeVar,
+    cast,
+)
 
 from ._access import Access, Handshake, split
 from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
@@ -56,6 +68,9 @@ class Sockets:
         self._waiting: set[socket.socket] = set()
         weakref.finalize(self, _close_all, self._idle)
 
+    async def in_turn(self, call: Callable[[], Awaitable[_T]]) -> _T:
+        return await call()  # The number of threads is the limit.
+
     async def exchange(
         self, access: Access, address: str, request: Request, timeout: float
     ) -> Response:
@@ -81,11 +96,13 @@ class Sockets:
             connection.close()
         return response
 
-    async def shake_hands(self, address: str, handshake: Handshake, timeout: float) -> None:
+    async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
+        handshake = Handshake(server_name)
         with _dial(address, timeout) as sock:
             while (data := handshake.to_send()) is not None:
                 sock.sendall(data)
                 handshake.receive(sock.recv(CHUNK_BYTES))
+        return handshake.received
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 (there is no event loop)

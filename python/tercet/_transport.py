@@ -13,10 +13,10 @@ import random
 import socket
 import ssl
 import time
-from typing import Any, Dict, NamedTuple, Protocol
+from typing import Any, Awaitable, Callable, Dict, NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
-from ._access import Access, Handshake
+from ._access import Access
 from ._arguments import instance, seconds, text
 from ._version import __version__
 from .errors import Closed, Conflict, Error
@@ -85,13 +85,16 @@ class Network(Protocol):
     close_ends_all: bool
     """Whether `close` ends every request under way, and not only those that wait for records."""
 
+    async def in_turn(self, call: Callable[[], Awaitable[Json]]) -> Json:
+        """Runs a call when there are not too many others under way."""
+
     async def exchange(
         self, access: Access, address: str, request: Request, timeout: float
     ) -> Response:
         """Sends a request once. Raises the `Error` of `no_connection` or of `no_answer`."""
 
-    async def shake_hands(self, address: str, handshake: Handshake, timeout: float) -> None:
-        """Runs a handshake on a connection of its own. Raises `OSError`."""
+    async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
+        """Returns what a `Handshake` has received, or raises `OSError`."""
 
     async def sleep(self, seconds: float) -> None: ...
 
@@ -136,11 +139,11 @@ class Transport:
         if wait:
             query = {**query, "wait": _duration(wait)}
         request = Request("GET", f"{path}?{urlencode(query)}", {}, wait=wait)
-        return await self._retry(request, has_seq, self._timeout)
+        return await self._call(request, has_seq, self._timeout)
 
     async def get_briefly(self, path: str) -> Json:
         """Reads what is not worth the whole timeout."""
-        return await self._retry(Request("GET", path, {}), False, min(self._timeout, 2 * _ATTEMPT))
+        return await self._call(Request("GET", path, {}), False, min(self._timeout, 2 * _ATTEMPT))
 
     async def write(
         self,
@@ -160,13 +163,28 @@ class Transport:
         }
         # Each attempt adds its timeout.
         target = f"{path}?{urlencode({**query, 'timeout': ''})}"
-        return await self._retry(Request(method, target, headers, body), has_seq, self._timeout)
+        return await self._call(Request(method, target, headers, body), has_seq, self._timeout)
 
-    async def _retry(self, request: Request, has_seq: bool, timeout: float) -> Json:
+    async def _call(self, request: Request, has_seq: bool, timeout: float) -> Json:
+        deadline, closes = time.monotonic() + timeout + request.wait, self.closes
+
+        def attempts() -> Awaitable[Json]:
+            if self.network.close_ends_all:
+                self.raise_if_closed(closes)
+            if time.monotonic() >= deadline:
+                why = f"the call has queued for {timeout:g} s behind others of this client"
+                raise Error("OVERLOADED", why)
+            return self._retry(request, has_seq, timeout, deadline)
+
+        # No call may queue behind readers that wait for its records.
+        return await (attempts() if request.wait else self.network.in_turn(attempts))
+
+    async def _retry(
+        self, request: Request, has_seq: bool, timeout: float, deadline: float
+    ) -> Json:
         addresses, first, closes = self.access.addresses, self._preferred, self.closes
-        deadline, backoff = time.monotonic() + timeout + request.wait, _BACKOFF_MIN
         errors: dict[str, Error] = {}
-        timeouts, may_have_happened = 0, False
+        timeouts, may_have_happened, backoff = 0, False, _BACKOFF_MIN
         for attempt in itertools.count(first):
             access, address = self.access, addresses[attempt % len(addresses)]
             limit = max(deadline - time.monotonic(), _LEAST_TIME)
@@ -211,12 +229,12 @@ class Transport:
         self, access: Access, address: str, request: Request, has_seq: bool, limit: float
     ) -> Json:
         if access.fingerprint and not access.tls:
-            closes, handshake = self.closes, Handshake(access.server_name(address))
+            closes, name = self.closes, access.server_name(address)
             try:
-                await self.network.shake_hands(address, handshake, limit + _GRACE)
+                handshake = await self.network.shake_hands(address, name, limit + _GRACE)
             except OSError as error:
                 raise no_connection(address, error) from error
-            access.trust(address, handshake)
+            access.tls = access.tls or access.authority_in(address, handshake)
             if self.network.close_ends_all:
                 self.raise_if_closed(closes)
         known = {

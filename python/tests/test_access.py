@@ -21,7 +21,7 @@ from support import (
     with_secret,
 )
 from tercet import _blocking
-from tercet._access import Access, Handshake, _certificates
+from tercet._access import Access, _certificates
 
 SEED = int(os.getenv("SEED", "1"))
 FINGERPRINT = "171e96a6f9886c36d9cde4fab58ab802"
@@ -244,9 +244,7 @@ def test_a_server_that_only_shows_the_authority_gets_no_token(secure, tmp_path):
 
 
 def test_a_cut_handshake_gives_no_other_authority(secure):
-    recorded = Handshake("localhost")
-    _blocking.run(_blocking.Sockets().shake_hands(secure.address, recorded, TIMEOUT))
-    handshake = recorded.received
+    handshake = _blocking.run(_blocking.Sockets().shake_hands(secure.address, "localhost", TIMEOUT))
     chain = _certificates(handshake)
     assert chain[-1] == ssl.PEM_cert_to_DER_cert(run("tercet", "ca", "--config", secure.path))
     for end in range(len(handshake)):

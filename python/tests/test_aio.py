@@ -108,7 +108,7 @@ async def test_tasks_share_a_client_and_a_reader(shared, stream):
         orders = client.stream(stream.name)
         await orders.append("first")
         reader = await orders.follow(last=0)
-        # Each is more than the connections of a node.
+        # Each is more than the calls that run at once.
         waiting = asyncio.gather(*(reader.__anext__() for _ in range(150)))
         done = await asyncio.gather(*(orders.append(str(number)) for number in range(150)))
         read = {record.seq: record.value for record in await waiting}
@@ -126,7 +126,8 @@ async def test_close_ends_the_writes_under_way():
             await loop.sock_recv(connection, 1)
             await client.close()
             errors = await asyncio.gather(*writes, return_exceptions=True)
-    assert {(type(error), error.outcome) for error in errors} == {(tercet.Closed, "unknown")}
+    assert {type(error) for error in errors} == {tercet.Closed}
+    assert (errors[0].outcome, errors[-1].outcome) == ("unknown", "not_appended")
 
 
 @in_loop
@@ -146,6 +147,15 @@ async def test_close_ends_a_call_in_the_middle_of_its_response():
         with pytest.raises(tercet.Closed):
             await client.topics()
         await closed.wait()
+
+
+@in_loop
+async def test_calls_that_queue_keep_their_timeout():
+    with socket.create_server(("127.0.0.1", 0), backlog=200) as silent:
+        async with aio.Client(url_of(f"127.0.0.1:{silent.getsockname()[1]}"), timeout=1) as client:
+            writes = (client.stream("s").append("a") for _ in range(101))
+            errors = await asyncio.gather(*writes, return_exceptions=True)
+    assert (errors[-1].reason, errors[-1].outcome) == ("OVERLOADED", "not_appended")
 
 
 def test_a_client_is_made_before_its_loops(shared, stream):

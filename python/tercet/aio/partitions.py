@@ -25,6 +25,7 @@ class Partitions:
         count, asked = self._counts.get(topic, (0, 0))
         if count and time.monotonic() < asked + _AGE_MAX:
             return count
+        self._counts[topic] = count, time.monotonic()  # Other tasks need not ask meanwhile.
         return await self.fetch(topic)
 
     async def fetch(self, topic: str) -> int:
