@@ -9,7 +9,7 @@ import { shortened, table, topicLink } from './parts.js'
 /** @import { Place } from './place.js' */
 
 /**
- * `name` is that of its token or certificate, or empty.
+ * `name` is that of its token or certificate, or empty. A row without a topic is the sum of small ones.
  * @typedef {{
  *   name: string, client_id: string, host: string, protocol: string, topic: string, idle_ms: number,
  *   written_bytes: number, written_bytes_per_s: number, read_bytes: number, read_bytes_per_s: number,
@@ -112,10 +112,10 @@ export const clientTable = (clients, place) =>
         ? [shortened(client.name), ' ', h('small', null, shortened(client.client_id))]
         : client.client_id
           ? shortened(client.client_id)
-          : h('i', null, 'unnamed'),
-      client.host,
-      client.protocol,
-      topicLink(client.topic),
+          : h('i', null, client.topic ? 'unnamed' : 'others'),
+      client.host || '–',
+      client.protocol || '–',
+      client.topic ? topicLink(client.topic) : '–',
       ...[client.written_bytes, client.read_bytes].flatMap((bytes, i) =>
         bytes > 0
           ? [`${size(i ? client.read_bytes_per_s : client.written_bytes_per_s)}/s`, size(bytes)]

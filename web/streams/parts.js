@@ -246,8 +246,10 @@ export const lagAge = milliseconds =>
  * Kafka's state tells only of the members: a group that is stuck on a record is stable.
  * @param {Group} group
  */
-export function stateOf({ kafka, state, lag_age_ms }) {
+export function stateOf({ kafka, state, lag, lag_age_ms }) {
   const name = kafka ? state : 'Offsets only'
   if ((lag_age_ms ?? 0) > BEHIND) return h('span', { class: 'state behind' }, `${name}, behind`)
-  return h('span', { class: `state ${kafka ? state : ''}` }, name)
+  // A busy node may leave out the age.
+  const isKnown = lag === 0 || typeof lag_age_ms === 'number'
+  return h('span', { class: `state ${kafka && isKnown ? state : ''}` }, name)
 }

@@ -8,7 +8,7 @@ import { indented, pieces } from '../streams/json.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
 import { Failure, Nodes } from '../streams/nodes.js'
 import { resetGroup } from '../streams/offsets.js'
-import { partly } from '../streams/parts.js'
+import { partly, stateOf } from '../streams/parts.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
 import { difference } from '../streams/settings.js'
 import { Survey } from '../streams/survey.js'
@@ -333,6 +333,14 @@ test('a lag says so if it leaves out a partition with records', () => {
   }
   assert.equal(partly(group).props.children, ' (in 2 of 4 partitions)')
   assert.equal(partly(group, 'a'), false)
+})
+
+test('a stable group looks fine only if its lag is known to be young', () => {
+  const shown = (lag, lag_age_ms) => stateOf({ kafka: true, state: 'Stable', lag, lag_age_ms }).props
+  assert.deepEqual(shown(0), { class: 'state Stable', children: 'Stable' })
+  assert.deepEqual(shown(9000, 2000), { class: 'state Stable', children: 'Stable' })
+  assert.deepEqual(shown(1, 1_800_000), { class: 'state behind', children: 'Stable, behind' })
+  assert.deepEqual(shown(1, null), { class: 'state ', children: 'Stable' })
 })
 
 test('the preview of a reset says that its time is in the future', async () => {

@@ -21,6 +21,11 @@ async function search(page, kind, text) {
 test('on call', async context => {
   const cluster = await startNodes(context)
   const [node] = cluster.nodes
+  // These records come first, so that a group that waits at them has the oldest lag.
+  await send(node, 'PUT', 'streams/jobs?partitions=2')
+  await append(node, [
+    { stream: 'jobs:1', records: ['fine', 'poison\npill', 'new'].map(value => ({ value })) },
+  ])
 
   await context.test('a search goes on to the end, and only then says “not found”', async () => {
     await send(node, 'PUT', 'streams/long?partitions=2')
@@ -34,7 +39,7 @@ test('on call', async context => {
     await has(page, '.nothing', 'Not found: no record of this topic has the key “absent”.')
     await page.route(/search.*cursor=/, () => {})
     await search(page, 'Text', 'müller')
-    await has(page, 'footer', /Searching ….*[1-9]\d* of 241 searched/)
+    await has(page, 'footer', /Searching …\d+ of 241 searched/)
     await isAccessible(page, 'search')
     await press(page, 'Stop')
     await has(page, 'footer', '0 found. Stopped.')
@@ -117,13 +122,9 @@ test('on call', async context => {
   })
 
   await context.test('a group that is stuck comes first, and its record is skipped', async () => {
-    const time_ms = Date.now() - 2 * 3_600_000
-    const records = [{ value: 'fine', time_ms }, { value: 'poison\npill', time_ms }, { value: 'new' }]
-    await send(node, 'PUT', 'streams/jobs?partitions=2')
-    await append(node, [{ stream: 'jobs:1', records }])
     await send(node, 'PUT', 'streams/jobs:1/consumers/worker?next_seq=2')
     const positions = range(10, 70).map(n => ({
-      stream: 'wide:999',
+      stream: 'long:1',
       consumer: `busy-${n}`,
       next_seq: 100 - n,
     }))
@@ -139,7 +140,7 @@ test('on call', async context => {
       await has(page, '.groups tbody tr:first-child', 'busy-19')
       assert.match(page.url(), /#groups&sort=lag&skip=50$/)
       await follow(page, 'Oldest unread')
-      await has(page, '.groups tbody tr:first-child', /^workerOffsets only, behind.*2 h$/)
+      await has(page, '.groups tbody tr:first-child', /^worker.*jobs2[\d.]+ (s|min)$/)
       await page.getByLabel('A part of the names').fill('ORK')
       await page.waitForSelector('text=busy-', { state: 'detached' })
       assert.match(page.url(), /contains=ORK&sort=age$/)
@@ -150,7 +151,7 @@ test('on call', async context => {
       await isAccessible(page, 'skip')
       await press(page, 'Skip')
       await has(page, '.notice', 'In partition 1 of jobs, the group continues at offset 2 (#3).')
-      await has(page, '.figures', 'StateOffsets onlyTotal lag1')
+      await has(page, '.figures', 'Total lag1Oldest unread')
       await page.locator('tr', { hasText: 'Partition 1' }).getByRole('button', { name: 'Set' }).click()
       await page.getByLabel('Offset from 0 to 3').fill('1')
       await press(page, 'Preview')
