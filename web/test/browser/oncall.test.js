@@ -29,24 +29,24 @@ test('on call', async context => {
 
   await context.test('a search goes on to the end, and only then says “not found”', async () => {
     await send(node, 'PUT', 'streams/long?partitions=2')
-    await append(node, [{ stream: 'long:1', records: [{ key: 'first', value: String.raw`"M\u00fcller"` }] }])
-    // A step ends after some MiB.
-    for (let i = 0; i < 8; i++)
-      await append(node, [
-        { stream: 'long:1', records: range(0, 30).map(() => ({ value: 'x'.repeat(100_000) })) },
-      ])
+    const value = n => (n % 200 === 0 ? String.raw`"M\u00fcller"` : 'x'.repeat(3000))
+    await append(node, [{ stream: 'long:1', records: range(0, 241).map(n => ({ value: value(n) })) }])
     const { page, close } = await open(`${cluster.page}#topic=long&key=absent`, PHONE, AXE)
     await has(page, '.nothing', 'Not found: no record of this topic has the key “absent”.')
-    await page.route(/search.*cursor=/, () => {})
+    // The first step ends at the first match, if not before, and the second gets no answer.
+    await page.route(/search\?/, route => {
+      const url = route.request().url()
+      if (!url.includes('cursor=')) route.fallback({ url: url.replace(/limit=\d+/, 'limit=1') })
+    })
     await search(page, 'Text', 'müller')
     await has(page, 'footer', /Searching …\d+ of 241 searched/)
     await isAccessible(page, 'search')
     await press(page, 'Stop')
-    await has(page, 'footer', '0 found. Stopped.')
-    await has(page, '.nothing', 'The search is not finished.')
+    await has(page, 'footer', /[01] found\. Stopped\./)
+    assert.doesNotMatch(await page.innerText('#streams'), /Not found|was searched/)
     await page.unrouteAll({ behavior: 'ignoreErrors' })
     await press(page, 'Search on')
-    await has(page, 'footer', '1 found. The whole topic was searched.')
+    await has(page, 'footer', '2 found. The whole topic was searched.')
     assert.equal(await page.textContent('.rows mark'), 'Müller')
 
     const json = {
@@ -169,9 +169,9 @@ test('on call', async context => {
     }
     await send(node, 'DELETE', 'streams/wide')
     const { page, close } = await open(`${cluster.page}#nodes`, undefined, AXE)
-    await has(page, '.figures', /^Topics5Partitions7Records25\dSize23 MiBWaits for cleaning[1-9]/)
+    await has(page, '.figures', /^Topics5Partitions7Records25\dSize[\d.\s]+.iBWaits for cleaning[1-9]/)
     await has(page, 'p', 'tercet clean frees it now.')
-    await follow(page, '23 MiB')
+    await page.click('.figures a[href$=bytes]')
     await has(page, '.topics tbody tr:first-child', /^long/)
     await follow(page, 'long')
     await page.locator('.tabs').getByRole('link', { name: 'Clients' }).click()
@@ -179,7 +179,7 @@ test('on call', async context => {
     await follow(page, 'Clients')
     await has(page, 'h1', 'Clients')
     await follow(page, 'Written')
-    await has(page, '.clients tbody tr:first-child', /^node.*long.*23 MiB/)
+    await has(page, '.clients tbody tr:first-child', /^node.*long.*\/s7\d\d KiB/)
     await isAccessible(page, 'clients')
     await close()
   })
