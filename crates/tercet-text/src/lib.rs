@@ -7,6 +7,7 @@ mod encoding;
 mod lines;
 mod time;
 mod units;
+mod value;
 mod visible;
 
 pub use encoding::{
@@ -17,6 +18,7 @@ pub use time::{Time, interpret_time, parse_time, show_time, suspect_age_millis, 
 pub use units::{
     parse_duration, parse_size, show_binary_size, show_duration, show_size, suspect_size,
 };
+pub use value::{parse_hex, read_number, show_hex, show_protobuf, split_schema_id};
 pub use visible::{shortened, visible, visible_json, visible_lines};
 
 /// The configuration of the property tests: quick, and the same in every run.

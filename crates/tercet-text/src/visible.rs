@@ -35,9 +35,12 @@ pub fn visible_json(text: &str) -> String {
     out
 }
 
-/// Bidirectional embeddings, overrides and isolates count, too: they reorder the rest of a line.
+/// Characters that reorder the rest of a line count, too, and those without a width, which make different names
+/// look the same. The two joiners do not: emoji and some scripts need them.
 fn is_control(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    c.is_control()
+        || matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
 }
 
 fn escaped(text: &str, needs_escape: fn(char) -> bool) -> Cow<'_, str> {
@@ -72,6 +75,7 @@ mod tests {
     fn control_characters_become_text() {
         let text = "\x1b[31mä\\\r\n\t\u{9b}";
         assert_eq!(visible(text), r"\x1b[31mä\\r\n\t\xc2\x9b");
+        assert_eq!(visible("a\u{200b}b👩\u{200d}💻"), "a\\xe2\\x80\\x8bb👩\u{200d}💻");
         assert_eq!(visible("\u{202e}א"), r"\xe2\x80\xaeא");
         assert_eq!(visible_json("\"ä\x7f\u{9b}\u{2066}\"\n"), "\"ä\\u007f\\u009b\\u2066\"\n");
         assert_eq!(visible_lines(text), "\\x1b[31mä\\\\r\n\t\\xc2\\x9b");

@@ -1,10 +1,10 @@
-//! The text of users: encodings, lines, durations and sizes.
+//! The text of users: encodings, lines, durations and sizes; and their records as protobuf.
 
 use std::time::UNIX_EPOCH;
 
 use tercet_text::{
     Lines, Time, decode, interpret_time, parse_duration, parse_size, parse_time, show_duration,
-    show_time, visible,
+    show_protobuf, show_time, split_schema_id, visible,
 };
 
 use super::{KIB, MIB};
@@ -30,6 +30,9 @@ fn run(input: &[u8]) {
     while let Ok(Some(line)) = lines.next_text() {
         assert!(line.len() <= 64 && !line.contains(['\r', '\n']));
     }
+    let (id, message) = split_schema_id(input).unzip();
+    let shown = show_protobuf(message.unwrap_or(input), id.is_some());
+    assert!(!shown.unwrap_or_default().contains(char::is_control));
     let Ok(text) = decode(input) else { return };
     assert!(!visible(&text).contains(char::is_control));
     if let Ok(duration) = parse_duration(&text) {
@@ -45,7 +48,8 @@ fn run(input: &[u8]) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let seeds: [&[u8]; 6] = [
+    let seeds: [&[u8]; 7] = [
+        b"\0\0\0\0\x07\0\x08\x96\x01\x12\x02hi\x1a\x02\x08\x01",
         b"2026-12-24 19:00:00.5+01:00",
         b"1h 30 Min",
         b"1.5GiB",
