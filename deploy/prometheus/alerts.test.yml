@@ -247,6 +247,23 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetCatalogNearLimit", job="tercet"}', value: 1 }
 
+  - name: one consumer is stuck, and another only seems so to a node that is cut off
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="n1"}', values: 1x10 }
+      - { series: 'tercet_leader{job="tercet", instance="n1"}', values: 1x10 }
+      - { series: 'tercet_leader{job="tercet", instance="n2"}', values: 0x10 }
+      - { series: 'tercet_consumer_lag_age_seconds{job="tercet", instance="n1", consumer="a"}', values: 900+60x10 }
+      - { series: 'tercet_consumer_lag_age_seconds{job="tercet", instance="n2", consumer="b"}', values: 900+60x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m50s
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TercetConsumerStuck", job="tercet"}', value: 1 }
+
   - name: one disk lasts 17 hours, one 33, and one has little but its reserves
     interval: 1m
     input_series:

@@ -151,6 +151,17 @@ groups:
           summary: "{{ $labels.job }} will soon refuse new {{ $labels.table }}."
           description: "`tercet explain` says who fills the room, and what frees it."
 
+      # A node that is cut off does not see the commits of consumers, so only the leader counts.
+      - alert: TercetConsumerStuck
+        expr: >-
+          max by (job, consumer) (
+            tercet_consumer_lag_age_seconds and on (job, instance) tercet_leader == 1) > 15 * 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.consumer }} has left a record unread for {{ $value | humanizeDuration }}."
+          description: "`tercet groups NAME` shows the partition, and `tercet group skip NAME` passes a record."
+
       # A backup reports to any one node, which forgets that when it restarts.
       - alert: TercetBackupStale
         expr: >-

@@ -183,7 +183,7 @@ impl Channel {
         let bad = |error: &dyn fmt::Display| format!("{address} is no address: {error}");
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).map_err(|error| bad(&error))?;
-        let endpoint = set(endpoint);
+        let endpoint = set(endpoint.clone().user_agent(program_name()).unwrap_or(endpoint));
         let Some(access) = access else {
             return Ok(Self { inner: connection::connect_lazy(&endpoint), bearer: None });
         };
@@ -198,6 +198,12 @@ impl Channel {
             connection::tuned(&endpoint.origin(origin)).connect_with_connector_lazy(connect);
         Ok(Self { inner, bearer: access.bearer()? })
     }
+}
+
+/// Returns the name by which `tercet clients` and the logs of the nodes show this program.
+fn program_name() -> String {
+    let path = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 impl Service<Request<Body>> for Channel {

@@ -15,6 +15,7 @@ mod client;
 mod codec;
 mod compat;
 mod connection;
+mod diagnostics;
 mod error;
 pub mod explain;
 mod operate;

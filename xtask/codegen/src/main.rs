@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 30] = [
+const SENT_AS_JSON: [&str; 33] = [
+    "StreamTotals",
+    "ListClientsResponse",
+    "ClientUsage",
     "SpaceStatus",
     "StatusResponse",
     "PeerStatus",

@@ -690,6 +690,9 @@ pub struct GroupInfo {
     /// "classic" or "consumer", as in Kafka's setting group.protocol. It is empty unless `kafka` is set.
     #[prost(string, tag = "11")]
     pub group_protocol: ::prost::alloc::string::String,
+    /// The greatest `lag_age_ms` in `offsets`.
+    #[prost(uint64, optional, tag = "12")]
+    pub lag_age_ms: ::core::option::Option<u64>,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -749,6 +752,10 @@ pub struct GroupOffset {
     /// The text that was stored with the offset.
     #[prost(string, tag = "9")]
     pub note: ::prost::alloc::string::String,
+    /// For how long the oldest unread record has waited, in milliseconds of log time. It is absent if there is
+    /// no such record, or if the node had no time to read it.
+    #[prost(uint64, optional, tag = "10")]
+    pub lag_age_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResetGroupRequest {
@@ -760,7 +767,7 @@ pub struct ResetGroupRequest {
     /// Whether to change nothing, and only say what would move.
     #[prost(bool, tag = "6")]
     pub dry_run: bool,
-    #[prost(oneof = "reset_group_request::To", tags = "3, 4, 5")]
+    #[prost(oneof = "reset_group_request::To", tags = "3, 4, 5, 7, 8")]
     pub to: ::core::option::Option<reset_group_request::To>,
 }
 /// Nested message and enum types in `ResetGroupRequest`.
@@ -776,7 +783,22 @@ pub mod reset_group_request {
         /// To the first record whose time is this or later, in milliseconds since 1970, or else to the end.
         #[prost(uint64, tag = "5")]
         SinceMs(u64),
+        /// In one partition of `topic`: to this record.
+        #[prost(message, tag = "7")]
+        Record(super::PartitionSeq),
+        /// In one partition of `topic`: past the first record from this number on. It fails with CONFLICT unless the
+        /// group is at this number, is past that record already, or has no offset there.
+        #[prost(message, tag = "8")]
+        Skip(super::PartitionSeq),
     }
+}
+/// A sequence number in a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionSeq {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub seq: u64,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -823,6 +845,131 @@ pub struct CountPartitionsResponse {
     /// It is 0 if there is no such topic.
     #[prost(uint32, tag = "1")]
     pub partitions: u32,
+}
+/// A search goes through the partitions one after another, each from its newest record backwards.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// If set, only this partition is searched.
+    #[prost(uint32, optional, tag = "4")]
+    pub partition: ::core::option::Option<u32>,
+    /// With `partition`: only the records from this sequence number on.
+    #[prost(uint64, optional, tag = "5")]
+    pub from_seq: ::core::option::Option<u64>,
+    /// With `partition`: only the records before this sequence number.
+    #[prost(uint64, optional, tag = "6")]
+    pub before_seq: ::core::option::Option<u64>,
+    /// Whether only the latest record is wanted. It is the last match of the finished search: a partition has one
+    /// match at most, and only if its time is later than that of the match before.
+    #[prost(bool, tag = "7")]
+    pub latest: bool,
+    /// The maximum number of matches in this step. 0 means 100, and 1000 is the most.
+    #[prost(uint32, tag = "8")]
+    pub limit: u32,
+    /// Empty for the first step.
+    #[prost(string, tag = "9")]
+    pub cursor: ::prost::alloc::string::String,
+    #[prost(enumeration = "Consistency", tag = "10")]
+    pub consistency: i32,
+    /// What a record must have: at most 4 KiB.
+    #[prost(oneof = "search_request::What", tags = "2, 3")]
+    pub what: ::core::option::Option<search_request::What>,
+}
+/// Nested message and enum types in `SearchRequest`.
+pub mod search_request {
+    /// What a record must have: at most 4 KiB.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum What {
+        /// Exactly this key.
+        #[prost(bytes, tag = "2")]
+        Key(::prost::bytes::Bytes),
+        /// This text in its key, its value or a header, in any case.
+        #[prost(string, tag = "3")]
+        Text(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResponse {
+    /// The list can be empty though the search goes on.
+    #[prost(message, repeated, tag = "1")]
+    pub matches: ::prost::alloc::vec::Vec<SearchMatch>,
+    /// Whether the search is complete. Only then does the lack of matches mean that there are none.
+    #[prost(bool, tag = "2")]
+    pub finished: bool,
+    /// For the next step.
+    #[prost(string, tag = "3")]
+    pub cursor: ::prost::alloc::string::String,
+    /// The sequence numbers that all steps so far have covered.
+    #[prost(uint64, tag = "4")]
+    pub searched: u64,
+    /// These, and those that are left.
+    #[prost(uint64, tag = "5")]
+    pub total: u64,
+    /// The records that were not searched, because an open transaction holds readers back.
+    #[prost(uint64, tag = "6")]
+    pub held_back: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchMatch {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The stream of that partition, such as `orders:3`.
+    #[prost(string, tag = "2")]
+    pub stream: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub record: ::core::option::Option<StreamRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListClientsRequest {
+    /// Lists only the rows of this topic.
+    #[prost(string, optional, tag = "1")]
+    pub topic: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListClientsResponse {
+    /// The slot of the node.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// At most 1000 rows: those with the highest rates, the writers first.
+    #[prost(message, repeated, tag = "2")]
+    pub clients: ::prost::alloc::vec::Vec<ClientUsage>,
+}
+/// What one client has done in one topic, through one node.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientUsage {
+    /// The name in its token or certificate. It is empty in a cluster without a secret.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// What it calls itself: Kafka's `client.id`, or else the header User-Agent.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// The address that it comes from.
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    /// kafka, http, grpc or xmlrpc.
+    #[prost(string, tag = "4")]
+    pub protocol: ::prost::alloc::string::String,
+    /// It is empty, as is `client_id`, in a row that sums up small ones for which the node had no room.
+    #[prost(string, tag = "5")]
+    pub topic: ::prost::alloc::string::String,
+    /// The bytes of its appended records. Kafka's batches count as they were sent.
+    #[prost(uint64, tag = "6")]
+    pub written_bytes: u64,
+    /// Their rate in the last 30 to 60 seconds.
+    #[prost(uint64, tag = "7")]
+    pub written_bytes_per_s: u64,
+    #[prost(uint64, tag = "8")]
+    pub read_bytes: u64,
+    #[prost(uint64, tag = "9")]
+    pub read_bytes_per_s: u64,
+    /// The time since it has last written or read a record, in milliseconds.
+    #[prost(uint64, tag = "10")]
+    pub idle_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadEntriesRequest {
@@ -1110,6 +1257,25 @@ pub struct StatusResponse {
     /// Those of its Kafka addresses at which a proxy passes each connection to the leader.
     #[prost(string, repeated, tag = "51")]
     pub kafka_shared_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What all streams hold, as far as this node has applied them. Not set if it cannot say.
+    #[prost(message, optional, tag = "52")]
+    pub totals: ::core::option::Option<StreamTotals>,
+}
+/// The sums over all streams that clients see, including `default`.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamTotals {
+    #[prost(uint64, tag = "1")]
+    pub topics: u64,
+    /// The partitions of all topics.
+    #[prost(uint64, tag = "2")]
+    pub streams: u64,
+    /// Records of aborted transactions count, too.
+    #[prost(uint64, tag = "3")]
+    pub records: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
 }
 /// The use of a node's disk, in bytes. Small appends make the live bytes seem more, and the dead ones fewer.
 #[derive(serde::Serialize)]
@@ -3892,6 +4058,383 @@ pub mod groups_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tercet.v1.Groups";
     impl<T> tonic::server::NamedService for GroupsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod diagnostics_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The questions of an operator who looks for a record, or for a client.
+    #[derive(Debug, Clone)]
+    pub struct DiagnosticsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl DiagnosticsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> DiagnosticsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> DiagnosticsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            DiagnosticsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Makes one bounded step of a search in a topic. Repeat the request with the `cursor` of the answer, at any
+        /// node, until the search is `finished`.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Diagnostics/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Diagnostics", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the clients that have written or read through this node, for the topics that the caller may read.
+        pub async fn list_clients(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Diagnostics/ListClients",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Diagnostics", "ListClients"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod diagnostics_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with DiagnosticsServer.
+    #[async_trait]
+    pub trait Diagnostics: std::marker::Send + std::marker::Sync + 'static {
+        /// Makes one bounded step of a search in a topic. Repeat the request with the `cursor` of the answer, at any
+        /// node, until the search is `finished`.
+        async fn search(
+            &self,
+            request: tonic::Request<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status>;
+        /// Lists the clients that have written or read through this node, for the topics that the caller may read.
+        async fn list_clients(
+            &self,
+            request: tonic::Request<super::ListClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The questions of an operator who looks for a record, or for a client.
+    #[derive(Debug)]
+    pub struct DiagnosticsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> DiagnosticsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for DiagnosticsServer<T>
+    where
+        T: Diagnostics,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tercet.v1.Diagnostics/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: Diagnostics>(pub Arc<T>);
+                    impl<
+                        T: Diagnostics,
+                    > tonic::server::UnaryService<super::SearchRequest>
+                    for SearchSvc<T> {
+                        type Response = super::SearchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Diagnostics>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Diagnostics/ListClients" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListClientsSvc<T: Diagnostics>(pub Arc<T>);
+                    impl<
+                        T: Diagnostics,
+                    > tonic::server::UnaryService<super::ListClientsRequest>
+                    for ListClientsSvc<T> {
+                        type Response = super::ListClientsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListClientsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Diagnostics>::list_clients(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListClientsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for DiagnosticsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tercet.v1.Diagnostics";
+    impl<T> tonic::server::NamedService for DiagnosticsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -10,6 +10,7 @@ mod claim;
 mod errors;
 pub(crate) mod forward;
 mod limits;
+mod listing;
 mod read;
 mod state;
 pub(crate) mod steps;
@@ -33,6 +34,7 @@ pub(crate) use self::errors::{
     invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
+pub(crate) use self::listing::{Listing, Order};
 pub(crate) use self::read::{
     Bounds, EntriesPage, Found, LIST_BYTES, Page, Pages, PartitionsQuery, PartitionsReply, Query,
     Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery, described_memory, listed_bytes,

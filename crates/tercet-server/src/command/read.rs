@@ -13,7 +13,7 @@ use tercet_replica::{
 use tercet_wal::RealFile;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::{Claim, text_memory};
+use super::{Claim, Listing, text_memory};
 use crate::budget::Reservation;
 
 /// The stream that a read is for.
@@ -22,6 +22,12 @@ pub(crate) struct Source {
     pub(crate) name: Name,
     /// If set, the stream must have this id.
     pub(crate) id: Option<u64>,
+}
+
+impl Source {
+    pub(crate) fn of(stream: &StreamInfo) -> Self {
+        Self { name: stream.name.clone(), id: Some(stream.id) }
+    }
 }
 
 impl Default for Source {
@@ -62,6 +68,7 @@ pub(crate) struct Page {
     pub(crate) compacted_seq: u64,
     pub(crate) purged_seq: u64,
     pub(crate) aborted_seq: u64,
+    pub(crate) first_log_ms: Option<u64>,
     pub(crate) has_append_time: bool,
     /// The memory of the records; `None` if it is counted elsewhere.
     pub(crate) taken: Option<Reservation>,
@@ -130,6 +137,7 @@ impl Page {
             batches: self.batches.iter().filter(|it| is_wanted(it.seqs().start)).cloned().collect(),
             resume_seq,
             records_left: None,
+            first_log_ms: None,
             ..self.empty()
         })
     }
@@ -149,6 +157,7 @@ impl From<RecordPage> for Page {
             compacted_seq: page.compacted_seq,
             purged_seq: page.purged_seq,
             aborted_seq: page.aborted_seq,
+            first_log_ms: page.first_log_ms,
             has_append_time: page.has_append_time,
             taken: None,
         }
@@ -226,6 +235,7 @@ pub(crate) enum Query {
         after: String,
         limit: usize,
         by_topic: bool,
+        listing: Listing,
         claim: Claim,
     },
 }

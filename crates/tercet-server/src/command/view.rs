@@ -1,10 +1,12 @@
 //! A view of the catalog. The driver makes one in constant time, and other threads answer from it.
 
-use tercet_client::ApiError;
+use std::cmp::Reverse;
+
+use tercet_client::{ApiError, v1};
 use tercet_replica::{Catalog, Name, PARTITIONS_MAX, StreamError, StreamInfo, StreamRefusal};
 use tokio::sync::oneshot;
 
-use super::{LIST_BYTES, Query, described_memory, listed_bytes, stream_error};
+use super::{LIST_BYTES, Listing, Order, Query, described_memory, listed_bytes, stream_error};
 
 /// The channel on which a caller waits for a view.
 pub(crate) type ViewReply = oneshot::Sender<Result<Box<View>, ApiError>>;
@@ -38,13 +40,42 @@ impl View {
         })
     }
 
-    fn stream(&self, name: &Name) -> Option<StreamInfo> {
+    pub(crate) fn stream(&self, name: &Name) -> Option<StreamInfo> {
         self.catalog.id_of(name.as_str()).and_then(|_| self.streams(name.as_str()).next())
     }
 
     fn further_partitions(&self, topic: &Name, wanted: bool) -> Vec<StreamInfo> {
         let count = if wanted { PARTITIONS_MAX } else { 1 };
         (1..count).map_while(|number| self.stream(&topic.partition(number)?)).collect()
+    }
+
+    pub(crate) fn totals(&self) -> v1::StreamTotals {
+        self.streams("").fold(v1::StreamTotals::default(), |sum, stream| v1::StreamTotals {
+            topics: sum.topics + u64::from(stream.name.split().1 == 0),
+            streams: sum.streams + 1,
+            records: sum.records + stream.records(),
+            bytes: sum.bytes + stream.bytes,
+        })
+    }
+
+    /// Returns the first partitions of topics in the order of a listing.
+    fn ordered<'a>(
+        &'a self,
+        topics: impl Iterator<Item = StreamInfo> + 'a,
+        Listing { order, .. }: &Listing,
+    ) -> Box<dyn Iterator<Item = StreamInfo> + 'a> {
+        let figure = match order {
+            Order::Name | Order::Age => return Box::new(topics),
+            Order::Bytes => |stream: &StreamInfo| stream.bytes,
+            Order::Records => StreamInfo::records,
+        };
+        let rank = |first: StreamInfo| {
+            let further: u64 = self.further_partitions(&first.name, true).iter().map(figure).sum();
+            (Reverse(figure(&first) + further), first.name)
+        };
+        let mut ranks = Vec::from_iter(topics.map(rank));
+        ranks.sort_unstable();
+        Box::new(ranks.into_iter().filter_map(|(_, name)| self.stream(&name)))
     }
 
     pub(crate) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
@@ -62,24 +93,23 @@ impl View {
                 found.extend(self.further_partitions(name, true));
                 claim
             }
-            Query::List { prefixes, after, limit, by_topic, claim } => {
-                let (mut count, mut bytes) = (0, 0);
-                for prefix in prefixes {
-                    let streams = self
-                        .streams(prefix.max(after))
-                        .skip_while(|stream| stream.name.as_str() == after)
-                        .take_while(|stream| stream.name.as_str().starts_with(prefix))
-                        .filter(|stream| !by_topic || stream.name.split().1 == 0);
-                    for stream in streams.take(limit - count) {
-                        if bytes > LIST_BYTES {
-                            break;
-                        }
-                        let further = self.further_partitions(&stream.name, *by_topic);
-                        count += 1;
-                        bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
-                        found.push(stream);
-                        found.extend(further);
+            Query::List { prefixes, after, limit, by_topic, listing, claim } => {
+                let streams = prefixes.iter().flat_map(|prefix| {
+                    self.streams(prefix.max(after))
+                        .skip_while(move |stream| stream.name.as_str() == after)
+                        .take_while(move |stream| stream.name.as_str().starts_with(prefix))
+                        .filter(|stream| !*by_topic || stream.name.split().1 == 0)
+                        .filter(|stream| listing.has(stream.name.as_str()))
+                });
+                let mut bytes = 0;
+                for stream in self.ordered(streams, listing).skip(listing.skip).take(*limit) {
+                    if bytes > LIST_BYTES {
+                        break;
                     }
+                    let further = self.further_partitions(&stream.name, *by_topic);
+                    bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
+                    found.push(stream);
+                    found.extend(further);
                 }
                 claim
             }

@@ -228,6 +228,8 @@ impl Driver<'_> {
         let trust = self.desk.guard.trust();
         let revoked = self.replica.revoked().into_iter().flat_map(|names| names.keys());
         v1::StatusResponse {
+            // Their sum takes too long for the driver: see `status_with_totals`.
+            totals: None,
             node: u32::from(self.local.node.slot()),
             role: match status.identity.state {
                 _ if self.replica.fenced().is_some() => "fenced",

@@ -21,7 +21,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         _request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        self.0.node.status().await.map(Response::new).map_err(status)
+        self.0.node.status_with_totals().await.map(Response::new).map_err(status)
     }
 
     async fn explain(

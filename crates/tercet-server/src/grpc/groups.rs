@@ -4,6 +4,7 @@ use axum::Router;
 use tercet_client::v1;
 
 use super::calls::{Call, Reply, answer, description, method};
+use crate::command::Listing;
 use crate::command::steps::{group_name, name_of};
 use crate::service::Context;
 use crate::service::intake::is_linearizable;
@@ -19,7 +20,7 @@ pub(super) fn routes(context: &Context) -> Router {
 
 async fn list(mut call: Call) -> Reply {
     let request = call.request().await?;
-    description(call.context.groups(request, call.deadline()).await?)
+    description(call.context.groups(request, Listing::default(), call.deadline()).await?)
 }
 
 async fn describe(mut call: Call) -> Reply {
@@ -40,6 +41,7 @@ async fn delete(mut call: Call) -> Reply {
 
 async fn count_partitions(mut call: Call) -> Reply {
     let request: v1::CountPartitionsRequest = call.request().await?;
-    let count = call.context.count_partitions(name_of("topic", &request.topic)?, call.deadline());
+    let count =
+        call.context.count_partitions(name_of("topic", &request.topic)?, false, call.deadline());
     answer(v1::CountPartitionsResponse { partitions: count.await? })
 }

@@ -86,7 +86,7 @@ async fn submit_stream(call: Call) -> Reply {
 
 fn cursor_of(node: &NodeHandle, request: &v1::ReadRequest) -> Cursor {
     let start = if request.from_seq == 0 { Start::First } else { Start::Seq(request.from_seq) };
-    Cursor::new(node.clone(), Source::default(), start)
+    Cursor::of_client(node.clone(), Source::default(), start)
         .with_limits(request.limit, request.max_bytes)
 }
 

@@ -3,13 +3,14 @@
 //! ```text
 //!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
-//! `Log`, `Streams`, `Groups`, `Admin` and `Transactions` carry records or long lists, so they are framed within
-//! the memory budget (`calls.rs`). The others use tonic's generated servers.
+//! `Log`, `Streams`, `Groups`, `Diagnostics`, `Admin` and `Transactions` carry records or long lists, so they are
+//! framed within the memory budget (`calls.rs`). The others use tonic's generated servers.
 
 mod admin;
 mod calls;
 mod cluster;
 mod compat;
+mod diagnostics;
 mod groups;
 #[cfg(feature = "lab")]
 mod lab;
@@ -77,10 +78,11 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 9] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
     "tercet.v1.Groups",
+    "tercet.v1.Diagnostics",
     "tercet.v1.Cluster",
     "tercet.v1.Admin",
     "tercet.v1.Transactions",
@@ -120,6 +122,7 @@ pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
         .merge(log::routes(context))
         .merge(streams::routes(context))
         .merge(groups::routes(context))
+        .merge(diagnostics::routes(context))
         .merge(admin::routes(context))
         .merge(transactions::routes(context));
     Ok([for_all, for_operators.into_axum_router()])

@@ -74,7 +74,7 @@ async fn read_records(mut call: Call) -> Reply {
         Some(WantedStart::Last(count)) => Start::Last(count),
     };
     let format = Format { name: "Streams.ReadRecords", encode: |page| framed(&message_of(page)) };
-    let cursor = Cursor::new(call.context.node.clone(), source, start);
+    let cursor = Cursor::of_client(call.context.node.clone(), source, start);
     let cursor = cursor
         .with_limits(request.limit, request.max_bytes)
         .with_holes(request.with_holes, "read it with a newer client, or send with_holes");
@@ -105,14 +105,16 @@ async fn change_stream(mut call: Call) -> Reply {
     answer(v1::ChangeStreamResponse { stream_id: stream_id.await?, knows_compaction: true })
 }
 
+pub(super) fn record_message(record: StreamRecord) -> v1::StreamRecord {
+    let StreamRecord { seq, time_ms, value, key, headers } = record;
+    let headers = headers.into_iter().map(header_message).collect();
+    v1::StreamRecord { seq, value, key, headers, time_ms }
+}
+
 fn message_of(page: Page) -> v1::ReadRecordsResponse {
     let (first_seq, next_seq) = (page.ends.first_seq(), page.end_seq());
     let Page { records, resume_seq, stream_id, compacted_seq, purged_seq, aborted_seq, .. } = page;
-    let record = |StreamRecord { seq, time_ms, value, key, headers }| {
-        let headers = headers.into_iter().map(header_message).collect();
-        v1::StreamRecord { seq, value, key, headers, time_ms }
-    };
-    let records = records.into_iter().map(record).collect();
+    let records = records.into_iter().map(record_message).collect();
     v1::ReadRecordsResponse {
         records,
         resume_seq,

@@ -33,7 +33,7 @@ pub(crate) async fn status(
     context: Context,
     _: NoParams,
 ) -> Result<Json<v1::StatusResponse>, Problem> {
-    Ok(Json(context.node.status().await?))
+    Ok(Json(context.node.status_with_totals().await?))
 }
 
 /// Explain the state of the cluster in words

@@ -12,9 +12,19 @@ use super::path::Named;
 use super::records::Consistency;
 use super::streams::GetParams;
 use crate::command::steps::group_name;
-use crate::command::{Reserved, invalid};
+use crate::command::{Order, Reserved, invalid};
 use crate::net::Problem;
 use crate::service::Context;
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum Sort {
+    #[default]
+    Name,
+    Lag,
+    Age,
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,6 +39,16 @@ pub(crate) struct ListParams {
     /// Only groups that have an offset in this topic, or a member that subscribes to it.
     #[serde(default, deserialize_with = "params::text")]
     topic: Option<String>,
+    /// Only names that contain this, in any case.
+    #[serde(default, deserialize_with = "params::text")]
+    contains: Option<String>,
+    /// The order. The greatest or the oldest lags come first, and equal ones by name.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    sort: Sort,
+    /// Leaves out so many at the beginning.
+    #[serde(default, deserialize_with = "params::number")]
+    skip: Option<u64>,
     /// The most groups. The default, also for 0, is 1000, which is the most.
     #[serde(default, deserialize_with = "params::number")]
     limit: Option<u64>,
@@ -40,8 +60,7 @@ pub(crate) struct ListParams {
 
 /// List the groups
 ///
-/// The list has Kafka's consumer groups and all other consumers that the client may see, in the order of their
-/// names.
+/// The list has Kafka's consumer groups and all other consumers that the client may see.
 #[cfg_attr(test, utoipa::path(
     get, path = "/v1/groups", operation_id = "listGroups", params(ListParams),
     responses((status = 200, description = "A part of the list.", body = v1::ListGroupsResponse)),
@@ -51,6 +70,13 @@ pub(crate) async fn list(
     Params(params): Params<ListParams>,
     _: NoBody,
 ) -> Result<Reserved<v1::ListGroupsResponse>, Problem> {
+    let order = match params.sort {
+        Sort::Name => Order::Name,
+        Sort::Lag => Order::Records,
+        Sort::Age => Order::Age,
+    };
+    let listing =
+        params::listing((params.contains.as_deref(), params.skip), order, params.after.as_deref())?;
     let request = v1::ListGroupsRequest {
         prefix: params.prefix.unwrap_or_default(),
         after: params.after,
@@ -58,7 +84,7 @@ pub(crate) async fn list(
         consistency: v1::Consistency::from(params.consistency).into(),
         topic: params.topic,
     };
-    Ok(context.groups(request, context.deadline(None)).await?)
+    Ok(context.groups(request, listing, context.deadline(None)).await?)
 }
 
 /// Describe a group
@@ -99,6 +125,16 @@ pub(crate) struct ResetParams {
     /// The topic. The default is all in which the group has an offset.
     #[serde(default, deserialize_with = "params::text")]
     topic: Option<String>,
+    /// With `topic`: the one partition in which `next_seq` or `skip` moves the group.
+    #[serde(default, deserialize_with = "params::number")]
+    partition: Option<u64>,
+    /// Moves to this record.
+    #[serde(default, deserialize_with = "params::number")]
+    next_seq: Option<u64>,
+    /// Moves past the first record from this number on. The request fails unless the group is at this number, is
+    /// past that record already, or has no offset there.
+    #[serde(default, deserialize_with = "params::number")]
+    skip: Option<u64>,
     /// Changes nothing, and only says what would move.
     #[serde(default, deserialize_with = "params::bare_flag")]
     #[cfg_attr(test, param(required = false))]
@@ -115,7 +151,7 @@ fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<End>, D::Err
 
 /// Reset a group
 ///
-/// It moves the offsets in all partitions, unless the group has members. It is safe to repeat.
+/// It moves the offsets in all partitions or in one, unless the group has members. It is safe to repeat.
 #[cfg_attr(test, utoipa::path(
     post, path = "/v1/groups/{group}/reset", operation_id = "resetGroup", params(ResetParams),
     responses((status = 200, description = "The offsets are committed.", body = v1::ResetGroupResponse)),
@@ -123,15 +159,21 @@ fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<End>, D::Err
 pub(crate) async fn reset(
     context: Context,
     Named(group): Named,
-    Params(ResetParams { to, since, topic, dry_run, timeout }): Params<ResetParams>,
+    Params(params): Params<ResetParams>,
     _: NoBody,
 ) -> Result<Json<v1::ResetGroupResponse>, Problem> {
-    let to = Some(match (to, since) {
-        (Some(End::First), None) => To::First(true),
-        (Some(End::End), None) => To::End(true),
-        (None, Some(time_ms)) => To::SinceMs(time_ms),
-        (None, None) | (Some(_), Some(_)) => {
-            return Err(invalid("give one of to=first, to=end and since=TIME").into());
+    let ResetParams { to, since, topic, partition, next_seq, skip, dry_run, timeout } = params;
+    let place = |partition, seq| v1::PartitionSeq { partition: params::saturated(partition), seq };
+    let to = Some(match (to, since, partition, next_seq, skip) {
+        (Some(End::First), None, None, None, None) => To::First(true),
+        (Some(End::End), None, None, None, None) => To::End(true),
+        (None, Some(time_ms), None, None, None) => To::SinceMs(time_ms),
+        (None, None, Some(partition), Some(seq), None) => To::Record(place(partition, seq)),
+        (None, None, Some(partition), None, Some(seq)) => To::Skip(place(partition, seq)),
+        _ => {
+            let why = "give one of to=first, to=end and since=TIME, or partition=N with one of \
+                       next_seq=SEQ and skip=SEQ";
+            return Err(invalid(why).into());
         }
     });
     let request = v1::ResetGroupRequest { group, topic, to, dry_run };

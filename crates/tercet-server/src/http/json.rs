@@ -64,7 +64,7 @@ pub(crate) struct StreamPage<'a> {
 /// A record of a stream.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = StreamRecord))]
-struct StreamRecordJson<'a> {
+pub(super) struct StreamRecordJson<'a> {
     /// The sequence number in the stream, from 1. Compaction and aborted transactions leave holes.
     seq: u64,
     /// It is null if the record has no value.
@@ -128,7 +128,7 @@ impl<'a> RecordJson<'a> {
 }
 
 impl<'a> StreamRecordJson<'a> {
-    fn of(record: &'a StreamRecord) -> Self {
+    pub(super) fn of(record: &'a StreamRecord) -> Self {
         let RecordJson { seq, value, json } = RecordJson::of(record);
         let header = |Header { name, value }: &'a Header| HeaderJson {
             name,

@@ -6,6 +6,7 @@
 pub(crate) mod append;
 pub(crate) mod cluster;
 pub(crate) mod compat;
+pub(crate) mod diagnostics;
 pub(crate) mod events;
 mod format;
 pub(crate) mod groups;
@@ -47,6 +48,9 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/append", post(append::append))
         .route("/v1/topics", get(topics::list))
         .route("/v1/topics/{topic}", get(topics::describe))
+        .route("/v1/topics/{topic}/search", get(diagnostics::search))
+        .route("/v1/topics/{topic}/partitions", get(topics::count_partitions))
+        .route("/v1/clients", get(diagnostics::clients))
         .route("/v1/groups", get(groups::list))
         .route("/v1/groups/{group}", get(groups::describe).delete(groups::delete))
         .route("/v1/groups/{group}/reset", post(groups::reset))

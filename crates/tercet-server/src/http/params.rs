@@ -17,7 +17,7 @@ use tercet_replica::Name;
 use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis, suspect_size};
 
 use super::path::stream_in;
-use crate::command::{invalid, quoted};
+use crate::command::{Listing, Order, invalid, quoted};
 use crate::net::Problem;
 use crate::service::warnings::warn;
 
@@ -132,6 +132,18 @@ pub(super) fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>,
 
 pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     with(from, parse_number)
+}
+
+/// Returns the filter and the order of a list. `after` is a name, so it continues only a list by name.
+pub(super) fn listing(
+    (contains, skip): (Option<&str>, Option<u64>),
+    order: Order,
+    after: Option<&str>,
+) -> Result<Listing, ApiError> {
+    if order != Order::Name && after.is_some_and(|after| !after.is_empty()) {
+        return Err(invalid("after goes only with sort=name: use skip for the next page"));
+    }
+    Ok(Listing::new(contains.unwrap_or_default(), order, saturated(skip.unwrap_or(0)) as usize))
 }
 
 pub(super) fn saturated(number: u64) -> u32 {

@@ -18,7 +18,7 @@ pub(crate) const GROUPS: &str = "/v1/groups/";
 
 /// Returns whether a path fits a pattern such as `/v1/streams/{name}`.
 pub(crate) fn fits(pattern: &str, path: &str) -> bool {
-    if !pattern.ends_with('}') && !pattern.starts_with(STREAMS) && !pattern.starts_with(GROUPS) {
+    if !pattern.contains('{') {
         return pattern == path;
     }
     let mut parts = path.split('/');

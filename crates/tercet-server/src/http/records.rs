@@ -258,7 +258,7 @@ pub(crate) async fn read(
         _ => return Err(invalid("a read begins at one of from, since and last").into()),
     };
     let start = last.map_or(start, |last| Start::Seq(last.saturating_add(1)));
-    let cursor = Cursor::new(context.node.clone(), source, start)
+    let cursor = Cursor::of_client(context.node.clone(), source, start)
         .with_holes(with_holes, "send with_holes=true, or accept JSON, which numbers each record");
     let mut response = if kind != events::CONTENT_TYPE {
         page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?

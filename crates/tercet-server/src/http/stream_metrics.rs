@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_client::v1::{StreamInfo, Transaction};
-use tercet_replica::Room;
+use tercet_replica::{ConsumerName, Name, Room};
+use tercet_text::visible;
 
 use crate::command::transactions::{open_transactions, transactions_memory};
-use crate::command::{Claim, Query, Reserved, text_memory};
+use crate::command::{Claim, Listing, Query, Reserved, text_memory};
 use crate::service::NodeHandle;
+use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
 
 /// The most streams that have series of their own, and the most consumers.
@@ -22,13 +24,17 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The memory of a stream or a consumer with its series, apart from the names.
 const SERIES_MEMORY: usize = 512;
+/// The memory of a lag until its age is known. It shares the names with the catalog.
+const UNREAD_MEMORY: usize = 256;
 
-/// The largest streams, the consumers with the greatest lag, and the totals of all.
+/// The largest streams, the consumers with the greatest and the oldest lags, and the totals of all.
 #[derive(Debug, Default)]
 pub(crate) struct StreamMetrics {
     streams: Vec<StreamInfo>,
     /// Each has the lag, the stream and the consumer.
     lags: Vec<(u64, String, String)>,
+    /// The same with the age of the lag, in seconds.
+    ages: Vec<(u64, String, String)>,
     count: u64,
     bytes: u64,
     consumers: u64,
@@ -37,9 +43,11 @@ pub(crate) struct StreamMetrics {
     transactions: Vec<Transaction>,
 }
 
-/// Returns a text as the value of a label.
+/// Returns a text as the value of a label. The format has an escape only for line breaks, so other control
+/// characters are spelled out.
 fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    let line = |line| visible(line).replace('\\', "\\\\").replace('"', "\\\"");
+    Vec::from_iter(text.split('\n').map(line)).join("\\n")
 }
 
 impl StreamMetrics {
@@ -51,13 +59,14 @@ impl StreamMetrics {
 
     async fn read(node: &NodeHandle, claim: Claim, deadline: Instant) -> Result<Self, ApiError> {
         let (mut metrics, mut after) = (Self::default(), String::new());
-        let mut counter = Counter::new(node);
+        let (mut counter, mut unread, mut names) = (Counter::new(node), Vec::new(), Vec::new());
         loop {
             let query = Query::List {
                 by_topic: false,
                 prefixes: vec![String::new()],
                 after,
                 limit: PAGE,
+                listing: Listing::default(),
                 claim: claim.clone(),
             };
             let turn = node.scrapes.lock().await;
@@ -65,10 +74,20 @@ impl StreamMetrics {
             drop(turn);
             let Some(last) = page.last() else { break };
             after = last.name.to_string();
+            for stream in &page {
+                for (consumer, position) in &stream.consumers {
+                    let Some(place) = Unread::of(stream, position.next_seq) else { continue };
+                    unread.push(Some(place));
+                    names.push((stream.name.clone(), consumer.clone()));
+                }
+            }
             metrics.add(counter.describe_all(page).await);
-            claim.set(metrics.memory())?;
+            claim.set(metrics.memory() + UNREAD_MEMORY * unread.len())?;
         }
         let view = node.view(false, deadline).await?;
+        let ages = Ages::new(node, view.log_ms).of(&unread).await;
+        metrics.add_ages(ages.into_iter().zip(names).filter_map(|(age, of)| Some((age?, of))));
+        claim.set(metrics.memory())?;
         metrics.rooms = view.catalog.rooms().into();
         claim.add(transactions_memory(&view.catalog))?;
         metrics.transactions = open_transactions(&view.catalog, view.log_ms);
@@ -78,8 +97,11 @@ impl StreamMetrics {
     /// Returns the memory of the streams, of which each has four series, and of the consumers.
     fn memory(&self) -> usize {
         let streams = self.streams.iter().map(|stream| 8 * stream.name.len());
-        let lags =
-            self.lags.iter().map(|(_, stream, name)| text_memory(stream) + text_memory(name));
+        let lags = self
+            .lags
+            .iter()
+            .chain(&self.ages)
+            .map(|(_, stream, name)| text_memory(stream) + text_memory(name));
         streams.chain(lags).map(|names| SERIES_MEMORY + names).sum()
     }
 
@@ -100,6 +122,15 @@ impl StreamMetrics {
         self.lags.truncate(SERIES_MAX);
     }
 
+    fn add_ages(&mut self, ages_ms: impl Iterator<Item = (u64, (Name, ConsumerName))>) {
+        // Series for the short ones would come and go with each scrape.
+        let mut ages = Vec::from_iter(ages_ms.filter(|(ms, _)| *ms >= 1000));
+        ages.sort_by_key(|(ms, _)| Reverse(*ms));
+        let oldest = ages.into_iter().take(SERIES_MAX);
+        self.ages =
+            oldest.map(|(ms, of)| (ms / 1000, of.0.to_string(), of.1.to_string())).collect();
+    }
+
     /// Returns the metrics in the OpenMetrics text format. The library would leave out a metric that has
     /// no series.
     pub(crate) fn encode(&self) -> String {
@@ -108,10 +139,12 @@ impl StreamMetrics {
             let series = |of: &StreamInfo| (format!("{{stream=\"{}\"}}", of.name), value(of));
             self.streams.iter().map(series).collect()
         };
-        let lags = self.lags.iter().map(|(lag, stream, consumer)| {
+        let by_consumer = |(value, stream, consumer): &(u64, String, String)| {
             let consumer = escaped(consumer);
-            (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
-        });
+            (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *value)
+        };
+        let (lags, lag_ages) =
+            (self.lags.iter().map(by_consumer), self.ages.iter().map(by_consumer));
         let by_table = |value: fn(&Room) -> usize| {
             let series =
                 |of: &Room| (format!("{{table=\"{}\"}}", of.table.name()), value(of) as u64);
@@ -142,6 +175,12 @@ impl StreamMetrics {
             ),
             ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
             ("consumer_lag", "Records from a position to the end of its stream", lags.collect()),
+            ("consumer_lag_age_seconds", "The age of the oldest unread record", lag_ages.collect()),
+            (
+                "consumer_lag_age_max_seconds",
+                "The greatest age of an unread record",
+                total(self.ages.first().map_or(0, |(age, ..)| *age)),
+            ),
             ("transactions_open", "Open transactions", total(self.transactions.len() as u64)),
             (
                 "transaction_age_max_seconds",
@@ -178,7 +217,7 @@ mod tests {
             next_seq: 5001,
             bytes: n,
             consumers: vec![ConsumerInfo {
-                name: "c\"\n".to_owned(),
+                name: "c\"\n\x1b".to_owned(),
                 lag: 5001 - n,
                 ..Default::default()
             }],
@@ -197,7 +236,7 @@ mod tests {
             "tercet_consumers 3000",
             "tercet_consumer_lag_max 5000",
             "tercet_stream_bytes{stream=\"s2001\"} 2001",
-            "tercet_consumer_lag{stream=\"s1000\",consumer=\"c\\\"\\n\"} 4001",
+            "tercet_consumer_lag{stream=\"s1000\",consumer=\"c\\\"\\n\\\\x1b\"} 4001",
         ] {
             assert_eq!(count(line), 1, "{line}");
         }

@@ -1,18 +1,61 @@
 //! The handlers that show topics. A topic is changed through its first partition, in `streams`.
 
-use super::params::{NoBody, Params};
+use axum::Json;
+use serde::{Deserialize, Serialize};
+use tercet_client::v1;
+
+use super::params::{self, NoBody, NoParams, Params};
 use super::path::Named;
-use super::streams::{GetParams, ListParams};
-use crate::command::Reserved;
+use super::records::Consistency;
+use super::streams::GetParams;
 use crate::command::steps::name_of;
+use crate::command::{Order, Reserved};
 use crate::net::Problem;
 use crate::service::Context;
 use crate::service::topics::{Topic, Topics};
 
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum Sort {
+    #[default]
+    Name,
+    Bytes,
+    Records,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct ListParams {
+    /// Only names that begin with this.
+    #[serde(default, deserialize_with = "params::text")]
+    prefix: Option<String>,
+    /// Only names after this one.
+    #[serde(default, deserialize_with = "params::text")]
+    after: Option<String>,
+    /// Only names that contain this, in any case.
+    #[serde(default, deserialize_with = "params::text")]
+    contains: Option<String>,
+    /// The order. The largest topics come first, and equal ones by name.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    sort: Sort,
+    /// Leaves out so many at the beginning.
+    #[serde(default, deserialize_with = "params::number")]
+    skip: Option<u64>,
+    /// The most in one answer. The default, also for 0, is 1000, which is the most.
+    #[serde(default, deserialize_with = "params::number")]
+    limit: Option<u64>,
+    /// `local` returns what this node has applied, and needs no leader.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    consistency: Consistency,
+}
+
 /// List the topics
 ///
-/// A topic is a stream with its further partitions. The list has those that the client may read, in the order
-/// of their names.
+/// A topic is a stream with its further partitions. The list has those that the client may read.
 #[cfg_attr(test, utoipa::path(
     get, path = "/v1/topics", operation_id = "listTopics", params(ListParams),
     responses((status = 200, description = "A part of the list.", body = Topics)),
@@ -22,7 +65,21 @@ pub(crate) async fn list(
     Params(params): Params<ListParams>,
     _: NoBody,
 ) -> Result<Reserved<Topics>, Problem> {
-    Ok(context.topics(params.into(), context.deadline(None)).await?)
+    let order = match params.sort {
+        Sort::Name => Order::Name,
+        Sort::Bytes => Order::Bytes,
+        Sort::Records => Order::Records,
+    };
+    let listing =
+        params::listing((params.contains.as_deref(), params.skip), order, params.after.as_deref())?;
+    let request = v1::ListStreamsRequest {
+        with_idle: false,
+        prefix: params.prefix.unwrap_or_default(),
+        after: params.after.unwrap_or_default(),
+        limit: params::saturated(params.limit.unwrap_or(0)),
+        consistency: v1::Consistency::from(params.consistency).into(),
+    };
+    Ok(context.topics(request, listing, context.deadline(None)).await?)
 }
 
 /// Describe a topic
@@ -38,4 +95,28 @@ pub(crate) async fn describe(
 ) -> Result<Reserved<Topic>, Problem> {
     let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
     Ok(context.topic(name, params.is_linearizable(), deadline).await?)
+}
+
+/// The number of a topic's partitions.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct PartitionCount {
+    /// It is 0 if there is no such topic.
+    partitions: u32,
+}
+
+/// Count the partitions of a topic
+///
+/// The right to append to the topic is enough, so that a writer can choose the partition of a key.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/topics/{topic}/partitions", operation_id = "countPartitions",
+    responses((status = 200, description = "A linearizable answer.", body = PartitionCount)),
+))]
+pub(crate) async fn count_partitions(
+    context: Context,
+    Named(name): Named,
+    _: NoParams,
+) -> Result<Json<PartitionCount>, Problem> {
+    let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
+    Ok(Json(PartitionCount { partitions: context.count_partitions(name, true, deadline).await? }))
 }

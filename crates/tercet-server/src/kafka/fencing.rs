@@ -71,7 +71,7 @@ impl Client {
         let TransactionInfo { client, id, holder, phase, .. } = target;
         let (own, host) = (&self.node().client, &self.port.host);
         let what = format!("fence the transactional id {} of \"{client}\"", quoted(&id));
-        self.node().audit(own, format!("\"{own}\" asks to {what}"));
+        self.node().audit_request(&what);
         let is_open = phase == TransactionPhase::Open;
         let (sender, step) = if is_open {
             (own.clone(), TransactionStep::Cancel(client, holder))
@@ -84,7 +84,7 @@ impl Client {
             // The producer of a revoked client can write nothing.
             Err(Failure::Refused { why: SubmitError::Revoked, .. }) if !is_open => Ok(holder),
             Err(failure) => {
-                self.node().audit(own, format!("\"{own}\" failed to {what}: {failure}"));
+                self.node().audit_failure(&what, &failure);
                 // The transaction may have ended meanwhile. The tool retries after this code.
                 Err(if is_open {
                     Code::CoordinatorNotAvailable

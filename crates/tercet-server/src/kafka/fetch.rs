@@ -13,6 +13,7 @@ use super::fill::{Filling, LARGE_BYTES, PARTITIONS_MAX, Part, READ_BYTES_MAX, Sp
 use super::locate::{Followed, Form, Located, Wanted, unknown};
 use super::turns::Turns;
 use super::{Client, no_such_partition, remove_repeated_partitions};
+use crate::service::clients::Flow;
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -105,6 +106,11 @@ impl Client {
         consumer.turns.note(&ids, &draft.filling.served, draft.has_lacked_room);
         if draft.filling.bytes >= LARGE_BYTES {
             self.read_ahead(&request, consumer, &located, &draft.parts);
+        }
+        for part in draft.parts.iter().filter(|part| part.bytes > 0) {
+            if let Ok(wanted) = &located[part.at] {
+                self.node().count(Flow::Read, &wanted.partition.source.name, part.bytes as u64);
+            }
         }
         yield_if_wide(&located).await;
         let mut answers = respond(&request, &located, draft.parts);

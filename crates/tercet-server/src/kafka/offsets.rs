@@ -15,6 +15,7 @@ use tercet_replica::{
 
 use super::topic_ids::Names;
 use super::{Client, distinct, map_partitions, partitions};
+use crate::command::quoted;
 use crate::security::Right;
 
 fn committed(position: OffsetInfo<'_>) -> Committed {
@@ -95,9 +96,28 @@ impl Client {
             left.insert(stream.clone(), committed);
             Ok(stream)
         });
-        let failed =
-            self.port.host.change_offsets(self, OffsetChange::new(group, purpose, left)).await;
+        let change = OffsetChange::new(group, purpose, left);
+        let failed = match self.node().caller.as_ref().is_some_and(|caller| caller.is_tool()) {
+            true => self.audited("change the offsets of", &of.group, change).await,
+            false => self.port.host.change_offsets(self, change).await,
+        };
         codes(streams, &failed.expect("a commit fails stream by stream"))
+    }
+
+    /// Carries out a change that is no commit of a consumer, with its audit event.
+    async fn audited(
+        &self,
+        verb: &str,
+        group: &str,
+        change: OffsetChange,
+    ) -> Result<BTreeMap<Name, Code>, Code> {
+        let what = format!("{verb} the group {}", quoted(group));
+        self.node().audit_request(&what);
+        let result = Box::pin(self.port.host.change_offsets(self, change)).await;
+        if let Some(code) = result.as_ref().map_or_else(Some, |failed| failed.values().next()) {
+            self.node().audit_failure(&what, &format_args!("{code:?}"));
+        }
+        result
     }
 
     fn check_note(&self, note: &str) -> Result<(), Code> {
@@ -122,8 +142,8 @@ impl Client {
         let streams = map_partitions(topics, |topic, number, ()| self.readable(topic, number));
         let left =
             partitions(&streams).flatten().map(|it| (it.clone(), Committed::default())).collect();
-        let change = OffsetChange::new(group, Purpose::DeleteOffsets, left);
-        Ok(codes(streams, &self.port.host.change_offsets(self, change).await?))
+        let change = OffsetChange::new(group.clone(), Purpose::DeleteOffsets, left);
+        Ok(codes(streams, &self.audited("delete offsets of", group.as_str(), change).await?))
     }
 
     pub(super) async fn delete_groups(&self, names: Vec<String>) -> Vec<(String, Code)> {
@@ -136,7 +156,7 @@ impl Client {
 
     async fn delete_group(&self, name: &str) -> Result<(), Code> {
         let change = OffsetChange::new(self.group(name)?, Purpose::DeleteGroup, BTreeMap::new());
-        let failed = self.port.host.change_offsets(self, change).await?;
+        let failed = self.audited("delete", name, change).await?;
         failed.into_values().next().map_or(Ok(()), Err)
     }
 

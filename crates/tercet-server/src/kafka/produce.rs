@@ -22,6 +22,7 @@ use crate::command::{Memory, Submission, of_stream};
 use crate::config::Limits;
 use crate::net::body::run_decompression;
 use crate::security::{Right, Scope};
+use crate::service::clients::Flow;
 use crate::service::{rights, submit};
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
@@ -103,7 +104,9 @@ impl Producer {
         let answers: Vec<_> = requests.into_iter().map(|it| it.map(&mut submit)).collect();
         let deadline = client.context.deadline(Some(timeout.max(TIMEOUT_MIN)));
         let mut is_last = self.is_broken;
-        let (topics, client) = (map_partitions(batches, |_, _, _| ()), Arc::clone(client));
+        let size = |(stream, bytes): (Name, Bytes)| (stream, bytes.len() as u64);
+        let topics = map_partitions(batches, |_, _, batch| batch.ok().map(size));
+        let client = Arc::clone(client);
         async move {
             let (_held, mut offsets) = (taken, Vec::new());
             for answer in answers {
@@ -119,6 +122,11 @@ impl Producer {
                     }
                     Err(refusal) => Err(refusal),
                 });
+            }
+            for (batch, offset) in partitions(&topics).zip(&offsets) {
+                if let (Some((stream, bytes)), Ok(_)) = (batch, offset) {
+                    client.node().count(Flow::Written, stream, *bytes);
+                }
             }
             client.node().metrics().observe_submit(begun.elapsed());
             let mut results = naming.restore(with_values(topics, offsets), |why| Err(why.clone()));

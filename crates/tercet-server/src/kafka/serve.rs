@@ -27,6 +27,7 @@ use super::{Client, Endpoint, Reply};
 use crate::budget::Reservation;
 use crate::net::{Arrival, Socket};
 use crate::security::Proof;
+use crate::service::clients::Caller;
 use crate::service::rights;
 
 /// How long a connection that must end still takes requests. After a refused batch, kafkajs asks on the same
@@ -152,7 +153,8 @@ async fn log_in(
             continue;
         }
         let Request::SaslHandshake(mechanism) = request else {
-            let client = Client { is_java, ..client.map_err(|error| invalid(error.message))? };
+            let mut client = Client { is_java, ..client.map_err(|error| invalid(error.message))? };
+            client.context.node.caller = Some(Caller::new(&header.client_id, client.from, "kafka"));
             return Ok((Arc::new(client), (header, request, taken)));
         };
         drop(taken);

@@ -35,6 +35,7 @@ impl Context {
             None => self.clone(),
         };
         context.node.generation = request.get().map(|Generation(number)| *number);
+        context.node.caller = request.get().cloned();
         context.wait_slot = request.get().cloned();
         context
     }

@@ -26,6 +26,7 @@ use crate::net::headers::{is_grpc, token_of};
 use crate::net::{Arrival, Problem};
 use crate::security::{Principal, Proof, Right, Scope};
 use crate::service::NodeHandle;
+use crate::service::clients::Caller;
 use crate::service::rights::{allow, audit_refusal};
 
 /// The requirement of a request on a port with TLS.
@@ -55,7 +56,7 @@ const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 76] = [
+const ROUTES: [(&str, &str, Need); 81] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -84,6 +85,9 @@ const ROUTES: [(&str, &str, Need); 76] = [
     ("POST", "/v1/append", Need::Name),
     ("GET", "/v1/topics", READ_ANY),
     ("GET", "/v1/topics/{topic}", READ_ANY),
+    ("GET", "/v1/topics/{topic}/search", READ_ANY),
+    ("GET", "/v1/topics/{topic}/partitions", Need::AnyRight),
+    ("GET", "/v1/clients", READ_ANY),
     ("GET", "/v1/groups", READ_ANY),
     ("GET", "/v1/groups/{group}", READ_ANY),
     ("DELETE", "/v1/groups/{group}", OPERATE_ANY),
@@ -116,6 +120,8 @@ const ROUTES: [(&str, &str, Need); 76] = [
     ("POST", "/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
     ("POST", "/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
     ("POST", "/tercet.v1.Groups/CountPartitions", Need::AnyRight),
+    ("POST", "/tercet.v1.Diagnostics/Search", READ_ANY),
+    ("POST", "/tercet.v1.Diagnostics/ListClients", READ_ANY),
     ("POST", "/tercet.v1.Cluster/Status", READ),
     ("POST", "/tercet.v1.Cluster/Explain", READ),
     ("POST", "/tercet.v1.Cluster/Watch", READ),
@@ -150,8 +156,8 @@ pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
 /// How many bytes of a refused request are read before the answer.
 const UNREAD_MAX: usize = 64 << 10;
 
-/// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] among its
-/// extensions.
+/// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] and the
+/// [`Caller`] among its extensions.
 pub(super) async fn check<F: Future<Output = Response>>(
     node: &NodeHandle,
     mut request: Request,
@@ -182,6 +188,10 @@ pub(super) async fn check<F: Future<Output = Response>>(
             return refuse(is_grpc, &proof, error);
         }
     }
+    if let Some(arrival) = arrival {
+        let caller = caller_of(&request, is_grpc, &arrival);
+        request.extensions_mut().insert(caller);
+    }
     // A request may last longer than its proof: the client decides when it sends the body.
     let mut refused = Box::pin(node.guard.clone().until_refused(proof.clone()));
     let response = tokio::select! {
@@ -201,6 +211,16 @@ pub(super) async fn check<F: Future<Output = Response>>(
         Framing::Lines(node.id())
     };
     response.map(|body| Body::new(GuardedBody { body, framing, refused: Some(refused) }))
+}
+
+fn caller_of(request: &Request, is_grpc: bool, arrival: &Arrival) -> Arc<Caller> {
+    let protocol = match request.uri().path() {
+        _ if is_grpc => "grpc",
+        "/" | "/RPC2" => "xmlrpc",
+        _ => "http",
+    };
+    let agent = request.headers().get(header::USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
+    Caller::new(&String::from_utf8_lossy(agent), arrival.from, protocol)
 }
 
 /// Returns who makes a request, if they may.

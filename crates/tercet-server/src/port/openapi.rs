@@ -9,7 +9,7 @@ use tercet_client::Reason;
 use utoipa::{IntoParams as _, OpenApi};
 
 use super::access::{Need, need_of};
-use crate::http::{append, cluster, compat, groups, json, records, streams, topics};
+use crate::http::{append, cluster, compat, diagnostics, groups, json, records, streams, topics};
 use crate::net::problem::{ProblemJson, status_of};
 use crate::xmlrpc;
 
@@ -37,6 +37,9 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         streams::delete_position,
         topics::list,
         topics::describe,
+        topics::count_partitions,
+        diagnostics::search,
+        diagnostics::clients,
         groups::list,
         groups::describe,
         groups::reset,
@@ -95,6 +98,8 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
             (vec![R::NotLeader, R::Deadline, R::Repairing], &[])
         }
         "getStream" | "getPosition" | "getTopic" | "getGroup" => (of_reading(&[]), &[]),
+        "countPartitions" => (vec![R::Deadline, R::Repairing], &[]),
+        "searchTopic" => (of_reading(&[R::Recreated]), &[]),
         "resetGroup" => {
             (of_change(&[&of_stream[..], &[R::Conflict, R::Recreated, R::TooMany]].concat()), &[])
         }

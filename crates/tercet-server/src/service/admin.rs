@@ -1,4 +1,4 @@
-//! The requests of operators: revoke, trim, change a member, transfer leadership, upgrade. With TLS each
+//! The requests of operators: revoke, trim, change a member, transfer leadership, upgrade. Each
 //! is an audit event, such as `"ann" asks to remove n3`.
 
 use std::sync::Arc;
@@ -20,25 +20,31 @@ const PAUSE: Duration = Duration::from_millis(20);
 const HEAR_MEMBERS: Duration = Duration::from_secs(1);
 
 impl NodeHandle {
-    /// Carries out the request of an operator. On a node with TLS, the request is an audit
-    /// event before it begins, so that a client cannot hide it by hanging up. Its failure is another.
+    /// Carries out the request of an operator. It is an audit event before it begins, so that a client cannot hide
+    /// it by hanging up. Its failure is another.
     pub(crate) async fn operate<T>(
         &self,
         what: String,
         request: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
-        let client = &self.client;
-        if !self.guard.trust().clients.has_tls() {
-            return request.await;
-        }
-        let who = match client.as_str() {
-            "" => "a client without TLS".to_owned(),
+        self.audit_request(&what);
+        request.await.inspect_err(|error| self.audit_failure(&what, &error.message))
+    }
+
+    pub(crate) fn audit_request(&self, what: &str) {
+        self.audit(&self.client, format!("{} asks to {what}", self.who()));
+    }
+
+    pub(crate) fn audit_failure(&self, what: &str, why: &dyn std::fmt::Display) {
+        self.audit(&self.client, format!("{} failed to {what}: {why}", self.who()));
+    }
+
+    fn who(&self) -> String {
+        match self.client.as_str() {
+            "" if self.guard.trust().clients.has_tls() => "a client without TLS".to_owned(),
+            "" => "a client".to_owned(),
             name => format!("\"{name}\""),
-        };
-        self.audit(client, format!("{who} asks to {what}"));
-        request.await.inspect_err(|error| {
-            self.audit(client, format!("{who} failed to {what}: {}", error.message));
-        })
+        }
     }
 
     /// Revokes the name of a client on all nodes, for good. The call can be repeated.
@@ -110,6 +116,10 @@ impl NodeHandle {
         let (what, deadline) =
             (format!("use the lab: {action:?}"), Instant::now() + crate::lab::TIMEOUT);
         let done = self.ask(deadline, |reply| Command::Interfere { action, reply });
+        // A class has no tokens, and its nodes say themselves what the lab does.
+        if !self.guard.trust().clients.has_tls() {
+            return done.await?;
+        }
         self.operate(what, async { done.await? }).await
     }
 

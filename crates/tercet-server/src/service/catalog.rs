@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tercet_client::{ApiError, Outcome, Reason};
+use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::{Catalog, StreamInfo};
 
 use super::NodeHandle;
@@ -18,6 +18,8 @@ use crate::command::{Command, Query, View, lost_state, stopping};
 
 /// How long a scan waits for those before it.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// For how long the totals of a large catalog are used again, and how long a status waits for them.
+const TOTALS_TIME: Duration = Duration::from_millis(500);
 /// A catalog up to this size is scanned in less time than another thread needs to wake.
 const SMALL_BYTES: usize = 8 << 10;
 
@@ -73,6 +75,26 @@ impl NodeHandle {
             return self.view(linearizable, deadline).await?.describe(&query);
         }
         self.scan_view(linearizable, deadline, move |view| view.describe(&query)).await?
+    }
+
+    /// Returns the status with the totals of all streams. It does not queue behind lists.
+    pub(crate) async fn status_with_totals(&self) -> Result<v1::StatusResponse, ApiError> {
+        let status = self.status().await?;
+        let totals = tokio::time::timeout(TOTALS_TIME, self.totals()).await.ok().flatten();
+        Ok(v1::StatusResponse { totals, ..status })
+    }
+
+    async fn totals(&self) -> Option<v1::StreamTotals> {
+        let mut last = self.totals.lock().await;
+        if let Some((totals, _)) = last.filter(|(_, at)| at.elapsed() < TOTALS_TIME) {
+            return Some(totals);
+        }
+        let view = self.view(false, Instant::now() + TOTALS_TIME).await.ok()?;
+        if view.catalog.bytes() <= SMALL_BYTES {
+            return Some(view.totals());
+        }
+        let totals = tokio::task::spawn_blocking(move || view.totals()).await.ok()?;
+        Some(last.insert((totals, Instant::now())).0)
     }
 
     async fn scan_view<T: Send + 'static>(

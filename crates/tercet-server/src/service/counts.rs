@@ -86,8 +86,8 @@ impl<'a> Counter<'a> {
     }
 
     async fn read(&self, info: &StreamInfo, from: u64) -> Option<u64> {
-        let source = Source { name: info.name.clone(), id: Some(info.id) };
-        let mut cursor = Cursor::new(self.node.clone(), source, Start::Seq(from)).with_pages(1, 1);
+        let mut cursor =
+            Cursor::new(self.node.clone(), Source::of(info), Start::Seq(from)).with_pages(1, 1);
         let page = cursor.read(Mode { deadline: self.deadline, ..Mode::local() }).await.ok()?;
         let newer = page.end_seq().saturating_sub(info.next_seq);
         Some((page.records.len() as u64 + page.records_left?).saturating_sub(newer))

@@ -17,6 +17,7 @@ use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{Ends, Isolation, Start, Undecoded};
 
+use super::clients::Flow;
 use super::handle::LEAST_TIME;
 use super::{Context, NodeHandle, Subscription};
 use crate::budget::{self, Reservation};
@@ -87,6 +88,8 @@ pub(crate) struct Cursor {
     until: u64,
     /// If the client cannot go on across holes: what it has to do.
     without_holes: Option<&'static str>,
+    /// Whether the records go to the client, and count as read by it.
+    is_counted: bool,
     subscription: Option<Arc<Subscription>>,
     bounds: Option<Bounds>,
     /// If the reader follows the stream: completes when it must end.
@@ -113,10 +116,16 @@ impl Cursor {
             ends: None,
             until,
             without_holes: None,
+            is_counted: false,
             subscription: None,
             bounds: None,
             ended: None,
         }
+    }
+
+    /// Returns a cursor whose records go to the client.
+    pub(crate) fn of_client(node: NodeHandle, source: Source, start: Start) -> Self {
+        Self { is_counted: true, ..Self::new(node, source, start) }
     }
 
     /// Lets the read fail at a hole, with this remedy, unless the client allows holes. A program from before
@@ -178,7 +187,7 @@ impl Cursor {
     pub(crate) async fn open(&mut self, mode: Mode) -> Result<(), ApiError> {
         let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
         let start = self.range.start;
-        self.advance(&page, 0, None)?;
+        self.advance(&page, (0, 0), None)?;
         // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
         if page.resume_seq < page.end_seq() {
             self.range.start = start;
@@ -193,9 +202,7 @@ impl Cursor {
     }
 
     fn pass(&mut self, page: Page) -> Result<Page, ApiError> {
-        let count = page.records.len() + page.batches.len();
-        self.advance(&page, count as u64, page.records.first().map(|first| first.seq))
-            .map(|()| page)
+        self.advance(&page, page.size(), page.records.first().map(|first| first.seq)).map(|()| page)
     }
 
     /// Reads the next page, and encodes it. `encode` also returns the size of its result. Text can be several
@@ -213,7 +220,7 @@ impl Cursor {
             let (size, body) = (read.size(), encode(read));
             bytes = body.1;
             if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
-                self.advance(&page, size.0, first_seq)?;
+                self.advance(&page, size, first_seq)?;
                 return Ok(Encoded { body: body.0, page, size });
             }
         }
@@ -230,7 +237,7 @@ impl Cursor {
             && let Some(shared) =
                 shared_page(&self.node, follower, &self.range(), mode, format).await?
         {
-            self.advance(&shared.page, shared.size.0, None)?;
+            self.advance(&shared.page, shared.size, None)?;
             return Ok(shared);
         }
         let encode = |page| {
@@ -350,8 +357,13 @@ impl Cursor {
         Range { limit: self.range.limit.min(self.wanted()), ..self.range.clone() }
     }
 
-    /// Moves past a page with so many records, of which the first has this number.
-    fn advance(&mut self, page: &Page, count: u64, first_seq: Option<u64>) -> Result<(), ApiError> {
+    /// Moves past a page of this [size](Page::size), whose first record has this number.
+    fn advance(
+        &mut self,
+        page: &Page,
+        (count, bytes): (u64, u64),
+        first_seq: Option<u64>,
+    ) -> Result<(), ApiError> {
         let named = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
         if let Some((remedy, from)) = self.without_holes.zip(named.or(first_seq))
             && from < page.compacted_seq.max(page.aborted_seq)
@@ -362,6 +374,9 @@ impl Cursor {
             let why =
                 format!("{cause} has left holes between its records from {from} on: {remedy}");
             return Err(of_stream(&self.range.source.name, invalid(why)));
+        }
+        if self.is_counted && count > 0 {
+            self.node.count(Flow::Read, &self.range.source.name, bytes);
         }
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
         (self.range.source.id, self.ends) = (Some(page.stream_id), Some(page.ends));

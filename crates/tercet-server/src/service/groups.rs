@@ -8,7 +8,6 @@
 //! hidden group has, too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -23,13 +22,15 @@ use tercet_replica::{
     StreamInfo, VERSION_GROUPS, offset_of_seq,
 };
 
+use super::ages::{Ages, Unread};
 use super::counts::Counter;
 use super::intake::is_linearizable;
 use super::operations::LIST_MAX;
+use super::ranking::Selection;
 use super::{Context, Cursor, Mode, NodeHandle};
 use crate::budget::Budget;
 use crate::command::steps::{millis, name_of};
-use crate::command::{Claim, LIST_BYTES, Reserved, Source, quoted, text_memory};
+use crate::command::{Claim, LIST_BYTES, Listing, Reserved, Source, quoted, text_memory};
 use crate::security::{Principal, Right};
 
 /// The most groups that are copied from the catalog at once, while the driver waits.
@@ -42,6 +43,14 @@ const ITEM_MEMORY: usize = 512;
 const ELEMENT_MEMORY: usize = 64;
 /// The memory for reading and decoding members, for each byte that they take in the log.
 const MEMBERS_WEIGHT: usize = 8;
+
+type Lags<'a> = (Counter<'a>, Ages<'a>);
+
+/// The groups with which a list goes on.
+enum Next {
+    After(Option<String>),
+    Named(Vec<ConsumerName>),
+}
 
 /// The stored state of a group, with the offsets that a client may read.
 pub(super) struct Group {
@@ -227,35 +236,41 @@ impl Context {
     pub(crate) async fn groups(
         &self,
         mut request: v1::ListGroupsRequest,
+        listing: Listing,
         deadline: Instant,
     ) -> Result<Reserved<v1::ListGroupsResponse>, ApiError> {
         // A request that waits must be small. No name is this long, so the rest changes no comparison.
         for text in request.after.iter_mut().chain([&mut request.prefix]) {
             *text = text[..text.ceil_char_boundary(CONSUMER_BYTES_MAX + 1)].to_owned();
         }
-        let list = |claim, deadline| self.list_groups(request.clone(), claim, deadline);
+        let list = |claim, deadline| self.list_groups(request.clone(), &listing, claim, deadline);
         self.node.reserved(deadline, list).await
     }
 
     async fn list_groups(
         &self,
         request: v1::ListGroupsRequest,
+        listing: &Listing,
         claim: Claim,
         deadline: Instant,
     ) -> Result<v1::ListGroupsResponse, ApiError> {
         let v1::ListGroupsRequest { prefix, mut after, limit, consistency, topic } = request;
-        let mut linearizable = is_linearizable(consistency)?;
+        let linearizable = is_linearizable(consistency)?;
         let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
         if let Some(topic) = &topic {
             self.allow(Right::Read, &name_of("topic", topic)?)?;
         }
-        let (mut counter, mut groups, mut bytes) = (Counter::new(&self.node), Vec::new(), 0);
+        let selection = Selection { prefix, topic: topic.clone(), listing: listing.clone() };
+        let mut lags = self.lags(linearizable, deadline).await?;
+        let mut ranking = self.rank_groups(&selection, &mut lags.1, &claim, deadline).await?;
+        let (mut groups, mut bytes, mut skip) = (Vec::new(), 0, listing.skip);
         loop {
-            let selection = (prefix.clone(), after.take(), topic.clone());
-            let batch = self
-                .batch(selection, std::mem::take(&mut linearizable), claim.clone(), deadline)
-                .await?;
-            let is_last = batch.len() < BATCH;
+            let next = match &mut ranking {
+                Some(names) => Next::Named(names.by_ref().take(BATCH).collect()),
+                None => Next::After(after.take()),
+            };
+            let batch = self.batch(selection.clone(), next, claim.clone(), deadline).await?;
+            let is_last = ranking.as_ref().map_or(batch.len() < BATCH, |names| names.len() == 0);
             for group in batch {
                 after = Some(group.name.to_string());
                 let is_wanted = |it: &Group| topic.as_ref().is_none_or(|t| it.topics.contains(t));
@@ -264,10 +279,15 @@ impl Context {
                     claim.set(before)?;
                     continue;
                 };
+                if skip > 0 {
+                    skip -= 1;
+                    claim.set(before)?;
+                    continue;
+                }
                 if groups.len() == limit || bytes > LIST_BYTES {
                     return Ok(v1::ListGroupsResponse { groups, more: true });
                 }
-                let message = self.message_of(group, &mut counter, claim.clone(), deadline).await?;
+                let message = self.message_of(group, &mut lags, claim.clone(), deadline).await?;
                 bytes += message.encoded_len();
                 groups.push(message);
             }
@@ -277,32 +297,34 @@ impl Context {
         }
     }
 
-    /// Returns the next groups with a prefix. A group with members passes the filter by topic, because
-    /// their subscriptions are not in the catalog.
+    /// Returns what measures the lags of one answer.
+    async fn lags(&self, linearizable: bool, deadline: Instant) -> Result<Lags<'_>, ApiError> {
+        let log_ms = self.node.view(linearizable, deadline).await?.log_ms;
+        Ok((Counter::new(&self.node), Ages::new(&self.node, log_ms)))
+    }
+
     async fn batch(
         &self,
-        (prefix, after, topic): (String, Option<String>, Option<String>),
-        linearizable: bool,
+        selection: Selection,
+        next: Next,
         claim: Claim,
         deadline: Instant,
     ) -> Result<Vec<Group>, ApiError> {
         let rights = rights_of(self.principal()?);
         let look = move |catalog: &Catalog, log_ms| {
-            let after = after.as_deref().filter(|after| **after >= *prefix);
-            let may_read = |it: &ConsumerInfo<'_>| {
-                let has_offset = |topic| it.positions().any(|at| at.stream.split().0 == topic);
-                topic.as_deref().is_none_or(has_offset)
-                    || it.group().is_some_and(|group| group.members.is_some())
+            let consumers: Box<dyn Iterator<Item = _>> = match &next {
+                Next::After(name) => Box::new(selection.consumers(catalog, name.as_deref())),
+                Next::Named(names) => {
+                    Box::new(names.iter().filter_map(|name| catalog.consumer(name.as_str())))
+                }
             };
-            (catalog.consumers_from(after.map_or(Bound::Included(&prefix), Bound::Excluded)))
-                .take_while(|consumer| consumer.name.as_str().starts_with(&prefix))
-                .filter(may_read)
+            consumers
                 .filter_map(|consumer| Group::of(consumer, &rights, log_ms))
                 .take(BATCH)
                 .map(|group| group.claimed(&claim))
                 .collect::<Result<Vec<_>, _>>()
         };
-        self.node.scan_with_time(linearizable, deadline, look).await?
+        self.node.scan_with_time(false, deadline, look).await?
     }
 
     /// Describes a group.
@@ -316,7 +338,7 @@ impl Context {
         let describe = |claim: Claim, deadline| async move {
             let group =
                 self.load_group(name.clone(), linearizable, claim.clone(), deadline).await?;
-            self.message_of(group, &mut Counter::new(&self.node), claim, deadline).await
+            self.message_of(group, &mut self.lags(false, deadline).await?, claim, deadline).await
         };
         self.node.reserved(deadline, describe).await
     }
@@ -414,7 +436,7 @@ impl Context {
     async fn message_of(
         &self,
         mut group: Group,
-        counter: &mut Counter<'_>,
+        (counter, ages): &mut Lags<'_>,
         claim: Claim,
         deadline: Instant,
     ) -> Result<v1::GroupInfo, ApiError> {
@@ -427,7 +449,10 @@ impl Context {
             let bytes = streams.iter().map(|it| ITEM_MEMORY + 4 * it.name.as_str().len());
             claim.add(bytes.sum()).map(|()| streams)
         };
-        for stream in self.node.inspect(false, deadline, look).await?? {
+        let streams = self.node.inspect(false, deadline, look).await??;
+        let unread = |it: &StreamInfo| Unread::of(it, group.offsets.get(&it.id)?.0);
+        let ages = ages.of(&Vec::from_iter(streams.iter().map(unread))).await;
+        for (stream, lag_age_ms) in streams.into_iter().zip(ages) {
             let (topic, partition) = stream.name.split();
             let (next_seq, note) = group.offsets.remove(&stream.id).unzip();
             let lag = match next_seq {
@@ -442,6 +467,7 @@ impl Context {
                 first_seq: stream.first_seq,
                 end_seq: stream.next_seq,
                 lag,
+                lag_age_ms,
                 member: owners.get(stream.name.as_str()).map(|id| (*id).clone()),
                 note: note.unwrap_or_default(),
             });
@@ -462,6 +488,7 @@ impl Context {
             protocol_type: group.stored.map(|stored| stored.protocol_type).unwrap_or_default(),
             protocol: group.members.map(|members| members.protocol).unwrap_or_default(),
             lag: offsets.iter().filter_map(|offset| offset.lag).sum(),
+            lag_age_ms: offsets.iter().filter_map(|offset| offset.lag_age_ms).max(),
             idle_ms: group.idle.map(millis),
             members,
             offsets,

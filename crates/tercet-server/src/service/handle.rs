@@ -11,6 +11,8 @@ use tercet_client::{ApiError, Outcome, Reason, Sessions, v1};
 use tercet_replica::{ClientName, Name, Record, Start, Submitted};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::ages::AgeCache;
+use super::clients::{Caller, Clients};
 use super::{Cursor, Mode, submit};
 use crate::budget::Budget;
 use crate::command::{
@@ -37,6 +39,8 @@ pub struct NodeHandle {
     pub(crate) generation: Option<u64>,
     /// The client for which this handle makes requests.
     pub(crate) client: ClientName,
+    /// `None` if the request has not come over a socket.
+    pub(crate) caller: Option<Arc<Caller>>,
     pub(crate) budget: Budget,
 }
 
@@ -53,6 +57,12 @@ pub struct Shared {
     pub(crate) scans: Arc<tokio::sync::Mutex<()>>,
     /// Held for each page of a scrape. So a write waits for one page, however many scrapers there are.
     pub(crate) scrapes: Arc<tokio::sync::Mutex<()>>,
+    /// Held during a step of a search.
+    pub(crate) searches: tokio::sync::Mutex<()>,
+    /// The last totals of a large catalog, and their time.
+    pub(crate) totals: tokio::sync::Mutex<Option<(v1::StreamTotals, Instant)>>,
+    pub(crate) ages: AgeCache,
+    pub(crate) clients: Clients,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
     pub(crate) metrics: Arc<Metrics>,
@@ -80,7 +90,7 @@ impl NodeHandle {
     /// Returns the first handle to a node. Its client is anonymous.
     pub(crate) fn new(shared: Shared, budget: Budget) -> Self {
         let (shared, client) = (Arc::new(shared), ClientName::ANONYMOUS);
-        Self { shared, generation: None, client, budget }
+        Self { shared, generation: None, client, caller: None, budget }
     }
 
     /// Returns a handle that makes requests in the name of a client, within that client's share of the
@@ -101,7 +111,8 @@ impl NodeHandle {
 
     /// Writes an audit event to the node's output, and reports it to those who watch the node.
     pub(crate) fn audit(&self, client: &ClientName, text: String) {
-        tracing::info!(target: "audit", client = client.as_str(), "{text}");
+        let from = self.caller.as_ref().map(tracing::field::display);
+        tracing::info!(target: "audit", client = client.as_str(), from, "{text}");
         // A node that stops has nobody who watches it.
         let _ = self.commands.send(Command::Audit { client: client.clone(), text });
     }

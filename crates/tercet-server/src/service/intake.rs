@@ -14,6 +14,7 @@ use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{KEY_BYTES_MAX, Operation, RequestName, Submitted};
 use tokio::sync::Semaphore;
 
+use super::clients::{Flow, appends_in};
 use super::{Context, submit};
 use crate::budget::{self, Reservation, SMALL_BYTES};
 use crate::command::{Submission, invalid};
@@ -74,7 +75,13 @@ impl Context {
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
         taken.resize(self.intake.limits.memory_of(&submit.request)?)?;
+        let appends = appends_in(submit.request.operations());
         let result = submit::run(&self.node, submit, begun, &mut Some(taken)).await;
+        if result.is_ok() {
+            appends
+                .iter()
+                .for_each(|(stream, bytes)| self.node.count(Flow::Written, stream, *bytes));
+        }
         self.node.metrics.observe_submit(begun.elapsed());
         result
     }

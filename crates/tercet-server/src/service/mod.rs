@@ -8,7 +8,9 @@
 //! It knows no socket, header or frame: only the `v1` schema and `ApiError`.
 
 pub(crate) mod admin;
+pub(crate) mod ages;
 mod catalog;
+pub(crate) mod clients;
 pub(crate) mod counts;
 mod cursor;
 mod fanout;
@@ -16,9 +18,11 @@ pub(crate) mod groups;
 mod handle;
 pub(crate) mod intake;
 pub(crate) mod operations;
+mod ranking;
 mod readiness;
 mod resets;
 pub(crate) mod rights;
+pub(crate) mod search;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
 pub(crate) mod submit;

@@ -15,7 +15,7 @@ use crate::budget::Reservation;
 use crate::command::forward::response_of;
 use crate::command::steps::{Append, Step, millis};
 use crate::command::{
-    LIST_BYTES, Query, Reserved, Submission, invalid, listed_bytes, of_stream, quoted,
+    LIST_BYTES, Listing, Query, Reserved, Submission, invalid, listed_bytes, of_stream, quoted,
 };
 use crate::security::{Prefix, Right};
 
@@ -61,7 +61,7 @@ impl Context {
         for Operation { stream, action, .. } in operations {
             right_for(action).map_or(Ok(()), |right| self.allow(right, stream))?;
         }
-        let audited: Vec<String> = operations.iter().filter_map(audit_text).collect();
+        let audited = self.audit_texts(operations);
         let trims = operations
             .iter()
             .filter(|it| matches!(it.action, Action::Trim(_)) && !it.stream.is_default());
@@ -100,6 +100,23 @@ impl Context {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn audit_texts(&self, operations: &[Operation]) -> Vec<String> {
+        let is_by_tool = || self.node.caller.as_ref().is_some_and(|caller| caller.is_tool());
+        // The text for the group stands for all its offsets.
+        let count = match operations.first().map(|first| &first.action) {
+            Some(Action::RequireIdle { .. }) if operations.len() > 2 => 1,
+            _ => operations.len(),
+        };
+        let is_commit = |operation: &&Operation| match operation.action {
+            Action::Position { next_seq: Some(_), expect_seq, .. } => {
+                !matches!(operations[0].action, Action::RequireIdle { .. })
+                    && (expect_seq.is_some() || !is_by_tool())
+            }
+            _ => false,
+        };
+        operations[..count].iter().filter(|it| !is_commit(it)).filter_map(audit_text).collect()
     }
 
     /// Warns of the trimmed streams that would have kept the latest record of each key for ever.
@@ -185,17 +202,17 @@ impl Context {
         request: v1::ListStreamsRequest,
         deadline: Instant,
     ) -> Result<Reserved<v1::ListStreamsResponse>, ApiError> {
-        self.list(request, false, deadline).await
+        self.list(request, None, deadline).await
     }
 
-    /// Lists streams. With `by_topic`, each first partition is followed by the further ones, which do not count.
+    /// Lists streams. With a listing of `topics`, each first partition is followed by the further ones, which do not count.
     pub(super) async fn list(
         &self,
         request: v1::ListStreamsRequest,
-        by_topic: bool,
+        topics: Option<Listing>,
         deadline: Instant,
     ) -> Result<Reserved<v1::ListStreamsResponse>, ApiError> {
-        let linearizable = is_linearizable(request.consistency)?;
+        let (linearizable, by_topic) = (is_linearizable(request.consistency)?, topics.is_some());
         let v1::ListStreamsRequest { prefix, after, limit, with_idle, .. } = request;
         for (field, text) in [("prefix", &prefix), ("after", &after)] {
             if !text.is_empty() {
@@ -207,7 +224,8 @@ impl Context {
         let prefixes = self.principal()?.narrow(&prefix);
         let find = |claim, deadline| {
             let (prefixes, after) = (prefixes.clone(), after.clone());
-            let query = Query::List { prefixes, after, limit: limit + 1, by_topic, claim };
+            let listing = topics.clone().unwrap_or_default();
+            let query = Query::List { prefixes, after, limit: limit + 1, by_topic, listing, claim };
             self.node.describe(query, linearizable, deadline)
         };
         let Reserved(mut found, taken) = self.node.reserved(deadline, find).await?;
@@ -263,10 +281,13 @@ const fn right_for(action: &Action) -> Option<Right> {
 /// Returns the words for the audit event of an operator's action.
 fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
     Some(match action {
-        Action::Append { .. }
-        | Action::Position { .. }
-        | Action::Produce { .. }
-        | Action::Commit { .. } => return None,
+        Action::Append { .. } | Action::Produce { .. } | Action::Commit { .. } => return None,
+        Action::Position { consumer, next_seq, .. } => {
+            match (quoted(consumer.as_str()), next_seq) {
+                (name, Some(seq)) => format!("move {name} to record {seq} of the stream {stream}"),
+                (name, None) => format!("delete the offset of {name} in the stream {stream}"),
+            }
+        }
         Action::RequireIdle { group, deletes, .. } => {
             let verb = if *deletes { "delete" } else { "change the offsets of" };
             format!("{verb} the group {}", quoted(group.as_str()))

@@ -14,11 +14,11 @@ use tercet_replica::{
 use tercet_text::show_time;
 
 use super::groups::{Group, rights_of};
-use super::topics::no_such_topic;
+use super::topics::{no_such_partition, no_such_topic};
 use super::warnings::warn;
 use super::{Context, Cursor, Mode};
 use crate::command::steps::{consumer_name, group_name, name_of};
-use crate::command::{Source, Submission, invalid, quoted, stream_error};
+use crate::command::{Source, Submission, invalid, of_stream, quoted, stream_error};
 use crate::security::{Right, now_ms};
 
 impl Context {
@@ -29,10 +29,16 @@ impl Context {
         request: v1::ResetGroupRequest,
         deadline: Instant,
     ) -> Result<v1::ResetGroupResponse, ApiError> {
-        let start = match request.to {
-            Some(To::First(true)) => Start::First,
-            Some(To::End(true)) => Start::Last(0),
-            Some(To::SinceMs(time_ms)) => Start::Since(time_ms),
+        let skips = matches!(request.to, Some(To::Skip(_)));
+        let (start, partition) = match request.to {
+            Some(To::First(true)) => (Start::First, None),
+            Some(To::End(true)) => (Start::Last(0), None),
+            Some(To::SinceMs(time_ms)) => (Start::Since(time_ms), None),
+            Some(To::Record(place) | To::Skip(place)) => match (&request.topic, place.seq) {
+                (None, _) => return Err(invalid("name the topic of the partition")),
+                (_, 0) => return Err(invalid("sequence numbers count from 1")),
+                (_, seq) => (Start::Seq(seq), Some(place.partition)),
+            },
             Some(To::First(false) | To::End(false)) | None => {
                 return Err(invalid("say where the group goes: first, end, or since a time"));
             }
@@ -54,30 +60,77 @@ impl Context {
         self.check_empty(&group)?;
         let topics =
             topic.as_ref().map_or_else(|| group.topics.clone(), |it| [it.to_string()].into());
-        let partitions = self.partitions(topics, deadline).await?;
-        if partitions.is_empty() {
+        let mut partitions = self.partitions(topics, deadline).await?;
+        let Some(first) = partitions.first().map(|first| first.name.clone()) else {
             let why = "the group has no offsets: name the topic in which it gets some";
             return Err(topic.map_or_else(|| invalid(why), no_such_topic));
+        };
+        if let Some(number) = partition {
+            partitions.retain(|stream| stream.name.split().1 == number);
+            partitions.first().ok_or_else(|| no_such_partition(&first, number as usize))?;
         }
         let (mut offsets, mut operations) = (Vec::new(), Vec::new());
         for stream in &partitions {
-            let source = Source { name: stream.name.clone(), id: Some(stream.id) };
-            let mut cursor = Cursor::new(self.node.clone(), source, start).with_pages(0, 1);
-            let next_seq = cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq;
+            let old_seq = group.offsets.get(&stream.id).map(|(seq, _)| *seq);
+            let next_seq = match start {
+                Start::Seq(seq) if skips => {
+                    self.seq_after_skip(stream, seq, old_seq, deadline).await?
+                }
+                Start::Seq(seq) => check_place(stream, seq)?,
+                Start::First | Start::Last(_) | Start::Since(_) => {
+                    let mut cursor = self.cursor(stream, start).with_pages(0, 1);
+                    cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq
+                }
+            };
             let (topic, partition) = stream.name.split();
             offsets.push(v1::MovedOffset {
                 stream: stream.name.to_string(),
                 topic: topic.to_owned(),
                 partition,
-                old_seq: group.offsets.get(&stream.id).map(|(seq, _)| *seq),
+                old_seq,
                 next_seq,
             });
-            operations.push(position(&group, stream, Some(next_seq)));
+            // A consumer without members may commit at any time, and a skip must not move it back.
+            let expect_seq = skips.then(|| old_seq.unwrap_or(0));
+            operations.push(position(&group, stream, Some(next_seq), expect_seq));
         }
         if !request.dry_run {
             self.change_offsets(&group, Duration::ZERO, &operations, deadline).await?;
         }
         Ok(v1::ResetGroupResponse { offsets })
+    }
+
+    fn cursor(&self, stream: &StreamInfo, start: Start) -> Cursor {
+        Cursor::new(self.node.clone(), Source::of(stream), start)
+    }
+
+    /// Returns the number after the first record from `seq` on, if a group at `stored` may skip that.
+    async fn seq_after_skip(
+        &self,
+        stream: &StreamInfo,
+        seq: u64,
+        stored: Option<u64>,
+        deadline: Instant,
+    ) -> Result<u64, ApiError> {
+        let mut cursor =
+            self.cursor(stream, Start::Seq(seq.max(stream.first_seq))).with_pages(1, 1);
+        let mut after = None;
+        while after.is_none() && !cursor.is_at_end() {
+            let page = cursor.read(Mode { deadline, ..Mode::local() }).await?;
+            after = page.records.first().map(|record| record.seq + 1);
+        }
+        let why = match (after, stored) {
+            (Some(after), None) => return Ok(after),
+            (Some(after), Some(stored)) if (seq..=after).contains(&stored) => return Ok(after),
+            (_, Some(stored)) if stored != seq => format!(
+                "the group is at {}, and not at {}: a skip passes only its next record, and a reset \
+                 moves it anywhere",
+                both_numbers(stored),
+                both_numbers(seq)
+            ),
+            _ => format!("there is no record to skip from {} on", both_numbers(seq)),
+        };
+        Err(of_stream(&stream.name, ApiError::new(Reason::Conflict, why)))
     }
 
     /// Deletes a group. Its offsets in streams that the client may not read stay.
@@ -113,7 +166,8 @@ impl Context {
             if let Some(streams) = group.kafka_streams.as_ref().filter(|_| !idle.is_zero()) {
                 partitions.retain(|it| streams.contains(&it.name));
             }
-            let deletions = Vec::from_iter(partitions.iter().map(|it| position(&group, it, None)));
+            let deletions =
+                Vec::from_iter(partitions.iter().map(|it| position(&group, it, None, None)));
             self.change_offsets(&group, idle, &deletions, deadline).await?;
         } else {
             let prefixes = rights_of(self.principal()?).prefixes;
@@ -207,8 +261,28 @@ fn require_idle(group: &Group, idle: Duration, prefixes: Option<Vec<String>>) ->
     Operation::new(Name::default_stream(), action)
 }
 
-fn position(group: &Group, stream: &StreamInfo, next_seq: Option<u64>) -> Operation {
+/// Names a place for those who count as Kafka does, and for those who do not.
+fn both_numbers(seq: u64) -> String {
+    format!("offset {} (sequence number {seq})", seq - 1)
+}
+
+/// Refuses a place at which a consumer could not read. Kafka's clients would jump to an end.
+fn check_place(stream: &StreamInfo, seq: u64) -> Result<u64, ApiError> {
+    let why = match seq {
+        _ if seq < stream.first_seq => format!("it begins at {}", both_numbers(stream.first_seq)),
+        _ if seq > stream.next_seq => format!("it ends at {}", both_numbers(stream.next_seq)),
+        _ => return Ok(seq),
+    };
+    Err(of_stream(&stream.name, invalid(format!("there is no {}: {why}", both_numbers(seq)))))
+}
+
+fn position(
+    group: &Group,
+    stream: &StreamInfo,
+    next_seq: Option<u64>,
+    expect_seq: Option<u64>,
+) -> Operation {
     let (consumer, note) = (group.name.clone(), String::new());
-    let action = Action::Position { consumer, next_seq, expect_seq: None, note };
+    let action = Action::Position { consumer, next_seq, expect_seq, note };
     Operation { stream: stream.name.clone(), stream_id: Some(stream.id), action }
 }

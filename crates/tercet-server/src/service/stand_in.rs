@@ -51,6 +51,7 @@ impl Page {
             compacted_seq: 0,
             purged_seq: 0,
             aborted_seq: 0,
+            first_log_ms: None,
             has_append_time: false,
             taken: None,
         }
@@ -90,6 +91,10 @@ impl NodeHandle {
             catalog_index: Arc::default(),
             scans: Arc::default(),
             scrapes: Arc::default(),
+            searches: Default::default(),
+            totals: Default::default(),
+            ages: Default::default(),
+            clients: Default::default(),
             history: Arc::new(History::new(Instant::now())),
             metrics,
             sessions: Mutex::default(),

@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use serde::Serialize;
-use tercet_client::{ApiError, v1};
+use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{Catalog, Name, StreamError, StreamRefusal};
 
 use super::Context;
 use super::counts::Counter;
-use crate::command::{Query, Reserved, stream_error};
+use crate::command::{Listing, Query, Reserved, stream_error};
 use crate::security::{Right, Scope};
 
 /// A stream with its further partitions.
@@ -54,15 +54,21 @@ pub(super) fn no_such_topic(stream: Name) -> ApiError {
     stream_error(&StreamError { stream, why: StreamRefusal::NotFound })
 }
 
+pub(super) fn no_such_partition(topic: &Name, number: usize) -> ApiError {
+    let why = format!("the topic {topic} has no partition {number}: see tercet topics {topic}");
+    ApiError::new(Reason::NotFound, why)
+}
+
 impl Context {
     /// Lists the topics that the client may read. The route has checked that it may read some.
     pub(crate) async fn topics(
         &self,
         request: v1::ListStreamsRequest,
+        listing: Listing,
         deadline: Instant,
     ) -> Result<Reserved<Topics>, ApiError> {
         let Reserved(v1::ListStreamsResponse { streams, more }, taken) =
-            self.list(request, true, deadline).await?;
+            self.list(request, Some(listing), deadline).await?;
         Ok(Reserved(Topics { topics: topics_of(streams), more }, taken))
     }
 
@@ -82,17 +88,18 @@ impl Context {
         Ok(Reserved(topics_of(streams).pop().ok_or_else(|| no_such_topic(name))?, taken))
     }
 
-    /// Returns the number of partitions of a topic, as this node knows it. Clients ask on their own accord, so a
-    /// refusal is no audit event.
+    /// Returns the number of partitions of a topic. Clients ask on their own accord, so a refusal is no audit
+    /// event.
     pub(crate) async fn count_partitions(
         &self,
         name: Name,
+        linearizable: bool,
         deadline: Instant,
     ) -> Result<u32, ApiError> {
         let check = |right| self.principal()?.check(right, Scope::Stream(&name));
         check(Right::Append).or_else(|_| check(Right::Read))?;
         let count = move |catalog: &Catalog| catalog.partitions_of(name.as_str()).len();
-        let count = self.node.inspect(false, deadline, count).await?;
+        let count = self.node.inspect(linearizable, deadline, count).await?;
         Ok(count.try_into().expect("a topic has few partitions"))
     }
 }

@@ -289,7 +289,7 @@ async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     };
     let mode = Mode::new(true, context.deadline(None));
     let mut cursor =
-        Cursor::new(context.node, Source::default(), from).with_pages(limit, LOG_BYTES);
+        Cursor::of_client(context.node, Source::default(), from).with_pages(limit, LOG_BYTES);
     cursor
         .open(mode)
         .await

@@ -117,6 +117,11 @@ impl<'a> ConsumerInfo<'a> {
         })
     }
 
+    /// Describes the stream of one of its offsets, without the consumers.
+    pub fn stream_of(&self, offset: OffsetInfo<'_>) -> StreamInfo {
+        self.catalog.without_consumers(offset.stream_id, &self.catalog.streams[&offset.stream_id])
+    }
+
     /// Returns the size of the stored members in the log.
     pub fn members_bytes(&self) -> u64 {
         let stream = self.row.consumer.members().and_then(|id| self.catalog.get(id));

@@ -95,6 +95,8 @@ pub struct RecordPage {
     /// See [`CompactionInfo::purged_seq`](crate::CompactionInfo::purged_seq). If it has risen beyond a reader's
     /// position since its last page, that reader may have missed a tombstone.
     pub purged_seq: u64,
+    /// The log time at which the first of `records` was appended. Compaction may make it an eighth younger.
+    pub first_log_ms: Option<u64>,
     /// Whether `records` are for a consumer of Kafka, and their topic has `LogAppendTime`.
     pub has_append_time: bool,
     /// The size of `records` and `batches` as the limit counts it, and their memory.

@@ -81,6 +81,8 @@ pub struct Reading {
     pub(super) encoded_bytes: usize,
     pub(super) has_append_time: bool,
     pub(super) records: Vec<StreamRecord>,
+    /// The log time of the batch that had the first record.
+    pub(super) first_log_ms: u64,
     pub(super) undecoded: Undecoded,
     pub(super) batches: Vec<StoredBatch>,
     /// How many of `records` and `batches` [`Self::release`] has seen.
@@ -172,6 +174,7 @@ impl Reading {
             has_append_time: false,
             released: (0, 0),
             records: Vec::new(),
+            first_log_ms: 0,
             undecoded: Undecoded::Nothing,
             batches: Vec::new(),
             bytes: 0,
@@ -353,6 +356,7 @@ impl Reading {
             appended_seq: ends.next_seq(),
             aborted_seq: self.aborted_seq,
             resume_seq,
+            first_log_ms: self.records.first().map(|_| self.first_log_ms),
             records: self.records,
             batches: self.batches,
             records_left,

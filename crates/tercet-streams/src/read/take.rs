@@ -30,6 +30,7 @@ pub(super) struct Remainder {
     records: OwnedRecords,
     /// The number of records before these, if they belong to a base.
     rank: Option<u64>,
+    log_ms: u64,
     error: RecordsError,
     /// The size of the buffer that holds the records.
     pub(super) bytes: usize,
@@ -40,11 +41,13 @@ pub(super) const fn is_sparse(buffer_bytes: usize, used_bytes: usize) -> bool {
     buffer_bytes > 3 * used_bytes
 }
 
-/// Copies the bytes of a record out of its entry.
-fn detach(StreamRecord { value, key, headers, .. }: &mut StreamRecord) {
-    let of_headers = headers.iter_mut().map(|header| &mut header.value);
-    for bytes in [value, key].into_iter().chain(of_headers).flatten() {
-        *bytes = Bytes::copy_from_slice(bytes);
+impl StreamRecord {
+    /// Copies its bytes out of the entry that it was read from, so that it does not keep that in memory.
+    pub fn detach(&mut self) {
+        let of_headers = self.headers.iter_mut().map(|header| &mut header.value);
+        for bytes in [&mut self.value, &mut self.key].into_iter().chain(of_headers).flatten() {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
     }
 }
 
@@ -94,6 +97,7 @@ impl Reading {
     pub(super) fn take_remainder(&mut self) -> Result<(), ReadError> {
         let Some(mut rest) = self.remainder.take() else { return Ok(()) };
         let (held, mut records) = (self.memory(), rest.records.records());
+        self.note_log_time(rest.log_ms);
         let is_through =
             self.take_from(&mut records, &mut rest.rank, &rest.records.bytes).ok_or(rest.error)?;
         self.release(is_sparse(rest.bytes, self.memory() - held));
@@ -132,7 +136,7 @@ impl Reading {
         let (records, batches) =
             std::mem::replace(&mut self.released, (self.records.len(), self.batches.len()));
         if is_sparse {
-            self.records[records..].iter_mut().for_each(detach);
+            self.records[records..].iter_mut().for_each(StreamRecord::detach);
             self.batches[batches..]
                 .iter_mut()
                 .for_each(|it| it.bytes = Bytes::copy_from_slice(&it.bytes));
@@ -193,6 +197,7 @@ impl Reading {
         }
         let values = plain.values(usize::try_from(wanted - seqs.start).expect("it is in memory"));
         let record = |(seq, value)| RecordRef::plain(seq, plain.time_of_day_ms, value);
+        self.note_log_time(entry.header.time_ms);
         self.take_records(seqs.end, (wanted..).zip(values).map(record), &entry.frame);
         Ok(())
     }
@@ -284,6 +289,8 @@ impl Reading {
         let unpacked = batch.unpack(&bytes).ok_or(error)?;
         let (mut records, mut rank) =
             (batch.records(&unpacked), batch.embedded().and_then(|it| it.records_before));
+        let log_ms = batch.span.log_ms;
+        self.note_log_time(log_ms);
         let is_through = self.take_from(&mut records, &mut rank, &unpacked).ok_or(error)?;
         let is_begun =
             self.next_seq > Some(batch.span.first_seq) || batch.decompressed_bytes().is_some();
@@ -293,9 +300,16 @@ impl Reading {
                 records.bytes = Bytes::copy_from_slice(&records.bytes);
             }
             self.remainder =
-                Some(Box::new(Remainder { records, rank, error, bytes: unpacked.len() }));
+                Some(Box::new(Remainder { records, rank, log_ms, error, bytes: unpacked.len() }));
         }
         Ok(())
+    }
+
+    /// Notes the log time of the batch that is taken next.
+    const fn note_log_time(&mut self, log_ms: u64) {
+        if self.records.is_empty() {
+            self.first_log_ms = log_ms;
+        }
     }
 
     /// Moves `records` and their `rank` to the wanted record, and takes them from there. Returns whether it has seen

@@ -86,6 +86,7 @@ pub(super) struct Query {
 
 /// An observation.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most observations are reads")]
 pub(super) enum Seen {
     Catalog(NodeId, Moment, Vec<StreamInfo>, Extension),
     /// The record of a group's members, as a node has read it at a catalog index.

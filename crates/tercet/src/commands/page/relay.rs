@@ -26,7 +26,7 @@ pub(super) fn is_relayed(method: &Method, path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     matches!(
         (method.as_str(), &parts[..]),
-        ("GET" | "HEAD", ["metrics"] | ["v1", "status" | "explain" | "permissions"])
+        ("GET" | "HEAD", ["metrics"] | ["v1", "status" | "explain" | "permissions" | "clients"])
             | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups", ..])
             | ("PUT" | "PATCH" | "DELETE", ["v1", "streams", _])
             | ("POST", ["v1", "streams", _, "records" | "compact"] | ["v1", "groups", _, "reset"])

@@ -1,0 +1,32 @@
+//! The filter and the order of a list of topics or groups.
+
+/// The order of a list. Figures come greatest first, and equal ones by name.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Order {
+    #[default]
+    Name,
+    Bytes,
+    /// The records that a topic holds, or that a group has not read.
+    Records,
+    /// The age of a group's lag.
+    Age,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Listing {
+    /// A part of each name, in lower case.
+    part: String,
+    pub(crate) order: Order,
+    /// The number of rows to leave out at the beginning.
+    pub(crate) skip: usize,
+}
+
+impl Listing {
+    pub(crate) fn new(part: &str, order: Order, skip: usize) -> Self {
+        Self { part: part.to_lowercase(), order, skip }
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.part.is_empty() || name.to_lowercase().contains(&self.part)
+    }
+}

@@ -1,0 +1,37 @@
+//! The gRPC service `tercet.v1.Diagnostics`.
+
+use axum::Router;
+use tercet_client::v1;
+use tercet_replica::Name;
+
+use super::calls::{Call, Reply, description, method};
+use super::streams::record_message;
+use crate::command::Reserved;
+use crate::service::Context;
+use crate::service::search::Step;
+
+pub(super) fn routes(context: &Context) -> Router {
+    Router::new()
+        .route("/tercet.v1.Diagnostics/Search", method(context, search))
+        .route("/tercet.v1.Diagnostics/ListClients", method(context, list_clients))
+}
+
+async fn search(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    let Reserved(step, taken) = call.context.search(request, call.deadline()).await?;
+    let Step { matches, cursor, searched, total, held_back } = step;
+    let message = |(stream, record): (Name, _)| v1::SearchMatch {
+        partition: stream.split().1,
+        stream: stream.to_string(),
+        record: Some(record_message(record)),
+    };
+    let matches = matches.into_iter().map(message).collect();
+    let (finished, cursor) = (cursor.is_none(), cursor.unwrap_or_default());
+    let response = v1::SearchResponse { matches, finished, cursor, searched, total, held_back };
+    description(Reserved(response, taken))
+}
+
+async fn list_clients(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    description(call.context.clients(request, call.deadline()).await?)
+}

@@ -1,0 +1,114 @@
+//! The age of a lag: for how long the oldest record that a consumer has not read has waited.
+//!
+//! It is measured in log time, because a writer may give a record any time. Only a read finds that record, which may
+//! follow holes. Its time never changes, so a consumer that is stuck costs one read, however often it is asked for.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tercet_client::random_u64;
+use tercet_replica::{Start, StreamInfo};
+
+use super::{Cursor, Mode, NodeHandle};
+use crate::command::Source;
+
+/// The most reads for one answer, and how long they may take together.
+const READS_MAX: usize = 2000;
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// The times that each half of the cache holds.
+const CACHED_MAX: usize = 1 << 15;
+
+/// The place in a stream from which a consumer has not read.
+#[derive(Clone, Debug)]
+pub(crate) struct Unread {
+    stream: Source,
+    seq: u64,
+}
+
+impl Unread {
+    /// Returns `None` if a reader at `seq` has nothing to read.
+    pub(crate) fn of(stream: &StreamInfo, seq: u64) -> Option<Self> {
+        let seq = seq.max(stream.first_seq);
+        (seq < stream.stable_seq).then(|| Self { stream: Source::of(stream), seq })
+    }
+}
+
+/// The generation of the log, the id of the stream, and the position.
+type Key = (Option<u64>, Option<u64>, u64);
+
+/// The log times that reads have found. The newer half replaces the older one when it is full.
+#[derive(Default, Debug)]
+pub(crate) struct AgeCache(Mutex<[BTreeMap<Key, u64>; 2]>);
+
+impl AgeCache {
+    fn lock(&self) -> MutexGuard<'_, [BTreeMap<Key, u64>; 2]> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn get(&self, key: Key) -> Option<u64> {
+        let found = self.lock().iter().find_map(|half| half.get(&key).copied());
+        found.inspect(|log_ms| self.insert(key, *log_ms))
+    }
+
+    fn insert(&self, key: Key, log_ms: u64) {
+        let [newer, older] = &mut *self.lock();
+        newer.insert(key, log_ms);
+        if newer.len() >= CACHED_MAX {
+            *older = std::mem::take(newer);
+        }
+    }
+}
+
+/// The ages for one answer.
+pub(crate) struct Ages<'a> {
+    node: &'a NodeHandle,
+    log_ms: u64,
+    reads_left: usize,
+    time_left: Duration,
+}
+
+impl<'a> Ages<'a> {
+    /// Measures at this log time.
+    pub(crate) const fn new(node: &'a NodeHandle, log_ms: u64) -> Self {
+        Self { node, log_ms, reads_left: READS_MAX, time_left: TIMEOUT }
+    }
+
+    /// Returns the age of each lag in milliseconds, if there is a record and the time to read it.
+    pub(crate) async fn of(&mut self, lags: &[Option<Unread>]) -> Vec<Option<u64>> {
+        let mut ages = vec![None; lags.len()];
+        // If the reads do not suffice for all, later answers get to the others.
+        let first = usize::try_from(random_u64() % lags.len().max(1) as u64).expect("an index");
+        for at in (first..lags.len()).chain(0..first) {
+            let Some(unread) = &lags[at] else { continue };
+            let key = (self.node.present_generation(), unread.stream.id, unread.seq);
+            let log_ms = match self.node.ages.get(key) {
+                Some(log_ms) => Some(log_ms),
+                None => {
+                    Box::pin(self.read(unread)).await.inspect(|it| self.node.ages.insert(key, *it))
+                }
+            };
+            ages[at] = log_ms.map(|log_ms| self.log_ms.saturating_sub(log_ms));
+        }
+        ages
+    }
+
+    async fn read(&mut self, unread: &Unread) -> Option<u64> {
+        self.reads_left = self.reads_left.checked_sub(1).filter(|_| !self.time_left.is_zero())?;
+        let mut cursor =
+            Cursor::new(self.node.clone(), unread.stream.clone(), Start::Seq(unread.seq))
+                .with_pages(1, 1);
+        let begun = Instant::now();
+        let mode = Mode { deadline: begun + TIMEOUT, ..Mode::local() };
+        // Among very many aborted records, a page may have none.
+        let mut log_ms = None;
+        while log_ms.is_none()
+            && !cursor.is_at_end()
+            && let Ok(page) = cursor.read(mode).await
+        {
+            log_ms = page.first_log_ms;
+        }
+        self.time_left = self.time_left.saturating_sub(begun.elapsed());
+        log_ms
+    }
+}

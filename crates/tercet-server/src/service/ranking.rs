@@ -1,0 +1,90 @@
+//! Selects the groups of a list, and orders them by their lag. That takes only their offsets: their members are read
+//! for the few that an answer has.
+
+use std::cmp::Reverse;
+use std::ops::Bound;
+use std::time::Instant;
+
+use tercet_client::ApiError;
+use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, offset_of_seq};
+
+use super::Context;
+use super::ages::{Ages, Unread};
+use super::groups::rights_of;
+use crate::command::{Claim, Listing, Order};
+
+/// The memory of a group or of an offset while the groups are ranked. They share their names with the catalog.
+const RANKED_MEMORY: usize = 192;
+
+/// The groups that a list has.
+#[derive(Clone)]
+pub(super) struct Selection {
+    pub(super) prefix: String,
+    pub(super) topic: Option<String>,
+    pub(super) listing: Listing,
+}
+
+impl Selection {
+    /// Returns the groups after a name. One with members passes the filter by topic, because their
+    /// subscriptions are not in the catalog.
+    pub(super) fn consumers<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = ConsumerInfo<'a>> + use<'a> {
+        let after = after.filter(|after| **after >= *self.prefix);
+        let may_read = |it: &ConsumerInfo<'_>| {
+            let has_offset = |topic| it.positions().any(|at| at.stream.split().0 == topic);
+            self.topic.as_deref().is_none_or(has_offset)
+                || it.group().is_some_and(|group| group.members.is_some())
+        };
+        (catalog.consumers_from(after.map_or(Bound::Included(&self.prefix), Bound::Excluded)))
+            .take_while(|consumer| consumer.name.as_str().starts_with(&self.prefix))
+            .filter(|consumer| self.listing.has(consumer.name.as_str()))
+            .filter(may_read)
+    }
+}
+
+impl Context {
+    /// Returns the names of the selected groups in their order, unless that is the order of their names.
+    pub(super) async fn rank_groups(
+        &self,
+        selection: &Selection,
+        ages: &mut Ages<'_>,
+        claim: &Claim,
+        deadline: Instant,
+    ) -> Result<Option<std::vec::IntoIter<ConsumerName>>, ApiError> {
+        let order = selection.listing.order;
+        if order == Order::Name {
+            return Ok(None);
+        }
+        let (selection, claim, rights) =
+            (selection.clone(), claim.clone(), rights_of(self.principal()?));
+        let look = move |catalog: &Catalog| {
+            let (mut groups, mut unread) = (Vec::new(), Vec::new());
+            for consumer in selection.consumers(catalog, None) {
+                claim.add(RANKED_MEMORY * (1 + consumer.positions().len()))?;
+                let (mut lag, first) = (0, unread.len());
+                for at in consumer.positions() {
+                    if rights.may_read(at.stream.split().0) && offset_of_seq(at.next_seq) >= 0 {
+                        let stream = consumer.stream_of(at);
+                        lag += stream.records_from(at.next_seq);
+                        unread.extend(Unread::of(&stream, at.next_seq).map(Some));
+                    }
+                }
+                groups.push((lag, first..unread.len(), consumer.name.clone()));
+            }
+            Ok::<_, ApiError>((groups, unread))
+        };
+        let (mut groups, unread) = self.node.scan(false, deadline, look).await??;
+        if order == Order::Age {
+            let ages = ages.of(&unread).await;
+            groups.sort_by_cached_key(|(_, own, _)| {
+                Reverse(ages[own.clone()].iter().max().copied().flatten())
+            });
+        } else {
+            groups.sort_by_key(|(lag, ..)| Reverse(*lag));
+        }
+        Ok(Some(Vec::from_iter(groups.into_iter().map(|(.., name)| name)).into_iter()))
+    }
+}

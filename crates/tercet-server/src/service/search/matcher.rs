@@ -1,0 +1,162 @@
+//! What a search looks for, and in which partitions it looks first.
+
+use bytes::Bytes;
+use memchr::memmem::Finder;
+use tercet_client::ApiError;
+use tercet_client::v1::search_request::What;
+use tercet_replica::StreamRecord;
+
+use crate::command::invalid;
+
+/// The longest key or text.
+const BYTES_MAX: usize = 4 << 10;
+
+pub(super) enum Matcher {
+    Key(Bytes),
+    /// The text in lower case.
+    Text(Box<Finder<'static>>),
+}
+
+impl Matcher {
+    pub(super) fn of(what: Option<What>) -> Result<Self, ApiError> {
+        match what {
+            Some(What::Key(key)) if key.len() <= BYTES_MAX => Ok(Self::Key(key)),
+            Some(What::Text(text)) if (1..=BYTES_MAX).contains(&text.len()) => {
+                let mut lower = Vec::new();
+                fold_case(text.as_bytes(), false, &mut lower);
+                Ok(Self::Text(Box::new(Finder::new(&lower).into_owned())))
+            }
+            _ => {
+                Err(invalid("a search needs a key, or a text that is not empty, of at most 4 KiB"))
+            }
+        }
+    }
+
+    /// Returns the records that match.
+    pub(super) fn filter<'a>(
+        &self,
+        records: impl Iterator<Item = &'a StreamRecord>,
+    ) -> impl Iterator<Item = &'a StreamRecord> {
+        let mut lower = Vec::new();
+        let is_ascii = matches!(self, Self::Text(text) if text.needle().is_ascii());
+        records.filter(move |StreamRecord { key, value, headers, .. }| match self {
+            Self::Key(wanted) => key.as_ref() == Some(wanted),
+            Self::Text(text) => {
+                let mut has_text = |bytes: &[u8]| {
+                    let mut finds_in = |bytes: &[u8]| {
+                        fold_case(bytes, is_ascii, &mut lower);
+                        text.find(&lower).is_some()
+                    };
+                    finds_in(bytes) || unescaped(bytes).is_some_and(|bytes| finds_in(&bytes))
+                };
+                [value, key].into_iter().flatten().any(|bytes| has_text(bytes))
+                    || headers.iter().any(|header| {
+                        has_text(header.name.as_bytes())
+                            || header.value.as_deref().is_some_and(&mut has_text)
+                    })
+            }
+        })
+    }
+
+    /// Returns the numbers of all partitions. Those to which Java's client and librdkafka send the key come first,
+    /// because a match there spares most of the others.
+    pub(super) fn order(&self, count: usize) -> Vec<usize> {
+        let mut order = Vec::from_iter(0..count);
+        if let Self::Key(key) = self {
+            let mut crc = flate2::Crc::new();
+            crc.update(key);
+            let likely = [murmur2(key) & 0x7fff_ffff, crc.sum()].map(|hash| hash as usize % count);
+            order.sort_by_key(|number| !likely.contains(number));
+        }
+        order
+    }
+}
+
+/// Replaces `lower` by these bytes in lower case. What is not UTF-8 stays.
+fn fold_case(bytes: &[u8], only_ascii: bool, lower: &mut Vec<u8>) {
+    lower.clear();
+    if only_ascii || bytes.is_ascii() {
+        lower.extend(bytes.iter().map(u8::to_ascii_lowercase));
+        return;
+    }
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars().flat_map(char::to_lowercase) {
+            // The capital sigma has two small forms.
+            let letter = if letter == 'ς' { 'σ' } else { letter };
+            lower.extend(letter.encode_utf8(&mut [0; 4]).bytes());
+        }
+        lower.extend(chunk.invalid());
+    }
+}
+
+/// Resolves the escapes of JSON, if there are any: some libraries write `Müller` as `M\u00fcller`.
+fn unescaped(mut bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = Vec::new();
+    while let Some(at) = memchr::memchr(b'\\', bytes) {
+        plain.extend(&bytes[..at]);
+        // A character beyond U+FFFF has two escapes.
+        let escape = [2, 6, 12].into_iter().find_map(|length| {
+            let quoted = [b"\"", bytes.get(at..at + length)?, b"\""].concat();
+            Some((serde_json::from_slice::<char>(&quoted).ok()?, length))
+        });
+        // Binary data has backslashes, too.
+        let (letter, length) = escape?;
+        plain.extend(letter.encode_utf8(&mut [0; 4]).bytes());
+        bytes = &bytes[at + length..];
+    }
+    (!plain.is_empty()).then(|| [&plain, bytes].concat())
+}
+
+/// Returns MurmurHash2 with Kafka's seed.
+fn murmur2(bytes: &[u8]) -> u32 {
+    const FACTOR: u32 = 0x5bd1_e995;
+    let (words, rest) = bytes.as_chunks();
+    let mut hash = 0x9747_b28c ^ u32::try_from(bytes.len()).expect("a key is short");
+    for word in words {
+        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
+        hash = hash.wrapping_mul(FACTOR) ^ (word ^ word >> 24).wrapping_mul(FACTOR);
+    }
+    if !rest.is_empty() {
+        let word = rest.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
+        hash = (hash ^ word).wrapping_mul(FACTOR);
+    }
+    hash = (hash ^ hash >> 13).wrapping_mul(FACTOR);
+    hash ^ hash >> 15
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_replica::Header;
+
+    use super::*;
+
+    #[test]
+    fn a_text_is_found_in_any_case_and_any_part() {
+        let record = StreamRecord {
+            seq: 1,
+            time_ms: 0,
+            key: Some("Order-4711".into()),
+            value: Some([&b"\xff\x00"[..], "GRÜN ΟΔΟΣ".as_bytes()].concat().into()),
+            headers: vec![Header {
+                name: "Trace".to_owned(),
+                value: Some(r#""Ab M\u00fcller a\/b \ud83d\ude00""#.into()),
+            }],
+        };
+        let finds = |what| Matcher::of(Some(what)).unwrap().filter([&record].into_iter()).count();
+        let finds_text = |text: &str| finds(What::Text(text.to_owned()));
+        assert_eq!(["ORDER-47", "grün", "οδος", "trace", "aB", "gr"].map(finds_text), [1; 6]);
+        assert_eq!(["MÜLLER", "a/b 😀", r"m\u00fc"].map(finds_text), [1; 3]);
+        assert_eq!(["4711grün", "grun", "\u{fffd}"].map(finds_text), [0; 3]);
+        assert_eq!(
+            ["Order-4711", "order-4711", ""].map(|it| finds(What::Key(it.into()))),
+            [1, 0, 0]
+        );
+    }
+
+    #[test]
+    fn the_partitions_of_both_hashes_come_first() {
+        // Java's client sends this key to partition 166 of 1000, and librdkafka to 69.
+        let order = Matcher::Key("foobar".into()).order(1000);
+        assert_eq!((&order[..3], order.len()), (&[69, 166, 0][..], 1000));
+    }
+}
