@@ -38,16 +38,13 @@ class Client:
         """Returns a handle to a stream, without a request. The first append creates a stream."""
         return Stream(self._core.stream(name))
 
-    def topic(
-        self, name: str, *, partitioner: Partitioner = "murmur2", partitions: int | None = None
-    ) -> Topic:
+    def topic(self, name: str, *, partitioner: Partitioner = "murmur2") -> Topic:
         """Returns a handle to a topic, without a request.
 
         All writers of a topic need the same `partitioner`: `"murmur2"` is the default of Java's
-        client and kafka-python, and `"crc32"` that of librdkafka and confluent-kafka. With
-        `partitions`, an append does not ask how many there are, and so needs no `read`.
+        client and kafka-python, and `"crc32"` that of librdkafka and confluent-kafka.
         """
-        return Topic(self._core.topic(name, partitioner=partitioner, partitions=partitions))
+        return Topic(self._core.topic(name, partitioner=partitioner))
 
     def topics(self, prefix: str = "") -> list[TopicInfo]:
         """Returns the topics that the client may read, in the order of their names."""

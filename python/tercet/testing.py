@@ -67,10 +67,8 @@ class Cluster:
         if tokens and "TERCET_CONFIG" in (env or {}):
             raise ValueError("a cluster with tokens has a file of its own: leave out TERCET_CONFIG")
         self._secret = f'[cluster]\nsecret = "{secrets.token_hex(32)}"\n' if tokens else None
-        # `tercet dev` itself asks its nodes without a token.
-        config = self._secret and f"{self._secret}[tls]\naccept_plain = true\n"
         command = [self._program, "dev", "--temp", "--json", f"--nodes={nodes}"]
-        self._dev = _Dev(command, {**inherited, **(env or {})}, config)
+        self._dev = _Dev(command, {**inherited, **(env or {})}, self._secret)
         self._stop = weakref.finalize(self, self._dev.stop)
         try:
             started = self._dev.read()

@@ -176,9 +176,9 @@ def test_a_cluster_with_tokens(temp):
         shop = tercet.Client(url, timeout=TIMEOUT)
         cluster.restart(cluster.kill_leader())
         shop.stream("shop.orders").append("a", key="k")
-        shop.topic("shop.orders", partitions=1).append("b", key="k")
-        with fails("FORBIDDEN", match="partitions=N"):
-            shop.topic("shop.orders").append("c")
+        shop.topic("shop.orders").append("b", key="k")
+        with fails("UNAUTHENTICATED"):
+            tercet.Client(f"tercet://{','.join(cluster.nodes)}").stream("shop.orders").append("c")
         with fails("FORBIDDEN"):
             shop.stream("other").append("a")
         cluster.revoke("shop")

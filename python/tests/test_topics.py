@@ -137,7 +137,6 @@ def test_a_list_has_more_topics_than_a_page(tercet_cluster):
     ("call", "kind", "advice"),
     [
         (lambda it: it.topic("t", partitioner="java"), ValueError, "murmur2.*crc32"),
-        (lambda it: it.topic("t", partitions=0), ValueError, "1 or more"),
         (lambda it: it.topic("t").append("a", key=4711), TypeError, "a key must be bytes or str"),
         (lambda it: it.topic("t").create(retention=7), TypeError, "no setting.*retention_age"),
         (lambda it: it.topic("t").create(retention_age=7), TypeError, "must be a timedelta"),

@@ -27,11 +27,9 @@ class Client:
         """Returns a handle to a stream, without a request."""
         return Stream(self._transport, self._partitions, name)
 
-    def topic(
-        self, name: str, *, partitioner: Partitioner = "murmur2", partitions: int | None = None
-    ) -> Topic:
+    def topic(self, name: str, *, partitioner: Partitioner = "murmur2") -> Topic:
         """Returns a handle to a topic, without a request."""
-        return Topic(self._transport, self._partitions, name, partitioner, partitions)
+        return Topic(self._transport, self._partitions, name, partitioner)
 
     async def topics(self, prefix: str = "") -> list[TopicInfo]:
         """Returns the topics that the client may read, in the order of their names."""

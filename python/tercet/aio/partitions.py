@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
+from typing import Awaitable, Callable
 
 from .._arguments import warn
-from .._transport import Transport, path_of
+from .._transport import Json, Transport, path_of
 from ..errors import Closed, Error
 
 # In seconds. For so long, keys may go on to their old partitions after some were added.
@@ -21,16 +22,13 @@ class Partitions:
         self._checked: set[tuple[str, str]] = set()
 
     async def count(self, topic: str) -> int:
-        """Returns a recent count."""
+        """Returns a recent count, or 0 if there is no such topic."""
         count, asked = self._counts.get(topic, (0, 0))
         if count and time.monotonic() < asked + _AGE_MAX:
             return count
         self._counts[topic] = count, time.monotonic()  # Other tasks need not ask meanwhile.
-        return await self.fetch(topic)
-
-    async def fetch(self, topic: str) -> int:
         asked = time.monotonic()
-        count = len((await self._transport.get(path_of("topics", topic), {}))["partitions"])
+        count = await self._fetch(topic, lambda path: self._transport.get(path, {}))
         self._counts[topic] = count, asked
         return count
 
@@ -43,13 +41,26 @@ class Partitions:
             return
         self._checked.add((stream, advice))
         try:
-            topic = await self._transport.get_briefly(path_of("topics", stream))
+            count = await self._fetch(stream, self._transport.get_briefly)
         except Closed:
             raise
-        except Error as error:
-            # It is only a warning, and the token may lack `read`. But a topic may be created yet.
-            if error.reason == "NOT_FOUND":
-                self._checked.discard((stream, advice))
-            return
-        if (count := len(topic["partitions"])) > 1:
+        except Error:
+            return  # It is only a warning.
+        if count == 0:
+            self._checked.discard((stream, advice))  # The topic may be created yet.
+        elif count > 1:
             warn(f"the stream {stream} is only the first of {count} partitions: {advice}")
+
+    async def _fetch(self, topic: str, get: Callable[[str], Awaitable[Json]]) -> int:
+        try:
+            return int((await get(path_of("topics", topic, "partitions")))["partitions"])
+        except Error as error:
+            if error.reason != "INVALID":
+                raise
+        # A node of 0.3.0 lacks that route. This one needs `read`.
+        try:
+            return len((await get(path_of("topics", topic)))["partitions"])
+        except Error as error:
+            if error.reason != "NOT_FOUND":
+                raise
+            return 0

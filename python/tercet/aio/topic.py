@@ -31,19 +31,15 @@ class Topic:
         partitions: Partitions,
         name: str,
         partitioner: Partitioner,
-        count: int | None,
     ) -> None:
         self.name = _arguments.text("the name of a topic", name)
         if partitioner not in tuple(HASHES):
             raise ValueError(
                 f'partitioner must be "murmur2" (Java) or "crc32" (librdkafka), not {partitioner!r}'
             )
-        if count is not None and _arguments.count("partitions", count) < 1:
-            raise ValueError("partitions must be 1 or more")
         self._transport = transport
         self._partitions = partitions
         self._hash = HASHES[partitioner]
-        self._fixed_count = count
 
     async def append(
         self,
@@ -105,7 +101,8 @@ class Topic:
 
     async def partitions(self) -> list[Stream]:
         """Returns the streams of the topic, in order."""
-        return [self._stream(index) for index in range(await self._partitions.fetch(self.name))]
+        topic = await self._transport.get(path_of("topics", self.name), {})
+        return [self._stream(index) for index in range(len(topic["partitions"]))]
 
     async def get(self, key: Data) -> Record | None:
         """Returns the latest record of a key, or `None` if there is none or it is a tombstone."""
@@ -152,14 +149,8 @@ class Topic:
             _arguments.warn(warning)
 
     async def _count(self) -> int:
-        try:
-            return self._fixed_count or await self._partitions.count(self.name)
-        except Error as error:
-            if error.reason == "NOT_FOUND":
-                return 1  # The first append creates a topic with one partition.
-            if error.reason == "FORBIDDEN":
-                error.message += f"; without `read`, use client.topic({self.name!r}, partitions=N)"
-            raise
+        # The first append creates a topic with one partition.
+        return await self._partitions.count(self.name) or 1
 
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))

@@ -143,6 +143,11 @@ pub(crate) fn secrets_of(path: &Path) -> Result<(Vec<Secret>, Vec<String>), Fail
     Ok((secret, addresses))
 }
 
+/// Returns the first secret in a configuration file, if it has one. A node reports what is wrong with the file.
+pub(crate) fn first_secret(path: &Path) -> Option<Secret> {
+    parse(&text_of(path).ok()?, Some(path)).0.cluster.secret.into_iter().next()
+}
+
 /// Returns the contents of a configuration file and of the files that it names, to notice a change.
 pub(crate) fn contents(path: &Path) -> Vec<Vec<u8>> {
     let content = text_of(path).unwrap_or_default();

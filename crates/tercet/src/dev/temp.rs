@@ -4,10 +4,12 @@
 use anyhow::Context as _;
 use serde_json::json;
 use tercet_cluster::{Plan, Processes};
+use tercet_server::Right;
 
 use super::{announce, on_signal, prompt};
 use crate::args::DevArgs;
 use crate::commands::serve_nodes;
+use crate::config::first_secret;
 use crate::output::{self, Failure};
 use crate::shell::{self, BlockingClient, Mode, Voice};
 
@@ -24,10 +26,14 @@ pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     let program = std::env::current_exe().context("this program cannot be found again")?;
     let plan = Plan::on_free_ports(program, temp.path().to_owned(), args.nodes.into())?;
     let mut processes = Processes::new(plan.with_kafka(&[])?)?;
-    let client = BlockingClient::local(processes.addresses())?;
+    // The nodes inherit this variable.
+    let secret = std::env::var_os("TERCET_CONFIG").and_then(|path| first_secret(path.as_ref()));
+    let access = secret.map(|secret| secret.access("dev", &[Right::Operate]));
+    let client = BlockingClient::with_access(processes.addresses(), access.as_ref())?;
     processes.start_all()?;
     // The usual port of the page may be reserved for a node of another cluster.
-    let (page, _) = serve_nodes(processes.addresses(), None, false, (Some(0), args.open))?;
+    let (page, _) =
+        serve_nodes(processes.addresses(), access.as_ref(), false, (Some(0), args.open))?;
     let leader = client.runtime.block_on(announce(&mut processes, &client.api, &page, json));
     let leader =
         leader.context("the temporary cluster did not start, and its files are deleted")?;

@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
 use anyhow::bail;
-use tercet_client::{ApiError, Client, v1};
+use tercet_client::{Access, ApiError, Client, v1};
 use tercet_lab::interrupt;
 use tercet_raft::NodeId;
 use tokio::runtime::{Builder, Runtime};
@@ -33,7 +33,15 @@ impl BlockingClient {
 
     /// Creates a client of nodes that this program started. They need no token.
     pub(crate) fn local(addresses: &[String]) -> anyhow::Result<Self> {
-        Self::new(|| Ok(Client::new(addresses).map_err(|error| Failure::new(2, error.message))?))
+        Self::with_access(addresses, None)
+    }
+
+    pub(crate) fn with_access(
+        addresses: &[String],
+        access: Option<&Access>,
+    ) -> anyhow::Result<Self> {
+        let refuse = |error: ApiError| Failure::new(2, error.message);
+        Self::new(|| Ok(Client::with_access(addresses, access).map_err(refuse)?))
     }
 
     /// Waits for a result. The error means that the line was cancelled.

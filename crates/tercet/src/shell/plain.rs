@@ -282,7 +282,7 @@ impl Plain {
         processes.new_machine(id)?;
         self.nodes = self.nodes.max(node.slot());
         self.removed.remove(&id);
-        self.client = BlockingClient::local(processes.addresses())?;
+        self.client = BlockingClient::with_access(processes.addresses(), self.client.api.access())?;
         Ok((processes.peer_addresses()[id - 1].clone(), true))
     }
 
