@@ -6,7 +6,8 @@ use clap::Args as ClapArgs;
 use clap::builder::NonEmptyStringValueParser;
 use tercet_client::v1;
 
-use super::streams::{parse_consumer, parse_header, parse_since};
+use super::Forms;
+use super::streams::{parse_consumer, parse_header, parse_offset, parse_since};
 use crate::config::parse_timeout;
 use crate::discovery::{NODES, resolve_address};
 
@@ -91,9 +92,15 @@ impl Source {
 pub(crate) struct ReadArgs {
     #[command(flatten)]
     pub(crate) source: Source,
+    /// Only this partition of the topic
+    #[arg(long, value_name = "N", conflicts_with = "stream")]
+    pub(crate) partition: Option<u32>,
     /// First sequence number [default: the first that is left]
     #[arg(long)]
     pub(crate) from: Option<u64>,
+    /// Begin at this offset of Kafka, as `tercet groups` prints it
+    #[arg(long, value_parser = parse_offset, conflicts_with_all = ["from", "since", "last", "consumer"])]
+    pub(crate) offset: Option<u64>,
     /// Begin with the first value of this time or later, such as 2026-12-24T18:00Z, 2026-12-24,
     /// yesterday, or 15m for 15 minutes ago. The zone is UTC unless the time has one
     #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with = "from")]
@@ -115,6 +122,8 @@ pub(crate) struct ReadArgs {
     #[arg(long)]
     pub(crate) escaped: bool,
     #[command(flatten)]
+    pub(crate) forms: Forms,
+    #[command(flatten)]
     pub(crate) nodes: Nodes,
 }
 
@@ -122,6 +131,9 @@ pub(crate) struct ReadArgs {
 pub(crate) struct TailArgs {
     #[command(flatten)]
     pub(crate) source: Source,
+    /// Only this partition of the topic
+    #[arg(long, value_name = "N", conflicts_with = "stream")]
+    pub(crate) partition: Option<u32>,
     /// Keep printing new values as they come
     #[arg(short, long)]
     pub(crate) follow: bool,
@@ -131,6 +143,9 @@ pub(crate) struct TailArgs {
     /// Begin with this sequence number instead
     #[arg(long, value_name = "SEQ", conflicts_with = "lines")]
     pub(crate) from: Option<u64>,
+    /// Begin at this offset of Kafka instead, as `tercet groups` prints it
+    #[arg(long, value_parser = parse_offset, conflicts_with_all = ["from", "lines", "consumer"])]
+    pub(crate) offset: Option<u64>,
     /// Begin at the stored offset of this consumer, or else with the first value, and move the
     /// offset past what is printed
     #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "lines"])]
@@ -138,6 +153,8 @@ pub(crate) struct TailArgs {
     /// Escape line breaks, backslashes and bytes that are not text, as always on a terminal
     #[arg(long)]
     pub(crate) escaped: bool,
+    #[command(flatten)]
+    pub(crate) forms: Forms,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }

@@ -6,11 +6,11 @@ use clap::Subcommand;
 use clap_complete::Shell;
 
 use super::{
-    BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs, DoArgs,
-    GroupCommand, GroupsArgs, InitArgs, LabCommand, MemberCommand, MembersArgs, NodeArgs, Nodes,
-    OperatorArgs, PageArgs, ProgramArgs, ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs,
-    StreamCommand, StreamsArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs,
-    TransferArgs, TrimArgs,
+    BackupArgs, BenchArgs, ClientsArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs,
+    DoArgs, GetArgs, GroupCommand, GroupsArgs, InitArgs, LabCommand, MemberCommand, MembersArgs,
+    NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, ReadArgs, RestoreArgs, SearchArgs,
+    ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs, SwarmArgs, TailArgs,
+    TokenArgs, TransactionsArgs, TransferArgs, TrimArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -73,7 +73,8 @@ tercet submit -- -x --y      (values that begin with a hyphen)"
     Submit(SubmitArgs),
     /// Print committed values, one on each line
     #[command(after_help = "Examples:\n  tercet read --from 58 | jq .event\n  \
-tercet read orders --since 15m   (all partitions)\n  tercet read --stream orders --consumer billing   (what is new since its last run)\n  \
+tercet read orders --since 15m   (all partitions)\n  tercet read orders --partition 3 --offset 149593 --limit 1 --value-as protobuf\n  \
+tercet read --stream orders --consumer billing   (what is new since its last run)\n  \
 tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)\n\n\
 With --json, each line is an object with `seq` and `value`, with --stream also `time_ms`, `key` and `headers`, \
 and for a topic also `partition` and Kafka's `offset`. \
@@ -86,6 +87,20 @@ with `base64` and `escaped`.")]
 tercet tail -f orders --consumer billing"
     )]
     Tail(TailArgs),
+    /// Print the latest value of a record key
+    #[command(
+        after_help = "Examples:\n  tercet get prices apple\n  tercet get counts 4711 --key-as number --value-as number\n\n\
+The nodes search from the newest record backwards, without an index. If several partitions have the key, the latest \
+time wins. The exit code is 1 if the key has no record, or was deleted."
+    )]
+    Get(GetArgs),
+    /// Find the records with a text or a key, the newest of each partition first
+    #[command(
+        after_help = "Examples:\n  tercet search orders 4711\n  tercet search orders --key 4711 --limit 1\n\n\
+Each line has the partition, Kafka's offset, the time, the key and the value, with tabs between them. \
+The exit code is 1 if no record matches."
+    )]
+    Search(SearchArgs),
     /// List the streams with their records, sizes, limits and consumers
     #[command(after_help = "Examples:\n  tercet streams\n  tercet streams orders")]
     Streams(StreamsArgs),
@@ -96,20 +111,26 @@ tercet tail -f orders --consumer billing"
     #[command(subcommand)]
     Consumer(ConsumerCommand),
     /// List the topics, each a stream with all its partitions, or show one with Kafka's offsets
-    #[command(after_help = "Examples:\n  tercet topics\n  tercet topics payments\n\n\
+    #[command(after_help = "Examples:\n  tercet topics --sort size\n  tercet topics payments\n\n\
 Kafka's offsets count from 0, so each is a sequence number minus 1. `tercet stream` creates and changes a topic.")]
     Topics(StreamsArgs),
     /// List Kafka's groups and all other consumers with their lag, or show one with its members
-    #[command(after_help = "Examples:\n  tercet groups\n  tercet groups fraud\n\n\
+    #[command(after_help = "Examples:\n  tercet groups --sort age\n  tercet groups fraud\n\n\
 The tables have Kafka's offsets, which count from 0. --json has sequence numbers, which count from 1.")]
     Groups(GroupsArgs),
-    /// Reset or delete a group or a consumer, in all partitions
+    /// Reset or delete a group or a consumer, or let it skip a record
     #[command(subcommand)]
     Group(GroupCommand),
     /// Show the status of all nodes; works without a leader
     Status(StatusArgs),
     /// Describe the state of the cluster in words, and what to do about problems
     Explain(Nodes),
+    /// List who writes and reads each topic, the busiest first
+    #[command(
+        after_help = "Examples:\n  tercet clients\n  tercet clients --topic orders --sort read\n\n\
+The rates are those of about the last minute. A node forgets its clients when it restarts."
+    )]
+    Clients(ClientsArgs),
     /// Show the web UI of a running cluster on this machine. A browser that opens it needs no token and no
     /// new certificate
     #[command(

@@ -7,7 +7,10 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("First steps, and learning Raft", &["dev", "lab", "node", "sh", "do"]),
     (
         "Clients",
-        &["submit", "read", "tail", "streams", "stream", "consumer", "topics", "groups", "group"],
+        &[
+            "submit", "read", "tail", "get", "search", "streams", "stream", "consumer", "topics",
+            "groups", "group",
+        ],
     ),
     ("Operators: setting up", &["init", "serve", "config", "token", "secret", "ca", "doctor"]),
     (
@@ -15,6 +18,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
         &[
             "status",
             "explain",
+            "clients",
             "page",
             "members",
             "member",

@@ -9,6 +9,7 @@ mod bench;
 mod class;
 mod client;
 mod command;
+mod diagnostics;
 mod groups;
 mod habits;
 mod help;
@@ -32,7 +33,12 @@ pub(crate) use bench::{BenchArgs, BenchTarget, BenchWhat};
 pub(crate) use class::{GradeArgs, GradeClassArgs, NewArgs, ProgramArgs, StageArgs};
 pub(crate) use client::{Nodes, ReadArgs, SubmitArgs, TailArgs};
 pub(crate) use command::Command;
-pub(crate) use groups::{DeleteGroupsArgs, GroupCommand, GroupsArgs};
+pub(crate) use diagnostics::{
+    ClientOrder, ClientsArgs, Form, Forms, GetArgs, KeyForm, SearchArgs, Searched,
+};
+pub(crate) use groups::{
+    DeleteGroupsArgs, GroupCommand, GroupOrder, GroupsArgs, ResetArgs, SkipArgs,
+};
 pub(crate) use lab::{
     DevArgs, DoArgs, LabCommand, LabRunArgs, NodeArgs, PageArgs, Real, ShArgs, SimArgs, SwarmArgs,
 };
@@ -43,7 +49,7 @@ pub(crate) use operator::{
 };
 pub(crate) use serve::ServeArgs;
 pub(crate) use streams::{
-    ConsumerCommand, Place, PruneArgs, StreamCommand, StreamLimits, StreamsArgs,
+    ConsumerCommand, Place, PruneArgs, StreamCommand, StreamLimits, StreamOrder, StreamsArgs,
 };
 
 /// A replicated log on Raft

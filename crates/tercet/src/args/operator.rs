@@ -172,8 +172,11 @@ pub(crate) struct TrimArgs {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) stream: Option<String>,
     /// First sequence number to keep; the next one that will be given deletes all values
-    #[arg(long, value_name = "SEQ", required_unless_present_any = ["keep", "older_than"])]
+    #[arg(long, value_name = "SEQ", required_unless_present_any = ["before_offset", "keep", "older_than"])]
     pub(crate) before: Option<u64>,
+    /// The same with Kafka's offset, as `tercet topics` prints it
+    #[arg(long, value_name = "OFFSET", value_parser = super::streams::parse_offset, conflicts_with_all = ["before", "keep", "older_than"])]
+    pub(crate) before_offset: Option<u64>,
     /// Number of the latest values to keep
     #[arg(long, value_name = "N", conflicts_with = "before")]
     pub(crate) keep: Option<u64>,

@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{ArgGroup, Args as ClapArgs, Subcommand};
+use clap::{ArgGroup, Args as ClapArgs, Subcommand, ValueEnum};
 use tercet_client::v1;
 use tercet_text::{Time, interpret_time, parse_duration, parse_size, show_time, suspect_size};
 
@@ -18,11 +18,25 @@ pub(crate) struct StreamsArgs {
     /// List only those whose names begin with this
     #[arg(long, value_name = "TEXT", conflicts_with = "name")]
     pub(crate) prefix: Option<String>,
+    /// List only those whose names contain this, in any case
+    #[arg(long, value_name = "TEXT", conflicts_with = "name")]
+    pub(crate) contains: Option<String>,
+    /// Order of the list; the largest come first
+    #[arg(long, default_value = "name", ignore_case = true, conflicts_with = "name")]
+    pub(crate) sort: StreamOrder,
     /// Show what one node knows; works without a leader
     #[arg(long)]
     pub(crate) local: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub(crate) enum StreamOrder {
+    Name,
+    #[value(alias = "bytes")]
+    Size,
+    Records,
 }
 
 #[derive(Subcommand, Debug)]
@@ -116,8 +130,11 @@ tercet consumer set billing end --stream orders   (skips all that is there)")]
         #[command(flatten)]
         consumer: ConsumerOf,
         /// Sequence number, first, end, or a time such as 2026-12-24T18:00Z or 15m
-        #[arg(value_parser = parse_place)]
-        position: Place,
+        #[arg(value_parser = parse_place, required_unless_present = "offset")]
+        position: Option<Place>,
+        /// Kafka's offset instead, as `tercet groups` prints it
+        #[arg(long, value_parser = parse_offset, conflicts_with = "position")]
+        offset: Option<u64>,
     },
     /// Delete the offset of a consumer; it then begins with the first record that is left
     Delete(ConsumerOf),
@@ -190,6 +207,12 @@ pub(super) fn parse_place(text: &str) -> Result<Place, String> {
                   2026-12-24T18:00Z, or an age such as 15m"
             .to_owned()),
     }
+}
+
+/// Parses an offset of Kafka, and returns its sequence number.
+pub(super) fn parse_offset(text: &str) -> Result<u64, &'static str> {
+    let offset = text.trim().parse::<u64>().ok();
+    offset.and_then(|offset| offset.checked_add(1)).ok_or("an offset is a number from 0")
 }
 
 fn parse_limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, String> {

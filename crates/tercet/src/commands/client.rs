@@ -266,7 +266,7 @@ async fn warn_of_lost_keys(stream: &StreamHandle) {
 
 pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
-    let what = match (args.before, args.keep, args.older_than) {
+    let what = match (args.before.or(args.before_offset), args.keep, args.older_than) {
         (Some(before), ..) => Trim::Before(before),
         (None, Some(count), _) => Trim::Keep(count),
         (None, None, age) => {
@@ -288,7 +288,10 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
         output::line(json!({ "first_seq": first }).to_string())?;
     } else {
         let name = args.stream.as_deref().unwrap_or("the log");
-        output::line(format!("{name} begins with record {first}"))?;
+        output::line(match args.before_offset {
+            Some(_) => format!("{name} begins at offset {}", first - 1),
+            None => format!("{name} begins with record {first}"),
+        })?;
     }
     Ok(0)
 }

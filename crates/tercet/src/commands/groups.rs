@@ -1,5 +1,6 @@
 //! `tercet groups` and `tercet group`. Their tables have Kafka's offsets, which are sequence numbers minus 1.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use tercet_text::{shortened, show_duration, visible};
 
 use super::client::open;
 use super::stored_streams::count;
-use super::streams::table;
-use crate::args::{DeleteGroupsArgs, GroupCommand, GroupsArgs, Place};
+use super::streams::{has_part, table};
+use crate::args::{DeleteGroupsArgs, GroupCommand, GroupOrder, GroupsArgs, Place, ResetArgs};
 use crate::output::{self, Failure, change_failure, read_failure};
 
 /// The most topics that a row of the list names.
@@ -19,10 +20,16 @@ const TOPICS_SHOWN: usize = 3;
 
 /// Prints all groups, or one with its members and offsets.
 pub(crate) async fn show(args: GroupsArgs, json: bool) -> anyhow::Result<u8> {
-    let GroupsArgs { name, prefix, topic, nodes } = args;
+    let GroupsArgs { name, prefix, contains, sort, topic, nodes } = args;
     let client = open(&nodes)?;
     let Some(name) = name else {
-        let groups = list(&client, prefix, topic).await?;
+        let mut groups = list(&client, prefix, topic).await?;
+        groups.retain(|group| has_part(&group.name, contains.as_deref()));
+        match sort {
+            GroupOrder::Name => {}
+            GroupOrder::Lag => groups.sort_by_key(|group| Reverse(group.lag)),
+            GroupOrder::Age => groups.sort_by_key(|group| Reverse(group.lag_age_ms)),
+        }
         if json {
             output::line(format!(r#"{{"groups":{}}}"#, serde_json::to_string(&groups)?))?;
         } else {
@@ -59,7 +66,7 @@ async fn list(
 }
 
 /// Returns a text of a user as a cell.
-fn cell(text: &str) -> String {
+pub(super) fn cell(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { visible(&shortened(text)).into_owned() }
 }
 
@@ -85,11 +92,12 @@ fn groups_table(groups: &[v1::GroupInfo]) -> String {
             },
             or_dash(group.kafka.then_some(group.members.len() as u64)),
             lag_text(group),
-            idle.map_or_else(|| "-".to_owned(), |ms| show_duration(rounded(ms))),
+            age_text(group.lag_age_ms),
+            age_text(idle),
             if shown.is_empty() { "-".to_owned() } else { shown.join(", ") },
         ]
     };
-    table(["group", "state", "members", "lag", "idle", "topics"], groups.iter().map(row))
+    table(["group", "state", "members", "lag", "lag age", "idle", "topics"], groups.iter().map(row))
 }
 
 /// Returns the lag, and says so if that leaves out partitions with records, in which there is no offset.
@@ -103,11 +111,12 @@ fn lag_text(group: &v1::GroupInfo) -> String {
     }
 }
 
-/// Rounds a time down to its largest unit.
-fn rounded(ms: u64) -> Duration {
+/// Returns a time, rounded down to its largest unit.
+pub(super) fn age_text(ms: Option<u64>) -> String {
+    let Some(ms) = ms else { return "-".to_owned() };
     let seconds = ms / 1000;
     let unit = [86_400, 3600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1);
-    Duration::from_secs(seconds - seconds % unit)
+    show_duration(Duration::from_secs(seconds - seconds % unit))
 }
 
 fn members_table(group: &v1::GroupInfo) -> String {
@@ -152,32 +161,39 @@ fn offsets_table(group: &v1::GroupInfo) -> String {
                 + if is_trimmed { " (trimmed)" } else { "" },
             (offset.end_seq - 1).to_string(),
             or_dash(offset.lag),
+            age_text(offset.lag_age_ms),
             or_dash(member.map(|at| at as u64 + 1)),
         ]
     };
-    let header = ["topic", "partition", "offset", "end offset", "lag", "member"];
+    let header = ["topic", "partition", "offset", "end offset", "lag", "lag age", "member"];
     table(header, group.offsets.iter().map(row))
 }
 
 /// Resets or deletes groups.
 pub(crate) async fn change(command: GroupCommand, json: bool) -> anyhow::Result<u8> {
-    let (group, to, topic, dry_run, nodes) = match command {
-        GroupCommand::Reset { name, to, topic, dry_run, nodes } => {
-            (name, to, topic, dry_run, nodes)
-        }
-        GroupCommand::Delete(args) => return delete(args, json).await,
-    };
+    match command {
+        GroupCommand::Reset(args) => reset(args, json).await,
+        GroupCommand::Skip(args) => super::skip::run(args, json).await,
+        GroupCommand::Delete(args) => delete(args, json).await,
+    }
+}
+
+async fn reset(args: ResetArgs, json: bool) -> anyhow::Result<u8> {
+    let ResetArgs { name: group, to, topic, partition, offset, dry_run, nodes } = args;
     let to = Some(match to {
-        Place::First => To::First(true),
-        Place::End => To::End(true),
-        Place::Since(time) => {
+        None => {
+            let (partition, seq) = partition.zip(offset).expect("the parser wants a place");
+            To::Record(v1::PartitionSeq { partition, seq })
+        }
+        Some(Place::First) => To::First(true),
+        Some(Place::End) => To::End(true),
+        Some(Place::Since(time)) => {
             time.note.iter().for_each(|note| output::note(note));
             To::SinceMs(time.ms)
         }
-        Place::Seq(_) => {
-            let why = "a number is a place in one partition: give first, end or a time, or use \
-                       `tercet consumer set NAME SEQ --stream TOPIC:PARTITION`, where SEQ is \
-                       Kafka's offset plus 1";
+        Some(Place::Seq(_)) => {
+            let why = "a number is a place in one partition: give first, end or a time, or \
+                       --topic NAME --partition N --offset OFFSET";
             return Err(Failure::new(2, why).into());
         }
     });
@@ -202,12 +218,19 @@ pub(crate) async fn change(command: GroupCommand, json: bool) -> anyhow::Result<
     output::note(&format!("{verb} {} in {}", cell(&group), count(partitions, "partition")));
     if offsets.iter().all(|moved| moved.old_seq.is_none()) {
         output::note("note: it had no offset there before");
-    } else if !dry_run && client.group(&group).await.is_ok_and(|group| !group.kafka) {
+    } else if !dry_run {
+        note_restart(&client, &group).await;
+    }
+    Ok(0)
+}
+
+/// A consumer outside of Kafka's groups may be running, though it has no members.
+pub(super) async fn note_restart(client: &Client, group: &str) {
+    if client.group(group).await.is_ok_and(|group| !group.kafka) {
         output::note(
             "note: if it is running, restart it: it notices a reset only at its next commit",
         );
     }
-    Ok(0)
 }
 
 async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {

@@ -5,6 +5,7 @@ mod bench;
 mod class;
 mod clean;
 mod client;
+mod clients;
 mod compaction;
 mod config_check;
 mod doctor;
@@ -27,6 +28,7 @@ mod serve;
 mod sheet;
 mod sim;
 mod simulator;
+mod skip;
 mod status;
 mod stored_streams;
 mod streams;
@@ -83,6 +85,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Submit(submit) => block_on(client::submit(submit, json)),
         Command::Read(read) => block_on(read::read(read, json)),
         Command::Tail(tail) => block_on(read::tail(tail, json)),
+        Command::Get(args) => block_on(read::get(args, json)),
+        Command::Search(args) => block_on(read::search(args, json)),
+        Command::Clients(args) => block_on(clients::show(args, json)),
         Command::Streams(args) => block_on(streams::show(args, json)),
         Command::Stream(change) => block_on(streams::change(change, json)),
         Command::Consumer(change) => block_on(streams::change_consumer(change, json)),

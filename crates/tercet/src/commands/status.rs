@@ -7,8 +7,10 @@ use comfy_table::{Cell, Color, Table, presets};
 use serde_json::{Value, json};
 use tercet_client::explain::Report;
 use tercet_client::{Client, explain as explained, v1};
+use tercet_text::show_binary_size;
 
 use super::client::open;
+use super::stored_streams::count;
 use crate::args::{Nodes, StatusArgs};
 use crate::output;
 
@@ -81,6 +83,12 @@ pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
             ));
         }
     }
+    let totals = leader_of(reports).into_iter().chain(known.clone()).find_map(|it| it.totals);
+    if let Some(v1::StreamTotals { topics, records, bytes, .. }) = totals.filter(|it| it.topics > 1)
+    {
+        let (records, size) = (count(records, "record"), show_binary_size(bytes));
+        text.push_str(&format!("\n{topics} topics hold {records}, {size}"));
+    }
     if let Some(space) = super::clean::describe(reports) {
         text.push_str(&format!("\n{space}"));
     }
@@ -150,7 +158,13 @@ fn table(reports: &[Report]) -> Table {
                     Cell::new(status.term),
                     Cell::new(status.commit_index),
                     Cell::new(lag),
-                    Cell::new(status.next_seq.saturating_sub(status.first_seq)),
+                    Cell::new(
+                        status
+                            .totals
+                            .map_or(status.next_seq.saturating_sub(status.first_seq), |totals| {
+                                totals.records
+                            }),
+                    ),
                     Cell::new(format!("{:.2} ms", sync.as_secs_f64() * 1e3)),
                 ]);
             }

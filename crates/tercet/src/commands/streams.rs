@@ -1,5 +1,6 @@
 //! `tercet streams`, `tercet stream` and `tercet consumer`.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
@@ -11,7 +12,7 @@ use super::client::open;
 use super::compaction;
 use super::groups::{check_no_members, shell_word};
 use super::topics::note_partitions;
-use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
+use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamOrder, StreamsArgs};
 use crate::output::{self, Failure, change_failure, read_failure};
 
 /// The most consumers that a row of the list names.
@@ -21,9 +22,9 @@ const CONSUMERS_SHOWN: usize = 3;
 pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let Some(name) = args.name else {
-        let mut options = ListOptions::default();
-        (options.prefix, options.local) = (args.prefix.unwrap_or_default(), args.local);
-        let streams = client.streams_with(options).await.map_err(|error| read_failure(&error))?;
+        let mut streams = list(&client, &args).await?;
+        streams.retain(|stream| has_part(&stream.name, args.contains.as_deref()));
+        streams.sort_by_key(|stream| rank(std::slice::from_ref(stream), args.sort));
         if json {
             output::line(format!(r#"{{"streams":{}}}"#, serde_json::to_string(&streams)?))?;
         } else {
@@ -60,6 +61,30 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
         ))?;
     }
     Ok(0)
+}
+
+pub(super) async fn list(
+    client: &Client,
+    args: &StreamsArgs,
+) -> anyhow::Result<Vec<v1::StreamInfo>> {
+    let mut options = ListOptions::default();
+    (options.prefix, options.local) = (args.prefix.clone().unwrap_or_default(), args.local);
+    client.streams_with(options).await.map_err(|error| read_failure(&error))
+}
+
+/// Returns whether a name passes `--contains`.
+pub(super) fn has_part(name: &str, part: Option<&str>) -> bool {
+    part.is_none_or(|part| name.to_lowercase().contains(&part.to_lowercase()))
+}
+
+/// Returns the key by which a row with these streams is sorted. Equal rows stay in the order of their names.
+pub(super) fn rank(streams: &[v1::StreamInfo], order: StreamOrder) -> Reverse<u64> {
+    let figure = |stream: &v1::StreamInfo| match order {
+        StreamOrder::Name => 0,
+        StreamOrder::Size => stream.bytes,
+        StreamOrder::Records => stream.record_count(),
+    };
+    Reverse(streams.iter().map(figure).sum())
 }
 
 /// Returns the number of partitions of a stream. It only adds to a message, so an error counts as one.
@@ -130,7 +155,7 @@ fn retention_text(retention: v1::Retention, is_compacted: bool) -> String {
 /// Names the consumers that are furthest behind.
 pub(super) fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
     let mut by_lag: Vec<&v1::ConsumerInfo> = consumers.iter().collect();
-    by_lag.sort_by_key(|consumer| std::cmp::Reverse(consumer.lag));
+    by_lag.sort_by_key(|consumer| Reverse(consumer.lag));
     let shown = by_lag.iter().take(CONSUMERS_SHOWN);
     let mut parts: Vec<String> =
         shown.map(|it| format!("{} (lag {})", visible(&shortened(&it.name)), it.lag)).collect();
@@ -235,8 +260,11 @@ pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result
 
 /// Sets or deletes the position of a consumer.
 pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> anyhow::Result<u8> {
+    let has_offset = matches!(command, ConsumerCommand::Set { offset: Some(_), .. });
     let (consumer, place) = match command {
-        ConsumerCommand::Set { consumer, position } => (consumer, Some(position)),
+        ConsumerCommand::Set { consumer, position, offset } => {
+            (consumer, position.or(offset.map(Place::Seq)))
+        }
         ConsumerCommand::Delete(consumer) => (consumer, None),
         ConsumerCommand::Prune(args) => return super::prune::run(args, json).await,
     };
@@ -264,6 +292,13 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     if next_seq.is_some() && info.position(&name).is_none() {
         output::note(&format!("note: {} had no offset in {} before", visible(&name), info.name));
     }
+    if let Some(seq) = next_seq.filter(|seq| info.position(&name) == Some(*seq)) {
+        output::note(&format!(
+            "note: nothing has moved, because it was there already. Record {seq} has Kafka's offset {}, \
+             and `tercet group skip` moves past it",
+            seq - 1
+        ));
+    }
     let word = shell_word(&name);
     let advice = match next_seq {
         Some(_) => format!("`tercet group reset {word} first|end|TIME` moves a group in all"),
@@ -274,6 +309,9 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     output::text(match next_seq {
         _ if json => {
             json!({ "stream": stream, "consumer": name, "next_seq": next_seq }).to_string()
+        }
+        Some(seq) if has_offset => {
+            format!("{} goes on at offset {} of {stream}", visible(&name), seq - 1)
         }
         Some(seq) => format!("{} goes on with record {seq} of {stream}", visible(&name)),
         None => format!("{} has no position in {stream}", visible(&name)),

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tercet_client::{DEFAULT_STREAM, ListOptions, Reason, StreamHandle, v1};
+use tercet_client::{DEFAULT_STREAM, Reason, StreamHandle, v1};
 use tercet_text::{shortened, show_size, visible};
 
 use super::client::open;
-use super::streams::{consumers_text, policy_text, table};
+use super::streams::{consumers_text, has_part, list, policy_text, rank, table};
 use crate::args::StreamsArgs;
 use crate::output::{self, Failure, read_failure};
 
@@ -19,12 +19,13 @@ const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let Some(name) = args.name else {
-        let mut options = ListOptions::default();
-        (options.prefix, options.local) = (args.prefix.unwrap_or_default(), args.local);
-        let mut streams =
-            client.streams_with(options).await.map_err(|error| read_failure(&error))?;
+        let mut streams = list(&client, &args).await?;
+        streams.retain(|stream| has_part(stream.partition().0, args.contains.as_deref()));
         streams.sort_by(|a, b| a.partition().cmp(&b.partition()));
-        let topics = streams.chunk_by(|a, b| a.partition().0 == b.partition().0);
+        let mut topics =
+            Vec::from_iter(streams.chunk_by(|a, b| a.partition().0 == b.partition().0));
+        topics.sort_by_cached_key(|partitions| rank(partitions, args.sort));
+        let topics = topics.into_iter();
         if json {
             output::line(json!({ "topics": Vec::from_iter(topics.map(object)) }).to_string())?;
         } else {

@@ -7,6 +7,8 @@ use tercet_client::v1;
 use tercet_replica::escape_line;
 use tercet_text::{visible_json, visible_lines};
 
+use super::forms::Decoded;
+use crate::args::{Form, Forms};
 use crate::output::{self, shown};
 
 /// The fields that a record has in JSON.
@@ -20,9 +22,15 @@ pub(super) enum Fields {
     OfPartition(u32),
 }
 
-/// The form in which values are printed, one on each line.
+/// The way in which records are printed, one on each line.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Format {
+    kind: Kind,
+    forms: Forms,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Format {
+enum Kind {
     /// A JSON object with the sequence number and the value.
     Json,
     /// Escaped as in `values.log`, so that a value cannot control the terminal.
@@ -34,12 +42,13 @@ pub(super) enum Format {
 }
 
 impl Format {
-    pub(super) fn new(json: bool, is_escaped: bool) -> Self {
-        match (json, is_escaped || output::goes_to_a_terminal()) {
-            (true, _) => Self::Json,
-            (false, true) => Self::Escaped,
-            (false, false) => Self::Raw,
-        }
+    pub(super) fn new(json: bool, is_escaped: bool, forms: Forms) -> Self {
+        let kind = match (json, is_escaped || output::goes_to_a_terminal()) {
+            (true, _) => Kind::Json,
+            (false, true) => Kind::Escaped,
+            (false, false) => Kind::Raw,
+        };
+        Self { kind, forms }
     }
 
     /// Prints lines of this format. A terminal gets further escapes, which stand for the same values.
@@ -49,7 +58,7 @@ impl Format {
         }
         let text = String::from_utf8_lossy(lines);
         let text =
-            if self == Self::Json { visible_json(&text).into() } else { visible_lines(&text) };
+            if self.kind == Kind::Json { visible_json(&text).into() } else { visible_lines(&text) };
         output::data(text.as_bytes())
     }
 
@@ -60,18 +69,44 @@ impl Format {
         fields: Fields,
         lines: &mut Vec<u8>,
     ) {
-        let is_whole = fields != Fields::Value && self == Self::Json;
+        let has_forms = self.forms.key_as.or(self.forms.value_as).is_some();
+        let is_whole = self.kind == Kind::Json && (fields != Fields::Value || has_forms);
         for record in records {
             if is_whole {
-                Self::add_whole(record, fields, lines);
+                self.add_whole(record, fields, lines);
+            } else if has_forms {
+                self.add_decoded(record, lines);
             } else {
                 self.add_value(record.seq, record.value(), lines);
             }
         }
     }
 
-    fn add_whole(record: &v1::StreamRecord, fields: Fields, lines: &mut Vec<u8>) {
+    fn add_decoded(self, record: &v1::StreamRecord, lines: &mut Vec<u8>) {
+        let text = |bytes: &Option<Bytes>, form| match bytes {
+            Some(bytes) => Decoded::of(bytes, form).to_string(),
+            None => "(null)".to_owned(),
+        };
+        if let Some(form) = self.forms.key_as {
+            lines.extend(text(&record.key, form).bytes().chain([b'\t']));
+        }
+        match self.forms.value_as.or(record.value.is_none().then_some(Form::Text)) {
+            Some(form) => lines.extend(text(&record.value, form).bytes().chain([b'\n'])),
+            None => self.add_value(record.seq, record.value(), lines),
+        }
+    }
+
+    fn add_whole(self, record: &v1::StreamRecord, fields: Fields, lines: &mut Vec<u8>) {
         let v1::StreamRecord { seq, time_ms, key, headers, value } = record;
+        let mut decoded = String::new();
+        for (name, bytes, form) in
+            [("key", key, self.forms.key_as), ("value", value, self.forms.value_as)]
+        {
+            let Some((bytes, form)) = bytes.as_ref().zip(form) else { continue };
+            let Decoded { schema_id, text } = Decoded::of(bytes, form);
+            decoded += &format!(r#","{name}_decoded":{}"#, json!(text));
+            decoded.extend(schema_id.map(|id| format!(r#","{name}_schema_id":{id}"#)));
+        }
         let or_null =
             |bytes: &Option<Bytes>| bytes.as_deref().map(value_to_json).unwrap_or_default();
         let header = |it: &v1::Header| json!({ "name": it.name, "value": or_null(&it.value) });
@@ -83,26 +118,26 @@ impl Format {
         };
         let fields = format!(r#"{place}"time_ms":{time_ms},"key":{key},"headers":{headers}"#);
         lines.extend_from_slice(
-            format!("{{\"seq\":{seq},{fields},\"value\":{value}}}\n").as_bytes(),
+            format!("{{\"seq\":{seq},{fields},\"value\":{value}{decoded}}}\n").as_bytes(),
         );
     }
 
     fn add_value(self, seq: u64, value: &[u8], lines: &mut Vec<u8>) {
-        match self {
-            Self::Json => {
+        match self.kind {
+            Kind::Json => {
                 // `json!` would build a map for each record, and this crate is not optimised.
                 let line = format!(r#"{{"seq":{seq},"value":{}}}"#, value_to_json(value));
                 lines.extend_from_slice(line.as_bytes());
             }
-            Self::Escaped => escape_line(value, lines),
-            Self::Raw | Self::RawAfterWarning => lines.extend_from_slice(value),
+            Kind::Escaped => escape_line(value, lines),
+            Kind::Raw | Kind::RawAfterWarning => lines.extend_from_slice(value),
         }
         lines.push(b'\n');
     }
 
     /// Warns once if a value takes more than one of these lines.
     pub(super) fn note_breaks(&mut self, records: &[v1::StreamRecord], lines: &[u8]) {
-        if *self == Self::Raw
+        if self.kind == Kind::Raw
             && memchr::memchr_iter(b'\n', lines).count() > records.len()
             && let Some(seq) =
                 records.iter().find(|it| it.value().contains(&b'\n')).map(|it| it.seq)
@@ -111,7 +146,7 @@ impl Format {
                 "value {seq} has a line break, so it takes several lines: --escaped prints each \
                  value on one line"
             ));
-            *self = Self::RawAfterWarning;
+            self.kind = Kind::RawAfterWarning;
         }
     }
 }
@@ -142,7 +177,7 @@ mod tests {
             ),
         ] {
             let mut line = Vec::new();
-            Format::Json.add_value(7, value, &mut line);
+            Format::new(true, false, Forms::default()).add_value(7, value, &mut line);
             assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
         }
     }

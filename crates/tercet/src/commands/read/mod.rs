@@ -14,6 +14,8 @@
 //! ```
 
 mod format;
+mod forms;
+mod search;
 mod topic;
 
 use tercet_client::{
@@ -24,34 +26,60 @@ use self::format::{Fields, Format};
 use super::client::{check_reachable, open};
 use super::groups::{check_no_members, shell_word};
 use super::topics::note_partitions;
-use crate::args::{ReadArgs, TailArgs};
+use crate::args::{Forms, ReadArgs, TailArgs};
 use crate::output::{self, Failure, api_failure, change_failure, read_failure};
 
 pub(crate) use self::format::value_to_json;
+pub(crate) use self::search::{get, search};
 
 pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
-    let ReadArgs { source, consumer, from, since, last, limit, local, escaped, nodes } = args;
+    let ReadArgs {
+        source,
+        partition,
+        consumer,
+        from,
+        offset,
+        since,
+        last,
+        limit,
+        local,
+        escaped,
+        forms,
+        nodes,
+    } = args;
     let client = open(&nodes)?;
     if let Some(note) = since.as_ref().and_then(|time| time.note.as_ref()) {
         output::note(&format!("--since {note}"));
     }
     let since = since.map(|time| Start::SinceMs(time.ms));
-    let start = from.map(start_at).or(since).or(last.map(Start::Last)).unwrap_or_default();
+    let start =
+        from.or(offset).map(start_at).or(since).or(last.map(Start::Last)).unwrap_or_default();
     let mut options = ReadOptions::default();
     (options.limit, options.local) = (limit, local);
     let (topic, stream) = source.into_parts();
-    let what = Selection { stream, partition: None, consumer, start, options };
-    print(&client, topic, what, Format::new(json, escaped)).await
+    let what = Selection { stream, partition, consumer, start, options, forms };
+    print(&client, topic, what, Format::new(json, escaped, forms)).await
 }
 
 pub(crate) async fn tail(args: TailArgs, json: bool) -> anyhow::Result<u8> {
-    let TailArgs { source, consumer, from, lines, follow, escaped, nodes } = args;
-    let (client, start) = (open(&nodes)?, from.map_or(Start::Last(lines), start_at));
+    let TailArgs {
+        source,
+        partition,
+        consumer,
+        from,
+        offset,
+        lines,
+        follow,
+        escaped,
+        forms,
+        nodes,
+    } = args;
+    let (client, start) = (open(&nodes)?, from.or(offset).map_or(Start::Last(lines), start_at));
     let mut options = ReadOptions::default();
     options.follow = follow;
     let (topic, stream) = source.into_parts();
-    let what = Selection { stream, partition: None, consumer, start, options };
-    print(&client, topic, what, Format::new(json, escaped)).await
+    let what = Selection { stream, partition, consumer, start, options, forms };
+    print(&client, topic, what, Format::new(json, escaped, forms)).await
 }
 
 /// Returns the start that `--from` names. 0 is the first value that is left.
@@ -64,12 +92,13 @@ const fn start_at(from: u64) -> Start {
 struct Selection {
     /// The name of the stream, if the user gave one. Only then does JSON show more than the value.
     stream: Option<String>,
-    /// The number of that stream in its topic, if the user has asked for the whole topic.
+    /// The number of that stream in its topic, if the user has named a topic.
     partition: Option<u32>,
     /// The consumer, whose position goes before `start`.
     consumer: Option<String>,
     start: Start,
     options: ReadOptions,
+    forms: Forms,
 }
 
 impl Selection {
@@ -117,6 +146,17 @@ impl Selection {
     /// Converts the error of a read that did not begin.
     fn start_failure(&self, error: &ApiError) -> anyhow::Error {
         let why = match (self.start, error.first_seq, error.next_seq) {
+            (Start::Seq(from), first, next)
+                if self.consumer.is_none()
+                    && let Some((number, other)) = self.partition.zip(first.or(next)) =>
+            {
+                let side = if first.is_some() { "begins" } else { "ends" };
+                format!(
+                    "there is no offset {}: partition {number} {side} at {}",
+                    from - 1,
+                    other - 1
+                )
+            }
             _ if !self.is_plain() || self.options.follow => return self.failure(error),
             (Start::Seq(from), Some(first), _) => {
                 format!("record {from} was trimmed: the log begins with {first}")
@@ -142,6 +182,9 @@ async fn print(
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
     if let Some(topic) = topic {
         return topic::print(&client.stream(topic), what, format).await.map(|()| 0);
+    }
+    if what.partition.is_some() {
+        return Err(Failure::new(2, "--partition needs the name of a topic").into());
     }
     let stream = client.stream(what.stream.as_deref().unwrap_or_default());
     let printer = Printer::open(client, what, format).await?;
@@ -185,7 +228,7 @@ impl Printer {
             }
             (stream, what.start) = (stream.with_id(info.id), found.start());
         }
-        what.options.values_only = what.is_plain();
+        what.options.values_only = what.is_plain() && what.forms.key_as.is_none();
         let reader = stream.read_with(what.start, what.options).await;
         let reader = reader.map_err(|error| what.start_failure(&error))?;
         Ok(Self { what, reader, offset, printed: None, format, is_waiting: false })

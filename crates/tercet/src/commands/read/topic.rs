@@ -32,6 +32,22 @@ pub(super) async fn print(
     if let Some(name) = &what.consumer {
         check_no_members(topic, name).await.map_err(|why| Failure::new(1, why))?;
     }
+    let name = topic.name();
+    match (what.partition, what.start) {
+        (Some(number), _) if number as usize >= count => {
+            let why =
+                format!("the topic {name} has no partition {number}: see tercet topics {name}");
+            return Err(Failure::new(1, why).into());
+        }
+        (Some(number), _) => return open(topic, number, &what, format).await?.finish().await,
+        (None, Start::Seq(_)) if count > 1 => {
+            let why = format!(
+                "{name} has {count} partitions, each with its own offsets: add --partition"
+            );
+            return Err(Failure::new(2, why).into());
+        }
+        (None, _) => {}
+    }
     let (follows, mut partitions) = (std::mem::take(&mut what.options.follow), Vec::new());
     // The last records of the topic may be the last ones of any partition.
     let last = if let (Start::Last(last), None) = (what.start, &what.consumer) {

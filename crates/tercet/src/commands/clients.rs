@@ -1,0 +1,109 @@
+//! `tercet clients`. Each node counts only the clients that talk to it, so this asks all and adds them up.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::json;
+use tercet_client::{ApiError, Client, Reason, v1};
+use tercet_text::show_size;
+use tokio::task::JoinSet;
+
+use super::client::open;
+use super::groups::{age_text, cell};
+use super::stored_streams::count;
+use super::streams::table;
+use crate::args::{ClientOrder, ClientsArgs};
+use crate::output::{self, read_failure};
+
+/// How long a node may take. One that is down must not hold up the others' answers.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) async fn show(args: ClientsArgs, json: bool) -> anyhow::Result<u8> {
+    let client = open(&args.nodes)?;
+    let mut rows = summed(ask_all(&client, args.topic).await?);
+    rows.sort_by_key(|row| match args.sort {
+        ClientOrder::Written => Reverse((row.written_bytes_per_s, row.written_bytes)),
+        ClientOrder::Read => Reverse((row.read_bytes_per_s, row.read_bytes)),
+    });
+    let more = rows.len().saturating_sub(args.limit) as u64;
+    rows.truncate(args.limit);
+    if json {
+        output::line(json!({ "clients": rows, "more": more > 0 }).to_string())?;
+        return Ok(0);
+    }
+    let flow = |total, rate| match total {
+        0 => "-".to_owned(),
+        _ => format!("{}/s, {} in all", show_size(rate), show_size(total)),
+    };
+    let row = |row: &v1::ClientUsage| {
+        [
+            if row.topic.is_empty() { "(others)".to_owned() } else { row.topic.clone() },
+            flow(row.written_bytes, row.written_bytes_per_s),
+            flow(row.read_bytes, row.read_bytes_per_s),
+            age_text(Some(row.idle_ms)),
+            cell(&row.name),
+            row.host.clone(),
+            row.protocol.clone(),
+            cell(&row.client_id),
+        ]
+    };
+    let header = ["topic", "written", "read", "idle", "name", "host", "protocol", "client"];
+    output::text(table(header, rows.iter().map(row)))?;
+    if more > 0 {
+        output::note(&format!("note: --limit leaves out {}", count(more, "row")));
+    }
+    Ok(0)
+}
+
+/// Returns the rows of each node that answers, and warns of the others.
+async fn ask_all(client: &Client, topic: Option<String>) -> anyhow::Result<Vec<v1::ClientUsage>> {
+    // A token for some prefixes gets no status, so it can ask only the addresses that it has.
+    let addresses: Vec<String> = match client.try_statuses_of_members().await {
+        Ok(reports) => reports.into_iter().map(|(address, _)| address).collect(),
+        Err(_) => client.addresses().map(str::to_owned).collect(),
+    };
+    let mut asked = JoinSet::new();
+    for address in addresses {
+        let node = Client::with_access([&address], client.access())?;
+        let request = v1::ListClientsRequest { topic: topic.clone() };
+        asked.spawn(async move {
+            let answer = tokio::time::timeout(TIMEOUT, node.clients(request)).await;
+            let why = format!("{address} does not answer: see tercet status");
+            (address, answer.unwrap_or_else(|_| Err(ApiError::new(Reason::NoLeader, why))))
+        });
+    }
+    let answers = asked.join_all().await;
+    let (mut nodes, has_any) = (BTreeMap::new(), answers.iter().any(|(_, answer)| answer.is_ok()));
+    for (address, answer) in answers {
+        match answer {
+            // Two addresses may lead to one node.
+            Ok(answer) => drop(nodes.insert(answer.node, answer.clients)),
+            Err(error) if !has_any || error.reason == Reason::Forbidden => {
+                return Err(read_failure(&error));
+            }
+            Err(error) => output::note(&format!(
+                "warning: the clients of {address} are missing: {}",
+                error.message
+            )),
+        }
+    }
+    Ok(nodes.into_values().flatten().collect())
+}
+
+fn summed(rows: Vec<v1::ClientUsage>) -> Vec<v1::ClientUsage> {
+    let mut sums = BTreeMap::<_, v1::ClientUsage>::new();
+    for row in rows {
+        let key =
+            [&row.topic, &row.name, &row.host, &row.protocol, &row.client_id].map(String::clone);
+        let add = |sum: &mut v1::ClientUsage| {
+            sum.written_bytes += row.written_bytes;
+            sum.written_bytes_per_s += row.written_bytes_per_s;
+            sum.read_bytes += row.read_bytes;
+            sum.read_bytes_per_s += row.read_bytes_per_s;
+            sum.idle_ms = sum.idle_ms.min(row.idle_ms);
+        };
+        sums.entry(key).and_modify(add).or_insert_with(|| row.clone());
+    }
+    sums.into_values().collect()
+}
