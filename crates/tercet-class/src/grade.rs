@@ -19,8 +19,10 @@ use crate::protocol::Exchange;
 use crate::random::{self, Faults};
 use crate::record::Record;
 use crate::rule::Rule;
+use crate::score::Score;
 use crate::shrink::{lines_of, shrink};
 use crate::stages::Stage;
+use crate::tasks::Task;
 use crate::verdict::{Example, Failure, Verdict};
 
 /// The seeds of the random scripts, unless a teacher has others.
@@ -115,6 +117,25 @@ impl<'a> Grader<'a> {
             }
         }
         verdict
+    }
+
+    /// Scores the stages. `None` is one that was not run. If the score depends on the tasks, this
+    /// runs them.
+    pub fn score(&self, stages: &[Stage], verdicts: &[Option<&Verdict>]) -> Score {
+        let score = Score::of(verdicts.iter().copied());
+        if score.works() {
+            return score;
+        }
+        // Each try of a program that hangs takes as long as the timeout.
+        let mut graded = verdicts.iter().flatten();
+        let mut is_over =
+            graded.clone().any(|it| it.ends_grading()) && !graded.any(|it| it.has_led);
+        let processes = Processes::reused(self.program, &self.idle, true);
+        score.with_tasks(Task::up_to(stages).map(|task| {
+            let done = if is_over { Ok(false) } else { task.run(&processes) };
+            is_over |= done.is_err_and(|rule| rule.is_some_and(waits_for_timeout));
+            (task.name, done == Ok(true))
+        }))
     }
 
     /// Runs a script once or twice, as far as it can go, and adds what is new to the verdict.

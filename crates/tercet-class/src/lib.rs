@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Correct nodes differ in what they send and when. So the grade never compares a run with an
-//! expected one: it checks each answer against the [rules](Rule) of the paper.
+//! expected one: it checks each answer against the [rules](Rule) of the paper. The [`Score`] counts
+//! each broken rule once, and asks which basic [tasks](Task) a node does in spite of them.
 
 mod allowed;
 mod answer;
@@ -33,6 +34,7 @@ mod shrink;
 pub mod skeleton;
 mod stages;
 mod stderr;
+mod tasks;
 mod verdict;
 
 pub use allowed::Allowed;
@@ -43,4 +45,5 @@ pub use program::{Expectations, Program, Unrunnable, scenarios, shell_word, supp
 pub use rule::{Rule, Weight};
 pub use score::Score;
 pub use stages::{STAGES, Stage};
+pub use tasks::Task;
 pub use verdict::{Example, Failure, Verdict};

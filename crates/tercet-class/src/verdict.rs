@@ -57,7 +57,7 @@ impl Verdict {
         self.weight() <= Some(Weight::Deviation)
     }
 
-    /// Returns how many halves of its points the stage has. It has one if the program could have
+    /// Returns how many halves of its share the stage has. It has one if the program could have
     /// stalled, and yet made progress in every script.
     pub fn halves(&self) -> usize {
         if self.is_sound() {

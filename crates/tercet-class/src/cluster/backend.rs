@@ -26,7 +26,7 @@ impl Cluster<'_> {
                 "{node} runs: crash {node} before its disk loses data"
             )));
         }
-        self.referee.has_lost_state = true;
+        self.referee.is_off = true;
         let text = "has lost saved state, which Figure 2 rules out: no rule is checked from here on. A \
             leader repairs this only if it moves back below what the node had acknowledged";
         let term = self.node(node).state.term;
@@ -100,7 +100,7 @@ impl Backend for Cluster<'_> {
     }
 
     fn must_recover(&self) -> bool {
-        !self.referee.has_lost_state
+        !self.referee.is_off
     }
 
     fn crash(&mut self, node: NodeId) -> Done {

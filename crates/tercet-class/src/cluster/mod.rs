@@ -145,6 +145,12 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Returns the cluster without the checks of Raft's rules. Those of the protocol remain.
+    pub(crate) const fn unchecked(mut self) -> Self {
+        self.referee.is_off = true;
+        self
+    }
+
     fn node(&mut self, id: NodeId) -> &mut Node {
         self.nodes.get_mut(&id).expect("scripts and answers name only members")
     }

@@ -95,8 +95,9 @@ pub(crate) struct Referee {
     appends_at_once: bool,
     /// Whether a leader has answered replies with Appends without an end.
     has_endless_chains: bool,
-    /// Whether a disk has lost something. Raft promises nothing then, so no rule is checked.
-    pub(crate) has_lost_state: bool,
+    /// Whether no rule is checked: in a task, or after a disk has lost something, when Raft promises
+    /// nothing.
+    pub(crate) is_off: bool,
 }
 
 /// The votes and replies that have reached a node in its current term, since its start.
@@ -122,11 +123,10 @@ impl Referee {
     ) -> Checked {
         self.learn(exchange);
         // The order decides which of several broken rules is named: the cause before its effects.
-        let checked =
-            if self.has_lost_state { Ok(()) } else { self.check_rules(exchange, saved, notes) };
+        let checked = if self.is_off { Ok(()) } else { self.check_rules(exchange, saved, notes) };
         self.remember(exchange);
         checked?;
-        if !self.has_lost_state {
+        if !self.is_off {
             self.check_replies(exchange, notes)?;
             self.check_progress(exchange, notes);
         }

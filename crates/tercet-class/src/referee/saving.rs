@@ -59,7 +59,7 @@ impl Referee {
 
     /// Returns what a node that crashes had promised without saving it.
     pub(crate) fn crash(&mut self, node: NodeId) -> Option<Finding> {
-        self.unsaved.remove(&node).filter(|_| !self.has_lost_state)
+        self.unsaved.remove(&node).filter(|_| !self.is_off)
     }
 
     fn unsaved_promise(&self, exchange: &Exchange, saved: &Saved) -> Option<String> {

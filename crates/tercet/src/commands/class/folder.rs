@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use serde_json::json;
-use tercet_class::{Unrunnable, Verdict};
+use tercet_class::{Score, Unrunnable, Verdict};
 use tercet_text::{show_duration, visible};
 
 use super::grade::Plan;
@@ -113,7 +113,9 @@ fn grade_one(
         Err(Unrunnable::BuildFailed(finding)) => {
             let mut verdict = Some(Verdict::unrunnable(*finding));
             let stages = plan.stages.iter().map(|stage| Graded::new(*stage, verdict.take()));
-            Report::new(program.clone(), stages.collect())
+            let stages: Vec<Graded> = stages.collect();
+            let score = Score::of(stages.iter().map(|graded| graded.verdict.as_ref()));
+            Report::new(program.clone(), stages, score)
         }
     };
     if program.time_left().is_some_and(|left| left.is_zero()) {

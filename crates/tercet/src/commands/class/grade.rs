@@ -59,7 +59,10 @@ impl Plan {
             let files = save_all(&verdict, stage, failures, program);
             Graded { stage: *stage, verdict: Some(verdict), files, took: begun.elapsed() }
         });
-        Report::new(program.clone(), stages.collect())
+        let stages: Vec<Graded> = stages.collect();
+        let verdicts: Vec<_> = stages.iter().map(|graded| graded.verdict.as_ref()).collect();
+        let score = grader.score(&self.stages, &verdicts);
+        Report::new(program.clone(), stages, score)
     }
 }
 

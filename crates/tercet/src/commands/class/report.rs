@@ -58,7 +58,7 @@ impl Graded {
         let mut text = match verdict.weight() {
             None => return format!("ok       {title} ({} scripts)", verdict.scripts),
             Some(Weight::Deviation) => format!("deviates {title}"),
-            Some(_) if verdict.halves() == 1 => format!("FAILED   {title} (half the points)"),
+            Some(_) if verdict.halves() == 1 => format!("FAILED   {title} (could stall)"),
             Some(Weight::Progress | Weight::Safety) => format!("FAILED   {title}"),
         };
         let (mut again, mut new) = (Vec::new(), String::new());
@@ -142,8 +142,7 @@ fn failure_json((failure, file): (&Failure, Option<&Path>)) -> Value {
 }
 
 impl Report {
-    pub(super) fn new(program: Program, stages: Vec<Graded>) -> Self {
-        let score = Score::of(stages.iter().map(|graded| graded.verdict.as_ref()));
+    pub(super) const fn new(program: Program, stages: Vec<Graded>, score: Score) -> Self {
         Self { program, stages, score }
     }
 
@@ -169,9 +168,7 @@ impl Report {
         let stages: Vec<_> = self.stages.iter().map(|graded| graded.text(&self.program)).collect();
         let mut text = format!("{}\n\n{}\n", self.score, stages.join("\n"));
         if self.stages.iter().any(|graded| graded.is_sound() && !graded.is_passed()) {
-            text.push_str(
-                "A stage that only deviates has its points, and passes with --allow deviations.\n",
-            );
+            text.push_str("A stage that only deviates passes with --allow deviations.\n");
         }
         format!("{text}{} of {} stages passed", self.passed(), self.stages.len())
     }
@@ -180,6 +177,7 @@ impl Report {
         let names =
             |rules: &mut dyn Iterator<Item = Rule>| rules.map(Rule::name).collect::<Vec<_>>();
         let broken = |weight| names(&mut self.score.broken(weight));
+        let task = |(name, is_done): &(&str, bool)| json!({"name": name, "done": is_done});
         json!({
             "score": self.score.points(),
             "weight": self.score.weight().map(Weight::name),
@@ -193,6 +191,8 @@ impl Report {
             "passed": self.passed(),
             "of": self.stages.len(),
             "stages": self.stages.iter().map(Graded::json).collect::<Vec<_>>(),
+            "tasks": self.score.tasks().iter().map(task).collect::<Vec<_>>(),
+            "score_by_stages": self.score.stage_points(),
         })
     }
 
@@ -228,6 +228,7 @@ impl Report {
             "output": self.score.to_string(),
             "output_format": "text",
             "test_output_format": "text",
+            "extra_data": {"score_by_stages": self.score.stage_points()},
             "tests": self.stages.iter().map(test).collect::<Vec<_>>(),
         })
     }

@@ -10,8 +10,8 @@ use crate::{has, not_run};
 
 /// An item of `mistakes.json`.
 #[derive(Deserialize)]
-struct Mistake {
-    name: String,
+pub(super) struct Mistake {
+    pub(super) name: String,
     /// The first stage that fails.
     stage: String,
     rule: String,
@@ -21,16 +21,23 @@ struct Mistake {
     edits: Vec<(String, String)>,
 }
 
-fn mistakes() -> Vec<Mistake> {
+pub(super) fn mistakes() -> Vec<Mistake> {
     let text = std::fs::read_to_string(class_file("tests/nodes/mistakes.json")).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
+impl Mistake {
+    /// Returns a student who has made it, and the words that run the node.
+    pub(super) fn student(&self) -> (Student, String) {
+        let edits: Vec<_> = self.edits.iter().map(|(old, new)| (&**old, &**new)).collect();
+        (Student::with(&edits), format!("PY {}", self.variants.join(" ")))
+    }
+}
+
 /// Returns the number of lines in the script of a mistake.
 fn check(mistake: &Mistake) -> usize {
-    let Mistake { name, stage, rule, weight, variants, edits } = mistake;
-    let edits: Vec<_> = edits.iter().map(|(old, new)| (old.as_str(), new.as_str())).collect();
-    let (student, program) = (Student::with(&edits), format!("PY {}", variants.join(" ")));
+    let Mistake { name, stage, rule, weight, .. } = mistake;
+    let (student, program) = mistake.student();
     let grade = student.lab(&format!("grade --json --stage {stage} -- {program}"));
     let report = grade.expect(1, &[]).json();
     assert_eq!(report["weight"], *weight, "{name}: {report}");

@@ -7,6 +7,7 @@ mod commands;
 mod correct;
 mod mistakes;
 mod protocol;
+mod ranking;
 mod weights;
 
 use std::path::{Path, PathBuf};

@@ -72,7 +72,7 @@ fn milder_breaches_hide_no_unsafe_one() {
     student.lab("show failures/leader-change-safety.trace").expect(0, &["election-restriction"]);
     let text =
         student.lab("grade --seeds 1..10 --stage leader-change --allow reset-timer:progress -- PY");
-    assert!(text.1.starts_with("score 0 of 100: unsafe\n"), "{}", text.1);
+    assert!(text.1.starts_with("score 48 of 100: unsafe\n"), "{}", text.1);
     text.expect(1, &["Deviation: n", "Unsafe: n", "reset-timer (progress)"]);
 
     let allowed = student.lab(&format!(
@@ -83,10 +83,10 @@ fn milder_breaches_hide_no_unsafe_one() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
-fn a_node_that_could_stall_has_half_the_points_unless_it_does() {
+fn a_node_that_could_stall_ranks_above_one_that_does() {
     if !has("python3") {
         return not_run(
-            "a_node_that_could_stall_has_half_the_points_unless_it_does",
+            "a_node_that_could_stall_ranks_above_one_that_does",
             "python3 is not installed",
         );
     }
@@ -95,15 +95,16 @@ fn a_node_that_could_stall_has_half_the_points_unless_it_does() {
     let no_commit = ("commit=self.commit", "commit=0");
     let no_rest =
         ("        # A late or doubled reply says nothing new.", "        self.hurry([peer])");
-    for (edit, stage, score) in [
-        (no_hint, "replication", 50),
-        (no_rest, "replication", 50),
-        (no_commit, "replication", 0),
-        (no_election, "election", 0),
+    for (edit, stage, score, by_stages) in [
+        (no_hint, "replication", 90, 50),
+        (no_rest, "replication", 90, 50),
+        (no_commit, "replication", 43, 0),
+        (no_election, "election", 0, 0),
     ] {
         let said = Student::with(&[edit]).lab(&format!("grade --json --stage {stage} -- PY"));
         let report = said.expect(1, &[]).json();
         assert_eq!((&report["score"], &report["weight"]), (&json!(score), &json!("progress")));
+        assert_eq!(report["score_by_stages"], by_stages);
     }
 }
 
