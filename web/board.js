@@ -186,7 +186,7 @@ function row(play, moment, place, cluster, leader, member) {
   const next = showsNext ? nextX(place, leader.peers[member.id].next) : null
   return group(
     { key: member.id },
-    disc(place, member, roleOf(cluster, member), y),
+    disc(place, member, roleOf(cluster, member), y, hasTimer(play, cluster, member)),
     hasVotes(place) &&
       runs(member) &&
       member.voted !== null &&
@@ -205,13 +205,16 @@ function row(play, moment, place, cluster, leader, member) {
  * @param {Member} member
  * @param {string} role
  * @param {number} y
+ * @param {boolean} isTimed
  */
-function disc(place, member, role, y) {
+function disc(place, member, role, y, isTimed) {
   const { radius, disc: x } = place
   const isNarrow = place.size === 'phone'
   const word = role === 'pre-candidate' ? 'pre-vote' : role === 'quarantined' && isNarrow ? 'no vote' : role
   return group(
-    { class: `node ${role} ${termClass(member.term)}${hasTimer(member) ? ' timed' : ''}` },
+    {
+      class: `node ${role} ${termClass(member.term)}${isTimed && member.role === 'follower' ? ' timed' : ''}`,
+    },
     circle(x, y, radius),
     text(x, y + radius * 0.3, radius * 0.86, `n${member.id}`, { class: 'name' }),
     text(place.role, y - (isNarrow ? 0 : 1), place.text, word, { class: 'role' }),
@@ -226,10 +229,17 @@ function disc(place, member, role, y) {
 }
 
 /**
- * Returns whether a node reported when it will ask for votes.
+ * Returns whether a node waits for its election timer. One that a script has stopped reports no deadline.
+ * @param {Play} play
+ * @param {Cluster} cluster
  * @param {Member} member
  */
-export const hasTimer = member => runs(member) && member.role === 'follower' && member.deadline !== null
+export function hasTimer(play, cluster, member) {
+  if (!runs(member) || !ASKS_FOR_VOTES.includes(member.role)) return false
+  return member.deadline !== null || (play.began === null && ASKS_FOR_VOTES.includes(roleOf(cluster, member)))
+}
+
+const ASKS_FOR_VOTES = ['follower', 'pre-candidate', 'candidate']
 
 /**
  * @param {Layout} place

@@ -1,5 +1,5 @@
 /**
- * The moving part of the board: messages on their way, and the timers of followers.
+ * The moving part of the board: messages on their way, and the election timers.
  *
  * A message flies inside the column that it changes. One that changes no column, like a heartbeat,
  * is a dot on the line between two nodes.
@@ -7,8 +7,8 @@
 import { hasTimer, hasVotes } from './board.js'
 import { BESIDE_DISC, between, columnX, link } from './layout.js'
 import { callMark, circle, cross, entryMark, group, path, receiptMark, termClass, voteMark } from './marks.js'
-import { clusterAt } from './play.js'
-/** @import { Cluster } from './cluster.js' */
+import { clusterAt, stepAt } from './play.js'
+/** @import { Cluster, Member } from './cluster.js' */
 /** @import { Layout } from './layout.js' */
 /** @import { Mark } from './marks.js' */
 /** @import { Flight } from './messages.js' */
@@ -55,33 +55,49 @@ export function flights(play, moment, place, shown, choose) {
   )
 }
 
+/** The part that is drawn of a timer that stands still. A whole ring would not look like a timer. */
+const STILL_AT = 0.75
+
+/** The seconds in which such a timer runs out before `elect`. A question before that line is further away. */
+const RUNS_OUT = 0.45
+
 /**
- * Draws the election timers of the followers.
+ * Draws the election timers.
  * @param {Play} play
  * @param {number} moment
  * @param {Layout} place
  */
 export function timers(play, moment, place) {
+  const cluster = clusterAt(play, moment)
   const now = play.clock.clusterTime(moment)
-  return clusterAt(play, moment)
-    .members.filter(hasTimer)
+  const coming = play.steps.slice(stepAt(play, moment) + 1)
+  return cluster.members
+    .filter(member => place.ids.includes(member.id) && hasTimer(play, cluster, member))
     .map(member => {
-      const left = (Number(member.deadline) - now) / (Number(member.deadline) - member.armed)
-      return timer(place, place.rows[member.id], between(0, left, 0.9999))
+      const { id, deadline, armed } = member
+      if (deadline !== null) return timer(place, member, (deadline - now) / (deadline - armed), 'timer')
+      const fires = coming.find(({ item }) => item.text.trim().startsWith(`elect n${id}`))?.moment ?? Infinity
+      const left = Math.min(1, (fires - moment) / RUNS_OUT)
+      return timer(place, member, STILL_AT * left, left < 1 ? 'timer' : 'timer still')
     })
 }
 
 /**
- * Draws the part of the time that is left until a follower asks for votes.
+ * Draws the part of the time that is left until a node asks for votes.
  * @param {Layout} place
- * @param {number} y
- * @param {number} left
+ * @param {Member} member
+ * @param {number} part
+ * @param {string} look
  */
-function timer({ disc: x, radius }, y, left) {
+function timer(place, member, part, look) {
+  const [x, y, left] = [place.disc, place.rows[member.id], between(0, part || 0, 0.9999)]
+  // The ring of a candidate shows its term.
+  const isInside = member.role !== 'follower'
+  const radius = place.radius - (isInside ? 4.5 : 0)
   const angle = -Math.PI / 2 + 2 * Math.PI * (1 - left)
   const start = `${x + radius * Math.cos(angle)} ${y + radius * Math.sin(angle)}`
   return path(`M${start}A${radius} ${radius} 0 ${left > 0.5 ? 1 : 0} 1 ${x} ${y - radius}`, {
-    class: 'timer',
+    class: isInside ? `${look} inside` : look,
   })
 }
 

@@ -86,11 +86,22 @@ const sections = () => [
       [node('leader'), 'The leader, in the colour of its term.'],
       [
         [node('follower timed'), path(`M${X - 17} ${Y}A17 17 0 0 1 ${X} ${Y - 17}`, { class: 'timer' })],
-        'A follower. When the dark arc has run out, it starts an election.',
+        'A follower. The dark arc is its timer: when that has run out, it starts an election.',
       ],
       [
-        [node('candidate', LEFT), node('pre-candidate', RIGHT)],
-        'A candidate asks for votes. In a pre-vote, a node only asks whether it could win.',
+        [
+          node('follower timed'),
+          path(`M${X + 17} ${Y}A17 17 0 1 1 ${X} ${Y - 17}`, { class: 'timer still' }),
+        ],
+        'A grey timer stands still, until the script lets it run out.',
+      ],
+      [
+        [
+          node('candidate', LEFT),
+          path(`M${LEFT + 12.5} ${Y}A12.5 12.5 0 1 1 ${LEFT} ${Y - 12.5}`, { class: 'timer inside' }),
+          node('pre-candidate', RIGHT),
+        ],
+        'A candidate asks for votes, again when the timer inside it runs out. In a pre-vote, a node only asks whether it could win.',
       ],
       [node('down paused'), 'Down or paused. It keeps what is on its disk.'],
       [node('quarantined'), 'Quarantined: it runs, but has lost its state, and has no vote.'],

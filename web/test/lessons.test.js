@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { board } from '../board.js'
+import { roleOf } from '../cluster.js'
 import { FIRST_LESSONS, hiddenDetails, taughtDetail } from '../details.js'
+import { timers } from '../flights.js'
 import { headline } from '../headline.js'
 import { choiceOf, wordAction } from '../keys.js'
 import { lanePlace, lanes, xAt } from '../lanes.js'
@@ -81,6 +83,24 @@ for (const { name } of scenarios) {
     }
   })
 
+  test(`${name} explains something within three steps, and draws the timer of each node that has one`, async () => {
+    const player = await playerOf(name)
+    const narrates = () => headline({ player, scenarios }, {}).key === 'narration'
+    for (let steps = 0; !narrates(); steps++) {
+      assert.ok(steps < 3, 'begin with a say')
+      player.step(1)
+    }
+    const { play } = player
+    for (const moment of stopsOf(play)) {
+      const cluster = clusterAt(play, moment)
+      const waiting = cluster.members.filter(member => /follower|candidate/.test(roleOf(cluster, member)))
+      const place = layout(play, cluster, moment, { size: 'desk', width: 1000, height: 600 })
+      const arcs = timers(play, moment, place).map(({ props }) => props.d)
+      assert.ok(arcs.length >= waiting.filter(({ id }) => place.ids.includes(id)).length, `at ${moment}`)
+      assert.doesNotMatch(arcs.join(), /NaN/)
+    }
+  })
+
   test(`${name} is told in sentences, without notation, numbers of disks, or two names in a row`, async () => {
     for (const { play } of (await playerOf(name)).ways) {
       const events = effectsOf(play).filter(({ item }) => item.kind === 'event')
@@ -114,6 +134,18 @@ test('the first lessons begin the course, and each detail comes with the sentenc
     }
   }
   assert.deepEqual(came, ['majority', 'commit', 'next', 'script'])
+})
+
+test('a timer that stands still runs out before its node stands, and not before the question', async () => {
+  const { play } = await playerOf('election')
+  const looks = moment => {
+    const place = layout(play, clusterAt(play, moment), moment, { size: 'desk', width: 1000, height: 600 })
+    return timers(play, moment, place).map(({ props }) => props.class)
+  }
+  const elect = play.steps.find(({ item }) => item.text.startsWith('elect'))
+  assert.deepEqual(looks(play.questions[0].moment), ['timer still', 'timer still', 'timer still'])
+  assert.deepEqual(looks(elect.moment - 0.1), ['timer still', 'timer still', 'timer'])
+  assert.deepEqual(looks(play.end), ['timer', 'timer'])
 })
 
 test('the names of branches wait for the question before the fork', async () => {
