@@ -33,21 +33,32 @@ NODES = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"]
 COMMANDS = ("submit", "status", "log")
 # A node answers within 10 s, if only to say that it could not do it: this is longer.
 TIMEOUT_S = 20
+# The time for a person to start a node again.
+RESTART_S = 600
+# A node refuses all votes for an election timeout after it has heard its leader: this is longer.
+FORGET_LEADER_S = 2
 # Fault codes (docs/reference/xml-rpc.md). NO_LEADER, LEADERSHIP_LOST, DEADLINE, OVERLOADED, QUARANTINED:
 # another node, or the same one later, may do what this one could not.
 TRY_ANOTHER = {2, 4, 5, 6, 14}
 UNKNOWN_METHOD = -32601
 
+# The numbers are released. `tercet do` gives 5 and 6 to the items E and F, so the menu says so.
 MENU = """
+ A. Normal election
+      cut the leader off, until the others have elected a new one
  B. Leader change without any failure (or 1)
       the leader's heartbeat interval becomes 20 s
  C. The leader dies with an entry nobody else has (or 3)
       write a value to the leader only: the replication fails
  D. Deleted log file and back-tracking (or 4)
       delete a node's log file
+ E. Rejoin: one round or many?
+      crash a follower, write values, and see it rejoin
+ F. Which log wins an election?
+      let a node with an old log ask for votes, and see it refused
  2  submit values
- 5  status
- 6  read the log
+ 5  status (the 5 of `tercet do` is E)
+ 6  read the log (the 6 of `tercet do` is F)
  0  quit (or: exit)"""
 
 
@@ -193,6 +204,8 @@ class Cluster:
         except xmlrpc.client.Fault as fault:
             if fault.faultCode != UNKNOWN_METHOD:
                 raise
+            if "DeleteLogFile" in self.ask(node, "system.listMethods"):
+                raise Failed(f"{node} runs an older Tercet, which has no {method}") from fault
             raise Failed(
                 f"{node} has no lab mode, so it has no {method} ({fault.faultString}): "
                 "start the nodes with --lab"
@@ -292,15 +305,144 @@ def prepare(cluster, needs_all=True):
                 raise Failed(f"{error}. This point needs all nodes: start it again") from error
     for node in [node for node, one in seen.items() if "heal" in one.get("lab_remedies", [])]:
         heal(cluster, node)
+    if needs_all:
+        await_one_leader(cluster)
 
-    def agree():
+
+def await_one_leader(cluster: Cluster) -> None:
+    def agree() -> bool:
         now = statuses(cluster)
-        roles = {one["role"] for one in now}
-        is_led = "leader" in roles and roles <= {"leader", "follower"}
+        seen = {one["role"] for one in now}
+        is_led = "leader" in seen and seen <= {"leader", "follower"}
         return is_led and len({(one["term"], one["leader"]) for one in now}) == 1
 
-    if needs_all and not wait_for(agree):
+    if not wait_for(agree):
         raise Failed("not all nodes follow one leader: `tercet explain` says why")
+
+
+def await_new_leader(cluster: Cluster, term: int) -> None:
+    """Waits until a node leads a later term than this one, and names it. That takes timers."""
+    for node in cluster.nodes:
+        with contextlib.suppress(Unreachable):
+            if "thaw all.timers" in cluster.ask(node, "GetStatus").get("lab_remedies", []):
+                tell(cluster, node, "FreezeElectionTimer", False)
+
+    def found() -> list[dict]:
+        return [one for one in statuses(cluster) if one["role"] == "leader" and one["term"] > term]
+
+    leaders = wait_for(found)
+    if not leaders:
+        raise Failed(f"no other node has become the leader within {TIMEOUT_S} s")
+    print(f"n{leaders[0]['node']} leads now, in term {leaders[0]['term']}")
+
+
+def await_same_logs(cluster: Cluster, nodes: list[str]) -> None:
+    def are_same() -> bool:
+        seen = [cluster.ask(node, "GetStatus") for node in nodes]
+        return len({(one["term"], one["last_index"]) for one in seen}) == 1
+
+    if not wait_for(are_same):
+        raise Failed("the logs do not come to agree: `tercet explain` says why")
+
+
+def leader_and_followers(cluster: Cluster) -> tuple[str, list[str]]:
+    """The addresses of the leader and of its followers, as they are in the list."""
+    seen = {node: cluster.ask(node, "GetStatus")["role"] for node in cluster.nodes}
+    leaders = [node for node, role in seen.items() if role == "leader"]
+    followers = [node for node, role in seen.items() if role == "follower"]
+    if len(leaders) != 1 or len(followers) < 2:
+        raise Failed("this point needs a leader and two followers: name all nodes, and try again")
+    return leaders[0], followers
+
+
+def tell(cluster: Cluster, node: str, method: str, *params: object) -> None:
+    """Calls a method of the lab, and prints its answer."""
+    print(f"{node}: {cluster.lab(node, method, *params)}")
+
+
+def is_up(cluster: Cluster, node: str) -> bool:
+    with contextlib.suppress(Unreachable):
+        return bool(cluster.ask(node, "GetStatus"))
+    return False
+
+
+def crash(cluster: Cluster, node: str) -> None:
+    with contextlib.suppress(Unreachable):  # A node that crashes does not answer.
+        cluster.lab(node, "CrashNode")
+    print(f"{node} has crashed")
+
+
+def await_restart(cluster: Cluster, node: str, name: str) -> None:
+    print(
+        f"now start {name} again in its window, with the same command as before "
+        f"(at the prompt of `tercet dev`: restart {name})",
+        flush=True,
+    )
+    if not wait_for(lambda: is_up(cluster, node), RESTART_S):
+        raise Failed(f"{node} was not started within {RESTART_S} s")
+    await_one_leader(cluster)
+
+
+def hold_election(cluster: Cluster) -> None:
+    """Cuts the leader off instead of crashing it, so that nobody has to restart a node."""
+    prepare(cluster)
+    leader, _ = leader_and_followers(cluster)
+    term = cluster.ask(leader, "GetStatus")["term"]
+    print(f"{leader} leads in term {term}")
+    tell(cluster, leader, "SimulateReplicationFailure", True)
+    try:
+        await_new_leader(cluster, term)
+    finally:
+        heal(cluster, leader)
+    await_one_leader(cluster)
+    status(cluster)
+
+
+def crash_follower(cluster: Cluster) -> None:
+    answer = input("shall it come back to the [s]ame leader, or to a [n]ew one? ").strip().lower()
+    if answer[:1] not in ("", "s", "n"):
+        raise Failed(f"{answer!r} is none of the answers: same, new")
+    prepare(cluster)
+    leader, (node, *others) = leader_and_followers(cluster)
+    name = f"n{cluster.ask(node, 'GetStatus')['node']}"
+    crash(cluster, node)
+    submit(cluster, ["d", "e", "f"])
+    if answer.startswith("n"):
+        await_same_logs(cluster, [leader, *others])
+        tell(cluster, leader, "TransferLeadership")
+        print("the new leader does not know where the log of the follower ends")
+    else:
+        print("the leader remembers what the follower has: one round is enough")
+    await_restart(cluster, node, name)
+    await_same_logs(cluster, cluster.nodes)
+    print(f"{node} holds everything again")
+    status(cluster)
+
+
+def refuse_old_log(cluster: Cluster) -> None:
+    """Shows the election restriction. The node with the old log can ask the others for votes, but
+    gets nothing from them. The leader falls silent, because nodes that hear one refuse for that."""
+    prepare(cluster)
+    leader, (node, *voters) = leader_and_followers(cluster)
+    number = cluster.ask(node, "GetStatus")["node"]
+    with contextlib.ExitStack() as undo:
+        for one in cluster.nodes:
+            tell(cluster, one, "FreezeElectionTimer", True)
+            undo.callback(tell, cluster, one, "FreezeElectionTimer", False)
+        for one in [leader, *voters]:
+            tell(cluster, one, "CutLink", number)
+            undo.callback(heal, cluster, one)
+        submit(cluster, ["new"])
+        await_same_logs(cluster, [leader, *voters])
+        tell(cluster, leader, "SimulateReplicationFailure", True)
+        time.sleep(FORGET_LEADER_S)
+        tell(cluster, node, "RestartElection")
+        # The refusal is in the voter's window. It changes nothing that a status would show.
+        time.sleep(0.3)
+        print(f"{voters[0]} has a value that {node} lacks, and refuses its vote: see its window")
+    await_one_leader(cluster)
+    await_same_logs(cluster, cluster.nodes)
+    status(cluster)
 
 
 def restart_election(cluster):
@@ -332,28 +474,47 @@ def write_to_leader_only(cluster):
     value = input("value: ")
     prepare(cluster)
     leader = cluster.leader()
-    before = cluster.ask(leader, "GetStatus")["next_seq"]
+    before = cluster.ask(leader, "GetStatus")
     print(f"{leader}: {cluster.lab(leader, 'SimulateReplicationFailure', True)}")
-    left = False
+    answer, others = "", []
     try:
+        others = cut_links_to(cluster, before["node"])
         print(f"{leader} tries to append {shown(value)} ...")
         try:
             print(cluster.ask(leader, "SubmitValue", value, str(uuid.uuid4())))
         except xmlrpc.client.Fault as fault:
             print(f"not acknowledged, as it should be: {fault.faultString}")
         status(cluster)
-        left = input(f"[h]eal {leader}, or [l]eave it as it is? ").strip().lower().startswith("l")
+        answer = input(f"[h]eal {leader}, [c]rash it, or [l]eave it as it is? ").strip().lower()[:1]
+        if answer == "c":
+            crash(cluster, leader)
     finally:
-        if not left:
+        for node in others:
+            cluster.lab(node, "SimulateReplicationFailure", False)
+        if answer not in ("c", "l"):
             heal(cluster, leader)
-    if left:
-        print(f"{leader} replicates nothing until one of the points B, C, D or 2 is chosen")
-    else:
-        tell_fate(cluster, value, leader, before)
+    if answer == "l":
+        print(f"{leader} replicates nothing until one of the points A to F or 2 is chosen")
+        return
+    if answer == "c":
+        await_new_leader(cluster, before["term"])
+        # Only another entry at its index removes the value.
+        submit(cluster, ["next"])
+        await_restart(cluster, leader, f"n{before['node']}")
+    tell_fate(cluster, value, leader, before["next_seq"])
+
+
+def cut_links_to(cluster: Cluster, number: int) -> list[str]:
+    """Keeps a new leader from repairing the log of this node. Returns the nodes to heal."""
+    others = [node for node in cluster.nodes if cluster.ask(node, "GetStatus")["node"] != number]
+    for node in others:
+        with contextlib.suppress(Failed):  # Nodes of an older Tercet lack the method.
+            cluster.lab(node, "CutLink", number)
+    return others
 
 
 def heal(cluster, node):
-    print(f"{node}: {cluster.lab(node, 'SimulateReplicationFailure', False)}")
+    tell(cluster, node, "SimulateReplicationFailure", False)
 
 
 def tell_fate(cluster, value, silenced, from_seq):
@@ -419,9 +580,12 @@ def write_values(cluster):
 
 def menu(cluster):
     actions = {
+        "A": hold_election,
         "B": restart_election,
         "C": write_to_leader_only,
         "D": delete_log,
+        "E": crash_follower,
+        "F": refuse_old_log,
         "1": restart_election,
         "2": write_values,
         "3": write_to_leader_only,
@@ -435,8 +599,8 @@ def menu(cluster):
             choice = input("> ").strip()
             if choice in ("0", "exit", "quit"):
                 return
-            if choice in actions:
-                actions[choice](cluster)
+            if choice.upper() in actions:
+                actions[choice.upper()](cluster)
             elif choice:
                 print(f"there is no point {choice!r}")
         except (Failed, xmlrpc.client.Fault) as problem:

@@ -9,7 +9,7 @@ use tercet_raft::NodeId;
 use tercet_replica::LabInput;
 use tercet_replica::gate::GateChange;
 
-use super::{Method, bad_params, fault_of, takes_nothing, text};
+use super::{Method, bad_params, fault_of, positive, takes_nothing, text};
 use crate::lab::Action;
 use crate::security::Right;
 use crate::service::Context;
@@ -17,7 +17,7 @@ use crate::service::Context;
 /// The longest heartbeat interval, in seconds: a day.
 const HEARTBEAT_MAX_S: f64 = 86_400.0;
 
-pub(crate) static METHODS: [Method; 4] = [
+pub(crate) static METHODS: [Method; 8] = [
     Method {
         name: "SetHeartbeatInterval",
         signatures: &["string int", "string double"],
@@ -47,6 +47,36 @@ pub(crate) static METHODS: [Method; 4] = [
         help: "RestartElection(): this node's election timer fires now.",
         right: Right::Operate,
         call: |context, params| Box::pin(restart_election(context, params)),
+    },
+    Method {
+        name: "FreezeElectionTimer",
+        signatures: &["string boolean"],
+        help: "FreezeElectionTimer(frozen): with true, this node's election timer stands still; with \
+               false, it runs again.",
+        right: Right::Operate,
+        call: |context, params| Box::pin(freeze_election_timer(context, params)),
+    },
+    Method {
+        name: "CutLink",
+        signatures: &["string int"],
+        help: "CutLink(node): all that this node sends to that one is lost, until \
+               SimulateReplicationFailure(false).",
+        right: Right::Operate,
+        call: |context, params| Box::pin(cut_link(context, params)),
+    },
+    Method {
+        name: "TransferLeadership",
+        signatures: &["string"],
+        help: "TransferLeadership(): the leader hands over to another node.",
+        right: Right::Operate,
+        call: |context, params| Box::pin(transfer_leadership(context, params)),
+    },
+    Method {
+        name: "CrashNode",
+        signatures: &["string"],
+        help: "CrashNode(): this node's process ends at once, so the call gets no answer.",
+        right: Right::Operate,
+        call: |context, params| Box::pin(crash_node(context, params)),
     },
 ];
 
@@ -138,4 +168,35 @@ async fn restart_election(context: Context, params: Vec<Value>) -> Result<Value,
     }
     let done = "The election timer of this node has fired.";
     interfere(&context, Action::Replica(LabInput::Campaign), done).await
+}
+
+async fn freeze_election_timer(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
+    let [Value::Boolean(frozen)] = *params.as_slice() else {
+        return Err(bad_params("FreezeElectionTimer takes a boolean"));
+    };
+    let state = if frozen { "stands still" } else { "runs again" };
+    let action = Action::Replica(LabInput::FreezeElectionTimer { frozen });
+    interfere(&context, action, &format!("The election timer of this node {state}.")).await
+}
+
+async fn cut_link(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
+    let status = context.node.status().await.map_err(|error| fault_of(&error))?;
+    let number = if let [number] = params.as_slice() { positive(number) } else { None };
+    let peer = status.peers.iter().find(|peer| Some(u64::from(peer.id)) == number);
+    let Some(peer) = peer.and_then(|peer| NodeId::new(u8::try_from(peer.id).ok()?)) else {
+        return Err(bad_params("CutLink takes the number of another node"));
+    };
+    let done = format!("All that this node sends to {peer} is lost now.");
+    interfere(&context, Action::Gate(GateChange::Cut(peer)), &done).await
+}
+
+async fn transfer_leadership(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
+    takes_nothing(&params)?;
+    let leader = context.node.transfer(None).await.map_err(|error| fault_of(&error))?;
+    Ok(text(&format!("n{leader} leads now.")))
+}
+
+async fn crash_node(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
+    takes_nothing(&params)?;
+    interfere(&context, Action::Crash, "").await
 }

@@ -131,7 +131,8 @@ for method in methods:
 fault(-32601, "UNKNOWN_METHOD", node.secret)
 # The lab's, where there is no lab.
 for name, params in [("SetHeartbeatInterval", (20,)), ("SimulateReplicationFailure", (True,)),
-                     ("DeleteLogFile", ()), ("RestartElection", ())]:
+                     ("DeleteLogFile", ()), ("RestartElection", ()), ("CrashNode", ()),
+                     ("CutLink", (2,)), ("FreezeElectionTimer", (True,)), ("TransferLeadership", ())]:
     assert name not in methods
     fault(-32601, "UNKNOWN_METHOD", getattr(node, name), *params)
     fault(-32601, "UNKNOWN_METHOD", node.system.methodHelp, name)
@@ -400,6 +401,10 @@ for params in [(), (1,), ("secret",), (True, True)]:
     fault(-32602, "INVALID_PARAMS", nodes[old].SimulateReplicationFailure, *params)
 fault(-32602, "INVALID_PARAMS", nodes[old].DeleteLogFile, "secret")
 fault(-32602, "INVALID_PARAMS", nodes[old].RestartElection, 1)
+for params in [(), (0,), (9,), ("2",), (addresses.index(old) + 1,), (1, 2)]:
+    fault(-32602, "INVALID_PARAMS", nodes[old].CutLink, *params)
+for verb in ["FreezeElectionTimer", "TransferLeadership", "CrashNode"]:
+    fault(-32602, "INVALID_PARAMS", getattr(nodes[old], verb), 1)
 fault(3, "NOT_LEADER", nodes[follower].SetHeartbeatInterval, 20)
 fault(11, "INVALID", nodes[old].RestartElection)
 assert nodes[old].SubmitValue("first") == SUCCESS
@@ -453,7 +458,7 @@ node = proxy(addresses[0])
 with_token = lambda token: ServerProxy(f"http://{addresses[0]}", headers=[("lab-token", token)])
 assert "DeleteLogFile" in node.system.listMethods()
 for caller in [node, with_token("secret"), with_token("")]:
-    for call in [lambda: caller.SimulateReplicationFailure(False), lambda: caller.DeleteLogFile()]:
+    for call in [lambda: caller.SimulateReplicationFailure(False), caller.DeleteLogFile, caller.CrashNode]:
         assert "tercet.v1.Lab" in fault(11, "INVALID", call)
 assert "arrive again" in with_token("the right one").SimulateReplicationFailure(False)
 print("fine")

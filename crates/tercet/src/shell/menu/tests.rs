@@ -372,10 +372,10 @@ fn the_sheet_the_menus_and_the_scenarios_name_the_items_alike() {
     for title in &titles {
         assert!(SHELL.contains(&format!("| {title} |")), "{title}");
     }
-    // The Python client has the items B to D.
+    // In the Python client, the numbers 5 and 6 are taken.
     let client = std::fs::read_to_string(CLIENT).unwrap();
     let in_python: Vec<&str> = client.lines().map(str::trim).filter(is_lettered).collect();
-    assert_eq!(in_python, items[1..4]);
+    assert_eq!(in_python, [&items[..4], &names[4..]].concat());
 }
 
 #[test]
