@@ -3,6 +3,7 @@
 //! This is a library only to shorten the build: Cargo compiles a library while its dependencies are still
 //! being optimised, and a binary only afterwards.
 
+mod advice;
 mod args;
 mod commands;
 mod compat;

@@ -17,6 +17,7 @@ mod catalog;
 mod diagnosis;
 mod disk;
 mod errors;
+mod files;
 mod notes;
 mod partitions;
 mod peers;
@@ -234,6 +235,7 @@ pub(crate) async fn run(
             data()
         );
     }
+    let had_values = config.data.join("values.log").exists();
     let now = clock(desk.started);
     let mut of_replica = replica_config(config);
     of_replica.cluster_id = desk.options.cluster_id;
@@ -299,6 +301,9 @@ pub(crate) async fn run(
         role: None,
     };
     driver.desk.lab.on_open(config, &driver.replica);
+    if !had_values && driver.replica.raft().is_some_and(|raft| raft.last().index.0 > 0) {
+        driver.explain_loss(tercet_replica::NoticeKind::ValuesRepaired);
+    }
     driver.desk.reporter.opened();
     // The driver before may have ended in a write.
     driver.desk.metrics.end_flush();
@@ -648,7 +653,10 @@ impl Driver<'_> {
                     self.desk.lab.on_event(&self.replica, &event);
                     self.desk.reporter.event(self.term(), &event);
                 }
-                Effect::Notice(Notice { level, text, .. }) => self.notice(level, text),
+                Effect::Notice(Notice { level, kind, text }) => {
+                    self.notice(level, text);
+                    self.explain_loss(kind);
+                }
             }
         }
         self.links.pump();

@@ -164,7 +164,7 @@ fn is_heartbeat(message: &PeerMessage) -> bool {
 pub(crate) fn loaded(node: NodeId, last: Option<LogPos>) -> String {
     let Some(LogPos { index, term }) = last else {
         return format!(
-            "node{} is new. It waits for the other nodes: the first time, all of them must run, and \
+            "node{} has no log. It waits for the other nodes: the first time, all of them must run, and \
              their ports for peers must be open.",
             node.slot()
         );

@@ -50,5 +50,6 @@ impl Hooks {
     pub(crate) const fn on_link_up(&self, _: NodeId) {}
     pub(crate) const fn on_link_down(&self, _: NodeId, _: bool, _: &str) {}
     pub(crate) const fn on_notice(&self, _: u64, _: &str, _: &str) {}
+    pub(crate) fn on_loss(&self, _: String, _: &str) {}
     pub(crate) const fn on_applied(&self, _: &Replica<FileDisk>) {}
 }

@@ -132,6 +132,15 @@ impl Hooks {
         self.note(term, kind, text, None);
     }
 
+    /// The node has explained a loss of files. `scenario` shows what a class expects of that loss.
+    pub(crate) fn on_loss(&mut self, text: String, scenario: &str) {
+        if let Some(classic) = &mut self.classic {
+            classic.say(text);
+        } else if self.faults.is_some() {
+            tracing::info!("for the item of the lab sheet, run: tercet lab play {scenario}");
+        }
+    }
+
     /// Prints newly applied records. Those that `values.log` had before the start are left out.
     pub(crate) fn on_applied(&mut self, replica: &Replica<FileDisk>) {
         let Some(classic) = &mut self.classic else { return };

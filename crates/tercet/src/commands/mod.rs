@@ -41,6 +41,7 @@ mod upgrade;
 
 use clap::CommandFactory as _;
 
+use crate::advice::Place;
 use crate::args::{Args, Command, ConfigCommand, LabCommand};
 use crate::{dev, output};
 
@@ -80,7 +81,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Token(args) => token::token(&args, json),
         Command::Secret => token::secret(),
         Command::Ca { config } => token::authority(&config),
-        Command::Serve(serve) => serve::run(&serve, args.log.as_deref(), args.log_json, json),
+        Command::Serve(serve) => {
+            serve::run(&serve, Place::Elsewhere, args.log.as_deref(), args.log_json, json)
+        }
         Command::Node(node) => node::run(&node, args.log.as_deref(), args.log_json, json),
         Command::Submit(submit) => block_on(client::submit(submit, json)),
         Command::Read(read) => block_on(read::read(read, json)),

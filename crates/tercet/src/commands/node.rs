@@ -3,14 +3,16 @@
 //! It is `tercet serve` with the settings of a class: the lab, the classic sentences, and a speed
 //! that a person can follow. Only the client addresses are given. Everything else follows from them.
 
-use std::collections::BTreeSet;
 use std::net::ToSocketAddrs as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tercet_class::shell_word;
 use tercet_client::explain::Report;
+use tercet_replica::Identity;
 
 use super::serve;
+use crate::advice::Place;
 use crate::args::{NodeArgs, ServeArgs};
 use crate::discovery::{DEFAULT_NODES, NODES};
 use crate::output::{self, Failure};
@@ -30,10 +32,12 @@ pub(crate) fn run(
     json: bool,
 ) -> anyhow::Result<u8> {
     let settings = settings(args).map_err(|why| Failure::new(2, why))?;
+    let flags = node_flag(&args.nodes, &known_nodes());
     if !json {
-        output::line("Ctrl-C stops this node. In one more window: tercet sh")?;
+        output::line(format!("Ctrl-C stops this node. In one more window: tercet sh{flags}"))?;
     }
-    serve::run(&settings, log, log_json, json)
+    let place = if args.nodes.len() < 3 { Place::Elsewhere } else { Place::Window(flags) };
+    serve::run(&settings, place, log, log_json, json)
 }
 
 /// Returns the settings of the node for `tercet serve`.
@@ -64,33 +68,53 @@ fn settings(args: &NodeArgs) -> Result<ServeArgs, String> {
     })
 }
 
-/// Returns the command that starts a node with the settings of the nodes that run.
-pub(crate) fn node_command(id: u8, reports: &[Report]) -> String {
-    let known = tercet_text::variable(NODES).ok().flatten();
-    command(id, reports, known.as_deref().unwrap_or(DEFAULT_NODES))
+/// Returns the command that starts a node again on its own data, with the settings of the nodes that
+/// run. `data` is its directory, if the node has reported it.
+///
+/// There is no command if the directory is not known. In any other, the node would begin with an
+/// empty log.
+pub(crate) fn node_command(id: u8, data: Option<&str>, reports: &[Report]) -> Option<String> {
+    let data = data.map(PathBuf::from).or_else(|| beside_the_others(id, reports))?;
+    command(id, &data, reports, &known_nodes())
+}
+
+/// Returns the directory of a node, if it is next to those of all running nodes, and of their cluster.
+fn beside_the_others(id: u8, reports: &[Report]) -> Option<PathBuf> {
+    let mut running = reports.iter().filter_map(|(_, status)| status.as_ref().ok());
+    let first = running.next()?;
+    let dir = Path::new(&first.data).parent()?;
+    let data = dir.join(format!("n{id}"));
+    let cluster = Identity::load_from(&data).ok()?.cluster_id?;
+    let is_shared = running.all(|other| Path::new(&other.data).parent() == Some(dir));
+    (is_shared && format!("{cluster:032x}") == first.cluster_id).then_some(data)
 }
 
 /// `known` are the addresses that a command has without `--node`.
-fn command(id: u8, reports: &[Report], known: &str) -> String {
-    let mut command = format!("tercet node {id}");
-    let addresses: Vec<&str> = reports.iter().map(|(address, _)| address.as_str()).collect();
-    if !known.split(',').map(str::trim).eq(addresses.iter().copied()) {
-        command.push_str(&format!(" --node {}", addresses.join(",")));
+fn command(id: u8, data: &Path, reports: &[Report], known: &str) -> Option<String> {
+    // A directory with another name is not one of `tercet node`.
+    let dir = data.parent().filter(|_| data.ends_with(format!("n{id}")))?;
+    let addresses: Vec<String> = reports.iter().map(|(address, _)| address.clone()).collect();
+    let mut command = format!("tercet node {id}{}", node_flag(&addresses, known));
+    if dir != std::path::absolute("tercet-data").unwrap_or_default() {
+        command.push_str(&format!(" --dir {}", shell_word(&dir.to_string_lossy())));
     }
-    if let Some(status) = reports.iter().find_map(|(_, status)| status.as_ref().ok()) {
-        // The directory of one node says nothing about that on another machine.
-        let hosts: BTreeSet<_> = addresses.iter().map(|it| Some(it.rsplit_once(':')?.0)).collect();
-        let usual = std::path::absolute("tercet-data").unwrap_or_default();
-        let dir = Path::new(&status.data).parent().filter(|dir| *dir != usual && hosts.len() == 1);
-        if let Some(dir) = dir.map(Path::to_string_lossy) {
-            let quote = if dir.contains(' ') { "'" } else { "" };
-            command.push_str(&format!(" --dir {quote}{dir}{quote}"));
-        }
-        if status.profile == "paper" {
-            command.push_str(" --profile paper");
-        }
+    if reports.iter().any(|(_, status)| status.as_ref().is_ok_and(|it| it.profile == "paper")) {
+        command.push_str(" --profile paper");
     }
-    command
+    Some(command)
+}
+
+/// Returns the addresses that a command has without `--node`.
+fn known_nodes() -> String {
+    tercet_text::variable(NODES).ok().flatten().unwrap_or_else(|| DEFAULT_NODES.to_owned())
+}
+
+/// Returns the flag by which a command finds these nodes, after a space. It is empty if they are known.
+fn node_flag(addresses: &[String], known: &str) -> String {
+    if known.split(',').map(str::trim).eq(addresses.iter().map(String::as_str)) {
+        return String::new();
+    }
+    format!(" --node {}", shell_word(&addresses.join(",")))
 }
 
 /// Returns the address at which the other nodes reach a node.
@@ -106,7 +130,7 @@ fn peer_of(client: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
+    use tercet_client::v1::StatusResponse;
 
     use super::*;
     use crate::args::{Args, Command};
@@ -138,16 +162,24 @@ mod tests {
     #[test]
     fn a_hint_keeps_the_settings_in_use() {
         let hint = |other: &str, data: &Path, profile: &str| {
-            let (data, profile) = (data.display().to_string(), profile.to_owned());
-            let status = tercet_client::v1::StatusResponse { data, profile, ..Default::default() };
+            let status = StatusResponse { profile: profile.to_owned(), ..Default::default() };
             let reports = [("a:1".into(), Err(String::new())), (other.into(), Ok(status))];
-            command(1, &reports, "a:1,a:2")
+            command(1, data, &reports, "a:1,a:2").unwrap_or_default()
         };
         let (usual, own) =
-            (std::path::absolute("./tercet-data/n2").unwrap(), Path::new("/my lab/n2"));
+            (std::path::absolute("./tercet-data/n1").unwrap(), Path::new("/my lab/n1"));
         assert_eq!(hint("a:2", &usual, "modern"), "tercet node 1");
         assert_eq!(hint("a:2", own, "paper"), "tercet node 1 --dir '/my lab' --profile paper");
-        assert_eq!(hint("b:1", own, "modern"), "tercet node 1 --node a:1,b:1");
+        assert_eq!(hint("b:1", &usual, "modern"), "tercet node 1 --node a:1,b:1");
+        assert_eq!(hint("a:2", Path::new("/var/lib/tercet"), "modern"), "");
+    }
+
+    #[test]
+    fn a_hint_never_names_the_folder_of_another_node() {
+        let status = StatusResponse { data: "/two/n2".to_owned(), ..Default::default() };
+        let reports = [("a:1".into(), Err(String::new())), ("a:2".into(), Ok(status))];
+        assert_eq!(node_command(1, None, &reports), None);
+        assert!(node_command(1, Some("/one/n1"), &reports).unwrap().ends_with(" --dir /one"));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use super::log_queue::LogQueue;
+use crate::advice::Place;
 use crate::args::ServeArgs;
 use crate::output::{self, Failure};
 use crate::{config, own_address};
@@ -25,6 +26,7 @@ const FILES_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(
     args: &ServeArgs,
+    place: Place,
     log: Option<&str>,
     log_json: bool,
     json: bool,
@@ -83,7 +85,7 @@ pub(crate) fn run(
     if args.classic {
         let (lines, classic) = sync_channel(CLASSIC_LINES);
         config.classic = Some(ClassicOutput { lines, heartbeats: args.show_heartbeats });
-        printer = Some(print_lines(classic, json));
+        printer = Some(print_lines(classic, place, json));
     }
     let ended = tercet_server::run_with(config, options, stopped(with_stdin), on_ready);
     if let Some(printer) = printer {
@@ -165,11 +167,15 @@ fn follow_files(
 
 /// Prints lines on a thread of its own, because their reader may be slow. The returned channel
 /// closes when all lines are printed, or when the output has no reader.
-fn print_lines(lines: Receiver<String>, json: bool) -> Receiver<()> {
+fn print_lines(lines: Receiver<String>, place: Place, json: bool) -> Receiver<()> {
     let (printing, printed) = sync_channel::<()>(0);
     std::thread::spawn(move || {
         let _printing = printing;
-        for text in lines {
+        let with_advice = |text: String| {
+            let advice = place.advice(&text);
+            std::iter::once(text).chain(advice)
+        };
+        for text in lines.iter().flat_map(with_advice) {
             let text = if json { serde_json::json!({ "classic": text }).to_string() } else { text };
             if output::line(text).is_err() {
                 return;

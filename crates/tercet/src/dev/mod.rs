@@ -21,6 +21,7 @@ use tercet_lab::{Progress, interrupt};
 use tercet_raft::{NodeId, Profile, Rules};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::advice::{NodeLogs, Place};
 use crate::args::{DevArgs, DoArgs, Nodes, ShArgs, SimArgs};
 use crate::commands::{ELECTION, HEARTBEAT, leader_of, open, serve_nodes};
 use crate::output::{self, Failure};
@@ -49,12 +50,13 @@ pub(crate) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     let dir = processes.dir().to_owned();
     let client = BlockingClient::local(processes.addresses())?;
     end_on_signal()?;
+    let logs = NodeLogs::new(&dir, Place::Elsewhere);
     processes.start_all()?;
     let (page, _) = serve_nodes(processes.addresses(), None, false, (None, args.open))?;
     client.runtime.block_on(announce(&mut processes, &client.api, &page, json))?;
     let voice = Voice::new(Mode::Print, json);
     let mut world = shell::Plain::new(client, Some(processes), voice.clone());
-    prompt(&mut world, voice, &dir.join(".history"))
+    prompt(&mut world, voice, &dir.join(".history"), Some(logs))
 }
 
 /// The ports that `tercet dev` uses if the user does not choose any. Another cluster on the same
@@ -144,13 +146,18 @@ fn free_ports(nodes: u8, chosen: Option<u16>, usual: u16, flag: &str) -> anyhow:
 
 /// Runs a prompt until its input ends. Returns the exit code, which is 1 if a line of piped input
 /// failed.
-fn prompt(world: &mut dyn World, voice: Voice, history: &Path) -> anyhow::Result<u8> {
+fn prompt(
+    world: &mut dyn World,
+    voice: Voice,
+    history: &Path,
+    logs: Option<NodeLogs>,
+) -> anyhow::Result<u8> {
     let interactive = std::io::stdin().is_terminal();
     let failed = if interactive {
         output::note(world.kind().greeting());
         let mut input = shell::Terminal::new(history)?;
         CANCELS.store(true, Ordering::SeqCst);
-        let failed = Shell::new(world, &mut input, voice).prompt();
+        let failed = Shell::new(world, &mut input, voice).watching(logs).prompt();
         CANCELS.store(false, Ordering::SeqCst);
         failed
     } else {
@@ -172,6 +179,8 @@ fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     let nodes = LabNodes::new(plan, "tercet")?;
     let mut backend = RealBackend::attach(nodes, setup(profile_of(&args.profile)), options)?;
     end_on_signal()?;
+    let place = if addresses.len() < 3 { Place::Elsewhere } else { Place::LabPrompt };
+    let logs = NodeLogs::new(&dir, place);
     backend.start_all()?;
     let voice = Voice::new(Mode::Print, json).with_classic(args.classic);
     let begun = Instant::now();
@@ -211,7 +220,7 @@ fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     voice.say(places(&addresses, &kafka, &page, &dir))?;
     let client = BlockingClient::local(&addresses)?;
     let mut world = shell::Real::new(backend, client, &voice, true)?.with_page(link);
-    prompt(&mut world, voice, &dir.join(".lab-history"))
+    prompt(&mut world, voice, &dir.join(".lab-history"), Some(logs))
 }
 
 /// Opens a prompt on nodes that were started elsewhere, or on the simulator.
@@ -222,7 +231,7 @@ pub(crate) fn sh(args: &ShArgs, json: bool) -> anyhow::Result<u8> {
     let (_, status) = world.status()?;
     voice.say(status)?;
     let history = std::env::temp_dir().join(world.kind().history());
-    prompt(&mut *world, voice, &history)
+    prompt(&mut *world, voice, &history, None)
 }
 
 /// Runs lines on nodes that were started elsewhere, or in the simulator.

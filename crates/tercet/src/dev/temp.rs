@@ -7,6 +7,7 @@ use tercet_cluster::{Plan, Processes};
 use tercet_server::Right;
 
 use super::{announce, on_signal, prompt};
+use crate::advice::{NodeLogs, Place};
 use crate::args::DevArgs;
 use crate::commands::serve_nodes;
 use crate::config::first_secret;
@@ -30,6 +31,7 @@ pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     let secret = std::env::var_os("TERCET_CONFIG").and_then(|path| first_secret(path.as_ref()));
     let access = secret.map(|secret| secret.access("dev", &[Right::Operate]));
     let client = BlockingClient::with_access(processes.addresses(), access.as_ref())?;
+    let logs = NodeLogs::new(processes.dir(), Place::Elsewhere);
     processes.start_all()?;
     // The usual port of the page may be reserved for a node of another cluster.
     let (page, _) =
@@ -50,7 +52,7 @@ pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     // Dropping the world kills the nodes, before their directory goes.
     let mut world = shell::Plain::new(client, Some(processes), voice.clone());
     if !json {
-        return prompt(&mut world, voice, &temp.path().join(".history"));
+        return prompt(&mut world, voice, &temp.path().join(".history"), Some(logs));
     }
     output::line(addresses.to_string())?;
     shell::answer_lines(&mut world, &voice).map(|()| 0)

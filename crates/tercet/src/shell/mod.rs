@@ -31,6 +31,7 @@ use tercet_raft::{NodeId, Profile};
 use tercet_replica::WAS_REMOVED;
 use tercet_replica::faults::ActiveFaults;
 
+use crate::advice::NodeLogs;
 use crate::commands::{Audience, play, wait_for_key};
 use crate::output::{self, Failure};
 
@@ -149,11 +150,17 @@ pub(crate) struct Shell<'a> {
     voice: Voice,
     /// The lines that were typed since `record start`.
     recorded: Option<Vec<String>>,
+    /// The logs that are watched for a person at the prompt.
+    logs: Option<NodeLogs>,
 }
 
 impl<'a> Shell<'a> {
     pub(crate) fn new(world: &'a mut dyn World, input: &'a mut dyn Input, voice: Voice) -> Self {
-        Self { world, input, voice, recorded: None }
+        Self { world, input, voice, recorded: None, logs: None }
+    }
+
+    pub(crate) fn watching(self, logs: Option<NodeLogs>) -> Self {
+        Self { logs, ..self }
     }
 
     /// Reads and runs lines until the input ends. Returns whether a line failed.
@@ -170,12 +177,13 @@ impl<'a> Shell<'a> {
             };
             // Ctrl-C cancels the next line, not one that has ended already.
             interrupt::take();
-            let world = &mut *self.world;
+            let (world, logs) = (&mut *self.world, &mut self.logs);
             let mut observed = Instant::now();
             let mut meanwhile = || {
                 let mut said = world.run_for_page();
                 if observed.elapsed() >= NEWS {
                     said.extend(world.news());
+                    said.extend(logs.iter_mut().flat_map(NodeLogs::news));
                     observed = Instant::now();
                 }
                 said

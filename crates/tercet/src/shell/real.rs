@@ -1,5 +1,6 @@
 //! The shell's world for nodes that were started with `--lab`.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, anyhow};
@@ -31,6 +32,8 @@ pub(crate) struct Real {
     owns: bool,
     /// The page that belongs to this prompt.
     page: Option<PageLink>,
+    /// The data directory that each node has last reported. A node that is down reports none.
+    data: BTreeMap<u32, String>,
 }
 
 impl Real {
@@ -48,7 +51,8 @@ impl Real {
         // A node that ends from now on is reported.
         Lab::observe(&mut runner).map_err(anyhow::Error::msg)?;
         let voice = voice.clone();
-        let mut world = Self { runner, voice, client, nodes, owns, page: None };
+        let mut world =
+            Self { runner, voice, client, nodes, owns, page: None, data: BTreeMap::new() };
         world.follow_members()?;
         Ok(world)
     }
@@ -101,6 +105,10 @@ impl World for Real {
     }
 
     fn step(&mut self, step: &Step) -> anyhow::Result<()> {
+        if !self.owns && matches!(step.kind, StepKind::Crash(_)) {
+            let running = self.client.statuses().into_iter().filter_map(|(_, status)| status.ok());
+            self.data.extend(running.map(|status| (status.node, status.data)));
+        }
         let done = self.runner.run_line(step);
         self.follow_members()?;
         done.map_err(|why| {
@@ -129,8 +137,11 @@ impl World for Real {
         if self.owns {
             return format!("restart {node}");
         }
-        let command = node_command(node.slot(), &self.client.statuses());
-        format!("start {node} again in its window, as before ({command})")
+        let data = self.data.get(&node.slot().into()).map(String::as_str);
+        match node_command(node.slot(), data, &self.client.statuses()) {
+            Some(command) => format!("start {node} again in its window, as before ({command})"),
+            None => format!("start {node} again in its window, with the same command as before"),
+        }
     }
 
     fn suspended(&self) -> Vec<NodeId> {

@@ -247,6 +247,42 @@ fn ctrl_c_at_the_prompt_ends_no_node() {
     check_values(dir.path(), &["whole"]);
 }
 
+/// The nodes of `tercet dev` lack the lab, so the prompt names scenarios. Their logs have no such advice.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_prompt_explains_deleted_files() -> anyhow::Result<()> {
+    if !has("script") {
+        not_run("the_prompt_explains_deleted_files", "script (bsdutils) is not installed");
+        return Ok(());
+    }
+    let dir = memory_dir()?;
+    let mut terminal = Terminal::open(&dev_arguments(dir.path()))?;
+    terminal.await_text("tercet> ")?;
+    terminal.press("submit a\r")?;
+    terminal.await_text("ok: 1 ")?;
+    terminal.press("wipe n1\rrestart n1\r")?;
+    terminal.await_text("n1: this node has an empty log")?;
+    terminal.await_text("best-log-wins")?;
+    // n2 may be behind, and a node without entries has no values to miss.
+    let values = dir.path().join("n2/values.log");
+    let end = Instant::now() + PATIENCE;
+    while fs::read(&values)?.is_empty() {
+        anyhow::ensure!(Instant::now() < end, "n2 writes the value");
+        std::thread::yield_now();
+    }
+    terminal.press("crash n2\r")?;
+    terminal.await_text("n2 killed")?;
+    fs::remove_file(values)?;
+    terminal.press("restart n2\r")?;
+    terminal.await_text("n2: values.log was missing")?;
+    terminal.await_text("log-deleted-trust")?;
+    terminal.press("quit\r")?;
+    terminal.end()?;
+    let log = fs::read_to_string(dir.path().join("n2.log"))?;
+    anyhow::ensure!(log.contains("n2/wal") && !log.contains("lab sheet"), "{log}");
+    Ok(())
+}
+
 /// The prompt names a leader that was elected while a command ran, or beside a paused node.
 #[test]
 #[ignore = "run by cargo xtask test"]

@@ -35,11 +35,17 @@ struct Windows {
     addresses: String,
     /// The profile with which the next node is started.
     profile: &'static str,
+    /// Whether each window is in a folder of its own.
+    is_apart: bool,
     nodes: Vec<Child>,
 }
 
 impl Windows {
     fn open(dir: &Path, profile: &'static str) -> anyhow::Result<Self> {
+        Self::open_with(dir, profile, false)
+    }
+
+    fn open_with(dir: &Path, profile: &'static str, is_apart: bool) -> anyhow::Result<Self> {
         // A node also needs the port that is higher by 100.
         let mut addresses = Vec::new();
         while addresses.len() < 3 {
@@ -52,6 +58,7 @@ impl Windows {
             dir: dir.to_owned(),
             addresses: addresses.join(","),
             profile,
+            is_apart,
             nodes: Vec::new(),
         };
         for id in 1..=3 {
@@ -68,9 +75,11 @@ impl Windows {
 
     fn start(&self, id: usize) -> anyhow::Result<Child> {
         let screen = File::options().create(true).append(true).open(self.screen(id))?;
+        let folder = if self.is_apart { self.dir.join(id.to_string()) } else { self.dir.clone() };
+        fs::create_dir_all(&folder)?;
         Ok(Command::new(TERCET)
             .args(["node", &format!("node{id}"), "--profile", self.profile])
-            .current_dir(&self.dir)
+            .current_dir(folder)
             .env("TERCET_NODES", &self.addresses)
             .stdout(screen.try_clone()?)
             .stderr(screen)
@@ -449,5 +458,76 @@ fn a_missing_value_and_a_crash_name_the_next_command() -> anyhow::Result<()> {
             && said.contains(&format!("(tercet node {id}"))
     };
     ensure!((1..=3).filter(is_named).count() == 1, "{said}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_node_in_a_folder_of_its_own_is_restarted_there() -> anyhow::Result<()> {
+    let dir = memory_dir()?;
+    let mut windows = Windows::open_with(dir.path(), "modern", true)?;
+    windows.await_output(&["explain"], "healthy: ")?;
+    let said = windows.await_output(&["do", "crash n1"], "n1 has crashed: ")?;
+    windows.nodes[0].wait()?;
+    // A later command has not seen n1 run, and does not guess.
+    windows.await_output(&["do", "A"], "in its window, with the same command as before")?;
+
+    let command = said.split_once("as before (tercet ").and_then(|(_, rest)| rest.split_once(')'));
+    let words: Vec<&str> = command.with_context(|| said.clone())?.0.split(' ').collect();
+    let screen = File::options().append(true).open(windows.screen(1))?;
+    windows.nodes[0] = windows.tercet(&words).stdout(screen).spawn()?;
+    windows.await_sentence("node1 loaded its log: ")
+}
+
+/// Deletes files by hand, and follows the advice in the node's window.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn deleted_files_are_explained_with_a_command_that_shows_what_was_expected() -> anyhow::Result<()> {
+    let dir = memory_dir()?;
+    let data = dir.path().canonicalize()?.join("tercet-data/n2");
+    let mut windows = Windows::open(dir.path(), "modern")?;
+    windows.await_output(&["explain"], "healthy: ")?;
+    windows.await_output(&["do", "submit a", "settle"], "a: ok")?;
+    ensure!(!windows.shown()?.contains("In another window"), "nothing is lost at the first start");
+
+    fs::remove_file(data.join("values.log"))?;
+    windows.await_sentence(&format!("the log is in {}\n", data.join("wal").display()))?;
+    windows.await_sentence("shows back-tracking. In another window: tercet do D\n")?;
+
+    windows.kill(2)?;
+    fs::remove_dir_all(&data)?;
+    windows.nodes[1] = windows.start(2)?;
+    windows.await_sentence("it neither votes nor asks for votes")?;
+    windows.await_sentence("its old log. In another window: tercet do F\n")?;
+    ensure!(windows.run("tercet do F")?.status.success());
+    windows.await_sentence("candidate's log is not up-to-date")
+}
+
+/// The client's items A, E, F and C with a crash. `xmlrpc.rs` has its other items.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_menu_of_the_python_example_has_the_rest_of_the_sheet() -> anyhow::Result<()> {
+    if !has("python3") {
+        not_run(
+            "the_menu_of_the_python_example_has_the_rest_of_the_sheet",
+            "python3 is not installed",
+        );
+        return Ok(());
+    }
+    let dir = memory_dir()?;
+    let mut windows = Windows::open(dir.path(), "paper")?;
+    windows.await_output(&["explain"], "healthy: ")?;
+    let client = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/client.py");
+    let keys = r"A\nF\nE\nnew\nC\nx\ncrash\n0\n";
+    let said = text(&windows.run(&format!("printf '{keys}' | python3 '{client}'"))?.stdout);
+    ensure!(!said.contains("error: "), "{said}");
+    for words in ["leads now, in term", "refuses its vote", "holds everything again", "x is lost: "]
+    {
+        ensure!(said.contains(words), "it does not say {words:?}: {said}");
+    }
+    windows.await_sentence("candidate's log is not up-to-date")?;
+    windows.await_sentence("Backtracking nextIndex for node")?;
+    let status = windows.await_output(&["status"], "n3")?;
+    ensure!(!status.contains("faults of the lab"), "{status}");
     Ok(())
 }
