@@ -821,7 +821,7 @@ mod tests {
     fn methods_describe_themselves() {
         let page = include_str!("../../../../docs/reference/xml-rpc.md");
         let Ok(Value::Array(names)) = list_methods(&lab::METHODS, &[]) else { panic!("a list") };
-        assert_eq!(names.len(), 11);
+        assert_eq!(names.len(), 15);
         let Ok(Value::Array(names)) = list_methods(&[], &[]) else { panic!("a list") };
         assert_eq!(names.len(), 7);
         for method in methods(&lab::METHODS) {
