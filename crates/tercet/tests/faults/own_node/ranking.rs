@@ -33,10 +33,11 @@ fn a_node_that_stores_nothing_has_only_the_points_for_its_election() {
         );
     }
     let submit = "self.on_submit(event[\"id\"], event[\"value\"])";
-    for (instead, score) in [("pass", 12), ("sys.exit(1)", STORES_NOTHING), ("while True: pass", 7)]
+    for (instead, score) in
+        [("pass", STORES_NOTHING), ("sys.exit(1)", STORES_NOTHING), ("while True: pass", 7)]
     {
         let student = Student::with(&[(submit, instead)]);
-        let report = grade(&student, "--stage replication,rejoin --timeout 1s -- PY");
+        let report = grade(&student, "--stage election,rejoin --timeout 1s -- PY");
         assert_eq!(report["score"], score, "{instead}: {report}");
         assert_eq!(undone(&report), ["replicate", "commit", "change-leader", "restart"]);
     }
