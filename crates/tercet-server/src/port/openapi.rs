@@ -204,7 +204,7 @@ fn add_names(method: &str, path: &str, operation: &mut Value, of_append: &[Value
     let parameters = operation["parameters"].as_array_mut().unwrap();
     for (name, of) in [("name", "stream"), ("consumer", "consumer")] {
         if path.contains(&format!("{{{name}}}")) {
-            let partition = if of == "stream" { "(:[1-9][0-9]?)?" } else { "" };
+            let partition = if of == "stream" { "(:[1-9][0-9]{0,2})?" } else { "" };
             parameters.push(json!({
                 "name": name, "in": "path", "required": true,
                 "description": format!("The name of the {of}."),
@@ -243,7 +243,8 @@ fn document() -> Value {
                 add_names(method, path, operation, &of_append);
             }
             for name in ["topic", "group"].iter().filter(|it| path.contains(&format!("{{{it}}}"))) {
-                operation["parameters"].as_array_mut().unwrap().push(json!({
+                let parameters = operation.as_object_mut().unwrap().entry("parameters");
+                parameters.or_insert(json!([])).as_array_mut().unwrap().push(json!({
                     "name": name, "in": "path", "required": true,
                     "description": format!("The name of the {name}."), "schema": {"type": "string"},
                 }));
