@@ -103,20 +103,17 @@ impl Context {
     }
 
     fn audit_texts(&self, operations: &[Operation]) -> Vec<String> {
+        if let [Operation { action: Action::RequireIdle { .. }, .. }, offsets @ ..] = operations {
+            // The text for the group stands for its offsets, unless there is only one.
+            let count = if offsets.len() == 1 { 2 } else { 1 };
+            return operations[..count].iter().filter_map(audit_text).collect();
+        }
         let is_by_tool = || self.node.caller.as_ref().is_some_and(|caller| caller.is_tool());
-        // The text for the group stands for all its offsets.
-        let count = match operations.first().map(|first| &first.action) {
-            Some(Action::RequireIdle { .. }) if operations.len() > 2 => 1,
-            _ => operations.len(),
+        let is_commit = |operation: &Operation| {
+            matches!(operation.action, Action::Position { next_seq: Some(_), expect_seq, .. }
+                if expect_seq.is_some() || !is_by_tool())
         };
-        let is_commit = |operation: &&Operation| match operation.action {
-            Action::Position { next_seq: Some(_), expect_seq, .. } => {
-                !matches!(operations[0].action, Action::RequireIdle { .. })
-                    && (expect_seq.is_some() || !is_by_tool())
-            }
-            _ => false,
-        };
-        operations[..count].iter().filter(|it| !is_commit(it)).filter_map(audit_text).collect()
+        operations.iter().filter(|it| !is_commit(it)).filter_map(audit_text).collect()
     }
 
     /// Warns of the trimmed streams that would have kept the latest record of each key for ever.

@@ -125,7 +125,10 @@ fn the_age_of_a_lag_is_the_logs_own_on_each_node() {
         cluster.run(quiet.append([NewRecord::new("poison").with_time_ms(1)]))?;
         cluster.run(quiet.set_position("stuck", 1))?;
         cluster.run(quiet.set_position("done", 2))?;
-        soon(|| Ok(ensure!(metric(cluster, 1, "tercet_consumer_lag_age_max_seconds")? >= 1.0)))?;
+        soon(|| {
+            ensure!(metric(cluster, 1, "tercet_consumer_lag_age_max_seconds")? >= 1.0);
+            Ok(())
+        })?;
         cluster.run(busy.append(["a", "b", "c"]))?;
         cluster.run(busy.set_position("behind", 1))?;
         let leader = cluster.await_leader()?;
