@@ -22,7 +22,7 @@ import { ofStream } from './place.js'
 /**
  * @typedef {{
  *   records: StreamRecord[], next_seq: number, first_seq: number, end_seq: number,
- *   compacted_seq?: number, aborted_seq?: number,
+ *   compacted_seq?: number, aborted_seq?: number, stream_id?: number,
  * }} Page
  */
 /**

@@ -86,7 +86,9 @@ const textOf = value =>
  */
 export function decode(value, format, isInFull = false) {
   const { characters: most, bytes: bytesMax } = isInFull ? IN_FULL : IN_ROW
-  const schema = format === 'number' ? undefined : schemaOf(value)
+  // A large number of 8 bytes begins like a schema's id.
+  const isNumber = format === 'number' || (format === 'hex' && lengthOf(value) === 8)
+  const schema = isNumber ? undefined : schemaOf(value)
   const notes = schema ? [`schema id ${schema}`] : []
   const as = (/** @type {string} */ text, isJson = false) => ({
     text,

@@ -167,7 +167,9 @@ function memberTable({ members, offsets }) {
       h('small', null, shortened(member.id)),
       shortened(member.host),
       member.streams.length > 0 ? assignment(member) : h('i', null, 'none'),
-      lag(sum(offsets, one => (one.member === member.id && one.lag) || 0)),
+      offsets.some(one => one.member === member.id && one.next_seq)
+        ? lag(sum(offsets, one => (one.member === member.id && one.lag) || 0))
+        : '–',
     ]),
   )
 }

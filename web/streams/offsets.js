@@ -131,7 +131,7 @@ export const setOffset = (group, { topic, partition, next_seq, first_seq, end_se
 })
 
 /**
- * The node refuses the change if the group has moved since, so no other record is skipped than the one shown.
+ * The node refuses the change if the group has moved since or the record is gone, so no other one is skipped.
  * @param {Group} group
  * @param {Offset} one
  * @returns {Task}
@@ -141,17 +141,18 @@ export const skipRecord = (group, { stream, topic, partition, next_seq, first_se
   submit: 'Try again',
   values: {},
   async plan(_, nodes, signal) {
+    const start = { from: Math.max(next_seq ?? 0, first_seq), limit: 1 }
+    /** @type {Page} */
+    const { records, stream_id } = await read(nodes, `${pathOf('streams', stream)}/records`, start, signal)
+    // Without a record, the node says why there is none.
+    const from = records[0]?.seq ?? start.from
     const { change, offsets } = await preview(
       group,
-      { topic, partition, skip: next_seq ?? first_seq },
+      { topic, partition, skip: from, stream_id },
       nodes,
       signal,
     )
-    const from = offsets[0].next_seq - 1
-    /** @type {Page} */
-    const { records } = await read(nodes, `${pathOf('streams', stream)}/records`, { from, limit: 1 }, signal)
-    if (records[0]?.seq !== from)
-      throw new Failure(`there is no record at ${position(from)}; set the offset instead`)
+    if (records.length === 0) throw new Failure('the record has only just arrived')
     return {
       change,
       question: [

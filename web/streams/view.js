@@ -299,8 +299,10 @@ export class StreamsView {
       if (box && (isFirst || isAtEnd)) box.scrollTop = place.from ? 0 : box.scrollHeight
       if (isFirst) revealOpen()
       isFirst = false
-      if (place.latest && search?.isFinished && !place.follow && !resumes)
-        this.#actions.go({ ...place, record: records[0] && [records[0].partition, records[0].seq] }, true)
+      // Going to the same address would search again.
+      const [found] = place.latest && search?.isFinished && !place.follow && !resumes ? records : []
+      if (found && String(place.record) !== `${found.partition},${found.seq}`)
+        this.#actions.go({ ...place, record: [found.partition, found.seq] }, true)
     }
   }
 

@@ -93,7 +93,12 @@ test('on call', async context => {
     await has(page, '.detail pre', /^3$/)
     await search(page, 'Latest value', 'b')
     await has(page, 'footer', 'A tombstone has deleted this key.')
+    let searches = 0
+    page.on('request', request => (searches += request.url().includes('/search?')))
+    await search(page, 'Latest value', 'missing')
+    await has(page, 'footer', 'The whole topic was searched.')
     await transact(node, 'prices', 2, 'stay open')
+    assert.equal(searches, 1)
     await search(page, 'Key', 'c')
     await has(page, '.nothing', 'no readable record')
     await has(page, '.notice', /Not searched: \d records behind an open transaction\./)

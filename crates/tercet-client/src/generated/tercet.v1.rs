@@ -786,8 +786,8 @@ pub mod reset_group_request {
         /// In one partition of `topic`: to this record.
         #[prost(message, tag = "7")]
         Record(super::PartitionSeq),
-        /// In one partition of `topic`: past the first record from this number on. It fails with CONFLICT unless the
-        /// group is at this number, is past that record already, or has no offset there.
+        /// In one partition of `topic`: past this record. It fails with CONFLICT unless that is the next one that the
+        /// group would read, or the group is just past it. The group must exist.
         #[prost(message, tag = "8")]
         Skip(super::PartitionSeq),
     }
@@ -799,6 +799,9 @@ pub struct PartitionSeq {
     pub partition: u32,
     #[prost(uint64, tag = "2")]
     pub seq: u64,
+    /// If set, the partition's stream must have this id.
+    #[prost(uint64, optional, tag = "3")]
+    pub stream_id: ::core::option::Option<u64>,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -846,7 +849,8 @@ pub struct CountPartitionsResponse {
     #[prost(uint32, tag = "1")]
     pub partitions: u32,
 }
-/// A search goes through the partitions one after another, each from its newest record backwards.
+/// A search goes through the partitions one after another, each from its newest record backwards. Records that
+/// are appended meanwhile may follow, so that a match is found even if a compaction replaces it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SearchRequest {
     #[prost(string, tag = "1")]
@@ -873,7 +877,7 @@ pub struct SearchRequest {
     #[prost(enumeration = "Consistency", tag = "10")]
     pub consistency: i32,
     /// What a record must have: at most 4 KiB.
-    #[prost(oneof = "search_request::What", tags = "2, 3")]
+    #[prost(oneof = "search_request::What", tags = "2, 3, 11")]
     pub what: ::core::option::Option<search_request::What>,
 }
 /// Nested message and enum types in `SearchRequest`.
@@ -887,6 +891,9 @@ pub mod search_request {
         /// This text in its key, its value or a header, in any case.
         #[prost(string, tag = "3")]
         Text(::prost::alloc::string::String),
+        /// This key as a signed big-endian number of 1, 2, 4 or 8 bytes.
+        #[prost(sint64, tag = "11")]
+        KeyNumber(i64),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -131,10 +131,13 @@ pub(crate) struct ResetParams {
     /// Moves to this record.
     #[serde(default, deserialize_with = "params::number")]
     next_seq: Option<u64>,
-    /// Moves past the first record from this number on. The request fails unless the group is at this number, is
-    /// past that record already, or has no offset there.
+    /// Moves past this record. The request fails unless that is the next one that the group would read, or the
+    /// group is just past it.
     #[serde(default, deserialize_with = "params::number")]
     skip: Option<u64>,
+    /// With `partition`: the request fails unless its stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
     /// Changes nothing, and only says what would move.
     #[serde(default, deserialize_with = "params::bare_flag")]
     #[cfg_attr(test, param(required = false))]
@@ -162,8 +165,16 @@ pub(crate) async fn reset(
     Params(params): Params<ResetParams>,
     _: NoBody,
 ) -> Result<Json<v1::ResetGroupResponse>, Problem> {
-    let ResetParams { to, since, topic, partition, next_seq, skip, dry_run, timeout } = params;
-    let place = |partition, seq| v1::PartitionSeq { partition: params::saturated(partition), seq };
+    let ResetParams { to, since, topic, partition, next_seq, skip, stream_id, dry_run, timeout } =
+        params;
+    let place = |partition, seq| v1::PartitionSeq {
+        partition: params::saturated(partition),
+        seq,
+        stream_id,
+    };
+    if stream_id.is_some() && partition.is_none() {
+        return Err(invalid("stream_id is that of one partition: name that").into());
+    }
     let to = Some(match (to, since, partition, next_seq, skip) {
         (Some(End::First), None, None, None, None) => To::First(true),
         (Some(End::End), None, None, None, None) => To::End(true),

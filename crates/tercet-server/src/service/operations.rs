@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{Action, Catalog, Name, Operation, Retention, Submitted, TrimTo, plain};
+use tercet_text::{shortened, visible};
 
 use super::Context;
 use super::admin::which_records;
@@ -23,6 +24,9 @@ use crate::security::{Prefix, Right};
 pub(crate) const ITEMS_MAX: usize = 100;
 /// The most streams, topics or groups in a list.
 pub(super) const LIST_MAX: usize = 1000;
+
+/// The most offsets of a group that an audit event names.
+const AUDITED_OFFSETS_MAX: usize = 8;
 
 /// Returns the operations of an atomic request, in the order in which they happen.
 pub(crate) fn operations_of(
@@ -104,9 +108,9 @@ impl Context {
 
     fn audit_texts(&self, operations: &[Operation]) -> Vec<String> {
         if let [Operation { action: Action::RequireIdle { .. }, .. }, offsets @ ..] = operations {
-            // The text for the group stands for its offsets, unless there is only one.
-            let count = if offsets.len() == 1 { 2 } else { 1 };
-            return operations[..count].iter().filter_map(audit_text).collect();
+            let texts = operations.iter().take(1 + AUDITED_OFFSETS_MAX).filter_map(audit_text);
+            let more = offsets.len().saturating_sub(AUDITED_OFFSETS_MAX);
+            return texts.chain((more > 0).then(|| format!("and {more} more"))).collect();
         }
         let is_by_tool = || self.node.caller.as_ref().is_some_and(|caller| caller.is_tool());
         let is_commit = |operation: &Operation| {
@@ -281,7 +285,10 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         Action::Append { .. } | Action::Produce { .. } | Action::Commit { .. } => return None,
         Action::Position { consumer, next_seq, .. } => {
             match (quoted(consumer.as_str()), next_seq) {
-                (name, Some(seq)) => format!("move {name} to record {seq} of the stream {stream}"),
+                (name, Some(seq)) => format!(
+                    "move {name} to record {seq} (offset {}) of the stream {stream}",
+                    seq.saturating_sub(1)
+                ),
                 (name, None) => format!("delete the offset of {name} in the stream {stream}"),
             }
         }
@@ -295,7 +302,13 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         Action::Settings(_) if stream.is_default() => {
             "change the settings of a Kafka broker".into()
         }
-        Action::Settings(_) => format!("change the settings of the topic {stream}"),
+        Action::Settings(changes) => {
+            let change = |(name, value): &(String, Option<String>)| {
+                format!("{name}={}", value.as_deref().map_or_else(|| "default".into(), quoted))
+            };
+            let changes = Vec::from_iter(changes.iter().map(change)).join(" ");
+            format!("change the settings of the topic {stream} ({})", visible(&shortened(&changes)))
+        }
         Action::Trim(to) => {
             format!("delete {} in the stream {stream}", which_records(trim_of(*to)))
         }
@@ -305,7 +318,15 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         Action::Create(_) | Action::Partition { .. } => format!("create the stream {stream}"),
         Action::CreateWith(..) => format!("create the compacted stream {stream}"),
         Action::Compact => format!("compact the stream {stream}"),
-        Action::Configure(_) => format!("change the limits of the stream {stream}"),
+        Action::Configure(Retention { age, bytes, records }) => {
+            let limits = [("age_ms", age.map(millis)), ("bytes", *bytes), ("records", *records)];
+            let limit = |(name, value): (&str, Option<u64>)| match value? {
+                0 => Some(format!("{name}=none")),
+                value => Some(format!("{name}={value}")),
+            };
+            let limits = Vec::from_iter(limits.into_iter().filter_map(limit)).join(" ");
+            format!("change the limits of the stream {stream} ({limits})")
+        }
         Action::Delete => format!("delete the stream {stream}"),
     })
 }

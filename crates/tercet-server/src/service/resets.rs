@@ -30,14 +30,14 @@ impl Context {
         deadline: Instant,
     ) -> Result<v1::ResetGroupResponse, ApiError> {
         let skips = matches!(request.to, Some(To::Skip(_)));
-        let (start, partition) = match request.to {
+        let (start, place) = match request.to {
             Some(To::First(true)) => (Start::First, None),
             Some(To::End(true)) => (Start::Last(0), None),
             Some(To::SinceMs(time_ms)) => (Start::Since(time_ms), None),
             Some(To::Record(place) | To::Skip(place)) => match (&request.topic, place.seq) {
                 (None, _) => return Err(invalid("name the topic of the partition")),
                 (_, 0) => return Err(invalid("sequence numbers count from 1")),
-                (_, seq) => (Start::Seq(seq), Some(place.partition)),
+                (_, seq) => (Start::Seq(seq), Some(place)),
             },
             Some(To::First(false) | To::End(false)) | None => {
                 return Err(invalid("say where the group goes: first, end, or since a time"));
@@ -52,7 +52,7 @@ impl Context {
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
         let name = consumer_name(&request.group)?;
         let group = match self.find_group(name.clone(), true, deadline).await {
-            Err(error) if error.reason == Reason::NotFound && topic.is_some() => {
+            Err(error) if error.reason == Reason::NotFound && topic.is_some() && !skips => {
                 self.new_group(name, deadline).await?.ok_or(error)?
             }
             found => found?,
@@ -65,9 +65,16 @@ impl Context {
             let why = "the group has no offsets: name the topic in which it gets some";
             return Err(topic.map_or_else(|| invalid(why), no_such_topic));
         };
-        if let Some(number) = partition {
-            partitions.retain(|stream| stream.name.split().1 == number);
-            partitions.first().ok_or_else(|| no_such_partition(&first, number as usize))?;
+        if let Some(v1::PartitionSeq { partition, stream_id, .. }) = place {
+            partitions.retain(|stream| stream.name.split().1 == partition);
+            let only =
+                partitions.first().ok_or_else(|| no_such_partition(&first, partition as usize))?;
+            if stream_id.is_some_and(|id| id != only.id) {
+                return Err(stream_error(&StreamError {
+                    stream: first,
+                    why: StreamRefusal::Recreated,
+                }));
+            }
         }
         let (mut offsets, mut operations) = (Vec::new(), Vec::new());
         for stream in &partitions {
@@ -104,7 +111,8 @@ impl Context {
         Cursor::new(self.node.clone(), Source::of(stream), start)
     }
 
-    /// Returns the number after the first record from `seq` on, if a group at `stored` may skip that.
+    /// Returns the number after `seq`, if that is the next record of a group at `stored`. A record that is gone must
+    /// not stand for the one after it, which nobody has looked at.
     async fn seq_after_skip(
         &self,
         stream: &StreamInfo,
@@ -112,23 +120,29 @@ impl Context {
         stored: Option<u64>,
         deadline: Instant,
     ) -> Result<u64, ApiError> {
-        let mut cursor =
-            self.cursor(stream, Start::Seq(seq.max(stream.first_seq))).with_pages(1, 1);
-        let mut after = None;
-        while after.is_none() && !cursor.is_at_end() {
-            let page = cursor.read(Mode { deadline, ..Mode::local() }).await?;
-            after = page.records.first().map(|record| record.seq + 1);
+        if let Some(after) = stored.filter(|stored| seq.checked_add(1) == Some(*stored)) {
+            return Ok(after);
         }
-        let why = match (after, stored) {
-            (Some(after), None) => return Ok(after),
-            (Some(after), Some(stored)) if (seq..=after).contains(&stored) => return Ok(after),
-            (_, Some(stored)) if stored != seq => format!(
-                "the group is at {}, and not at {}: a skip passes only its next record, and a reset \
-                 moves it anywhere",
-                both_numbers(stored),
+        let from = stored.unwrap_or(0).max(stream.first_seq);
+        let (mut cursor, mut next) = (self.cursor(stream, Start::Seq(from)).with_pages(1, 1), None);
+        while next.is_none() && !cursor.is_at_end() {
+            let page = cursor.read(Mode { deadline, ..Mode::local() }).await?;
+            next = page.records.first().map(|record| record.seq);
+        }
+        let why = match next {
+            Some(next) if next == seq => return Ok(seq + 1),
+            Some(next) => format!(
+                "the group's next record is at {}, and not at {}: skip that one, or reset the group to \
+                 any offset",
+                both_numbers(next),
                 both_numbers(seq)
             ),
-            _ => format!("there is no record to skip from {} on", both_numbers(seq)),
+            None if stream.stable_seq < stream.next_seq => format!(
+                "the group has no record to skip, but waits for an open transaction at {}: see tercet \
+                 transactions",
+                both_numbers(stream.stable_seq)
+            ),
+            None => "the group has no record to skip: it has read all".to_owned(),
         };
         Err(of_stream(&stream.name, ApiError::new(Reason::Conflict, why)))
     }

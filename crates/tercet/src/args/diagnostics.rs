@@ -26,7 +26,7 @@ pub(crate) enum KeyForm {
     Text,
     /// Two digits for each byte
     Hex,
-    /// A big-endian number of 8 bytes, as Kafka's LongSerializer writes it
+    /// A signed big-endian number of 1, 2, 4 or 8 bytes, as Kafka's serializers write it
     Number,
 }
 

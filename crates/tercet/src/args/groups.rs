@@ -91,7 +91,7 @@ pub(crate) struct SkipArgs {
     /// The partition, if the group has unread records in several
     #[arg(long, value_name = "N")]
     pub(crate) partition: Option<u32>,
-    /// Skip only if the group is at this offset, as `tercet groups` prints it
+    /// Skip only if the group's next record has this offset of Kafka
     #[arg(long, value_parser = parse_offset)]
     pub(crate) offset: Option<u64>,
     /// Print what would be skipped, and change nothing

@@ -183,7 +183,7 @@ async fn reset(args: ResetArgs, json: bool) -> anyhow::Result<u8> {
     let to = Some(match to {
         None => {
             let (partition, seq) = partition.zip(offset).expect("the parser wants a place");
-            To::Record(v1::PartitionSeq { partition, seq })
+            To::Record(v1::PartitionSeq { partition, seq, stream_id: None })
         }
         Some(Place::First) => To::First(true),
         Some(Place::End) => To::End(true),

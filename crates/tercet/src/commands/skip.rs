@@ -1,8 +1,8 @@
 //! `tercet group skip`: lets a group go on after the record at which it is stuck.
 
 use serde_json::json;
-use tercet_client::v1;
 use tercet_client::v1::reset_group_request::To;
+use tercet_client::{ApiError, Client, ReadOptions, Start, v1};
 
 use super::client::open;
 use super::groups::{cell, note_restart, shell_word};
@@ -14,16 +14,22 @@ const SHOWN_MAX: usize = 10;
 
 pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
-    let (topic, partition, seq) = match (&args.topic, args.partition, args.offset) {
-        (Some(topic), Some(partition), Some(seq)) => (topic.clone(), partition, seq),
+    let (topic, place) = match (&args.topic, args.partition, args.offset) {
+        (Some(topic), Some(partition), Some(seq)) => {
+            (topic.clone(), v1::PartitionSeq { partition, seq, stream_id: None })
+        }
         _ => {
             let group = client.group(&args.name).await.map_err(|error| read_failure(&error))?;
             let at = stuck_at(&group, &args)?;
-            (at.topic.clone(), at.partition, args.offset.or(at.next_seq).unwrap_or(at.first_seq))
+            let seq = match args.offset {
+                Some(seq) => seq,
+                None => next_record(&client, at).await.map_err(|error| read_failure(&error))?,
+            };
+            (at.topic.clone(), v1::PartitionSeq { partition: at.partition, seq, stream_id: None })
         }
     };
-    let SkipArgs { name, dry_run, .. } = args;
-    let to = Some(To::Skip(v1::PartitionSeq { partition, seq }));
+    let (SkipArgs { name, dry_run, .. }, partition) = (args, place.partition);
+    let to = Some(To::Skip(place));
     let request =
         v1::ResetGroupRequest { group: name.clone(), topic: Some(topic.clone()), to, dry_run };
     let offsets = client.reset_group(request).await.map_err(|error| change_failure(&error))?;
@@ -38,6 +44,9 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
             false => "has skipped",
         };
         let offset = moved.next_seq - 2;
+        if moved.old_seq.is_none() {
+            output::note("note: it had no offset there before");
+        }
         output::text(format!(
             "{} {verb} offset {offset} in partition {partition} of {topic}",
             cell(&name)
@@ -52,35 +61,45 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Returns the only partition with unread records that fits the arguments.
+/// Returns the number of the record that a group reads next, which may follow holes. Without one, the node says why.
+async fn next_record(client: &Client, at: &v1::GroupOffset) -> Result<u64, ApiError> {
+    let (from, mut options) = (at.next_seq().max(at.first_seq), ReadOptions::default());
+    options.limit = Some(1);
+    let mut reader = client.stream(&at.stream).read_with(Start::Seq(from), options).await?;
+    Ok(reader.next().await?.map_or(from, |record| record.seq))
+}
+
+/// Returns the only partition with an offset and unread records that fits the arguments.
 fn stuck_at<'a>(group: &'a v1::GroupInfo, args: &SkipArgs) -> Result<&'a v1::GroupOffset, Failure> {
     let fits = |at: &&v1::GroupOffset| {
-        args.topic.as_ref().is_none_or(|topic| *topic == at.topic)
+        at.next_seq.is_some()
+            && args.topic.as_ref().is_none_or(|topic| *topic == at.topic)
             && args.partition.is_none_or(|partition| partition == at.partition)
     };
     let mut fitting = Vec::from_iter(group.offsets.iter().filter(fits));
     // With an offset, the node says why it does not fit, or that it is skipped already.
     if fitting.len() > 1 || args.offset.is_none() {
-        fitting.retain(|at| {
-            let next_seq = at.next_seq.unwrap_or(at.first_seq);
-            next_seq < at.end_seq && args.offset.is_none_or(|seq| seq == next_seq)
-        });
+        fitting.retain(|at| at.next_seq() < at.end_seq);
+    }
+    if fitting.len() > 1 && fitting.iter().any(|at| at.next_seq == args.offset) {
+        fitting.retain(|at| at.next_seq == args.offset);
     }
     let word = shell_word(&args.name);
     let why = match fitting[..] {
         [only] => return Ok(only),
-        [] => {
-            format!("{} has no unread record there: see `tercet groups {word}`", cell(&args.name))
-        }
+        [] => format!(
+            "{} has no offset with unread records there: see `tercet groups {word}`. If it fails at its \
+             very first record, name that with --topic, --partition and --offset",
+            cell(&args.name)
+        ),
         _ => {
             fitting.sort_by_key(|at| std::cmp::Reverse(at.lag_age_ms));
             let command = |at: &&v1::GroupOffset| {
-                format!(
-                    "\n  tercet group skip {word} --topic {} --partition {} --offset {}",
-                    at.topic,
-                    at.partition,
-                    at.next_seq.unwrap_or(at.first_seq) - 1
-                )
+                let place = format!("--topic {} --partition {}", at.topic, at.partition);
+                match word.starts_with('-') {
+                    true => format!("\n  tercet group skip {place} -- {word}"),
+                    false => format!("\n  tercet group skip {word} {place}"),
+                }
             };
             let commands: String = fitting.iter().take(SHOWN_MAX).map(command).collect();
             format!(

@@ -38,7 +38,7 @@ fn commands_take_the_offsets_that_they_print() {
             ),
             (
                 &format!("{skip} --offset 3"),
-                "error: [..]is at offset 1 [..]not at offset 3[..]\n[exit 1]",
+                "error: [..]next record is at offset 1 [..]not at offset 3[..]\n[exit 1]",
             ),
             (
                 "tercet group skip g --partition 2 2>/dev/null",
@@ -46,7 +46,7 @@ fn commands_take_the_offsets_that_they_print() {
             ),
             (
                 "tercet group skip g --partition 2",
-                "error: g has no unread record there[..]\n[exit 1]",
+                "error: g has no offset with unread records there[..]\n[exit 1]",
             ),
             (
                 "tercet group skip g --topic t --partition 2 --offset 1",
@@ -83,6 +83,21 @@ fn commands_take_the_offsets_that_they_print() {
                 "tercet read t --partition 1 --offset 2 --value-as hex --key-as text",
                 "(null)\t63\n(null)\t64\n",
             ),
+            // The record that was looked at is gone, and the next one must not be skipped for it.
+            ("tercet consumer set late 1 --stream t:1 2>/dev/null", "late goes on[..]\n"),
+            (
+                "tercet group skip late --offset 0",
+                "error: [..]next record is at offset 2[..]\n[exit 1]",
+            ),
+            (
+                "tercet group skip late 2>/dev/null",
+                "late has skipped offset 2 in partition 1 of t\n",
+            ),
+            (
+                "tercet group skip typo --topic t --partition 1 --offset 2",
+                "error: there is no group[..]\n[exit 1]",
+            ),
+            ("tercet stream set t --retention-records 9 --retention-age none", "[..]\n"),
             ("tercet get t nobody", "error: t has no record with the key \"nobody\"\n[exit 1]"),
             ("tercet submit --stream t:2 --record-key k --tombstone", "ok[..]\n"),
             (
@@ -94,17 +109,18 @@ fn commands_take_the_offsets_that_they_print() {
         ];
         expect_of(cluster, &cases)?;
         for what in [
-            "change the offsets of the group \"g\", move \"g\" to record 2 of the stream t:1",
-            "move \"g\" to record 3 of the stream t:1",
+            "change the offsets of the group \"g\", move \"g\" to record 2 (offset 1) of the stream t:1",
+            "move \"g\" to record 3 (offset 2) of the stream t:1",
             "delete the records before 3 in the stream t:1",
             "delete the group \"g\"",
+            "change the limits of the stream t (age_ms=none records=9)",
             "delete the stream t",
         ] {
             await_logged_anywhere(cluster, &format!("a client asks to {what}"))?;
         }
         await_logged_anywhere(cluster, "127.0.0.1 over grpc as \"tercet ")?;
         let logs: String = (1..=3).map(|id| cluster.log(id)).collect();
-        ensure!(!logs.contains("to record 5 of"), "the commit of a reader is logged: {logs}");
+        ensure!(!logs.contains("to record 5 (offset"), "the commit of a reader is logged: {logs}");
         Ok(())
     });
 }
@@ -226,6 +242,9 @@ fn a_token_sees_the_clients_and_the_records_of_its_own_topics() {
             (&reader, "GET /v1/topics/shop.a/search?text=p&cursor=x", 400),
             (&reader, "POST /v1/groups/g/reset?topic=shop.a&partition=0&skip=1", 403),
             (&all, "POST /v1/groups/g/reset?topic=shop.a&partition=0&to=end", 400),
+            (&all, "POST /v1/groups/g/reset?topic=shop.a&partition=0&skip=1", 404),
+            (&all, "POST /v1/groups/g/reset?topic=shop.a&partition=0&next_seq=1", 200),
+            (&all, "POST /v1/groups/g/reset?topic=shop.a&partition=0&skip=1&stream_id=99", 409),
             (&all, "POST /v1/groups/g/reset?topic=shop.a&partition=0&skip=1", 200),
         ] {
             port.text(request, &[], status)?;

@@ -116,8 +116,17 @@ fn a_key_that_a_compaction_moves_during_the_search_is_found() {
         let found = finish(client, search.clone()).await?;
         ensure!(found.last().is_some_and(|(_, record)| record.value() == b"new"), "{found:?}");
 
+        // The same holds after other matches.
+        let mut all = v1::SearchRequest { limit: 1, ..request("t", What::Text("hit".into())) };
+        stream.append(["a", "b"].map(|key| NewRecord::new("hit").with_key(key))).await?;
+        ensure!(client.search_step(&mut all).await?.matches.len() == 1);
+        stream.append([NewRecord::new("hit again").with_key("a")]).await?;
+        compact(&stream).await?;
+        let rest = finish(client, all).await?;
+        ensure!(rest.iter().map(|(_, record)| record.value()).eq([b"hit again"]), "{rest:?}");
+
         // A trim can have the same effect. Another topic of this name is not searched at all.
-        stream.trim(v1::Trim::Keep(1)).await?;
+        stream.trim(v1::Trim::Keep(3)).await?;
         ensure!(finish(client, search.clone()).await? == found);
         stream.trim(v1::Trim::Keep(0)).await?;
         ensure!(finish(client, search.clone()).await?.is_empty());

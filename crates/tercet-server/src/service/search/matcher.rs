@@ -5,6 +5,7 @@ use memchr::memmem::Finder;
 use tercet_client::ApiError;
 use tercet_client::v1::search_request::What;
 use tercet_replica::StreamRecord;
+use tercet_text::read_number;
 
 use crate::command::invalid;
 
@@ -12,7 +13,8 @@ use crate::command::invalid;
 const BYTES_MAX: usize = 4 << 10;
 
 pub(super) enum Matcher {
-    Key(Bytes),
+    /// Any of these.
+    Keys(Vec<Bytes>),
     /// The text in lower case.
     Text(Box<Finder<'static>>),
 }
@@ -20,7 +22,13 @@ pub(super) enum Matcher {
 impl Matcher {
     pub(super) fn of(what: Option<What>) -> Result<Self, ApiError> {
         match what {
-            Some(What::Key(key)) if key.len() <= BYTES_MAX => Ok(Self::Key(key)),
+            Some(What::Key(key)) if key.len() <= BYTES_MAX => Ok(Self::Keys(vec![key])),
+            Some(What::KeyNumber(number)) => {
+                let bytes = number.to_be_bytes();
+                let widths = [8, 4, 2, 1].into_iter().map(|width| &bytes[8 - width..]);
+                let fitting = widths.filter(|key| read_number(key) == Some(number));
+                Ok(Self::Keys(fitting.map(Bytes::copy_from_slice).collect()))
+            }
             Some(What::Text(text)) if (1..=BYTES_MAX).contains(&text.len()) => {
                 let mut lower = Vec::new();
                 fold_case(text.as_bytes(), false, &mut lower);
@@ -40,7 +48,7 @@ impl Matcher {
         let mut lower = Vec::new();
         let is_ascii = matches!(self, Self::Text(text) if text.needle().is_ascii());
         records.filter(move |StreamRecord { key, value, headers, .. }| match self {
-            Self::Key(wanted) => key.as_ref() == Some(wanted),
+            Self::Keys(wanted) => key.as_ref().is_some_and(|key| wanted.contains(key)),
             Self::Text(text) => {
                 let mut has_text = |bytes: &[u8]| {
                     let mut finds_in = |bytes: &[u8]| {
@@ -62,10 +70,13 @@ impl Matcher {
     /// because a match there spares most of the others.
     pub(super) fn order(&self, count: usize) -> Vec<usize> {
         let mut order = Vec::from_iter(0..count);
-        if let Self::Key(key) = self {
-            let mut crc = flate2::Crc::new();
-            crc.update(key);
-            let likely = [murmur2(key) & 0x7fff_ffff, crc.sum()].map(|hash| hash as usize % count);
+        if let Self::Keys(keys) = self {
+            let partitions = |key: &Bytes| {
+                let mut crc = flate2::Crc::new();
+                crc.update(key);
+                [murmur2(key) & 0x7fff_ffff, crc.sum()].map(|hash| hash as usize % count)
+            };
+            let likely = Vec::from_iter(keys.iter().flat_map(partitions));
             order.sort_by_key(|number| !likely.contains(number));
         }
         order
@@ -154,9 +165,18 @@ mod tests {
     }
 
     #[test]
+    fn a_number_is_a_key_of_each_width_that_it_fits() {
+        let widths = |number| match Matcher::of(Some(What::KeyNumber(number))).unwrap() {
+            Matcher::Keys(keys) => Vec::from_iter(keys.iter().map(Bytes::len)),
+            Matcher::Text(_) => unreachable!(),
+        };
+        assert_eq!([-1, 200, 1 << 31].map(widths), [&[8, 4, 2, 1][..], &[8, 4, 2], &[8]]);
+    }
+
+    #[test]
     fn the_partitions_of_both_hashes_come_first() {
         // Java's client sends this key to partition 166 of 1000, and librdkafka to 69.
-        let order = Matcher::Key("foobar".into()).order(1000);
+        let order = Matcher::Keys(vec!["foobar".into()]).order(1000);
         assert_eq!((&order[..3], order.len()), (&[69, 166, 0][..], 1000));
     }
 }

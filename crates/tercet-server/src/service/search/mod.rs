@@ -8,7 +8,7 @@
 //!    ├──── left ────┼─ window ─┼──── searched ────┤ appended since ─►
 //! ```
 //! Meanwhile a compaction or a trim may remove a match that is left, after a newer one was appended. So if a
-//! partition has had no match and may have lost one, a further round searches its new records.
+//! partition may have lost one, a further round searches its new records.
 
 mod matcher;
 mod progress;
@@ -178,13 +178,13 @@ impl Search<'_> {
     /// Goes on with the next partition, or with the records that may have replaced a match.
     async fn end_round(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
         let Progress { floor, ceiling, has_match, .. } = self.progress;
-        if !has_match && ceiling > 1 {
+        if !(self.wants_latest && has_match) && ceiling > 1 {
             let view = self.node.view(false, Mode::local().deadline).await?;
             let now = view.stream(&stream.name).filter(|now| now.id == stream.id);
             let now = now.ok_or_else(|| no_such_topic(stream.name.clone()))?;
             let end = self.wanted_in(&now).end;
             let is_compacted = now.compaction.is_some_and(|it| it.compacted_seq > ceiling);
-            if end > ceiling && (is_compacted || now.first_seq >= floor) {
+            if end > ceiling && (is_compacted || !has_match && now.first_seq >= floor) {
                 self.progress.begin_round(ceiling..end, WINDOW_FIRST);
                 return Ok(());
             }

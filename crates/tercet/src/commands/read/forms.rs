@@ -16,7 +16,12 @@ pub(super) struct Decoded {
 
 impl Decoded {
     pub(super) fn of(bytes: &[u8], form: Form) -> Self {
-        let header = split_schema_id(bytes).filter(|_| form != Form::Number);
+        let header = split_schema_id(bytes).filter(|_| match form {
+            Form::Json | Form::Protobuf => true,
+            // A large number of 8 bytes begins like a header.
+            Form::Text | Form::Hex => bytes.len() != 8,
+            Form::Number => false,
+        });
         let (schema_id, data) = header.map_or((None, bytes), |(id, data)| (Some(id), data));
         let text = match form {
             Form::Text => Ok(String::from_utf8_lossy(&shown(data)).into_owned()),
@@ -60,6 +65,7 @@ mod tests {
             (b"\0\0\0\0\x07\0\x08\x01", Form::Protobuf, "(schema 7) {1: 1}"),
             (b"\0\0\0\0\x07\x02", Form::Hex, "(schema 7) 000000000702"),
             (b"\0\0\0\0\x07\0\0\0", Form::Number, "117440512"),
+            (b"\0\0\0\0\x07\0\0\0", Form::Hex, "0000000007000000"),
             (b"abc", Form::Number, "(not a number) 0x616263"),
             (b"{", Form::Json, "(not JSON) 0x7b"),
         ] {

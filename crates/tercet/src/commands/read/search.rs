@@ -3,7 +3,7 @@
 
 use indicatif::ProgressBar;
 use tercet_client::v1::search_request::What;
-use tercet_client::{Client, v1};
+use tercet_client::{ApiError, Client, Reason, v1};
 use tercet_text::{parse_hex, shortened, show_time};
 
 use super::format::{Fields, Format};
@@ -46,8 +46,8 @@ impl Search {
         }
         let step = self.client.search_step(&mut self.request).await;
         self.last = step.map_err(|error| match self.last.searched {
-            0 => read_failure(&error),
-            searched => read_failure(&error)
+            0 => step_failure(&error),
+            searched => step_failure(&error)
                 .context(format!("the search has ended after {searched} of {}", self.last.total)),
         })?;
         if !self.last.finished {
@@ -75,15 +75,25 @@ impl Search {
 }
 
 fn key_of(text: &str, form: KeyForm) -> Result<What, Failure> {
-    let bytes = match form {
-        KeyForm::Text => Ok(text.into()),
-        KeyForm::Hex => parse_hex(text.trim().trim_start_matches("0x")),
-        KeyForm::Number => (text.trim().parse::<i64>())
-            .map(|number| number.to_be_bytes().into())
-            .map_err(|_| "that is no whole number of 8 bytes".to_owned()),
+    let key = match form {
+        KeyForm::Text => Ok(What::Key(text.to_owned().into())),
+        KeyForm::Hex => {
+            parse_hex(text.trim().trim_start_matches("0x")).map(|it| What::Key(it.into()))
+        }
+        KeyForm::Number => (text.trim().parse())
+            .map(What::KeyNumber)
+            .map_err(|_| "that is no whole number of up to 8 bytes".to_owned()),
     };
-    let refuse = |why| Failure::new(2, format!("the key {:?}: {why}", shortened(text)));
-    bytes.map(|bytes| What::Key(bytes.into())).map_err(refuse)
+    key.map_err(|why| Failure::new(2, format!("the key {:?}: {why}", shortened(text))))
+}
+
+/// A search that has not ended must not have the exit code of one that has found nothing.
+fn step_failure(error: &ApiError) -> anyhow::Error {
+    if !matches!(error.reason, Reason::Deadline | Reason::NoLeader) {
+        return read_failure(error);
+    }
+    let why = format!("{}: see tercet explain; --local needs no leader", read_failure(error));
+    Failure::new(3, why).into()
 }
 
 const fn forms_of(args: &Searched) -> Forms {
@@ -105,7 +115,11 @@ pub(crate) async fn get(GetArgs { searched, key }: GetArgs, json: bool) -> anyho
     }
     let (place, key) = (search.end(), shortened(&key));
     let Some(v1::SearchMatch { partition, record: Some(record), .. }) = latest else {
-        return Err(Failure::new(1, format!("{place} has no record with the key {key:?}")).into());
+        let hint =
+            if key.contains('\\') { ": escapes are not resolved, so try --key-as hex" } else { "" };
+        return Err(
+            Failure::new(1, format!("{place} has no record with the key {key:?}{hint}")).into()
+        );
     };
     if record.value.is_none() {
         let why = format!(
@@ -153,9 +167,7 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
     let is_finished = search.last.finished;
     let place = search.end();
     if found == 0 {
-        return Err(
-            Failure::new(1, format!("all of {place} is searched, and no record matches")).into()
-        );
+        return Err(Failure::new(1, format!("no record of {place} matches")).into());
     }
     if !is_finished {
         output::note("note: --limit has ended the search, so more records may match");
