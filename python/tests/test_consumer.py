@@ -229,3 +229,15 @@ def test_a_commit_within_the_loop_over_a_page_needs_no_warning(stream):
     for mail in mailer.next_page():
         mailer.commit(mail)
     assert mailer.offset == 4
+
+
+def test_a_record_of_another_stream_is_not_committed(client, stream):
+    other = client.stream(f"{stream.name}-other")
+    stream.append(["a", "b"])
+    other.append(["x", "y"])
+    consumer = stream.consumer("c")
+    own, foreign = consumer.next_page(), other.consumer("c").next_page()
+    with pytest.raises(ValueError, match="not one that c has returned"):
+        consumer.commit(foreign[1])
+    consumer.commit(own[0])
+    assert consumer.offset == 2

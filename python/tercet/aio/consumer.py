@@ -7,6 +7,7 @@ The records between the two have been returned, and are not committed. A rewind 
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import AsyncIterator, Iterator, List
 
 from .._arguments import instance, text, warn
@@ -16,6 +17,9 @@ from ..records import Appended, Record
 from .atomic import Atomic
 from .partitions import Partitions
 from .reader import PAGE_RECORDS, Reader, wait_seconds
+
+# So many returned records are told from those of another stream.
+_REMEMBERED_MAX = 10_000
 
 
 class Consumer:
@@ -31,6 +35,8 @@ class Consumer:
         self._stream = stream
         # The highest number that was ever returned.
         self._returned_seq = 0
+        # The hashes of the latest returned records by their numbers, since a record has no stream.
+        self._returned: OrderedDict[int, int] = OrderedDict()
         # The offsets of failed or cancelled commits of records, one of which may be stored.
         self._unsure: set[int] = set()
         self._start_at_offset(None)
@@ -52,7 +58,7 @@ class Consumer:
         page = _Page(await self._reader.next_page(limit, wait=wait))
         if page:
             self._page, self._looped_seq = page, 0
-            self._returned_seq = max(self._returned_seq, page[-1].seq)
+            self._note_returned(page[:])
         return page
 
     def rewind(self) -> None:
@@ -114,8 +120,15 @@ class Consumer:
         if not reader._buffer:
             raise StopAsyncIteration
         record = reader._buffer.popleft()
-        self._looped_seq, self._returned_seq = record.seq, max(self._returned_seq, record.seq)
+        self._looped_seq = record.seq
+        self._note_returned([record])
         return record
+
+    def _note_returned(self, records: list[Record]) -> None:
+        self._returned_seq = max(self._returned_seq, records[-1].seq)
+        self._returned.update((record.seq, hash(record)) for record in records)
+        while len(self._returned) > _REMEMBERED_MAX:
+            self._returned.popitem(last=False)
 
     async def _store(self, atomic: Atomic, next_seq: int) -> list[Appended]:
         position = {
@@ -145,7 +158,8 @@ class Consumer:
 
     def _next_seq_after(self, record: Record) -> int | None:
         """Returns `None` if the record is committed already, or will be returned again."""
-        if instance("record", record, Record, "a Record").seq > self._returned_seq:
+        seq = instance("record", record, Record, "a Record").seq
+        if seq > self._returned_seq or self._returned.get(seq, hash(record)) != hash(record):
             raise ValueError(f"record {record.seq} is not one that {self.name} has returned")
         is_uncommitted = (self.offset or 0) <= record.seq < (self._reader.next_seq or 0)
         return record.seq + 1 if is_uncommitted else None
