@@ -207,8 +207,8 @@ class Cluster:
             if "DeleteLogFile" in self.ask(node, "system.listMethods"):
                 raise Failed(f"{node} runs an older Tercet, which has no {method}") from fault
             raise Failed(
-                f"{node} has no lab mode, so it has no {method} ({fault.faultString}): "
-                "start the nodes with --lab"
+                f"{node} has no lab mode, so it has no {method}: start the nodes with --lab "
+                f"({fault.faultString})"
             )
 
 

@@ -27,8 +27,8 @@ const LOSSES: [Loss; 2] = [
     },
     Loss {
         begins: "this node has an empty log in a cluster that exists already",
-        advice: "So it is no candidate, and nobody refuses it. Item F of the lab sheet shows a \
-                 candidate that is refused for its old log",
+        advice: "So it is no candidate, and nobody refuses it. Item F of the lab sheet needs a \
+                 leader, and shows a candidate that is refused for its old log",
         item: "F",
         scenario: "best-log-wins",
     },

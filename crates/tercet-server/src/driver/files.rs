@@ -28,7 +28,8 @@ impl Driver<'_> {
             NoticeKind::StateLost | NoticeKind::ClusterFormed if is_quarantined => (
                 format!(
                     "this node has an empty log in a cluster that exists already. It cannot know how \
-                     it has voted, so it neither votes nor asks for votes until a leader has filled {}",
+                     it has voted, so it neither votes nor asks for votes until a leader has filled {}. \
+                     If no leader comes, see tercet explain",
                     wal().display()
                 ),
                 "best-log-wins",

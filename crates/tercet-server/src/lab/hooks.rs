@@ -7,7 +7,7 @@ use std::{fs, io};
 use rustix::process::{Signal, getpid, kill_process};
 use tercet_client::{ApiError, Reason, v1};
 use tercet_raft::{Event, NodeId, Time};
-use tercet_replica::{Fatal, PeerMessage, Replica};
+use tercet_replica::{Fatal, IdentityState, PeerMessage, Replica};
 use tercet_wal::FileDisk;
 
 use super::classic::{self, Classic, ENTRIES_MAX};
@@ -85,7 +85,11 @@ impl Hooks {
             let from = last.index.0.saturating_sub(ENTRIES_MAX as u64) + 1;
             classic.values.keep(&replica.logged(from, ENTRIES_MAX).unwrap_or_default());
         }
-        self.say(term(replica), "log_loaded", classic::loaded(self.node, last));
+        // After a recovery, the node with the log has no core until the others have answered.
+        let identity = replica.identity();
+        let recovered =
+            (identity.state == IdentityState::Survivor).then(|| identity.generation.floor());
+        self.say(term(replica), "log_loaded", classic::loaded(self.node, last.or(recovered)));
     }
 
     /// A planned stop is complete.

@@ -108,7 +108,8 @@ pub(crate) fn run(
              1. Give all files the line id = \"{id:032x}\" under [cluster]. Without it, empty nodes \
              may form a new cluster.\n\
              2. List in all files each member that goes on, with its present address.\n\
-             3. Start {node}, and then the others. The generation begins when all of them have met.",
+             3. Start {node}, and then the others. The generation begins when all of them have met.\n\
+             Nodes of `tercet node` have no files, and need only step 3.",
             node = identity.node
         ))?;
     }

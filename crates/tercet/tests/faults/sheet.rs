@@ -503,6 +503,31 @@ fn deleted_files_are_explained_with_a_command_that_shows_what_was_expected() -> 
     windows.await_sentence("candidate's log is not up-to-date")
 }
 
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_class_that_wiped_two_nodes_is_led_back_to_its_values() -> anyhow::Result<()> {
+    let dir = memory_dir()?;
+    let mut windows = Windows::open(dir.path(), "modern")?;
+    windows.await_output(&["explain"], "healthy: ")?;
+    windows.await_output(&["do", "submit kept", "settle"], "kept: ok")?;
+    windows.kill(2)?;
+    windows.kill(3)?;
+    for id in [2, 3] {
+        fs::remove_dir_all(dir.path().join(format!("tercet-data/n{id}")))?;
+        windows.nodes[id - 1] = windows.start(id)?;
+    }
+    windows.await_sentence("If no leader comes, see tercet explain")?;
+    windows.await_output(&["explain"], "tercet recover --from")?;
+
+    windows.kill(1)?;
+    let recover = ["recover", "--from", "tercet-data/n1", "--accept-loss", "--yes"];
+    windows.await_output(&recover, "need only step 3")?;
+    windows.nodes[0] = windows.start(1)?;
+    windows.await_sentence("node1 loaded its log: ")?;
+    windows.await_output(&["read"], "kept")?;
+    Ok(())
+}
+
 /// The client's items A, E, F and C with a crash. `xmlrpc.rs` has its other items.
 #[test]
 #[ignore = "run by cargo xtask test"]
