@@ -41,7 +41,7 @@ async fn delete(mut call: Call) -> Reply {
 
 async fn count_partitions(mut call: Call) -> Reply {
     let request: v1::CountPartitionsRequest = call.request().await?;
-    let count =
-        call.context.count_partitions(name_of("topic", &request.topic)?, false, call.deadline());
-    answer(v1::CountPartitionsResponse { partitions: count.await? })
+    let ids = call.context.partition_ids(name_of("topic", &request.topic)?, false, call.deadline());
+    let partitions = ids.await?.len().try_into().expect("a topic has few partitions");
+    answer(v1::CountPartitionsResponse { partitions })
 }

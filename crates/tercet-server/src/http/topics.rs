@@ -102,7 +102,9 @@ pub(crate) async fn describe(
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct PartitionCount {
     /// It is 0 if there is no such topic.
-    partitions: u32,
+    partitions: usize,
+    /// The id of each. An append with its `stream_id` fails if the topic was created again meanwhile.
+    stream_ids: Vec<u64>,
 }
 
 /// Count the partitions of a topic
@@ -118,5 +120,6 @@ pub(crate) async fn count_partitions(
     _: NoParams,
 ) -> Result<Json<PartitionCount>, Problem> {
     let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
-    Ok(Json(PartitionCount { partitions: context.count_partitions(name, true, deadline).await? }))
+    let stream_ids = context.partition_ids(name, true, deadline).await?;
+    Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))
 }

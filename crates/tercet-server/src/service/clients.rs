@@ -33,7 +33,7 @@ const ROW_MEMORY: usize = 2048;
 /// The other end of a request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Caller {
-    /// What it calls itself. Nothing proves that.
+    /// Kafka's `client.id`, or the header `User-Agent`. It is not authenticated.
     id: String,
     host: IpAddr,
     protocol: &'static str,
@@ -74,7 +74,7 @@ pub(crate) enum Flow {
 #[derive(Clone, Copy, Default, Debug)]
 struct Bytes {
     total: u64,
-    /// Those of the window before that of the row's last use, and those of that window.
+    /// The bytes in two windows: the previous one, and the one in which the row was last used.
     recent: [u64; 2],
 }
 

@@ -12,7 +12,7 @@ use crate::command::{Listing, Query, Reserved, stream_error};
 use crate::security::{Right, Scope};
 
 /// A stream with its further partitions.
-#[derive(Serialize)]
+#[derive(Serialize, Default)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Topic {
     /// The name, which is that of partition 0.
@@ -23,6 +23,10 @@ pub(crate) struct Topic {
     bytes: u64,
     /// The streams of the partitions, in order.
     partitions: Vec<v1::StreamInfo>,
+    /// For each partition, the latest time of any record that it has had, in milliseconds since 1970. A list of
+    /// topics leaves it out, and so does a topic with one partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    greatest_times_ms: Option<Vec<u64>>,
 }
 
 /// A part of the list of topics.
@@ -40,7 +44,7 @@ fn topics_of(streams: Vec<v1::StreamInfo>) -> Vec<Topic> {
     for stream in streams {
         if !stream.name.contains(':') {
             let name = stream.name.clone();
-            topics.push(Topic { name, records: 0, bytes: 0, partitions: Vec::new() });
+            topics.push(Topic { name, ..Topic::default() });
         }
         let topic = topics.last_mut().expect("partition 0 comes first");
         topic.records += stream.record_count();
@@ -84,22 +88,26 @@ impl Context {
             self.node.describe(Query::Topic(name.clone(), claim), linearizable, deadline)
         };
         let Reserved(found, taken) = self.node.reserved(deadline, find).await?;
+        let greatest_times_ms =
+            (found.len() > 1).then(|| found.iter().map(|it| it.greatest_ms).collect());
         let streams = Counter::new(&self.node).describe_all(found).await;
-        Ok(Reserved(topics_of(streams).pop().ok_or_else(|| no_such_topic(name))?, taken))
+        let topic = topics_of(streams).pop().ok_or_else(|| no_such_topic(name))?;
+        Ok(Reserved(Topic { greatest_times_ms, ..topic }, taken))
     }
 
-    /// Returns the number of partitions of a topic. Clients ask on their own accord, so a refusal is no audit
+    /// Returns the stream ids of a topic's partitions. Clients ask on their own accord, so a refusal is no audit
     /// event.
-    pub(crate) async fn count_partitions(
+    pub(crate) async fn partition_ids(
         &self,
         name: Name,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<u32, ApiError> {
+    ) -> Result<Vec<u64>, ApiError> {
         let check = |right| self.principal()?.check(right, Scope::Stream(&name));
         check(Right::Append).or_else(|_| check(Right::Read))?;
-        let count = move |catalog: &Catalog| catalog.partitions_of(name.as_str()).len();
-        let count = self.node.inspect(linearizable, deadline, count).await?;
-        Ok(count.try_into().expect("a topic has few partitions"))
+        let ids = move |catalog: &Catalog| {
+            catalog.partitions_of(name.as_str()).iter().map(|it| it.id).collect()
+        };
+        self.node.inspect(linearizable, deadline, ids).await
     }
 }

@@ -189,6 +189,7 @@ impl Catalog {
             next_seq: stream.extent.next_seq,
             stable_seq: self.stable_seq(id, stream),
             aborted_seq: stream.aborted_seq,
+            greatest_ms: stream.extent.greatest_ms,
             bytes: self.bytes_of(stream),
             retention: stream.extent.retention,
             consumers: Vec::new(),

@@ -197,6 +197,8 @@ pub struct StreamInfo {
     /// The number after the marker of the last aborted transaction; at most 1 if there is none. The counts of
     /// records include what was aborted.
     pub aborted_seq: u64,
+    /// The latest time of any record that it has had. It is 0 for `default` until the log has streams.
+    pub greatest_ms: u64,
     /// The bytes that the kept records take in the log, with their overhead.
     pub bytes: u64,
     /// The limits. For `default` they are in the configuration, and not here.
