@@ -87,6 +87,19 @@ def test_partitions_that_another_has_added_are_noticed(shared, client, stream, m
     eventually(lambda: len(topic.append(batch)) == 3)
 
 
+@pytest.mark.parametrize("count", [0, 3, 12])
+def test_a_writer_follows_a_topic_that_another_has_recreated(shared, topic, count):
+    batch = [NewRecord("a", key) for key in KEYS]
+    topic.append(batch)
+    with shared.client() as other:
+        other.topic(topic.name).delete()
+        if count:
+            other.topic(topic.name).create(partitions=count)
+        appended = topic.append(batch)
+        expected = other.topic(topic.name).append(batch)
+    assert [(it.stream, it.last_seq + 1) for it in appended] == [it[:2] for it in expected]
+
+
 @pytest.mark.parametrize(
     "append",
     [

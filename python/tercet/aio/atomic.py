@@ -14,8 +14,10 @@ from .partitions import Partitions
 class StreamName:
     """What a request needs to know of a `Stream`."""
 
-    def __init__(self, name: str, is_partition: bool) -> None:
+    def __init__(self, name: str, is_partition: bool, stream_id: int | None = None) -> None:
         self.name = name
+        # With an id, an append fails if the stream was deleted meanwhile.
+        self._stream_id = stream_id
         # Whether the program knows that it is a partition, and so needs no warning.
         self._is_partition = is_partition
 
@@ -92,7 +94,8 @@ class Atomic:
     ) -> None:
         name, records = _name(stream), encode(values, key, headers, time)
         if records != "[]" or keeps_empty:
-            condition = counts(expect_next=expect_next)
+            stream_id = None if isinstance(stream, str) else stream._stream_id
+            condition = counts(expect_next=expect_next, stream_id=stream_id)
             self._parts["appends"].append({"stream": name, "records": records, **condition})
         # No value can look like this field, because all are base64.
         if (isinstance(stream, str) or not stream._is_partition) and ',"key":' in records:

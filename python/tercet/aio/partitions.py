@@ -1,4 +1,4 @@
-"""What a client knows of how many partitions its topics have."""
+"""What a client knows of the partitions of its topics."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ class Partitions:
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._counts: dict[str, tuple[int, float]] = {}
+        self._ids: dict[str, tuple[list[int], float]] = {}
         self._checked: set[tuple[str, str]] = set()
 
-    async def count(self, topic: str) -> int:
-        """Returns a recent count, or 0 if there is no such topic."""
-        count, asked = self._counts.get(topic, (0, 0))
-        if count and time.monotonic() < asked + _AGE_MAX:
-            return count
-        self._counts[topic] = count, time.monotonic()  # Other tasks need not ask meanwhile.
+    async def ids(self, topic: str) -> list[int]:
+        """Returns the stream ids of the partitions as they recently were; none without a topic."""
+        ids, asked = self._ids.get(topic, ([], 0))
+        if ids and time.monotonic() < asked + _AGE_MAX:
+            return ids
+        self._ids[topic] = ids, time.monotonic()  # Other tasks need not ask meanwhile.
         asked = time.monotonic()
-        count = await self._fetch(topic, lambda path: self._transport.get(path, {}))
-        self._counts[topic] = count, asked
-        return count
+        ids = await self._fetch(topic, lambda path: self._transport.get(path, {}))
+        self._ids[topic] = ids, asked
+        return ids
 
     def forget(self, topic: str) -> None:
-        self._counts.pop(topic, None)
+        self._ids.pop(topic, None)
 
     async def warn_if_several(self, stream: str, advice: str) -> None:
         """Warns once if the name of a stream is also that of a topic with further partitions."""
@@ -41,7 +41,7 @@ class Partitions:
             return
         self._checked.add((stream, advice))
         try:
-            count = await self._fetch(stream, self._transport.get_briefly)
+            count = len(await self._fetch(stream, self._transport.get_briefly))
         except Closed:
             raise
         except Error:
@@ -51,16 +51,16 @@ class Partitions:
         elif count > 1:
             warn(f"the stream {stream} is only the first of {count} partitions: {advice}")
 
-    async def _fetch(self, topic: str, get: Callable[[str], Awaitable[Json]]) -> int:
+    async def _fetch(self, topic: str, get: Callable[[str], Awaitable[Json]]) -> list[int]:
         try:
-            return int((await get(path_of("topics", topic, "partitions")))["partitions"])
+            return list((await get(path_of("topics", topic, "partitions")))["stream_ids"])
         except Error as error:
             if error.reason != "INVALID":
                 raise
         # A node of 0.3.0 lacks that route. This one needs `read`.
         try:
-            return len((await get(path_of("topics", topic)))["partitions"])
+            return [it["id"] for it in (await get(path_of("topics", topic)))["partitions"]]
         except Error as error:
             if error.reason != "NOT_FOUND":
                 raise
-            return 0
+            return []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import zlib
 from datetime import datetime
-from typing import TYPE_CHECKING, Iterator
+from typing import TYPE_CHECKING, Iterator, Sequence
 
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
@@ -13,7 +13,7 @@ from ..errors import Error
 from ..partitioners import HASHES, Partitioner
 from ..records import Appended, Data, Headers, NewRecord, Record, Values, batch, to_bytes
 from ..settings import Settings, TopicInfo, decode_topic, encode_settings
-from .atomic import Atomic
+from .atomic import Atomic, StreamName
 from .partitions import Partitions
 from .search import Search
 from .stream import Stream
@@ -68,28 +68,31 @@ class Topic:
         # Each partition encodes them, and an iterator would serve only the first.
         headers = list(headers) if isinstance(headers, Iterator) else headers
 
-        async def send(count: int) -> list[Appended]:
+        async def send(ids: Sequence[int | None]) -> list[Appended]:
             batches: dict[int, list[Data | NewRecord | None]] = {}
             for number, value in hashed:
-                batches.setdefault(number % count, []).append(value)
+                batches.setdefault(number % len(ids), []).append(value)
             request = Atomic(self._transport, self._partitions)
             for index in sorted(batches):
-                request.append(
-                    self._stream(index), batches[index], key=key, headers=headers, time=time
-                )
+                stream = StreamName(self._name_of(index), True, ids[index])
+                request.append(stream, batches[index], key=key, headers=headers, time=time)
             return await request.send(idempotency_key=request_key)
 
         try:
-            return await send(await self._count())
+            return await send(await self._ids())
         except Error as error:
             self._partitions.forget(self.name)
+            # The topic was deleted, and its successor may have another number of partitions.
+            if error.reason in ("NOT_FOUND", "RECREATED") and not error.may_have_happened:
+                return await send(await self._ids())
             if error.reason != "KEY_REUSED":
                 raise
             # The first call may have seen another count. While the cluster remembers the key, a
             # request can only get that call's result or this refusal.
-            for count in range(await self._count(), 0, -1):
+            ids = await self._ids()
+            for count in range(len(ids), 0, -1):
                 try:
-                    return await send(count)
+                    return await send(ids[:count])
                 except Error as other:
                     if other.reason != "KEY_REUSED":
                         raise
@@ -97,7 +100,7 @@ class Topic:
 
     async def partition_of(self, key: Data) -> Stream:
         """Returns the stream to which `append` sends a key."""
-        return self._stream(self._hash_of(key) % await self._count())
+        return self._stream(self._hash_of(key) % len(await self._ids()))
 
     async def partitions(self) -> list[Stream]:
         """Returns the streams of the topic, in order."""
@@ -122,7 +125,13 @@ class Topic:
     async def create(self, **settings: Unpack[Settings]) -> Topic:
         """Creates the topic, unless it exists with these settings, and returns this handle."""
         query = {name: it for name, it in encode_settings(settings).items() if it != "none"}
-        await self._change("PUT", query)
+        try:
+            await self._change("PUT", query)
+        except Error as error:
+            if error.reason != "EXISTS":
+                raise
+            why = f"{self.name} exists with other settings: see describe(), and call configure()"
+            raise Error(error.reason, why, error.outcome) from error
         return self
 
     async def configure(self, **settings: Unpack[Settings]) -> None:
@@ -148,16 +157,18 @@ class Topic:
         for warning in answer.get("warnings", []):
             _arguments.warn(warning)
 
-    async def _count(self) -> int:
+    async def _ids(self) -> Sequence[int | None]:
         # The first append creates a topic with one partition.
-        return await self._partitions.count(self.name) or 1
+        return await self._partitions.ids(self.name) or [None]
 
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))
 
+    def _name_of(self, index: int) -> str:
+        return f"{self.name}:{index}" if index else self.name
+
     def _stream(self, index: int) -> Stream:
-        name = f"{self.name}:{index}" if index else self.name
-        return Stream(self._transport, self._partitions, name, is_partition=True)
+        return Stream(self._transport, self._partitions, self._name_of(index), is_partition=True)
 
 
 def _by_key(key: Data) -> Json:
