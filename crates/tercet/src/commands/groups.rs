@@ -104,10 +104,12 @@ fn groups_table(groups: &[v1::GroupInfo]) -> String {
 fn lag_text(group: &v1::GroupInfo) -> String {
     let stored = group.offsets.iter().filter(|it| it.lag.is_some()).count();
     let is_unread = |it: &v1::GroupOffset| it.lag.is_none() && it.end_seq > it.first_seq;
-    if stored > 0 && group.offsets.iter().any(is_unread) {
-        format!("{} (in {stored} of {} partitions)", group.lag, group.offsets.len())
-    } else {
-        or_dash((stored > 0).then_some(group.lag))
+    match (stored, group.offsets.iter().any(is_unread)) {
+        (0, false) => "-".to_owned(),
+        // Its members may be stuck on the first record, or have begun at the end.
+        (0, true) => "unknown (no offset)".to_owned(),
+        (_, false) => group.lag.to_string(),
+        (_, true) => format!("{} (in {stored} of {} partitions)", group.lag, group.offsets.len()),
     }
 }
 
@@ -313,4 +315,27 @@ pub(super) async fn check_no_members(stream: &StreamHandle, name: &str) -> Resul
 pub(super) fn shell_word(name: &str) -> String {
     let is_simple = name.parse().is_ok_and(|name: tercet_replica::ConsumerName| name.is_simple());
     if is_simple { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lag_says_which_partitions_with_records_it_leaves_out() {
+        let text = |offsets: &[(Option<u64>, u64)]| {
+            let offset = |&(lag, end_seq)| v1::GroupOffset {
+                lag,
+                first_seq: 1,
+                end_seq,
+                ..Default::default()
+            };
+            let offsets = offsets.iter().map(offset).collect();
+            lag_text(&v1::GroupInfo { lag: 3, offsets, ..Default::default() })
+        };
+        assert_eq!(text(&[(None, 1)]), "-");
+        assert_eq!(text(&[(None, 1), (None, 4)]), "unknown (no offset)");
+        assert_eq!(text(&[(None, 1), (Some(3), 4)]), "3");
+        assert_eq!(text(&[(None, 4), (Some(3), 4)]), "3 (in 1 of 2 partitions)");
+    }
 }

@@ -104,6 +104,10 @@ fn commands_take_the_offsets_that_they_print() {
                 "tercet get t k",
                 "error: the key \"k\" was deleted [..] offset 1 of partition 2\n[exit 1]",
             ),
+            (
+                "tercet submit --stream t:1 --header by=card v > /dev/null && tercet search t card 2>&1 > /dev/null",
+                "note: the text may be in a header[..]\n",
+            ),
             ("tercet get t:1 k", "error: partition 1 of t has no record[..]\n[exit 1]"),
             ("tercet group delete g 2>/dev/null && tercet stream delete t", "g\n[..]deleted[..]\n"),
         ];

@@ -146,13 +146,14 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
     // JSON has a key that is text already.
     forms.key_as.take_if(|form| json && *form == Form::Text);
     let (mut search, format) = (Search::begin(&searched, what)?, Format::new(json, true, forms));
-    let (limit, mut found) = (limit.unwrap_or(u64::MAX), 0);
+    let (limit, mut found, mut has_headers) = (limit.unwrap_or(u64::MAX), 0, false);
     while found < limit {
         search.request.limit = (limit - found).min(STEP_MATCHES).try_into().expect("it is small");
         let Some(matches) = search.step().await? else { break };
         let mut lines = Vec::new();
         for v1::SearchMatch { partition, record, .. } in matches {
             let record = record.unwrap_or_default();
+            has_headers |= !record.headers.is_empty();
             if !json {
                 let (offset, time) = (record.seq.saturating_sub(1), show_time(record.time_ms));
                 lines.extend(format!("partition {partition}\toffset {offset}\t{time}\t").bytes());
@@ -165,9 +166,13 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
         }
     }
     let is_finished = search.last.finished;
+    let hides_headers = has_headers && !json && matches!(search.request.what, Some(What::Text(_)));
     let place = search.end();
     if found == 0 {
         return Err(Failure::new(1, format!("no record of {place} matches")).into());
+    }
+    if hides_headers {
+        output::note("note: the text may be in a header: --json prints those");
     }
     if !is_finished {
         output::note("note: --limit has ended the search, so more records may match");
