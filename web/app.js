@@ -170,6 +170,8 @@ async function present(chosen, name, fetchRun, moment = 0) {
     player.seek(showsFailure ? player.play.end : moment)
     const { title, cite, seed, program = '' } = trace
     replace({ visit: null, player, chosen, title: title || name, cite, seed, program })
+    // A phone has scrolled down to the input line, and a lesson begins with its headline.
+    scrollTo(0, 0)
     return true
   } catch (error) {
     return refuse([plainError(/** @type {Error} */ (error).message)])

@@ -57,6 +57,8 @@ export function flights(play, moment, place, shown, choose) {
 
 /** The part that is drawn of a timer that stands still. A whole ring would not look like a timer. */
 const STILL_AT = 0.75
+/** That part for the node that the script lets stand next. */
+const NEXT_AT = 0.3
 
 /** The seconds in which such a timer runs out before `elect`. A question before that line is further away. */
 const RUNS_OUT = 0.45
@@ -70,15 +72,16 @@ const RUNS_OUT = 0.45
 export function timers(play, moment, place) {
   const cluster = clusterAt(play, moment)
   const now = play.clock.clusterTime(moment)
-  const coming = play.steps.slice(stepAt(play, moment) + 1)
+  const next = play.steps.slice(stepAt(play, moment) + 1).find(({ item }) => /^\s*elect /.test(item.text))
   return cluster.members
     .filter(member => place.ids.includes(member.id) && hasTimer(play, cluster, member))
     .map(member => {
       const { id, deadline, armed } = member
       if (deadline !== null) return timer(place, member, (deadline - now) / (deadline - armed), 'timer')
-      const fires = coming.find(({ item }) => item.text.trim().startsWith(`elect n${id}`))?.moment ?? Infinity
-      const left = Math.min(1, (fires - moment) / RUNS_OUT)
-      return timer(place, member, STILL_AT * left, left < 1 ? 'timer' : 'timer still')
+      if (!next?.item.text.trim().startsWith(`elect n${id}`))
+        return timer(place, member, STILL_AT, 'timer still')
+      const left = Math.min(1, (next.moment - moment) / RUNS_OUT)
+      return timer(place, member, NEXT_AT * left, left < 1 ? 'timer' : 'timer still')
     })
 }
 

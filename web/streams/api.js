@@ -13,7 +13,10 @@ import { ofStream } from './place.js'
  *   compaction?: {enabled: boolean, compacted_seq: number} | null,
  * }} Stream
  */
-/** A topic has at least one partition. @typedef {{name: string, partitions: Stream[]}} Topic */
+/**
+ * A topic has at least one partition.
+ * @typedef {{name: string, partitions: Stream[], greatest_times_ms?: number[]}} Topic
+ */
 /**
  * @typedef {{
  *   seq: number, time_ms: number, value: Bytes | null, key?: Bytes, headers?: {name: string, value: Bytes | null}[],

@@ -19,6 +19,8 @@ export class OpenTopic {
   #onTopic
   /** @type {Stream[]} */
   #partitions = []
+  /** @type {number[]} */
+  #greatest = []
   /** @type {string | undefined} */
   #generation
   /** @type {Search | undefined} */
@@ -48,6 +50,7 @@ export class OpenTopic {
     if (id !== (this.#partitions[0]?.id ?? id)) throw new Failure('', 409, 'RECREATED')
     // A node that lags may not know the latest partitions.
     Object.assign(this.#partitions, body.partitions)
+    Object.assign(this.#greatest, body.greatest_times_ms)
     this.#onTopic({ ...body, partitions: [...this.#partitions] })
   }
 
@@ -130,8 +133,11 @@ export class OpenTopic {
    */
   async seek(partition, since, signal) {
     const pages = []
-    for (const one of await this.#bounds(partition, signal))
-      pages.push(await this.#page(one.partition, { since, limit: 0 }, signal))
+    for (const one of await this.#bounds(partition, signal)) {
+      const isOlder = (one.greatest ?? since) < since
+      const atEnd = { next_seq: one.end, end_seq: one.end }
+      pages.push(isOlder ? atEnd : await this.#page(one.partition, { since, limit: 0 }, signal))
+    }
     return pages.some(page => page.next_seq < page.end_seq) ? pages.map(page => page.next_seq) : undefined
   }
 
@@ -147,6 +153,7 @@ export class OpenTopic {
       partition,
       first: stream.first_seq,
       end: endOf(stream),
+      greatest: this.#greatest[partition],
     }))
     if (only === undefined) return all
     if (only >= all.length) throw new Failure(`This topic has no partition ${only}.`, 404, 'INVALID')

@@ -52,7 +52,9 @@ export function groupScreen(state, actions) {
     group &&
       figures({
         State: stateOf(group),
-        'Total lag': group.offsets.some(one => one.next_seq) ? [grouped(group.lag), partly(group)] : '–',
+        'Total lag': group.offsets.some(one => one.next_seq)
+          ? [grouped(group.lag), partly(group)]
+          : partly(group) || '–',
         'Oldest unread': typeof group.lag_age_ms === 'number' && lagAge(group.lag_age_ms),
         Members: group.kafka && grouped(members),
         Protocol: !!group.group_protocol && group.group_protocol,

@@ -150,7 +150,7 @@ export function groupList(state) {
       topics(group),
       group.offsets.some(one => one.next_seq)
         ? [lag(place.name ? lagHere(group) : group.lag), partly(group, place.name)]
-        : '–',
+        : partly(group, place.name) || '–',
       lagAge(place.name ? ageHere(group) : group.lag_age_ms),
     ]),
     // The nodes sort by the lag in all topics.

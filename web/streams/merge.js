@@ -4,14 +4,16 @@
  * Each partition keeps its own order and its own range, so that paging shows each record once, whatever times
  * the producers gave.
  */
-import { Reader, empty, isFull } from './reader.js'
+import { Reader, SHOWN_MAX, empty, isFull } from './reader.js'
 /** @import { Page, StreamRecord } from './api.js' */
 /** @import { Params } from './nodes.js' */
 /** @import { Stretch } from './reader.js' */
 /** @import { Progress } from './search.js' */
 
-/** A partition has the numbers from `first` up to, but without, `end`. */
-/** @typedef {{partition: number, first: number, end: number}} Bounds */
+/**
+ * A partition has the numbers from `first` up to, but without, `end`, and no record with a time after `greatest`.
+ * @typedef {{partition: number, first: number, end: number, greatest?: number}} Bounds
+ */
 /** @typedef {StreamRecord & {partition: number}} TopicRecord */
 /**
  * A range `isOvertaken` if a trim took the records before it while they were followed.
@@ -42,10 +44,11 @@ export class TopicReader {
   async forwards(bounds, from) {
     const starts = within(bounds, from)
     if (bounds.every(({ end }, i) => starts[i] >= end)) return this.backwards(bounds)
-    const stretches = await this.#each(bounds, (reader, { end }, i) =>
-      starts[i] < end ? reader.forwards(starts[i]) : empty(starts[i]),
+    const readers = this.#readers(bounds)
+    const stretches = bounds.map(({ end }, i) =>
+      starts[i] < end ? readers[i].forwards(starts[i]) : empty(starts[i]),
     )
-    return merged(bounds, stretches, 1)
+    return merged(bounds, await Promise.all(stretches), 1)
   }
 
   /**
@@ -57,11 +60,7 @@ export class TopicReader {
     const ends = within(bounds, before)
     if (bounds.every(({ first }, i) => ends[i] <= first) && bounds.some(({ first, end }) => first < end))
       return this.forwards(bounds, [])
-    return merged(
-      bounds,
-      await this.#each(bounds, (reader, { first }, i) => reader.backwards(first, ends[i])),
-      -1,
-    )
+    return this.#latest(bounds.map((one, i) => ({ ...one, end: ends[i] })))
   }
 
   /**
@@ -72,11 +71,12 @@ export class TopicReader {
    * @returns {Promise<Excerpt & {isBehind: boolean}>}
    */
   async extended(bounds, old) {
-    const stretches = await this.#each(bounds, (reader, { first, end }, i) => {
-      const from = Math.max(first, old.ranges[i]?.to ?? first)
-      return from >= end ? empty(from) : reader.backwards(from, end)
-    })
-    const added = merged(bounds, stretches, -1)
+    const added = await this.#latest(
+      bounds.map((one, i) => {
+        const first = Math.max(one.first, old.ranges[i]?.to ?? 0)
+        return { ...one, first, end: Math.max(first, one.end) }
+      }),
+    )
     const ranges = added.ranges.map((range, i) => {
       const { from, to, isOvertaken } = old.ranges[i] ?? { from: range.from, to: range.from }
       return to === range.from
@@ -93,15 +93,33 @@ export class TopicReader {
   }
 
   /**
-   * Reads all partitions.
+   * Returns the latest records within the bounds. It does not read partitions that are older than a full page.
    * @param {Bounds[]} bounds
-   * @param {(reader: Reader, bounds: Bounds, i: number) => Stretch | Promise<Stretch>} job
    */
-  #each(bounds, job) {
+  async #latest(bounds) {
+    const readers = this.#readers(bounds)
+    const stretches = bounds.map(({ end }) => empty(end))
+    const greatest = (/** @type {number} */ i) => bounds[i].greatest ?? Number.MAX_VALUE
+    const unread = [...bounds.keys()].filter(i => bounds[i].first < bounds[i].end)
+    unread.sort((a, b) => greatest(b) - greatest(a) || b - a)
+    for (;;) {
+      const page = merged(bounds, stretches, -1)
+      const since = isFull(page.records) ? Math.min(...page.records.map(one => one.time_ms)) : -Infinity
+      const next = unread.splice(0, SHOWN_MAX).filter(i => greatest(i) > since)
+      if (next.length === 0) return page
+      await Promise.all(
+        next.map(async i => (stretches[i] = await readers[i].backwards(bounds[i].first, bounds[i].end))),
+      )
+    }
+  }
+
+  /**
+   * Returns a reader for each partition. They share the connections, and the memory of a page.
+   * @param {Bounds[]} bounds
+   */
+  #readers(bounds) {
     const read = queued(this.#read)
-    const reader = (/** @type {Bounds} */ { partition }) =>
-      new Reader(params => read(partition, params), 1 / bounds.length)
-    return Promise.all(bounds.map((one, i) => job(reader(one), one, i)))
+    return bounds.map(({ partition }) => new Reader(params => read(partition, params), 1 / bounds.length))
   }
 }
 
@@ -120,7 +138,11 @@ const within = (bounds, seqs) =>
  * @returns {Excerpt}
  */
 function merged(bounds, stretches, direction) {
-  const parts = stretches.map((stretch, i) => ({ ...stretch, partition: bounds[i].partition }))
+  const parts = stretches.map((one, i) => ({
+    ...one,
+    records: [...one.records],
+    partition: bounds[i].partition,
+  }))
   const ordered = direction > 0 ? parts : parts.toReversed()
   const head = (/** @type {Stretch} */ { records }) => records[direction > 0 ? 0 : records.length - 1]
   /** @type {TopicRecord[]} */

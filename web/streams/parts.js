@@ -209,7 +209,8 @@ export function partly({ offsets }, topic) {
   const all = offsets.filter(one => !topic || one.topic === topic)
   const isPartial = all.some(one => !one.next_seq && one.end_seq > one.first_seq)
   const stored = all.filter(one => one.next_seq).length
-  return isPartial && h('small', null, ` (in ${stored} of ${all.length} partitions)`)
+  const part = stored > 0 ? ` (in ${stored} of ${all.length} partitions)` : ' unknown (no offset)'
+  return isPartial && h('small', null, part)
 }
 
 /**

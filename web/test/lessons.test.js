@@ -146,6 +146,10 @@ test('a timer that stands still runs out before its node stands, and not before 
   assert.deepEqual(looks(play.questions[0].moment), ['timer still', 'timer still', 'timer still'])
   assert.deepEqual(looks(elect.moment - 0.1), ['timer still', 'timer still', 'timer'])
   assert.deepEqual(looks(play.end), ['timer', 'timer'])
+  const { moment } = play.questions[0]
+  const place = layout(play, clusterAt(play, moment), moment, { size: 'desk', width: 1000, height: 600 })
+  const isOverHalf = timers(play, moment, place).map(({ props }) => props.d.includes(' 0 1 1 '))
+  assert.deepEqual(isOverHalf, [true, true, false], 'n3 has the least time left')
 })
 
 test('the names of branches wait for the question before the fork', async () => {

@@ -26,6 +26,7 @@ class Served {
       partition,
       first: all[0]?.seq ?? 1,
       end: (all.at(-1)?.seq ?? 0) + 1,
+      greatest: Math.max(...all.map(record => record.time_ms)),
     }))
   }
 
@@ -210,4 +211,18 @@ test('following puts a record with an old time last, and says when a trim has ov
   const third = await reader.extended(topic.bounds, second)
   assert.deepEqual(names(third.records), ['1.1', '0.100', '0.101'])
   assert.ok((await reader.extended(topic.bounds, third)).ranges[0].isOvertaken)
+})
+
+test('the latest page of a thousand partitions reads only those that it can have records of', async () => {
+  for (const timeOf of [(partition, seq) => seq * 1000 + ((partition * 7) % 1000), (_, seq) => seq]) {
+    const topic = new Served(range(0, 1000).map(partition => recordsOf(1, 4, seq => timeOf(partition, seq))))
+    const { bounds } = topic
+    const reader = new TopicReader((partition, { from }) => {
+      topic.requests++
+      return { records: topic.partitions[partition].slice(from - 1), next_seq: 4, first_seq: 1, end_seq: 4 }
+    })
+    const page = await reader.backwards(bounds)
+    assert.equal(topic.requests, SHOWN_MAX)
+    assert.deepEqual(page, await reader.backwards(bounds.map(one => ({ ...one, greatest: undefined }))))
+  }
 })

@@ -9,6 +9,9 @@ import { range } from '../random.js'
 
 const [TOPICS, PARTITIONS, GROUPS, RUNS] = [3000, 10, 3000, 9]
 
+/** The most partitions that a topic can have. */
+const WIDE = 1000
+
 const topic = n => `topic-${String(n % TOPICS).padStart(4, '0')}`
 const streamsOf = n => range(0, PARTITIONS).map(i => (i ? `${topic(n)}:${i}` : topic(n)))
 
@@ -18,6 +21,7 @@ const PLACES = [
   'groups',
   'groups&sort=age',
   `topic=${topic(1500)}`,
+  'topic=wide',
   'group=group-1500',
   'clients',
   'nodes',
@@ -38,6 +42,16 @@ async function load(node) {
     )
     await send(node, 'POST', 'append', JSON.stringify({ positions }), 'application/json')
   }
+}
+
+/** Fills each partition of one more topic with a page of records, whose times go round the partitions. */
+async function loadWide(node) {
+  await send(node, 'PUT', `streams/wide?partitions=${WIDE}`)
+  const partition = i => ({
+    stream: i ? `wide:${i}` : 'wide',
+    records: range(0, 50).map(n => ({ json: { n }, time_ms: 1e12 + n * WIDE + i })),
+  })
+  for (let from = 0; from < WIDE; from += 20) await append(node, range(from, from + 20).map(partition))
 }
 
 /** Returns the milliseconds from the navigation to the frame with the first row, with an empty cache. */
@@ -62,6 +76,7 @@ const cleanups = []
 try {
   const cluster = await startNodes({ after: cleanup => cleanups.push(cleanup) })
   await load(cluster.nodes[0])
+  await loadWide(cluster.nodes[0])
   const browser = await launch('the benchmark of the console')
   cleanups.unshift(() => browser.close())
   console.log(`${TOPICS * PARTITIONS} streams in ${TOPICS} topics, ${GROUPS} groups; ${RUNS} runs each`)

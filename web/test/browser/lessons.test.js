@@ -86,3 +86,14 @@ for (const [width, height] of [
     await close()
   })
 }
+
+test('on a phone, a lesson that is opened from the input line shows its headline', async () => {
+  const { page, close } = await open(`${address}#scenario=leader-change`, { width: 390, height: 600 })
+  await page.locator('.line input').scrollIntoViewIfNeeded()
+  await page.fill('.line input', 'C')
+  await page.keyboard.press('Enter')
+  await page.waitForFunction(() => document.title.includes('The leader dies'))
+  await frame(page)
+  assert.ok((await page.locator('#now').boundingBox()).y >= 0)
+  await close()
+})
