@@ -93,7 +93,7 @@ export class TopicReader {
   }
 
   /**
-   * Returns the latest records within the bounds. It does not read partitions that are older than a full page.
+   * Returns the latest records within the bounds. It does not read partitions that are older than the whole page.
    * @param {Bounds[]} bounds
    */
   async #latest(bounds) {
@@ -104,7 +104,9 @@ export class TopicReader {
     unread.sort((a, b) => greatest(b) - greatest(a) || b - a)
     for (;;) {
       const page = merged(bounds, stretches, -1)
-      const since = isFull(page.records) ? Math.min(...page.records.map(one => one.time_ms)) : -Infinity
+      const isCut = stretches.some((one, i) => one.isCut && one.from === page.ranges[i].from)
+      const times = page.records.map(one => one.time_ms)
+      const since = isCut || isFull(page.records) ? Math.min(...times) : -Infinity
       const next = unread.splice(0, SHOWN_MAX).filter(i => greatest(i) > since)
       if (next.length === 0) return page
       await Promise.all(

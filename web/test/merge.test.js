@@ -226,3 +226,11 @@ test('the latest page of a thousand partitions reads only those that it can have
     assert.deepEqual(page, await reader.backwards(bounds.map(one => ({ ...one, greatest: undefined }))))
   }
 })
+
+test('a page that large values have ended early reads no older partitions', async () => {
+  const large = partition =>
+    recordsOf(1, 4, () => partition).map(it => ({ ...it, value: 'x'.repeat(30_000) }))
+  const topic = new Served(range(0, 300).map(large))
+  assert.deepEqual(names((await new TopicReader(topic.read).backwards(topic.bounds)).records), ['299.3'])
+  assert.equal(topic.requests, SHOWN_MAX)
+})
