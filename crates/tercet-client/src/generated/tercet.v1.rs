@@ -767,7 +767,14 @@ pub struct ResetGroupRequest {
     /// Whether to change nothing, and only say what would move.
     #[prost(bool, tag = "6")]
     pub dry_run: bool,
-    #[prost(oneof = "reset_group_request::To", tags = "3, 4, 5, 7, 8")]
+    /// Instead of `to`: to this record, in one partition of `topic`.
+    #[prost(message, optional, tag = "7")]
+    pub record: ::core::option::Option<PartitionSeq>,
+    /// Whether the group goes past `record`. That fails with CONFLICT unless it is the next one that the group would
+    /// read, or the group is just past it. The group must exist.
+    #[prost(bool, tag = "8")]
+    pub skip: bool,
+    #[prost(oneof = "reset_group_request::To", tags = "3, 4, 5")]
     pub to: ::core::option::Option<reset_group_request::To>,
 }
 /// Nested message and enum types in `ResetGroupRequest`.
@@ -783,13 +790,6 @@ pub mod reset_group_request {
         /// To the first record whose time is this or later, in milliseconds since 1970, or else to the end.
         #[prost(uint64, tag = "5")]
         SinceMs(u64),
-        /// In one partition of `topic`: to this record.
-        #[prost(message, tag = "7")]
-        Record(super::PartitionSeq),
-        /// In one partition of `topic`: past this record. It fails with CONFLICT unless that is the next one that the
-        /// group would read, or the group is just past it. The group must exist.
-        #[prost(message, tag = "8")]
-        Skip(super::PartitionSeq),
     }
 }
 /// A sequence number in a partition.

@@ -175,19 +175,19 @@ pub(crate) async fn reset(
     if stream_id.is_some() && partition.is_none() {
         return Err(invalid("stream_id is that of one partition: name that").into());
     }
-    let to = Some(match (to, since, partition, next_seq, skip) {
-        (Some(End::First), None, None, None, None) => To::First(true),
-        (Some(End::End), None, None, None, None) => To::End(true),
-        (None, Some(time_ms), None, None, None) => To::SinceMs(time_ms),
-        (None, None, Some(partition), Some(seq), None) => To::Record(place(partition, seq)),
-        (None, None, Some(partition), None, Some(seq)) => To::Skip(place(partition, seq)),
+    let (to, record) = match (to, since, partition, next_seq, skip) {
+        (Some(End::First), None, None, None, None) => (Some(To::First(true)), None),
+        (Some(End::End), None, None, None, None) => (Some(To::End(true)), None),
+        (None, Some(time_ms), None, None, None) => (Some(To::SinceMs(time_ms)), None),
+        (None, None, Some(partition), Some(seq), None)
+        | (None, None, Some(partition), None, Some(seq)) => (None, Some(place(partition, seq))),
         _ => {
             let why = "give one of to=first, to=end and since=TIME, or partition=N with one of \
                        next_seq=SEQ and skip=SEQ";
             return Err(invalid(why).into());
         }
-    });
-    let request = v1::ResetGroupRequest { group, topic, to, dry_run };
+    };
+    let request = v1::ResetGroupRequest { group, topic, to, dry_run, record, skip: skip.is_some() };
     Ok(Json(context.reset_group(request, context.deadline(timeout)).await?))
 }
 

@@ -29,17 +29,19 @@ impl Context {
         request: v1::ResetGroupRequest,
         deadline: Instant,
     ) -> Result<v1::ResetGroupResponse, ApiError> {
-        let skips = matches!(request.to, Some(To::Skip(_)));
-        let (start, place) = match request.to {
-            Some(To::First(true)) => (Start::First, None),
-            Some(To::End(true)) => (Start::Last(0), None),
-            Some(To::SinceMs(time_ms)) => (Start::Since(time_ms), None),
-            Some(To::Record(place) | To::Skip(place)) => match (&request.topic, place.seq) {
+        let (place, skips) = (request.record, request.skip);
+        let start = match (request.to, place) {
+            (Some(_), Some(_)) => return Err(invalid("give only one of to and record")),
+            (_, None) if skips => return Err(invalid("name the record to skip")),
+            (Some(To::First(true)), None) => Start::First,
+            (Some(To::End(true)), None) => Start::Last(0),
+            (Some(To::SinceMs(time_ms)), None) => Start::Since(time_ms),
+            (None, Some(place)) => match (&request.topic, place.seq) {
                 (None, _) => return Err(invalid("name the topic of the partition")),
                 (_, 0) => return Err(invalid("sequence numbers count from 1")),
-                (_, seq) => (Start::Seq(seq), Some(place)),
+                (_, seq) => Start::Seq(seq),
             },
-            Some(To::First(false) | To::End(false)) | None => {
+            (Some(To::First(false) | To::End(false)) | None, None) => {
                 return Err(invalid("say where the group goes: first, end, or since a time"));
             }
         };

@@ -182,24 +182,27 @@ pub(crate) async fn change(command: GroupCommand, json: bool) -> anyhow::Result<
 
 async fn reset(args: ResetArgs, json: bool) -> anyhow::Result<u8> {
     let ResetArgs { name: group, to, topic, partition, offset, dry_run, nodes } = args;
-    let to = Some(match to {
-        None => {
-            let (partition, seq) = partition.zip(offset).expect("the parser wants a place");
-            To::Record(v1::PartitionSeq { partition, seq, stream_id: None })
-        }
-        Some(Place::First) => To::First(true),
-        Some(Place::End) => To::End(true),
+    let record = partition.zip(offset).map(|(partition, seq)| v1::PartitionSeq {
+        partition,
+        seq,
+        stream_id: None,
+    });
+    let to = match to {
+        None => None,
+        Some(Place::First) => Some(To::First(true)),
+        Some(Place::End) => Some(To::End(true)),
         Some(Place::Since(time)) => {
             time.note.iter().for_each(|note| output::note(note));
-            To::SinceMs(time.ms)
+            Some(To::SinceMs(time.ms))
         }
         Some(Place::Seq(_)) => {
             let why = "a number is a place in one partition: give first, end or a time, or \
                        --topic NAME --partition N --offset OFFSET";
             return Err(Failure::new(2, why).into());
         }
-    });
-    let request = v1::ResetGroupRequest { group: group.clone(), topic, to, dry_run };
+    };
+    let request =
+        v1::ResetGroupRequest { group: group.clone(), topic, to, dry_run, record, skip: false };
     let client = open(&nodes)?;
     let offsets = client.reset_group(request).await.map_err(|error| change_failure(&error))?;
     if json {

@@ -1,7 +1,6 @@
 //! `tercet group skip`: lets a group go on after the record at which it is stuck.
 
 use serde_json::json;
-use tercet_client::v1::reset_group_request::To;
 use tercet_client::{ApiError, Client, ReadOptions, Start, v1};
 
 use super::client::open;
@@ -29,9 +28,14 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
         }
     };
     let (SkipArgs { name, dry_run, .. }, partition) = (args, place.partition);
-    let to = Some(To::Skip(place));
-    let request =
-        v1::ResetGroupRequest { group: name.clone(), topic: Some(topic.clone()), to, dry_run };
+    let request = v1::ResetGroupRequest {
+        group: name.clone(),
+        topic: Some(topic.clone()),
+        to: None,
+        dry_run,
+        record: Some(place),
+        skip: true,
+    };
     let offsets = client.reset_group(request).await.map_err(|error| change_failure(&error))?;
     if json {
         output::line(json!({ "group": name, "offsets": offsets, "dry_run": dry_run }).to_string())?;
