@@ -87,6 +87,19 @@ def test_partitions_that_another_has_added_are_noticed(shared, client, stream, m
     eventually(lambda: len(topic.append(batch)) == 3)
 
 
+def test_a_topic_that_is_created_during_the_first_append_gets_each_key_in_its_partition(
+    client, stream, monkeypatch
+):
+    topic, batch = client.topic(stream.name), [NewRecord("a", key) for key in KEYS]
+    topic.create(partitions=3)
+
+    async def is_missing(*_):
+        return []
+
+    monkeypatch.setattr("tercet.aio.partitions.Partitions.ids", is_missing)
+    assert len(topic.append(batch)) == 3
+
+
 @pytest.mark.parametrize("count", [0, 3, 12])
 def test_a_writer_follows_a_topic_that_another_has_recreated(shared, topic, count):
     batch = [NewRecord("a", key) for key in KEYS]

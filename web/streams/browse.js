@@ -1,6 +1,6 @@
 /** A topic that is open: reads its figures and its records, all of one history. */
 import { LOCAL, endOf, getTopic, pathOf, read } from './api.js'
-import { TopicReader } from './merge.js'
+import { TopicReader, queued } from './merge.js'
 import { Failure, pause } from './nodes.js'
 import { isSearch } from './place.js'
 import { Search } from './search.js'
@@ -132,12 +132,12 @@ export class OpenTopic {
    * @param {AbortSignal} signal
    */
   async seek(partition, since, signal) {
-    const pages = []
-    for (const one of await this.#bounds(partition, signal)) {
-      const isOlder = (one.greatest ?? since) < since
-      const atEnd = { next_seq: one.end, end_seq: one.end }
-      pages.push(isOlder ? atEnd : await this.#page(one.partition, { since, limit: 0 }, signal))
-    }
+    const read = queued((partition, params) => this.#page(partition, params, signal))
+    const pages = await Promise.all(
+      (await this.#bounds(partition, signal)).map(({ partition, end, greatest = since }) =>
+        greatest < since ? { next_seq: end, end_seq: end } : read(partition, { since, limit: 0 }),
+      ),
+    )
     return pages.some(page => page.next_seq < page.end_seq) ? pages.map(page => page.next_seq) : undefined
   }
 

@@ -171,7 +171,7 @@ function merged(bounds, stretches, direction) {
  * @param {(partition: number, params: Params) => Promise<Page>} read
  * @returns {typeof read}
  */
-function queued(read) {
+export function queued(read) {
   /** @type {Promise<unknown>[]} */
   const lanes = []
   let calls = 0

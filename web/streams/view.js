@@ -423,8 +423,10 @@ export class StreamsView {
   /** @param {string} text */
   async #jump(text) {
     const { signal } = this.#described
-    const seek = async (/** @type {number} */ time) =>
-      this.#topic?.seek(this.#state.place.partition, time, signal)
+    const seek = async (/** @type {number} */ time) => {
+      this.#change({ remark: 'Looking for that time …' })
+      return this.#topic?.seek(this.#state.place.partition, time, signal)
+    }
     try {
       const { page, remark } = await destination(text, this.#state, seek)
       if (page) this.#turn(page)

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-use tercet_client::{ApiError, Outcome};
+use tercet_client::{ApiError, Outcome, Reason};
 use tercet_text::{visible_json, visible_lines};
 
 /// An error with an exit code of its own.
@@ -51,6 +51,9 @@ pub(crate) fn read_failure(error: &ApiError) -> anyhow::Error {
 
 /// Converts the error of a change that is safe to repeat, as [`api_failure`] does.
 pub(crate) fn change_failure(error: &ApiError) -> anyhow::Error {
+    if (error.outcome, error.reason) == (Outcome::NotAppended, Reason::Deadline) {
+        return Failure::new(1, format!("{error}: see tercet explain")).into();
+    }
     if error.outcome == Outcome::NotAppended {
         return api_failure(error);
     }

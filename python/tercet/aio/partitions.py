@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Awaitable, Callable
+from typing import Awaitable, Callable, Sequence
 
 from .._arguments import warn
 from .._transport import Json, Transport, path_of
@@ -30,6 +30,23 @@ class Partitions:
         asked = time.monotonic()
         ids = await self._fetch(topic, lambda path: self._transport.get(path, {}))
         self._ids[topic] = ids, asked
+        return ids
+
+    async def ids_for_append(self, topic: str) -> Sequence[int | None]:
+        """Does the same, but creates a missing topic, as an append would.
+
+        An append without ids could meet the further partitions of a topic that is just created.
+        """
+        ids = await self.ids(topic)
+        while not ids:
+            try:
+                path = path_of("topics", topic, "partitions")
+                ids = (await self._transport.write("POST", path, {}))["stream_ids"]
+            except Error as error:
+                if error.reason == "INVALID":  # A node of 0.3.0 lacks that route.
+                    return [None]
+                error.outcome = "not_appended"
+                raise
         return ids
 
     def forget(self, topic: str) -> None:

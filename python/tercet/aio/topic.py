@@ -21,6 +21,9 @@ from .stream import Stream
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+# How often an append is sent to a topic that is deleted each time.
+_ATTEMPTS = 3
+
 
 class Topic:
     """As `tercet.Topic`, for asyncio. Tasks may share it."""
@@ -78,29 +81,32 @@ class Topic:
                 request.append(stream, batches[index], key=key, headers=headers, time=time)
             return await request.send(idempotency_key=request_key)
 
-        try:
-            return await send(await self._ids())
-        except Error as error:
+        for _ in range(_ATTEMPTS):
+            ids = await self._partitions.ids_for_append(self.name)
+            try:
+                return await send(ids)
+            except Error as error:
+                refusal = error
             self._partitions.forget(self.name)
-            # The topic was deleted, and its successor may have another number of partitions.
-            if error.reason in ("NOT_FOUND", "RECREATED") and not error.may_have_happened:
-                return await send(await self._ids())
-            if error.reason != "KEY_REUSED":
-                raise
+            # The topic was deleted, and its successor may have other partitions. A lost attempt
+            # has failed, too: otherwise the idempotency key would have found its result.
+            if refusal.reason not in ("NOT_FOUND", "RECREATED"):
+                break
+        if refusal.reason == "KEY_REUSED":
             # The first call may have seen another count. While the cluster remembers the key, a
             # request can only get that call's result or this refusal.
-            ids = await self._ids()
+            ids = await self._partitions.ids_for_append(self.name)
             for count in range(len(ids), 0, -1):
                 try:
                     return await send(ids[:count])
                 except Error as other:
                     if other.reason != "KEY_REUSED":
                         raise
-            raise
+        raise refusal
 
     async def partition_of(self, key: Data) -> Stream:
         """Returns the stream to which `append` sends a key."""
-        return self._stream(self._hash_of(key) % len(await self._ids()))
+        return self._stream(self._hash_of(key) % max(len(await self._partitions.ids(self.name)), 1))
 
     async def partitions(self) -> list[Stream]:
         """Returns the streams of the topic, in order."""
@@ -156,10 +162,6 @@ class Topic:
             self._partitions.forget(self.name)
         for warning in answer.get("warnings", []):
             _arguments.warn(warning)
-
-    async def _ids(self) -> Sequence[int | None]:
-        # The first append creates a topic with one partition.
-        return await self._partitions.ids(self.name) or [None]
 
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))

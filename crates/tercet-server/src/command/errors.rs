@@ -2,6 +2,7 @@
 
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_replica::{Name, ReadError, StreamError, StreamRefusal, TransactionRefusal};
+use tercet_wal::WalError;
 
 pub(crate) fn invalid(why: impl Into<String>) -> ApiError {
     ApiError::new(Reason::Invalid, why)
@@ -73,6 +74,7 @@ pub(crate) fn read_error(error: ReadError) -> ApiError {
         ReadError::Repairing => (Reason::Repairing, None),
         ReadError::Damaged { .. } => (Reason::Overloaded, None),
         ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
+        ReadError::Wal(WalError::Lost { .. }) => (Reason::Quarantined, None),
         ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
             (Reason::Internal, None)
         }
@@ -85,6 +87,17 @@ pub(crate) fn read_error(error: ReadError) -> ApiError {
 
 /// Returns the error for a read that does not find the records that were there when it began.
 pub(crate) fn lost_state() -> ApiError {
-    let why = "this node has lost its state during the read: go on at another";
+    let why = "this node has lost its state: go on at another";
     ApiError::new(Reason::Quarantined, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_from_a_lost_file_goes_on_at_another_node() {
+        let lost = WalError::Lost { path: "wal/00000001.seg".to_owned() };
+        assert!(read_error(ReadError::Wal(lost)).is_retryable());
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
+use tercet_raft::RoleKind;
 use tercet_replica::{Catalog, Ends, Isolation, Name, ReadError, Touched, VERSION_STREAMS};
 use tokio::sync::{Notify, watch};
 
@@ -13,7 +14,7 @@ use super::Driver;
 use super::errors::upgrade_needed;
 use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
-use crate::command::{Bounds, View, read_error};
+use crate::command::{Bounds, View, lost_state, read_error};
 
 /// The ends of a stream that has followers.
 #[derive(Debug)]
@@ -77,6 +78,11 @@ impl Driver<'_> {
         }
     }
 
+    /// Returns whether this node has lost its state, and so may lack any stream.
+    pub(super) fn is_quarantined(&self) -> bool {
+        self.replica.raft().is_some_and(|it| it.role() == RoleKind::Quarantined)
+    }
+
     /// Serves a request whose barrier is confirmed, as soon as the catalog shows all that is applied now.
     pub(super) fn await_catalog(&mut self, waiter: BarrierWaiter) {
         let applied = self.replica.applied_index();
@@ -126,7 +132,10 @@ impl Driver<'_> {
             log_ms: self.replica.log_ms(self.now()),
             retention: self.config.retention,
             plain: plain.transpose().map_err(read_error)?,
-            lacks_streams: self.check_streams().err(),
+            lacks_streams: self
+                .is_quarantined()
+                .then(lost_state)
+                .or_else(|| self.check_streams().err()),
         }))
     }
 

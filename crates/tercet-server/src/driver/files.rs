@@ -4,7 +4,6 @@
 //! program looks for the first words of these sentences, and adds what a class can try instead
 //! (`tercet/src/advice.rs`).
 
-use tercet_raft::RoleKind;
 use tercet_replica::NoticeKind;
 
 use super::Driver;
@@ -12,8 +11,6 @@ use super::Driver;
 impl Driver<'_> {
     /// Explains the loss that a notice of this kind is about, if it is about one.
     pub(super) fn explain_loss(&mut self, kind: NoticeKind) {
-        let is_quarantined =
-            self.replica.raft().is_some_and(|it| it.role() == RoleKind::Quarantined);
         let wal = || self.config.data.join("wal");
         let (text, scenario) = match kind {
             NoticeKind::ValuesRepaired => (
@@ -25,7 +22,7 @@ impl Driver<'_> {
                 "log-deleted-trust",
             ),
             // A node without an identity learns of its loss only from its peers.
-            NoticeKind::StateLost | NoticeKind::ClusterFormed if is_quarantined => (
+            NoticeKind::StateLost | NoticeKind::ClusterFormed if self.is_quarantined() => (
                 format!(
                     "this node has an empty log in a cluster that exists already. It cannot know how \
                      it has voted, so it neither votes nor asks for votes until a leader has filled {}. \

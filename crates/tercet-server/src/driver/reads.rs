@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 
 use super::{Driver, TURN_TIME};
 use crate::command::{
-    EntriesPage, Page, PartitionsQuery, PartitionsReply, Range, ReadReply, ViewReply, read_error,
+    EntriesPage, Page, PartitionsQuery, PartitionsReply, Range, ReadReply, ViewReply, lost_state,
+    read_error,
 };
 
 /// The numbers of threads that read records from the disk, and that decompress those in memory.
@@ -167,6 +168,12 @@ impl Driver<'_> {
 
     /// Begins reads that share `bytes_max`, or a single one.
     pub(super) fn read_many(&self, ranges: Vec<Range>, bytes_max: Option<usize>, reply: ReadReply) {
+        // A reader that knows the id of a stream would take `NOT_FOUND` for its deletion.
+        let is_unknown =
+            |it: &Range| it.source.id.is_some_and(|id| self.replica.next_seq_of(id).is_none());
+        if self.is_quarantined() && ranges.iter().any(is_unknown) {
+            return reply.send(Err(lost_state()));
+        }
         let is_named = ranges.iter().any(|range| !range.source.name.is_default());
         if let Some(error) =
             self.blocked_by_damage().or_else(|| is_named.then(|| self.check_streams())?.err())

@@ -49,7 +49,10 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/topics", get(topics::list))
         .route("/v1/topics/{topic}", get(topics::describe))
         .route("/v1/topics/{topic}/search", get(diagnostics::search))
-        .route("/v1/topics/{topic}/partitions", get(topics::count_partitions))
+        .route(
+            "/v1/topics/{topic}/partitions",
+            get(topics::count_partitions).post(topics::ensure_partitions),
+        )
         .route("/v1/clients", get(diagnostics::clients))
         .route("/v1/groups", get(groups::list))
         .route("/v1/groups/{group}", get(groups::describe).delete(groups::delete))

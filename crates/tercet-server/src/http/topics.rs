@@ -1,5 +1,7 @@
 //! The handlers that show topics. A topic is changed through its first partition, in `streams`.
 
+use std::time::Duration;
+
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use tercet_client::v1;
@@ -120,6 +122,36 @@ pub(crate) async fn count_partitions(
     _: NoParams,
 ) -> Result<Json<PartitionCount>, Problem> {
     let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
+    let stream_ids = context.partition_ids(name, true, deadline).await?;
+    Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct CreateParams {
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+/// Create a topic unless it exists, and count its partitions
+///
+/// A new topic has one partition, as after its first append, and the right to append is enough. So a writer
+/// knows the partitions before its first record, even if another client creates the topic at the same time.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/v1/topics/{topic}/partitions", operation_id = "ensurePartitions", params(CreateParams),
+    responses((status = 200, description = "A linearizable answer.", body = PartitionCount)),
+))]
+pub(crate) async fn ensure_partitions(
+    context: Context,
+    Named(name): Named,
+    Params(params): Params<CreateParams>,
+    _: NoBody,
+) -> Result<Json<PartitionCount>, Problem> {
+    let (name, deadline) = (name_of("topic", &name)?, context.deadline(params.timeout));
+    context.create_for_append(name.clone(), deadline).await?;
     let stream_ids = context.partition_ids(name, true, deadline).await?;
     Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))
 }

@@ -56,7 +56,7 @@ const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 81] = [
+const ROUTES: [(&str, &str, Need); 82] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -87,6 +87,7 @@ const ROUTES: [(&str, &str, Need); 81] = [
     ("GET", "/v1/topics/{topic}", READ_ANY),
     ("GET", "/v1/topics/{topic}/search", READ_ANY),
     ("GET", "/v1/topics/{topic}/partitions", Need::AnyRight),
+    ("POST", "/v1/topics/{topic}/partitions", Need::OfAny(Right::Append)),
     ("GET", "/v1/clients", READ_ANY),
     ("GET", "/v1/groups", READ_ANY),
     ("GET", "/v1/groups/{group}", READ_ANY),

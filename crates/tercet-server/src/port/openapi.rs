@@ -38,6 +38,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         topics::list,
         topics::describe,
         topics::count_partitions,
+        topics::ensure_partitions,
         diagnostics::search,
         diagnostics::clients,
         groups::list,

@@ -4,11 +4,13 @@ use std::time::Instant;
 
 use serde::Serialize;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Catalog, Name, StreamError, StreamRefusal};
+use tercet_replica::{
+    Action, Catalog, Name, Operation, RequestName, Retention, StreamError, StreamRefusal,
+};
 
 use super::Context;
 use super::counts::Counter;
-use crate::command::{Listing, Query, Reserved, stream_error};
+use crate::command::{Listing, Query, Reserved, Submission, stream_error};
 use crate::security::{Right, Scope};
 
 /// A stream with its further partitions.
@@ -109,5 +111,20 @@ impl Context {
             catalog.partitions_of(name.as_str()).iter().map(|it| it.id).collect()
         };
         self.node.inspect(linearizable, deadline, ids).await
+    }
+
+    /// Creates a topic as its first append would, unless it exists.
+    pub(crate) async fn create_for_append(
+        &self,
+        name: Name,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        self.allow(Right::Append, &name)?;
+        let create = vec![Operation::new(name, Action::Create(Retention::default()))];
+        let submission = Submission::of(create, RequestName::None, deadline);
+        match self.submit(submission, self.node.budget.nothing(), Instant::now()).await {
+            Err(error) if error.reason != Reason::Exists => Err(error),
+            _ => Ok(()),
+        }
     }
 }

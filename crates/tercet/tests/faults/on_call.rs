@@ -217,6 +217,7 @@ fn a_token_sees_the_clients_and_the_records_of_its_own_topics() {
         let all = port_of("--name=ops --may=operate")?;
         let reader = port_of("--name=reader --may=read --prefix=shop.")?;
         let writer = port_of("--name=writer --may=append")?;
+        let till = port_of("--name=till --may=append --prefix=shop.")?;
         writer.text("POST /v1/streams/pay/records", &["-d", "private"], 200)?;
         writer.text("POST /v1/streams/shop.a/records?record_key=k", &["-d", "sold"], 200)?;
         reader.text("GET /v1/streams/shop.a/records", &[], 200)?;
@@ -236,6 +237,9 @@ fn a_token_sees_the_clients_and_the_records_of_its_own_topics() {
         reader.json("GET /v1/topics/shop.a/search?key_base64=aw==", &[], 200, found)?;
         for (port, request, status) in [
             (&writer, "GET /v1/clients", 403),
+            (&reader, "POST /v1/topics/shop.new/partitions", 403),
+            (&till, "POST /v1/topics/new/partitions", 403),
+            (&till, "POST /v1/topics/shop.new/partitions", 200),
             (&reader, "GET /v1/clients?topic=pay", 403),
             (&reader, "GET /v1/topics/pay/search?text=p", 403),
             (&reader, "GET /v1/topics/shop.b/search?text=p", 404),

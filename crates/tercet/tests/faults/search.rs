@@ -6,6 +6,8 @@ use tercet_client::v1::{self, NewRecord};
 use tercet_client::{Client, Reason, Start, StreamHandle, StreamSettings};
 
 use crate::compaction::compact;
+use crate::on_three;
+use crate::operator::{at, gets, says, soon};
 use crate::streams_rust::{records, refused, with_client};
 
 fn request(topic: &str, what: What) -> v1::SearchRequest {
@@ -156,4 +158,44 @@ fn the_latest_record_of_a_key_is_found_in_any_partition() {
         ensure!(finish(client, request("t", key("k"))).await?.len() == 6);
         Ok(())
     });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn without_a_leader_a_search_neither_denies_a_topic_nor_holds_up_another() {
+    on_three(
+        "without_a_leader_a_search_neither_denies_a_topic_nor_holds_up_another",
+        1,
+        |cluster, _| {
+            cluster.start_all()?;
+            cluster.await_leader()?;
+            let (client, own) = (cluster.client().clone(), at(cluster, &[1]));
+            let stream = client.stream("t");
+            cluster.run(stream.append([NewRecord::new("kept").with_key("k")]))?;
+            let id = cluster.run(stream.info())?.id;
+            soon(|| says(&format!("get t k --local {own}"), 0, "kept"))?;
+            cluster.kill(2)?;
+            cluster.kill(3)?;
+            for id in [2, 3] {
+                cluster.wipe(id)?;
+                cluster.start(id)?;
+            }
+            for path in
+                [format!("streams/t/records?stream_id={id}&"), "topics/t/search?key=k&".to_owned()]
+            {
+                let path = format!("/v1/{path}consistency=local");
+                soon(|| gets(&cluster.address(2), &path, 503, "has lost its state"))?;
+            }
+            std::thread::scope(|scope| {
+                let waiting =
+                    scope.spawn(|| says(&format!("get t k {own}"), 3, "--local needs no leader"));
+                // If these had to wait for the other, it would end first.
+                for _ in 0..5 {
+                    says(&format!("get t k --local {own}"), 0, "kept")?;
+                }
+                ensure!(!waiting.is_finished());
+                waiting.join().expect("it does not panic").map(drop)
+            })
+        },
+    );
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Name, Start, StreamError, StreamInfo, StreamRecord, StreamRefusal};
+use tercet_replica::{Catalog, Name, Start, StreamError, StreamInfo, StreamRecord, StreamRefusal};
 
 use self::matcher::Matcher;
 use self::progress::Progress;
@@ -29,7 +29,7 @@ use super::topics::{no_such_partition, no_such_topic};
 use super::{Context, Cursor, Mode, NodeHandle};
 use crate::budget;
 use crate::command::steps::name_of;
-use crate::command::{Reserved, Source, invalid, stopping, stream_error};
+use crate::command::{Reserved, Source, invalid, lost_state, stopping, stream_error};
 use crate::security::Right;
 
 /// A step begins no further window after this time.
@@ -71,13 +71,18 @@ impl Context {
             return Err(invalid("a sequence number is a place in one partition: name that"));
         }
         let progress = Progress::parse(&request.cursor)?;
+        // The barrier comes before the turn, so that a search that waits for a leader holds up no other.
+        let is_linearizable = is_linearizable(request.consistency)?;
+        let index = self.node.inspect(is_linearizable, deadline, Catalog::index).await?;
         // Searches take one core at most, and the matches of only one are outside of the budget.
         let busy =
             |_| ApiError::new(Reason::Overloaded, "too many clients search: try again later");
         let turn = tokio::time::timeout_at(deadline.into(), self.node.searches.lock());
         let _turn = turn.await.map_err(busy)?;
-        let view =
-            self.node.view(is_linearizable(request.consistency)?, self.deadline(None)).await?;
+        let view = self.node.view(false, self.deadline(None)).await?;
+        if view.catalog.index() < index {
+            return Err(lost_state());
+        }
         let partitions = view.catalog.partitions_of(topic.as_str());
         let missing = || view.lacks_streams.clone().unwrap_or_else(|| no_such_topic(topic.clone()));
         let topic_id = partitions.first().ok_or_else(missing)?.id;
@@ -181,7 +186,12 @@ impl Search<'_> {
         if !(self.wants_latest && has_match) && ceiling > 1 {
             let view = self.node.view(false, Mode::local().deadline).await?;
             let now = view.stream(&stream.name).filter(|now| now.id == stream.id);
-            let now = now.ok_or_else(|| no_such_topic(stream.name.clone()))?;
+            let missing =
+                || view.lacks_streams.unwrap_or_else(|| no_such_topic(stream.name.clone()));
+            let now = now.ok_or_else(missing)?;
+            if now.next_seq < stream.next_seq {
+                return Err(lost_state());
+            }
             let end = self.wanted_in(&now).end;
             let is_compacted = now.compaction.is_some_and(|it| it.compacted_seq > ceiling);
             if end > ceiling && (is_compacted || !has_match && now.first_seq >= floor) {
