@@ -120,6 +120,7 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         | StreamRefusal::Moved { .. }
         | StreamRefusal::OtherGeneration
         | StreamRefusal::HasMembers
+        | StreamRefusal::Queue(_)
         | StreamRefusal::NotIdle => Code::NotLeaderOrFollower,
         StreamRefusal::Transaction(why) => match why {
             TransactionRefusal::UnknownId => Code::InvalidProducerIdMapping,

@@ -86,7 +86,13 @@ pub use restore::{
 };
 pub use revocations::Revoked;
 pub use roster::Roster;
-pub use tercet_streams::format::{has_new_records, is_readable, plain, time_of_day_ms};
+pub use tercet_streams::format::{Receipt, has_new_records, is_readable, plain, time_of_day_ms};
+pub use tercet_streams::{
+    Acquired, Acquisition, DeadJobs, DeadLetter, Delivery, Dispatcher, Holder, JobRun, JobState,
+    LEASE_GRACE, LEASE_MAX, PENDING_MAX, QueueAction, QueueInfo, QueueObstacle, QueuePartition,
+    QueueRefusal, QueueSettings, QueueTotals, Scope as QueueScope, Task as QueueTask, Ticket,
+    Verdict, Want, Window, WindowRead,
+};
 pub use tercet_streams::{
     Action, Appended, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, Compaction,
     CompactionInfo, Connection, ConsumerInfo, ConsumerName, DEFAULT_STREAM, EncodedRecords,

@@ -29,7 +29,7 @@ impl Replay {
     }
 
     /// Returns the catalog, if the entries have begun one.
-    pub(crate) fn catalog(&self) -> Option<&Catalog> {
+    pub fn catalog(&self) -> Option<&Catalog> {
         self.0.catalog()
     }
 

@@ -217,6 +217,7 @@ fn every_invariant_holds_with_streams() {
         let missing = sometimes::RARE_WITH_GROUPS
             .iter()
             .chain(sometimes::RARE_WITH_COMPACTION)
+            .chain(sometimes::RARE_WITH_QUEUES)
             .filter(|it| !met.contains_key(*it));
         assert_eq!(Vec::from_iter(missing), [&""; 0], "{met:#?}");
     }

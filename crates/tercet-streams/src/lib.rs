@@ -26,6 +26,9 @@
 //! The records of a **transaction** are appended at once. Readers wait before them until one entry commits or
 //! aborts them in all their streams (`catalog/transactions/`).
 //!
+//! A **queue** hands each record of a topic to one worker at a time. The catalog has the state of its jobs
+//! (`catalog/queues/`), and each node has a [`Dispatcher`] for the workers that wait there (`queues/`).
+//!
 //! [`Streams`] holds all this for one node. Its caller, the replica, tells it what happens to the log, and
 //! asks it for proposals while the node leads:
 //!
@@ -53,6 +56,7 @@ mod leader;
 mod machine;
 mod model;
 mod offline;
+mod queues;
 mod read;
 mod runs;
 #[cfg(test)]
@@ -64,12 +68,13 @@ pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;
 pub use leader::{
-    CleaningStatus, Followers, Hold, KEYS_MAX, Lead, NewEntry, NodeView, Obstacle, Origin,
-    PassReport, Proposal, Refusal, Write,
+    CleaningStatus, Followers, Hold, KEYS_MAX, LEASE_GRACE, Lead, NewEntry, NodeView, Obstacle,
+    Origin, PassReport, Proposal, Refusal, Write,
 };
 pub use machine::{Failure, Streams, Ticked};
 pub use model::*;
 pub use offline::{EntryEffects, Replay, StreamLoss, batches_of, copied_values, salvage};
+pub use queues::*;
 pub use read::{
     EncodedRecords, Encoder, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan, Reading,
     RecordPage, Start, StoredBatch, Undecoded,

@@ -179,11 +179,25 @@ pub const RARE_WITH_COMPACTION: &[&str] = &[
     "a pass across an abort",
 ];
 
+/// The same for queues.
+pub const RARE_WITH_QUEUES: &[&str] = &[
+    "an acquisition repeated",
+    "a job delivered again",
+    "a lease ran out",
+    "a member's job released by the next leader",
+    "a late acknowledgement refused",
+    "a dead letter",
+    "a job revived",
+    "a cursor passed a hole",
+    "a waiting job removed",
+    "a job accepted after its record was gone",
+];
+
 /// Returns the faults and states that never occurred in a large swarm with streams.
 pub fn missing_with_streams(met: &Met) -> Vec<&'static str> {
     let faults = Fault::all().filter(|fault| !Fault::BREAKING.contains(fault)).map(Fault::name);
     let states =
-        RARE_WITH_STREAMS.iter().chain(RARE_WITH_GROUPS).chain(RARE_WITH_COMPACTION).copied();
+        [RARE_WITH_STREAMS, RARE_WITH_GROUPS, RARE_WITH_COMPACTION, RARE_WITH_QUEUES].concat();
     faults.chain(states).filter(|name| !met.contains_key(name)).collect()
 }
 

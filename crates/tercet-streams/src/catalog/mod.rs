@@ -19,6 +19,7 @@ mod consumers;
 mod extent;
 mod producers;
 mod queries;
+mod queues;
 mod shared;
 mod streams;
 mod table;
@@ -37,6 +38,9 @@ pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
 pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers, Written};
 pub use self::queries::*;
+pub(crate) use self::queues::QueueChange;
+use self::queues::Queues;
+pub use self::queues::{QueueInfo, QueueObstacle, QueuePartition};
 use self::shared::{SharedMap, SharedSet};
 pub(crate) use self::streams::{Stream, StreamEdit};
 pub(crate) use self::table::{CatalogTable, Edit, TABLES};
@@ -92,6 +96,7 @@ pub struct Catalog {
     pub(crate) producers: Producers,
     pub(crate) consumers: Consumers,
     pub(crate) transactions: Transactions,
+    pub(crate) queues: Queues,
     streams: SharedMap<u64, Stream>,
     ids: SharedMap<Name, u64>,
     /// The ids of the streams with settings or a state of compaction. Most partitions have neither.
@@ -118,6 +123,7 @@ impl Catalog {
             producers: Producers::new(Version::Three),
             consumers: Consumers::new(Version::Three),
             transactions: Transactions::new(),
+            queues: Queues::new(),
             streams: SharedMap::default(),
             ids: SharedMap::default(),
             stream_usage: Usage::new(Table::Streams, Version::Three),

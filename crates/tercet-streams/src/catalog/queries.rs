@@ -128,11 +128,14 @@ impl<'a> ConsumerInfo<'a> {
         stream.map_or(0, |stream| self.catalog.bytes_of(stream))
     }
 
-    /// Returns the stream of each stored or pending offset, and whether a group may have sent that offset.
+    /// Returns the stream of each stored or pending offset and of each cursor, and whether a group may have sent that offset.
     pub fn streams(&self) -> impl Iterator<Item = (&'a Name, bool)> + use<'a> {
         let catalog = self.catalog;
         let pending = catalog.transactions.pending.streams_of(self.name);
         let stored = self.positions().map(|it| (it.stream, it.is_of_group));
+        let queue = catalog.queue(self.name.as_str());
+        let pending =
+            pending.chain(queue.into_iter().flat_map(|it| it.partitions()).map(|it| it.0));
         stored.chain(pending.map(|id| (&catalog.streams[&id].name, true)))
     }
 
@@ -148,11 +151,13 @@ impl<'a> ConsumerInfo<'a> {
     }
 
     /// Returns how long it has had neither members nor a commit, at a log time. With a pending offset it is not
-    /// idle. Only cluster version 4 knows.
+    /// idle, and neither is a queue. Only cluster version 4 knows.
     pub fn idle_at(&self, log_ms: u64) -> Option<Duration> {
         let used_ms = self.catalog.extended_ms?.max(self.row.consumer.used_ms);
         let mut pending = self.catalog.transactions.pending.streams_of(self.name);
-        let is_busy = self.row.consumer.members().is_some() || pending.next().is_some();
+        let is_busy = self.row.consumer.members().is_some()
+            || pending.next().is_some()
+            || self.row.consumer.is_queue();
         let idle_ms = if is_busy { 0 } else { log_ms.saturating_sub(used_ms) };
         Some(Duration::from_millis(idle_ms))
     }

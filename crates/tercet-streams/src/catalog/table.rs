@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use super::compaction::{CompactionTable, SetCompacted};
 use super::consumers::{ConsumerEdit, ConsumerTable};
 use super::producers::{ProducerEdit, ProducerTable};
+use super::queues::{QueueEdit, QueueTable};
 use super::streams::{StreamEdit, StreamTable};
 use super::transactions::{TransactionEdit, TransactionTable};
 use super::{Catalog, Checked, Extent, Room, Stream, Table, Usage, require};
@@ -19,8 +20,14 @@ use crate::leader::sweep::Sweep;
 
 /// All tables, in the order in which they are swept, checked, and forget a stream. Transactions come first, because
 /// their pending offsets keep a group. Consumers follow the streams, which hold their offsets.
-pub(crate) const TABLES: [&dyn CatalogTable; 5] =
-    [&TransactionTable, &StreamTable, &CompactionTable, &ConsumerTable, &ProducerTable];
+pub(crate) const TABLES: [&dyn CatalogTable; 6] = [
+    &TransactionTable,
+    &StreamTable,
+    &CompactionTable,
+    &ConsumerTable,
+    &ProducerTable,
+    &QueueTable,
+];
 
 /// One kind of state in the catalog. Each method gets the whole catalog, because rows refer to streams.
 pub(crate) trait CatalogTable {
@@ -72,6 +79,7 @@ pub(crate) enum Edit {
     Consumer(ConsumerEdit),
     Producer(Box<ProducerEdit>),
     Transaction(TransactionEdit),
+    Queue(Box<QueueEdit>),
     /// Sets the log time since which the catalog has version 4.
     Extend(Option<u64>),
     /// Sets whether it has version 5.
@@ -101,6 +109,7 @@ impl Catalog {
             Change::Consumer(name, consumer) => self.edit_for_consumer(name, consumer)?,
             Change::Producer(key, change) => self.edit_for_producer(key, change)?,
             Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
+            Change::Queue(name, change) => self.edit_for_queue((id, stream?), &name, change)?,
             Change::Upgrade => Edit::Upgrade(true),
             Change::Extend(log_ms) => Edit::Extend(Some(log_ms)),
         };
@@ -131,6 +140,7 @@ impl Catalog {
             Edit::Consumer(edit) => Edit::Consumer(ConsumerTable::edit(self, edit)),
             Edit::Producer(edit) => Edit::Producer(Box::new(ProducerTable::edit(self, *edit))),
             Edit::Transaction(edit) => Edit::Transaction(TransactionTable::edit(self, edit)),
+            Edit::Queue(edit) => Edit::Queue(Box::new(QueueTable::edit(self, *edit))),
             Edit::Upgrade(new) => Edit::Upgrade(std::mem::replace(&mut self.has_sections, new)),
             Edit::Extend(since_ms) => Edit::Extend(self.set_extended(since_ms)),
             Edit::All(edits) => {
@@ -158,7 +168,8 @@ impl Catalog {
 
     /// Returns about how many bytes the catalog takes in a head.
     pub fn bytes(&self) -> usize {
-        if self.is_plain() { 0 } else { self.usages().map(Usage::bytes).sum() }
+        let own = self.usages().filter(|usage| usage.table != Table::Jobs);
+        if self.is_plain() { 0 } else { own.map(Usage::bytes).sum() }
     }
 
     /// Returns how full a table is.

@@ -1,4 +1,4 @@
-//! The streams whose ends may have moved. So a commit wakes the readers of those, and costs nothing for the others.
+//! The streams whose ends or jobs may have changed. So a commit wakes their readers, and costs nothing for the others.
 
 use super::transactions::TransactionEdit;
 use super::{Edit, RowEdit, StreamEdit};
@@ -23,6 +23,7 @@ impl Touched {
             _ if ids.len() > IDS_MAX => *self = Self::All,
             Edit::All(edits) => edits.iter().for_each(|edit| self.note(edit)),
             Edit::Stream(StreamEdit::Extent(id, _) | StreamEdit::Insert(id, _)) => ids.push(*id),
+            Edit::Queue(edit) => ids.extend(edit.streams()),
             Edit::Transaction(TransactionEdit::Row(_, edit)) => {
                 if let RowEdit::Whole(Some(before)) = &**edit {
                     ids.extend(before.written().map(|(id, _)| id));

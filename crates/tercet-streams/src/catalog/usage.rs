@@ -16,11 +16,14 @@ pub enum Table {
     Producers,
     /// The transactional ids, with their open transactions.
     Transactions,
+    /// The pending jobs of queues. They also count among the offsets.
+    Jobs,
 }
 
 impl Table {
     /// All tables that have a limit.
-    pub const ALL: [Self; 4] = [Self::Streams, Self::Offsets, Self::Producers, Self::Transactions];
+    pub const ALL: [Self; 5] =
+        [Self::Streams, Self::Offsets, Self::Producers, Self::Transactions, Self::Jobs];
 
     /// Returns the word for it in messages and metrics.
     pub const fn name(self) -> &'static str {
@@ -29,6 +32,7 @@ impl Table {
             Self::Offsets => "offsets",
             Self::Producers => "producers",
             Self::Transactions => "transactions",
+            Self::Jobs => "jobs",
         }
     }
 }
@@ -80,6 +84,20 @@ impl Usage {
         let own = self.shares.get(client).copied().unwrap_or(0);
         let left = limit.saturating_sub(self.bytes - own);
         self.bytes + bytes <= limit && (client.is_anonymous() || own + bytes <= left * eighths / 8)
+    }
+
+    /// Returns how many bytes a client may add.
+    pub(super) fn room_of(&self, client: &ClientName) -> usize {
+        match client.is_anonymous() {
+            true => self.limit().saturating_sub(self.bytes),
+            false => self.room_beside(self.shares.get(client).copied().unwrap_or(0)),
+        }
+    }
+
+    /// Returns how many bytes the share has left of somebody who has `own`.
+    pub(super) const fn room_beside(&self, own: usize) -> usize {
+        let (limit, eighths) = self.version.limits(self.table);
+        (limit.saturating_sub(self.bytes - own) * eighths / 8).saturating_sub(own)
     }
 
     pub(crate) const fn limit(&self) -> usize {

@@ -18,7 +18,8 @@ use super::{
     put_settings, put_text,
 };
 use crate::catalog::{
-    Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey, TransactionChange, TransactionKey,
+    Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey, QueueChange, TransactionChange,
+    TransactionKey,
 };
 use crate::{Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, Name, Retention};
 
@@ -73,6 +74,8 @@ pub(crate) enum Change {
     Transaction(TransactionKey, TransactionChange),
     /// A step of the stream's compaction.
     Pass(PassStep),
+    /// A change of a queue's state in the stream.
+    Queue(ConsumerName, QueueChange),
 }
 
 const CREATE: u8 = 1;
@@ -94,6 +97,7 @@ const PASS: u8 = 15;
 const TRANSACTION: u8 = 16;
 /// The tags from here on need cluster version 5.
 const UPGRADE: u8 = 17;
+const QUEUE: u8 = 18;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -149,6 +153,11 @@ impl Change {
                 out.put_u8(TRANSACTION);
                 change.encode(key, out);
             }
+            Self::Queue(name, change) => {
+                out.put_u8(QUEUE);
+                put_long_text(out, name.as_str());
+                change.encode(out);
+            }
             Self::Upgrade => out.put_u8(UPGRADE),
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
@@ -175,6 +184,7 @@ impl Change {
             NO_CONSUMER => Self::Consumer(any(rest)?, None),
             EXTEND => Self::Extend(get_number(rest)?),
             UPGRADE => Self::Upgrade,
+            QUEUE => Self::Queue(any(rest)?, QueueChange::decode(rest)?),
             OWNER => Self::Owner(get_client(rest)?),
             SETTINGS => Self::Settings(get_settings(rest)?),
             PASS if id != DEFAULT_ID => Self::Pass(PassStep::decode(rest)?),

@@ -3,6 +3,7 @@
 //! returns `None` if there is none.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
@@ -69,6 +70,36 @@ pub(crate) fn get_varint(rest: &mut &[u8]) -> Option<u64> {
         }
     }
     None
+}
+
+/// Takes a varint that is as small as [`get_number`] demands.
+pub(crate) fn get_small_varint(rest: &mut &[u8]) -> Option<u64> {
+    get_varint(rest).filter(|number| *number < u64::MAX / 2)
+}
+
+/// Appends the start and the length of a range, as varints.
+pub(crate) fn put_range(out: &mut Vec<u8>, seqs: &Range<u64>) {
+    put_varint(out, seqs.start);
+    put_varint(out, seqs.end.saturating_sub(seqs.start));
+}
+
+pub(crate) fn get_range(rest: &mut &[u8]) -> Option<Range<u64>> {
+    let start = get_varint(rest)?;
+    Some(start..start.checked_add(get_varint(rest)?)?)
+}
+
+/// Appends the length of a list as a varint, and then its items.
+pub(crate) fn put_list<T>(out: &mut Vec<u8>, items: &[T], mut put: impl FnMut(&mut Vec<u8>, &T)) {
+    put_varint(out, items.len() as u64);
+    items.iter().for_each(|item| put(out, item));
+}
+
+/// Each item takes a byte at least, so a wrong length reserves no memory.
+pub(crate) fn get_list<T>(
+    rest: &mut &[u8],
+    mut get: impl FnMut(&mut &[u8]) -> Option<T>,
+) -> Option<Vec<T>> {
+    (0..get_varint(rest)?).map(|_| get(rest)).collect()
 }
 
 /// Appends the length of a list in a catalog.

@@ -20,6 +20,7 @@ mod fields;
 pub mod kafka;
 mod list;
 pub mod plain;
+mod queue;
 mod receipt;
 mod records;
 mod transaction;
@@ -30,9 +31,10 @@ pub(crate) use self::batch::{BATCH_BYTES_MIN, Batch, Content, OVERHEAD_BYTES, Sp
 pub(crate) use self::body::{Beginning, Body, Change};
 pub use self::body::{begins_at, has_invalid_producer, without_limits, without_trims};
 pub(crate) use self::fields::{
-    get_client, get_long_text, get_name, get_number, get_position, get_retention, get_settings,
-    get_utf8, get_varint, millis, put_count, put_long_text, put_position, put_retention,
-    put_settings, put_varint, varint_bytes,
+    get_client, get_list, get_long_text, get_name, get_number, get_position, get_range,
+    get_retention, get_settings, get_small_varint, get_utf8, get_varint, millis, put_count,
+    put_list, put_long_text, put_position, put_range, put_retention, put_settings, put_varint,
+    varint_bytes,
 };
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};

@@ -152,6 +152,11 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 small.put_slice(group.as_str().as_bytes());
                 (15, [None; 3])
             }
+            Action::Queue(queue, action) => {
+                action.encode_for_digest(&mut small);
+                small.put_slice(queue.as_str().as_bytes());
+                (16, [None; 3])
+            }
             Action::Compact => (13, [None; 3]),
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),

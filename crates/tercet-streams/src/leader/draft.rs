@@ -27,7 +27,7 @@ use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
     Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OPERATIONS_MAX,
-    Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Retention, StreamRefusal, TrimTo,
+    Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, QueueRefusal, Retention, StreamRefusal, TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
@@ -76,6 +76,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) receipt: Receipt<'a>,
     pub(crate) log_ms: u64,
     pub(crate) generation: u64,
+    pub(crate) term: u64,
     pub(crate) results: Vec<u64>,
     changes: Vec<u8>,
     /// Each new batch, with the latest time in its stream.
@@ -94,13 +95,14 @@ impl Drop for Draft<'_> {
 impl<'a> Draft<'a> {
     pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt<'a>, lead: &Lead) -> Self {
         let (savepoint, (results, changes, batches)) = (Some(tip.undo.len()), Default::default());
-        let Lead { log_ms, generation, .. } = *lead;
+        let Lead { log_ms, generation, term, .. } = *lead;
         let mut draft = Self {
             tip,
             savepoint,
             receipt,
             log_ms,
             generation,
+            term,
             results,
             changes,
             batches,
@@ -236,6 +238,15 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), Action::GroupSettings(group, changes)) => {
                     self.configure_group(group, changes).map_err(Refusal::unnamed)?;
                     Ok(id)
+                }
+                (Some((id, _)), Action::Queue(queue, action)) => {
+                    // The stream is named only if the refusal is about one of its jobs.
+                    self.step_queue(id, queue, action).map_err(|why| {
+                        let is_of_job =
+                            matches!(why, StreamRefusal::Queue(QueueRefusal::NotHeld(_)));
+                        if is_of_job { refuse(why) } else { Refusal::unnamed(why) }
+                    })?;
+                    continue;
                 }
                 (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
                 (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
@@ -486,6 +497,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::Commit { .. }
         | Action::RequireIdle { .. }
         | Action::GroupSettings(..)
+        | Action::Queue(..)
         | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)

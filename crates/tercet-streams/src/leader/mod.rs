@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal
-//!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and aborts late transactions
+//!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and ends late transactions and leases
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
 //!                  ──► compactor/       entries with the latest record of each key
@@ -40,6 +40,7 @@ use self::draft::{Draft, FindCut, Tip};
 use self::expiry::{Expiry, ExpiryJob};
 pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
 pub use self::status::CleaningStatus;
+pub use self::sweep::LEASE_GRACE;
 pub use self::throttle::Hold;
 use self::throttle::{Backlog, Throttle};
 pub use self::view::NodeView;
@@ -78,6 +79,8 @@ pub(crate) struct Leader<F> {
     compactor: Compactor<F>,
     pub(crate) throttle: Throttle,
     sweep_at: Duration,
+    /// Since when it has swept without a break; `None` before its first sweep.
+    serves_since: Option<Duration>,
 }
 
 impl<F> Leader<F> {
@@ -112,6 +115,7 @@ impl<F: DiskFile> Streams<F> {
                 compactor,
                 throttle: Throttle::default(),
                 sweep_at: Duration::ZERO,
+                serves_since: None,
             }
         });
         if leader.tip.as_ref().is_some_and(|tip| tip.catalog.index == last) {
@@ -250,13 +254,15 @@ impl<F: DiskFile> Streams<F> {
     /// Call it after a [tick](Self::tick) that was ready.
     pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
         let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now;
-        let Leader { tip, census, compactor, sweep_at, .. } =
+        let Leader { tip, census, compactor, sweep_at, serves_since, .. } =
             self.leader.as_mut().filter(is_due)?;
+        serves_since.take_if(|_| node.refuses_records || node.now > *sweep_at + sweep::INTERVAL);
+        let ends_leases = node.now >= *serves_since.get_or_insert(node.now) + LEASE_GRACE;
         *sweep_at = node.now + sweep::INTERVAL;
         let lead = Lead { log_ms: node.log_ms, ..*lead };
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), &lead);
         compactor.abort_leftovers(&mut draft);
-        sweep::Sweep { node, lost: &census.tally.lost }.add_to(&mut draft);
+        sweep::Sweep { node, lost: &census.tally.lost, ends_leases }.add_to(&mut draft);
         (!draft.is_empty()).then(|| draft.finish().ok().map(Proposal::Entry))?
     }
 

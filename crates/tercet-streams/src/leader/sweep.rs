@@ -1,5 +1,5 @@
-//! The sweep: once a second, a leader frees the room of groups and producers that are idle, and aborts the
-//! transactions whose time is over.
+//! The sweep: once a second, a leader frees the room of groups and producers that are idle, and ends the
+//! transactions and leases whose time is over.
 //!
 //! It looks at the tip, so that it never removes what an uncommitted request has used.
 
@@ -13,12 +13,16 @@ use crate::catalog::{Feature, TABLES};
 
 /// The time between two sweeps.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// How long leases stay after a time in which workers may have been unable to renew them.
+pub const LEASE_GRACE: Duration = Duration::from_secs(10);
 
 /// The inputs of a sweep, besides the catalog.
 pub(crate) struct Sweep<'a> {
     pub(crate) node: &'a NodeView,
     /// The records of which no intact copy was found, by the ids of their streams.
     pub(crate) lost: &'a BTreeMap<u64, Range<u64>>,
+    /// Whether this leader has taken requests for [`LEASE_GRACE`] without a break.
+    pub(crate) ends_leases: bool,
 }
 
 impl Sweep<'_> {

@@ -67,16 +67,19 @@ pub enum GroupKind {
     Classic = 0,
     /// The coordinator assigns, and each member follows by itself (KIP-848).
     Consumer = 1,
+    /// All members share all partitions (KIP-932): the group is a queue.
+    Share = 2,
 }
 
 impl GroupKind {
-    pub(crate) const ALL: [Self; 2] = [Self::Classic, Self::Consumer];
+    pub(crate) const ALL: [Self; 3] = [Self::Classic, Self::Consumer, Self::Share];
 
     /// Returns Kafka's word for it, as in `group.protocol`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }

@@ -15,6 +15,7 @@ mod consumer;
 mod ends;
 mod name;
 mod operation;
+mod queue;
 mod record;
 mod refusal;
 mod results;
@@ -31,6 +32,10 @@ pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX, PARTI
 pub use self::operation::{
     Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
     Sequence, SettingChanges, StreamInfo, TrimTo,
+};
+pub use self::queue::{
+    Acquired, Acquisition, Holder, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueAction,
+    QueueRefusal, QueueSettings, QueueTotals, Verdict,
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{StreamError, StreamRefusal};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CompactionInfo, ConsumerName, Name, NewRecord};
+use super::{CompactionInfo, ConsumerName, Name, NewRecord, QueueAction};
 use crate::format::kafka::RecordBatch;
 
 /// The maximum length of the note of a position, in bytes.
@@ -104,6 +104,8 @@ pub enum Action {
     /// Stores settings of a group, which exists from then on. Its stream is `default`, whose id is the result. It
     /// needs cluster version 5.
     GroupSettings(ConsumerName, SettingChanges),
+    /// A step of the queue with this name. It needs cluster version 5.
+    Queue(ConsumerName, Box<QueueAction>),
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
     /// Adds partitions with the limits of the stream. The result is its id. Right after a `Configure` of the
@@ -131,6 +133,17 @@ impl Operation {
     /// Returns an operation for whichever stream has this name.
     pub const fn new(stream: Name, action: Action) -> Self {
         Self { stream, stream_id: None, action }
+    }
+
+    /// Returns a step of a queue that is for no single partition.
+    pub fn of_queue(queue: &ConsumerName, action: QueueAction) -> Self {
+        Self::new(Name::default_stream(), Action::Queue(queue.clone(), Box::new(action)))
+    }
+
+    /// Returns a step of a queue in the partition with this name and id.
+    pub fn of_jobs(queue: &ConsumerName, stream: (&Name, u64), action: QueueAction) -> Self {
+        let (stream, stream_id) = (stream.0.clone(), Some(stream.1));
+        Self { stream, stream_id, ..Self::of_queue(queue, action) }
     }
 
     /// Returns the operation that appends these values to `default`, as a submit does.

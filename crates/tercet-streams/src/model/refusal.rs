@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::{ConsumerName, Name, TransactionRefusal};
+use super::{ConsumerName, Name, QueueRefusal, TransactionRefusal};
 
 /// The reason why a stream refuses a request or a read. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -18,6 +18,11 @@ impl StreamError {
     /// Returns the refusal of a request that names no stream.
     pub fn without_stream(why: StreamRefusal) -> Self {
         Self { stream: Name::internal(0), why }
+    }
+
+    /// Returns whether it names a stream that clients know.
+    pub fn has_stream(&self) -> bool {
+        !self.stream.is_internal()
     }
 }
 
@@ -121,7 +126,7 @@ pub enum StreamRefusal {
     /// The request needs a later cluster version.
     #[error(
         "the version of this cluster cannot store such a name, note or setting, nor compact a stream, \
-         nor run such a transaction or group, nor have over 100 partitions: \
+         nor run such a transaction, group or queue, nor have over 100 partitions: \
          install this program on all nodes, and run tercet upgrade"
     )]
     UpgradeNeeded,
@@ -149,6 +154,9 @@ pub enum StreamRefusal {
     /// A transactional producer may not do this.
     #[error(transparent)]
     Transaction(#[from] TransactionRefusal),
+    /// A queue refuses this.
+    #[error(transparent)]
+    Queue(#[from] QueueRefusal),
     /// The operation can never succeed.
     #[error("{0}")]
     Invalid(&'static str),

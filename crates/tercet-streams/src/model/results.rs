@@ -1,7 +1,10 @@
 //! The results that take more than one number. A receipt and the peers know only a list of numbers, and only this
 //! file knows what each place in it means.
 
-use super::ProducerEpoch;
+use std::time::Duration;
+
+use super::{Acquired, ProducerEpoch};
+use crate::format::millis;
 
 /// The result of a request whose one operation appends records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,5 +35,22 @@ impl ProducerEpoch {
     pub fn from_results(results: &[u64]) -> Option<Self> {
         let [producer, epoch] = *results else { return None };
         Some(Self::new(producer, epoch.try_into().ok()?))
+    }
+}
+
+impl Acquired {
+    pub(crate) fn to_results(&self) -> impl Iterator<Item = u64> {
+        let jobs =
+            self.jobs.iter().flat_map(|(seqs, count)| [seqs.start, seqs.end, (*count).into()]);
+        [self.cursor, millis(self.lease)].into_iter().chain(jobs)
+    }
+
+    /// Decodes the results of a request whose one operation is an acquisition.
+    pub fn from_results(results: &[u64]) -> Option<Self> {
+        let ([cursor, lease_ms], jobs) = results.split_first_chunk()?;
+        let (jobs, []) = jobs.as_chunks() else { return None };
+        let job = |&[start, end, count]: &[u64; 3]| Some((start..end, count.try_into().ok()?));
+        let jobs = jobs.iter().map(job).collect::<Option<_>>()?;
+        Some(Self { cursor: *cursor, lease: Duration::from_millis(*lease_ms), jobs })
     }
 }

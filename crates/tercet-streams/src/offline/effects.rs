@@ -6,7 +6,7 @@ use tercet_wal::Entry;
 
 use super::Replay;
 use crate::TransactionPhase;
-use crate::catalog::{PassStep, TransactionChange};
+use crate::catalog::{PassStep, QueueChange, TransactionChange};
 use crate::format::{Body, Change, Receipt, has_new_records};
 
 /// The effects of one entry on the streams.
@@ -68,6 +68,12 @@ impl Replay {
                 let verb = if commits { "commits" } else { "aborts" };
                 // No restore undoes an abort, because it aborts what is open.
                 (old.is_open() && all).then(|| format!("{verb} the transaction of {:?}", key.1))
+            }
+            Change::Queue(queue, QueueChange::Reset(_)) => {
+                Some(format!("moves the queue {queue} in {}", name(id)))
+            }
+            Change::Queue(queue, _) => {
+                all.then(|| format!("changes jobs of the queue {queue} in {}", name(id)))
             }
             Change::Pass(_)
             | Change::Transaction(..)

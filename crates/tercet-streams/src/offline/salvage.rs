@@ -12,7 +12,7 @@
 //! of may still be there.
 //! The result is a sound catalog as of the last entry, so the nodes that go on from it need no tolerance.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use tercet_wal::{Disk, Entry, Wal, WalError};
@@ -100,6 +100,7 @@ impl Salvage {
                 | Change::Settings(_)
                 | Change::Producer(..)
                 | Change::Transaction(..)
+                | Change::Queue(..)
                 | Change::Upgrade
                 | Change::Extend(_)
                 | Change::Consumer(_, None) => None,
@@ -129,11 +130,14 @@ impl Salvage {
         let owners = self.catalog.by_id(0).filter(|(_, stream)| !stream.name.is_internal());
         let owners: Vec<_> = owners.map(|(id, stream)| (id, stream.clone())).collect();
         let later = std::mem::replace(&mut self.catalog.transactions, Transactions::new());
+        let names = BTreeMap::from_iter(owners.iter().map(|(id, it)| (*id, it.name.clone())));
         let losses = owners
             .into_iter()
             .filter_map(|(id, it)| self.keep((id, it), next_seq, &later))
             .collect();
-        let catalog = &mut self.catalog;
+        let (kept, catalog) = (self.catalog.clone(), &mut self.catalog);
+        catalog
+            .cut_queues(|id| names.get(&id).and_then(|it| kept.id_of(it.as_str())).unwrap_or(id));
         (catalog.term, catalog.index, catalog.cleaned, catalog.changed) = (term, index, 0, index);
         catalog.since = catalog.since.min(Some(index));
         (self.catalog, losses)

@@ -57,7 +57,7 @@ impl Pair {
             has_unrepairable_entry: true,
             ..NodeView::default()
         };
-        Sweep { node, lost }.add_to(&mut draft);
+        Sweep { ends_leases: true, node, lost }.add_to(&mut draft);
         let new = (!draft.is_empty()).then(|| draft.finish().unwrap());
         new.map(|new| self.commit(&new)).is_some()
     }

@@ -163,7 +163,7 @@ fn a_thousand_producers_fit_on_a_hundred_partitions_and_then_the_idlest_goes() {
     fill(&mut pair, 1).unwrap();
     pair.log_ms += 11 * MINUTE_MS;
     while pair.sweep(None) {}
-    let [_, _, room, _] = pair.follower.rooms();
+    let [_, _, room, _, _] = pair.follower.rooms();
     assert!((74..=75).contains(&(room.used * 100 / room.limit)), "{room:?}");
     pair.check();
 }

@@ -344,6 +344,7 @@ fn summary(swarm: &Swarm, count: u64, took: Duration, threads: usize) -> anyhow:
     names.extend(sometimes::RARE_WITH_STREAMS);
     names.extend(sometimes::RARE_WITH_GROUPS);
     names.extend(sometimes::RARE_WITH_COMPACTION);
+    names.extend(sometimes::RARE_WITH_QUEUES);
     let cells: Vec<[String; 2]> = names
         .iter()
         .filter_map(|name| Some([(*name).to_owned(), swarm.met.get(name)?.to_string()]))

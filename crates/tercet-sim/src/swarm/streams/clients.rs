@@ -16,6 +16,7 @@ use super::extended::Extension;
 use super::groups::Groups;
 use super::oracle::{Label, Moment, Oracle, Query, Seen};
 use super::producers::Producers;
+use super::queues::Queues;
 use super::requests::Requests;
 use super::transactions::Transactions;
 use crate::swarm::faults::leader;
@@ -71,6 +72,7 @@ pub(in crate::swarm) struct Clients {
     producers: Producers,
     transactions: Transactions,
     pub(super) groups: Option<Groups>,
+    pub(super) queues: Option<Queues>,
     readers: Vec<(Time, Option<Read>)>,
     /// The page after the last one that each node has served. It may find a bookmark.
     next_pages: BTreeMap<NodeId, Query>,
@@ -95,8 +97,10 @@ impl Clients {
     pub(in crate::swarm) fn new(options: &Options, own: StreamOptions, now: Time) -> Self {
         let mut random = Random::new(options.seed ^ 0x636c_6965);
         let writer = |_| Writer { next_at: now, session: None, open: Vec::new(), leader: None };
+        let queues = Queues::new(options.seed, now.after(own.plain_for));
         Self {
-            oracle: Oracle::new(options, own.first_version),
+            oracle: Oracle::new(options, own.first_version, queues.is_some()),
+            queues,
             writers: (0..options.clients).map(writer).collect(),
             producers: Producers::new(options.seed, now.after(own.plain_for)),
             transactions: Transactions::new(options.seed, now.after(own.plain_for)),
@@ -144,6 +148,7 @@ impl Clients {
         let times = writers.map(|writer| writer.next_at).chain(readers.map(|(at, _)| *at));
         let times = times
             .chain(self.groups.as_ref().map(Groups::next_at))
+            .chain(self.queues.as_ref().map(Queues::next_at))
             .chain(self.transactions.next_at());
         times.chain(self.producers.next_at(self.may_produce())).min()
     }
@@ -197,6 +202,9 @@ impl Clients {
         }
         if let Some(groups) = &mut self.groups {
             groups.act(world, &mut self.oracle, watch)?;
+        }
+        if let Some(queues) = &mut self.queues {
+            queues.act(world, &mut self.oracle, watch)?;
         }
         self.transactions.act(world, &mut self.oracle, watch);
         self.transactions.listen(world, &mut self.oracle, watch)?;

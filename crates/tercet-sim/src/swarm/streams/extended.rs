@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
 use tercet_replica::{
-    Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, ReadError, Reading, Replica, Start,
-    TransactionInfo,
+    Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name, ReadError, Reading, Replica,
+    Start, TransactionInfo,
 };
 use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 
@@ -30,7 +30,7 @@ pub(super) struct Extension {
     pub(super) is_extended: bool,
     /// The version of the cluster in the node's identity.
     pub(super) version: u32,
-    /// Each group, with its internal stream.
+    /// Each group that is no queue, with its internal stream.
     pub(super) groups: Vec<(ConsumerName, GroupInfo, Option<Bounds>)>,
     /// The topics that have settings.
     pub(super) settings: Vec<(Name, BTreeMap<String, String>)>,
@@ -40,7 +40,7 @@ pub(super) struct Extension {
 impl Extension {
     pub(super) fn of(replica: &Replica<MemDisk>) -> Result<Self, ReadError> {
         let group = |consumer: ConsumerInfo<'_>| {
-            let group = consumer.group()?;
+            let group = consumer.group().filter(|group| group.kind != GroupKind::Share)?;
             let bounds = group.members.as_ref().and_then(|name| replica.bounds_of(name).ok()?);
             Some((consumer.name.clone(), group, bounds))
         };

@@ -1,7 +1,7 @@
 //! Runs with named streams. They have the faults of all runs, and clients and checks of their own.
 //!
 //! ```text
-//!  ├── faults ──┤ heal ├─ groups ─┤─ calm ─┤ full disks ├─ calm ─┤ power cut, an index is lost ├─ calm ─┤
+//!  ├── faults ──┤ heal ├─ queues, groups ─┤─ calm ─┤ full disks ├─ calm ─┤ power cut, an index is lost ├─ calm ─┤
 //! ```
 //! The oracle checks every catalog, answer and read as it appears. In each calm, cleaning must end with
 //! a small log, retention must have acted, and each node must return all records.
@@ -15,6 +15,7 @@ mod model;
 mod oracle;
 mod passes;
 mod producers;
+mod queues;
 mod reads;
 mod requests;
 mod time;
@@ -134,6 +135,7 @@ impl SimulationRun<'_> {
 
     /// Runs the phases after a cluster with streams has healed.
     pub(super) fn finish_with_streams(&mut self, own: StreamOptions) -> Found {
+        self.finish_queues()?;
         self.finish_groups()?;
         self.calm()?;
         self.clean_to_the_end()?;

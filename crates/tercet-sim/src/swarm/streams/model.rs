@@ -589,7 +589,7 @@ impl State {
                     return Err(StreamRefusal::Exists);
                 }
             }
-            Action::RequireIdle { .. } | Action::GroupSettings(..) => {}
+            Action::RequireIdle { .. } | Action::GroupSettings(..) | Action::Queue(..) => {}
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
             Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),
@@ -629,7 +629,10 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
         Action::Settings(ref changes) => {
             operation.stream.is_default() && changes.iter().any(|it| it.0 == compaction::POLICY)
         }
-        Action::Partition { .. } | Action::RequireIdle { .. } | Action::GroupSettings(..) => false,
+        Action::Partition { .. }
+        | Action::RequireIdle { .. }
+        | Action::GroupSettings(..)
+        | Action::Queue(..) => false,
     }
 }
 

@@ -20,6 +20,7 @@ use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 use super::delivery::Delivery;
 use super::extended::{Extension, Initiative};
 use super::model::{List, Outcome, State, Stream, size_of_batch};
+use super::queues::history::History;
 use super::time::TrueTime;
 use super::transactions::intents::Intents;
 use crate::swarm::faults::Fault;
@@ -126,6 +127,8 @@ pub(super) struct Oracle {
     done: BTreeMap<Label, BTreeMap<u64, Vec<Outcome>>>,
     pub(super) delivery: Delivery,
     pub(super) intents: Intents,
+    /// It is `None` in a run without queues.
+    pub(super) queue_history: Option<History>,
     /// The observations of entries that the oracle does not know yet.
     early: Vec<Seen>,
     default_limits: Retention,
@@ -139,7 +142,7 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    pub(super) fn new(options: &Options, version: u32) -> Self {
+    pub(super) fn new(options: &Options, version: u32, has_queues: bool) -> Self {
         let lacks = |fault| options.plan.iter().all(|planned| planned.fault != fault);
         let config = &options.world;
         let bytes = config.retention.bytes.map(|bytes| bytes.max(config.segment_bytes));
@@ -154,6 +157,7 @@ impl Oracle {
             done: BTreeMap::new(),
             delivery: Delivery::default(),
             intents: Intents::default(),
+            queue_history: has_queues.then(History::default),
             early: Vec::new(),
             default_limits: Retention { bytes, ..config.retention },
             has_true_clocks: [Fault::Jump, Fault::Freeze, Fault::Rate].into_iter().all(lacks),
@@ -291,6 +295,11 @@ impl Oracle {
         ensure(state.default_stream().next == header.next_seq(), Invariant::SameContent, || {
             format!("{header:?} does not count the records of default")
         })?;
+        if let Some(history) = &mut self.queue_history {
+            let label = records_of(entry).ok().map(|logged| Label(logged.client, logged.request));
+            let request = label.and_then(|label| self.requests.get(&label));
+            history.take(entry, request.map_or(&[], Request::operations), &state, watch)?;
+        }
         self.entries.push((header.term, header.time_ms, state));
         Ok(())
     }

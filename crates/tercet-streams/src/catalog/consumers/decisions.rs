@@ -8,8 +8,8 @@ use crate::format::{Change, Content};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
 use crate::{
-    CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord,
-    StreamRefusal, offset_of_seq,
+    CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, GroupKind, NewRecord,
+    QueueRefusal, StreamRefusal, offset_of_seq,
 };
 
 /// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
@@ -99,6 +99,9 @@ impl<'a> Draft<'a> {
         if !name.is_simple() || !new.as_ref().is_none_or(Offset::is_simple) {
             self.version().require(Feature::Groups)?;
         }
+        if new.is_some() {
+            self.check_kind(name, GroupKind::Classic)?;
+        }
         let before = self.catalog().consumers.bytes_of(name);
         // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
         let (is_use, is_native) = (new.is_some(), new.as_ref().is_some_and(|it| !it.is_of_group));
@@ -111,8 +114,35 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns a copy of a group, or a new one.
-    fn group(&self, name: &ConsumerName) -> Group {
+    pub(crate) fn group(&self, name: &ConsumerName) -> Group {
         self.consumer(name).and_then(|consumer| consumer.group.clone()).unwrap_or_default()
+    }
+
+    /// Checks that a name is not used for both a queue and a group. One that has only settings can become either.
+    pub(crate) fn check_kind(
+        &self,
+        name: &ConsumerName,
+        kind: GroupKind,
+    ) -> Result<(), StreamRefusal> {
+        let catalog = self.catalog();
+        let is_used = |it: crate::ConsumerInfo<'_>| {
+            it.streams().next().is_some() || it.group().is_some_and(|group| group.generation != 0)
+        };
+        match (catalog.queues.contains(name), kind == GroupKind::Share) {
+            (true, false) => Err(QueueRefusal::IsQueue.into()),
+            (false, true) if catalog.consumer(name.as_str()).is_some_and(is_used) => {
+                Err(QueueRefusal::IsGroup.into())
+            }
+            (true | false, _) => Ok(()),
+        }
+    }
+
+    pub(crate) fn set_group(
+        &mut self,
+        name: &ConsumerName,
+        group: Group,
+    ) -> Result<(), StreamRefusal> {
+        self.settle(name, Some(group), self.catalog().consumers.bytes_of(name), false)
     }
 
     pub(crate) fn configure_group(
@@ -125,20 +155,16 @@ impl<'a> Draft<'a> {
         if settings == old.settings {
             return Ok(());
         }
-        self.settle(
-            name,
-            Some(Group { settings, ..old }),
-            self.catalog().consumers.bytes_of(name),
-            false,
-        )
+        self.set_group(name, Group { settings, ..old })
     }
 
     /// Makes a group of a name, unless it is one.
     pub(crate) fn ensure_group(&mut self, name: &ConsumerName) -> Result<(), StreamRefusal> {
+        self.check_kind(name, GroupKind::Classic)?;
         if self.consumer(name).is_some_and(|it| it.group.is_some()) {
             return Ok(());
         }
-        self.settle(name, Some(Group::default()), self.catalog().consumers.bytes_of(name), false)
+        self.set_group(name, Group::default())
     }
 
     /// Records that a consumer is in use, and gives it this group. If it has grown beyond `before` bytes, it
@@ -233,7 +259,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Removes the groups that are idle, and the members whose record is lost.
-    pub(super) fn sweep_groups(&mut self, Sweep { node, lost }: &Sweep<'_>) {
+    pub(super) fn sweep_groups(&mut self, Sweep { node, lost, .. }: &Sweep<'_>) {
         let catalog = self.catalog();
         let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
             if let Some(id) = row.consumer.group.as_ref()?.members {
@@ -243,7 +269,9 @@ impl<'a> Draft<'a> {
                     && lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
                 return is_lost.then(|| (name.clone(), Some(row.consumer.without_members())));
             }
-            let has_settings = !row.consumer.group.as_ref()?.settings.is_empty();
+            // A queue's workers may wait for months without a trace in the log.
+            let has_settings =
+                !row.consumer.group.as_ref()?.settings.is_empty() || row.consumer.is_queue();
             let kept = if row.has_group_offsets() {
                 node.group_retention
             } else {
@@ -273,6 +301,7 @@ impl<'a> Draft<'a> {
                 Err(StreamRefusal::Invalid("the type of the group's protocol is too long"))
             }
             GroupChange::Store { group: name, generation, kind, protocol_type, members } => {
+                self.check_kind(name, *kind)?;
                 let (had, next_id) =
                     (self.consumer(name).and_then(Consumer::members), self.catalog().next_id);
                 let id = members.as_ref().map(|_| had.unwrap_or(next_id));
@@ -284,7 +313,7 @@ impl<'a> Draft<'a> {
                     kind: *kind,
                     ..self.group(name)
                 };
-                self.settle(name, Some(group), self.catalog().consumers.bytes_of(name), false)?;
+                self.set_group(name, group)?;
                 let Some((id, members)) = id.zip(members.clone()) else { return Ok(()) };
                 if had.is_none() {
                     self.check_room_of(id)?;

@@ -59,6 +59,7 @@ impl Group {
             + self.protocol_type.len()
             + 8
             + if self.is_simple() { 0 } else { 2 + settings.sum::<usize>() }
+            + if self.kind == GroupKind::Share { super::queues::ROW_BYTES } else { 0 }
     }
 
     fn decode(rest: &mut &[u8], is_simple: bool) -> Option<Self> {
@@ -79,6 +80,10 @@ impl Group {
 impl Consumer {
     pub(crate) fn members(&self) -> Option<u64> {
         self.group.as_ref()?.members
+    }
+
+    pub(crate) fn is_queue(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.kind == GroupKind::Share)
     }
 
     /// Returns the length of its encoding.
@@ -278,7 +283,7 @@ impl Catalog {
     }
 
     /// Returns the edit that changes a consumer, or removes it with its offsets, if that fits. Its internal
-    /// stream comes and goes with it.
+    /// stream and its queue come and go with it.
     pub(super) fn edit_for_consumer(
         &self,
         name: ConsumerName,
@@ -307,6 +312,7 @@ impl Catalog {
                 }
             }
         }
+        edits.extend(self.edit_for_kind(&name, new.as_ref()));
         edits.push(Edit::Consumer(ConsumerEdit::Row(name, new)));
         Ok(Edit::All(edits))
     }

@@ -42,6 +42,7 @@ pub(crate) enum Feature {
     TransactionEpochs,
     /// A topic may have more than [`PARTITIONS_MAX_V4`] partitions.
     ManyPartitions,
+    Queues,
 }
 
 impl Version {
@@ -54,9 +55,10 @@ impl Version {
             | Feature::Compaction
             | Feature::Transactions
             | Feature::Sweeps => Self::Four,
-            Feature::GroupKinds | Feature::TransactionEpochs | Feature::ManyPartitions => {
-                Self::Five
-            }
+            Feature::GroupKinds
+            | Feature::TransactionEpochs
+            | Feature::ManyPartitions
+            | Feature::Queues => Self::Five,
         }
     }
 
@@ -92,6 +94,7 @@ impl Version {
                 Feature::TransactionEpochs
             }
             Change::Transaction(..) => Feature::Transactions,
+            Change::Queue(..) => Feature::Queues,
             Change::Upgrade => {
                 return require(self == Self::Four, "it upgrades a catalog of another version");
             }
@@ -116,6 +119,7 @@ impl Version {
             (_, Table::Streams | Table::Offsets) => (5 << 20, 7),
             (_, Table::Producers) => (4 << 20, 7),
             (_, Table::Transactions) => (768 << 10, 7),
+            (_, Table::Jobs) => (2 << 20, 7),
         }
     }
 

@@ -1,0 +1,156 @@
+//! A leader's decision on an acquisition. The sender has read a *window* of records, and the leader picks among them
+//! by the end of its log:
+//!
+//! ```text
+//!  seq       3  4  5 │ 6  7  8  9       window 3..10, limit 3
+//!  queue     w  h  w │ new              w waiting and due   h held
+//!  present   ✓  ✓    │    ✓  ✓  ✓       3, 7 and 8 are acquired, 5 is done, and the cursor goes to 9
+//! ```
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::QueueInfo;
+use super::decisions::Steps;
+use super::partition::{are_ordered, gaps, overlaps};
+use crate::format::millis;
+use crate::leader::draft::Draft;
+use crate::{
+    Acquired, Acquisition, ConsumerName, JobState, LEASE_MAX, PENDING_MAX, QueueRefusal,
+    QueueSettings, StreamRefusal,
+};
+
+/// The choice of jobs for one acquisition.
+struct Choice<'a> {
+    request: &'a Acquisition,
+    steps: Steps,
+    /// The first record of the stream that is kept.
+    first_seq: u64,
+    /// The state that the jobs get.
+    held: JobState,
+    /// How many more it may take.
+    left: u64,
+    jobs: Vec<(Range<u64>, u16)>,
+}
+
+impl<'a> Choice<'a> {
+    /// Returns the parts of `seqs` that have records. A trim may have come after the read.
+    fn present(&self, seqs: &Range<u64>) -> impl Iterator<Item = Range<u64>> + use<'a> {
+        let kept = seqs.start.max(self.first_seq)..seqs.end;
+        overlaps(kept, &self.request.present, |seqs| seqs).map(|(seqs, _)| seqs)
+    }
+
+    /// Takes jobs from the beginning of `seqs` while it may, and returns the number after the last.
+    fn take(&mut self, seqs: &Range<u64>, deliveries: u16) -> u64 {
+        let taken = seqs.start..seqs.end.min(seqs.start + self.left);
+        self.left -= taken.end - taken.start;
+        if !taken.is_empty() {
+            self.steps.updates.push((taken.clone(), Some((deliveries, self.held))));
+            self.jobs.push((taken.clone(), deliveries));
+        }
+        taken.end
+    }
+
+    /// Ends the pending jobs among `seqs` whose records are gone.
+    fn drop_missing(&mut self, seqs: &Range<u64>) {
+        self.steps.drop_trimmed(seqs, self.first_seq);
+        let kept = seqs.start.max(self.first_seq)..seqs.end;
+        let missing = gaps(kept, &self.request.present, |seqs| seqs);
+        self.steps.updates.extend(missing.map(|seqs| (seqs, None)));
+    }
+
+    /// Gives a lease the jobs that it holds, because the answer to its first request was lost.
+    fn take_own(&mut self, queue: QueueInfo<'_>, id: u64) {
+        self.left = PENDING_MAX.into();
+        let runs = queue.partition(id).runs_in(self.request.window.clone());
+        for run in runs.filter(|run| run.state.holder() == Some(self.request.holder)) {
+            self.drop_missing(&run.seqs);
+            for seqs in self.present(&run.seqs) {
+                self.take(&seqs, run.deliveries);
+            }
+        }
+    }
+
+    fn take_due(
+        &mut self,
+        queue: QueueInfo<'_>,
+        id: u64,
+        (settings, log_ms): (&QueueSettings, u64),
+    ) {
+        for run in queue.partition(id).runs_in(self.request.window.clone()) {
+            if !matches!(run.state, JobState::Waiting(due_ms) if due_ms <= log_ms) {
+                continue;
+            }
+            self.drop_missing(&run.seqs);
+            for seqs in self.present(&run.seqs) {
+                if settings.delivers_alone(run.deliveries) {
+                    self.left = u64::from(self.jobs.is_empty());
+                }
+                let end = self.take(&seqs, run.deliveries.saturating_add(1));
+                self.steps.counted.redelivered +=
+                    if run.deliveries > 0 { end - seqs.start } else { 0 };
+            }
+        }
+    }
+
+    /// Takes at most `room` new jobs. The cursor also passes the holes after them.
+    fn take_new(&mut self, room: u64) {
+        let (window, cursor) = (&self.request.window, self.steps.cursor.max(self.first_seq));
+        if cursor < window.start {
+            return;
+        }
+        self.steps.counted.lost += cursor - self.steps.cursor;
+        (self.steps.cursor, self.left) = (cursor.max(window.end), self.left.min(room));
+        for seqs in self.present(&(cursor..window.end)) {
+            let end = self.take(&seqs, 1);
+            if end < seqs.end {
+                self.steps.cursor = end;
+                return;
+            }
+        }
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn acquire(
+        &mut self,
+        id: u64,
+        name: &ConsumerName,
+        request @ Acquisition { holder, limit, lease, window, present }: &Acquisition,
+    ) -> Result<Acquired, StreamRefusal> {
+        let queue = self.queue(name)?;
+        let (settings, partition) = (queue.settings(), queue.partition(id));
+        let ends = self.catalog().ends(id).expect("the stream was looked up");
+        let is_inside = |seqs: &Range<u64>| window.start <= seqs.start && seqs.end <= window.end;
+        if window.is_empty() || !are_ordered(&**present) || !present.iter().all(is_inside) {
+            return Err(StreamRefusal::Invalid("the records of an acquisition are out of order"));
+        } else if window.end > ends.next_seq() || !queue.has_cursor(id) && queue.room() == 0 {
+            return Err(QueueRefusal::Outdated.into());
+        }
+        let lease = lease.unwrap_or(settings.lease).clamp(Duration::from_millis(1), LEASE_MAX);
+        let mut choice = Choice {
+            request,
+            steps: Steps::of(partition),
+            first_seq: ends.first_seq(),
+            held: JobState::Held(*holder, self.log_ms + millis(lease)),
+            left: (*limit).min(PENDING_MAX).into(),
+            jobs: Vec::new(),
+        };
+        let mut runs = queue.partitions().flat_map(|(_, partition)| partition.runs());
+        if holder.is_lease() && runs.any(|run| run.state.holder() == Some(*holder)) {
+            choice.take_own(queue, id);
+        } else {
+            choice.take_due(queue, id, (&settings, self.log_ms));
+            let room = u64::from(settings.pending_max).saturating_sub(partition.pending());
+            choice.take_new(room.min(queue.room()));
+        }
+        drop(runs);
+        let Choice { steps, jobs, .. } = choice;
+        if steps.updates.is_empty() && steps.cursor == partition.cursor() {
+            return Err(QueueRefusal::Outdated.into());
+        }
+        let acquired = Acquired { cursor: steps.cursor, lease, jobs };
+        self.make_steps(id, name, steps);
+        Ok(acquired)
+    }
+}

@@ -1,0 +1,373 @@
+//! The table of queues. A queue has a row here exactly while its group has the kind `Share`.
+//!
+//! Each step of a job is a change in an entry, also an acquisition. So delivery counts are exact, and a new leader
+//! has nothing to load. The invariants, each with its seeded bug:
+//! 1. A job has at most one holder.
+//! 2. Each delivery is committed first, with a higher count than the last.
+//! 3. A done job does not return, unless an operator asks for that.
+//! 4. Each record before the cursor is pending, accepted, given up or removed.
+//! 5. A dead letter is written once.
+//! 6. Results are appended if and only if their acceptance is.
+
+mod acquire;
+mod decisions;
+mod partition;
+mod queries;
+
+use bytes::{Buf as _, BufMut as _};
+
+pub use self::partition::QueuePartition;
+use self::partition::{Splice, UNTOUCHED, Update, are_ordered, count_dead, get_update, put_update};
+pub use self::queries::{QueueInfo, QueueObstacle};
+use super::{
+    Catalog, CatalogTable, Checked, Consumer, Edit, SharedMap, Stream, Table, Usage, Version,
+    require, shared,
+};
+use crate::format::{get_client, get_list, get_small_varint, put_list, put_text, put_varint};
+use crate::leader::draft::Draft;
+use crate::leader::sweep::Sweep;
+use crate::{ClientName, ConsumerName, QueueTotals};
+
+/// What a pending job and a partition count for among the offsets. A job is charged when it is first acquired, and
+/// as if it were a run of its own, so that no acknowledgement needs room.
+const ITEM_BYTES: usize = 32;
+/// The most bytes of a row without its partitions. They count for its group.
+pub(super) const ROW_BYTES: usize = 144;
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Queue {
+    /// The client in whose share its partitions and jobs count.
+    owner: ClientName,
+    totals: QueueTotals,
+    /// The id of a stream with dead letters, and the first one there that no retry has looked at.
+    retried: (u64, u64),
+    partitions: SharedMap<u64, QueuePartition>,
+    /// The pending jobs in all partitions, and the dead ones among them.
+    pending: u64,
+    dead: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Queues {
+    rows: SharedMap<ConsumerName, Queue>,
+    /// The pending jobs alone. They have a limit of their own, which leaves room for offsets.
+    usage: Usage,
+    dead: u64,
+}
+
+impl Queues {
+    pub(super) fn new() -> Self {
+        Self { rows: SharedMap::default(), usage: Usage::new(Table::Jobs, Version::Five), dead: 0 }
+    }
+
+    pub(crate) fn contains(&self, name: &ConsumerName) -> bool {
+        self.rows.contains_key(name)
+    }
+}
+
+impl QueueTotals {
+    const fn numbers(self) -> [u64; 5] {
+        [self.accepted, self.redelivered, self.dead, self.retried, self.lost]
+    }
+
+    const fn from_numbers([accepted, redelivered, dead, retried, lost]: [u64; 5]) -> Self {
+        Self { accepted, redelivered, dead, retried, lost }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        let sum = |at: usize| (self.numbers()[at] + other.numbers()[at]).min(u64::MAX / 4);
+        Self::from_numbers(std::array::from_fn(sum))
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        self.numbers().into_iter().for_each(|number| put_varint(out, number));
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let mut number = || get_small_varint(rest);
+        Some(Self::from_numbers([number()?, number()?, number()?, number()?, number()?]))
+    }
+}
+
+/// A change of a queue in one stream, as an entry states it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum QueueChange {
+    /// Moves the cursor on, makes these ordered updates, and adds to the totals.
+    Jobs { cursor: u64, updates: Vec<Update>, counted: QueueTotals },
+    /// Forgets the partition, and begins it again if there is a cursor.
+    Reset(Option<u64>),
+    /// Retries have looked at the stream's dead letters before this one, and have taken so many more.
+    Retried { next_seq: u64, count: u64 },
+}
+
+impl QueueChange {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Jobs { cursor, updates, counted } => {
+                out.put_u8(1);
+                put_varint(out, *cursor);
+                put_list(out, updates, put_update);
+                counted.encode(out);
+            }
+            Self::Reset(cursor) => {
+                out.put_u8(2);
+                put_varint(out, cursor.unwrap_or(0));
+            }
+            Self::Retried { next_seq, count } => {
+                out.put_u8(3);
+                [next_seq, count].into_iter().for_each(|number| put_varint(out, *number));
+            }
+        }
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        Some(match (rest.try_get_u8().ok()?, get_small_varint(rest)?) {
+            (1, cursor) => Self::Jobs {
+                cursor,
+                updates: get_list(rest, get_update)?,
+                counted: QueueTotals::decode(rest)?,
+            },
+            (2, cursor) => Self::Reset((cursor > 0).then_some(cursor)),
+            (3, next_seq) => Self::Retried { next_seq, count: get_small_varint(rest)? },
+            _ => return None,
+        })
+    }
+}
+
+/// An edit of the queue with a name.
+#[derive(Debug)]
+pub(crate) struct QueueEdit(ConsumerName, Part);
+
+/// Partitions are named by the ids of their streams. `None` removes the row or the partition.
+#[derive(Debug)]
+enum Part {
+    Row(Option<Box<Queue>>),
+    Partition(u64, Option<QueuePartition>),
+    Jobs(u64, Splice),
+    Totals(QueueTotals, (u64, u64)),
+}
+
+impl QueueEdit {
+    /// Returns the streams in which jobs may have become available.
+    pub(super) fn streams(&self) -> Vec<u64> {
+        match &self.1 {
+            Part::Partition(id, _) | Part::Jobs(id, _) => vec![*id],
+            Part::Row(queue) => queue.iter().flat_map(|it| it.partitions.keys()).copied().collect(),
+            Part::Totals(..) => Vec::new(),
+        }
+    }
+}
+
+fn edit(name: &ConsumerName, part: Part) -> Edit {
+    Edit::Queue(Box::new(QueueEdit(name.clone(), part)))
+}
+
+impl Queue {
+    fn partition(&self, id: u64) -> &QueuePartition {
+        self.partitions.get(&id).unwrap_or(&UNTOUCHED)
+    }
+
+    fn job_bytes(&self) -> usize {
+        usize::try_from(self.pending).expect("each run is limited") * ITEM_BYTES
+    }
+
+    fn set_partition(&mut self, id: u64, new: Option<QueuePartition>) -> Option<QueuePartition> {
+        let counts = |it: Option<&QueuePartition>| {
+            it.map_or((0, 0), |it| (it.pending, count_dead(&it.runs)))
+        };
+        let (added, removed) = (counts(new.as_ref()), counts(self.partitions.get(&id)));
+        self.pending = self.pending + added.0 - removed.0;
+        self.dead = self.dead + added.1 - removed.1;
+        shared::replace(&mut self.partitions, &id, new)
+    }
+
+    fn edit(&mut self, part: Part) -> Part {
+        match part {
+            Part::Partition(id, new) => Part::Partition(id, self.set_partition(id, new)),
+            Part::Jobs(id, splice) => {
+                let partition = self.partitions.get_mut(&id).expect("it was added before");
+                let (pending, dead) = (partition.pending, count_dead(&splice.runs));
+                let inverse = partition.splice(splice);
+                self.pending = self.pending + partition.pending - pending;
+                self.dead = self.dead + dead - count_dead(&inverse.runs);
+                Part::Jobs(id, inverse)
+            }
+            Part::Totals(totals, retried) => Part::Totals(
+                std::mem::replace(&mut self.totals, totals),
+                std::mem::replace(&mut self.retried, retried),
+            ),
+            Part::Row(_) => unreachable!("the table replaces rows"),
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns the edit that adds or removes the queue of a consumer that changes, if it needs one.
+    pub(super) fn edit_for_kind(
+        &self,
+        name: &ConsumerName,
+        new: Option<&Consumer>,
+    ) -> Option<Edit> {
+        let row = |it: &Consumer| Box::new(Queue { owner: it.owner.clone(), ..Queue::default() });
+        let new = new.filter(|consumer| consumer.is_queue());
+        (new.is_some() != self.queues.contains(name)).then(|| edit(name, Part::Row(new.map(row))))
+    }
+
+    /// Returns the edit that makes a change of a queue in a stream, if that fits.
+    pub(super) fn edit_for_queue(
+        &self,
+        (id, stream): (u64, &Stream),
+        name: &ConsumerName,
+        change: QueueChange,
+    ) -> Checked<Edit> {
+        let queue = self.queues.rows.get(name).ok_or("it changes a queue that does not exist")?;
+        require(!stream.name.is_internal(), "it changes a stream that does not exist")?;
+        let totals =
+            |counted, retried| edit(name, Part::Totals(queue.totals.plus(counted), retried));
+        let (old, next_seq) = (queue.partition(id), stream.extent.next_seq);
+        Ok(match change {
+            QueueChange::Jobs { cursor, updates, counted } => {
+                require((old.cursor..=next_seq).contains(&cursor), "its cursor is out of place")?;
+                let fits = are_ordered(updates.iter().map(|(seqs, _)| seqs))
+                    && updates.iter().all(|(seqs, _)| 0 < seqs.start && seqs.end <= cursor);
+                require(fits, "its jobs are out of order, or beyond the cursor")?;
+                let begin = (!queue.partitions.contains_key(&id))
+                    .then(|| edit(name, Part::Partition(id, Some(UNTOUCHED.clone()))));
+                let jobs = edit(name, Part::Jobs(id, old.splice_for(cursor, &updates)));
+                let totals =
+                    (counted != QueueTotals::default()).then(|| totals(counted, queue.retried));
+                Edit::All(begin.into_iter().chain([jobs]).chain(totals).collect())
+            }
+            QueueChange::Reset(cursor) => {
+                require(cursor <= Some(next_seq), "its cursor is out of place")?;
+                edit(name, Part::Partition(id, cursor.map(QueuePartition::at)))
+            }
+            QueueChange::Retried { next_seq, count } => {
+                totals(QueueTotals { retried: count, ..QueueTotals::default() }, (id, next_seq))
+            }
+        })
+    }
+
+    /// Cuts the queues down to the records that a recovery has kept. Later numbers are used again.
+    pub(crate) fn cut_queues(&mut self, new_id: impl Fn(u64) -> u64) {
+        for (name, queue) in &self.queues.rows.clone() {
+            for (id, old) in &queue.partitions {
+                let cursor = old.cursor.min(self.extent(new_id(*id)).next_seq);
+                let mut new = old.clone();
+                new.splice(old.splice_for(cursor, &[(cursor..u64::MAX, None)]));
+                self.edit(edit(name, Part::Partition(*id, None)));
+                self.edit(edit(name, Part::Partition(new_id(*id), Some(new))));
+            }
+            let (id, seq) = (new_id(queue.retried.0), queue.retried.1);
+            let seq = self.get(id).map_or(seq, |stream| seq.min(stream.extent.next_seq));
+            self.edit(edit(name, Part::Totals(queue.totals, (id, seq))));
+        }
+    }
+}
+
+pub(super) struct QueueTable;
+
+impl CatalogTable for QueueTable {
+    type Edit = QueueEdit;
+
+    fn edit(catalog: &mut Catalog, QueueEdit(name, part): QueueEdit) -> QueueEdit {
+        let Queues { rows, usage, dead } = &mut catalog.queues;
+        let sizes = |queue: Option<&Queue>| {
+            queue.map(|it| {
+                (it.owner.clone(), it.job_bytes(), it.partitions.size() * ITEM_BYTES, it.dead)
+            })
+        };
+        let before = sizes(rows.get(&name));
+        let inverse = match part {
+            Part::Row(new) => {
+                Part::Row(shared::replace(rows, &name, new.map(|it| *it)).map(Box::new))
+            }
+            Part::Partition(..) | Part::Jobs(..) | Part::Totals(..) => {
+                rows.get_mut(&name).expect("an edit is for a queue that exists").edit(part)
+            }
+        };
+        let after = sizes(rows.get(&name));
+        let owner = after.as_ref().or(before.as_ref()).map(|it| it.0.clone()).unwrap_or_default();
+        let [old, new] = [before, after].map(|it| it.map_or((0, 0, 0), |it| (it.1, it.2, it.3)));
+        usage.note(&owner, old.0, new.0);
+        catalog.consumers.usage.note(&owner, old.0 + old.1, new.0 + new.1);
+        *dead = *dead + new.2 - old.2;
+        QueueEdit(name, inverse)
+    }
+
+    fn tag(&self) -> u8 {
+        6
+    }
+
+    fn is_empty(&self, catalog: &Catalog) -> bool {
+        catalog.queues.rows.is_empty()
+    }
+
+    /// The names are those of the consumers' section, in its order.
+    fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
+        for Queue { owner, totals, retried, partitions, .. } in catalog.queues.rows.values() {
+            put_text(out, owner.as_str());
+            totals.encode(out);
+            [retried.0, retried.1].into_iter().for_each(|number| put_varint(out, number));
+            put_list(out, &Vec::from_iter(partitions), |out, (id, partition)| {
+                put_varint(out, **id);
+                partition.encode(out);
+            });
+        }
+    }
+
+    fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        for name in Vec::from_iter(names(catalog).cloned()) {
+            let (owner, totals) = (get_client(rest)?, QueueTotals::decode(rest)?);
+            let retried = (get_small_varint(rest)?, get_small_varint(rest)?);
+            let mut queue = Queue { owner, totals, retried, ..Queue::default() };
+            let get =
+                |rest: &mut &[u8]| Some((get_small_varint(rest)?, QueuePartition::decode(rest)?));
+            for (id, partition) in get_list(rest, get)? {
+                queue.set_partition(id, Some(partition)).is_none().then_some(())?;
+            }
+            Self::edit(catalog, QueueEdit(name, Part::Row(Some(Box::new(queue)))));
+        }
+        Some(())
+    }
+
+    fn check(&self, catalog: &Catalog) -> Checked {
+        let Queues { rows, usage, dead } = &catalog.queues;
+        require(names(catalog).eq(rows.keys()), "the queues are not the groups of their kind")?;
+        for queue in rows.values() {
+            let mut counts = (0, 0);
+            for (id, partition) in &queue.partitions {
+                let stream = catalog.get(*id).filter(|stream| !stream.name.is_internal());
+                let is_sound = stream.is_some_and(|it| partition.is_sound(it.extent.next_seq));
+                require(is_sound, "the jobs of a queue do not fit their stream")?;
+                counts = (counts.0 + partition.pending, counts.1 + count_dead(&partition.runs));
+            }
+            require(counts == (queue.pending, queue.dead), "the jobs of a queue are miscounted")?;
+        }
+        let sums = rows.values().fold((0, 0), |sum, it| (sum.0 + it.job_bytes(), sum.1 + it.dead));
+        require(sums == (usage.bytes(), *dead), "the jobs are miscounted")
+    }
+
+    fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
+        Some(&catalog.queues.usage)
+    }
+
+    fn forget_stream(&self, catalog: &Catalog, id: u64, stream: &Stream) -> Vec<Edit> {
+        let ids = (!self.is_empty(catalog)).then(|| catalog.deleted_with(id, stream)).flatten();
+        let Some(ids) = ids else { return Vec::new() };
+        let own = catalog.queues.rows.iter().flat_map(|(name, queue)| {
+            let deleted = queue.partitions.keys().filter(|id| ids.contains(id));
+            deleted.map(|id| edit(name, Part::Partition(*id, None)))
+        });
+        own.collect()
+    }
+
+    fn sweep(&self, draft: &mut Draft<'_>, sweep: &Sweep<'_>) {
+        draft.sweep_queues(sweep.ends_leases);
+    }
+}
+
+/// Returns the names of the groups that are queues.
+fn names(catalog: &Catalog) -> impl Iterator<Item = &ConsumerName> {
+    catalog.consumers.rows.iter().filter(|(_, row)| row.consumer.is_queue()).map(|(name, _)| name)
+}

@@ -1,0 +1,170 @@
+//! Views of the queues in a catalog.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use super::{ITEM_BYTES, Queue, QueuePartition};
+use crate::catalog::{Catalog, shared};
+use crate::{ClientName, ConsumerName, Ends, Name, QueueSettings, QueueTotals, StreamInfo};
+
+/// The room among the offsets that jobs leave free, so that the offsets which are there can still grow.
+const OFFSETS_RESERVE_BYTES: usize = 64 << 10;
+/// How long a job may be dead before its missing dead letter is an obstacle, in milliseconds.
+const DEAD_LETTER_TIMEOUT_MS: u64 = 10_000;
+
+/// A queue in a catalog.
+#[derive(Clone, Copy, Debug)]
+pub struct QueueInfo<'a> {
+    /// The name.
+    pub name: &'a ConsumerName,
+    pub(super) row: &'a Queue,
+    catalog: &'a Catalog,
+}
+
+/// Something that keeps a queue from going on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum QueueObstacle {
+    /// Dead jobs stay pending, because their dead letters are not appended.
+    DeadLetters,
+    /// The catalog has no room for further pending jobs.
+    Catalog,
+    /// This partition has new jobs, and as many pending ones as the settings allow.
+    Partition(Name),
+}
+
+impl<'a> QueueInfo<'a> {
+    /// Returns its settings as they are stored.
+    pub fn stored_settings(&self) -> &'a BTreeMap<String, String> {
+        let group = self.catalog.consumers.rows[self.name].consumer.group.as_ref();
+        &group.expect("a queue is a group").settings
+    }
+
+    /// Returns its settings.
+    pub fn settings(&self) -> QueueSettings {
+        QueueSettings::of(self.stored_settings())
+    }
+
+    /// Returns the client that has created it.
+    pub const fn owner(&self) -> &'a ClientName {
+        &self.row.owner
+    }
+
+    /// Returns its totals. They include the records that were trimmed ahead of a cursor since its last step.
+    pub fn totals(&self) -> QueueTotals {
+        let lost = self.partitions().filter_map(|(id, partition)| {
+            Some(self.catalog.ends(id)?.first_seq().saturating_sub(partition.cursor))
+        });
+        QueueTotals {
+            lost: lost.fold(self.row.totals.lost, u64::saturating_add),
+            ..self.row.totals
+        }
+    }
+
+    /// Returns the partitions in which it has a cursor, by the ids of their streams.
+    pub fn partitions(&self) -> impl Iterator<Item = (u64, &'a QueuePartition)> + use<'a> {
+        self.row.partitions.iter().map(|(id, partition)| (*id, partition))
+    }
+
+    /// Returns whether it has a cursor in the stream with an id.
+    pub fn has_cursor(&self, id: u64) -> bool {
+        self.row.partitions.contains_key(&id)
+    }
+
+    /// Returns its state in the stream with an id. Without a cursor, it begins at the first record.
+    pub fn partition(&self, id: u64) -> &'a QueuePartition {
+        self.row.partition(id)
+    }
+
+    /// Returns the topic that it was created for, and those in which it has a cursor.
+    pub fn topics(&self) -> BTreeSet<&'a str> {
+        let named = self.stored_settings().get(QueueSettings::TOPIC).map(String::as_str);
+        let streams = &self.catalog.streams;
+        self.partitions().map(|(id, _)| streams[&id].name.split().0).chain(named).collect()
+    }
+
+    /// Describes all partitions of those topics.
+    pub fn streams(&self) -> Vec<StreamInfo> {
+        self.topics().into_iter().flat_map(|topic| self.catalog.partitions_of(topic)).collect()
+    }
+
+    /// Returns the first record of a stream with dead letters that no retry has looked at.
+    pub const fn retried_before(&self, id: u64) -> u64 {
+        if self.row.retried.0 == id { self.row.retried.1 } else { 0 }
+    }
+
+    /// Returns the number of its dead jobs that were not retried. Those whose dead letters are deleted do not count.
+    pub fn dead(&self) -> u64 {
+        let kept = self.settings().dead_letters.map_or(u64::MAX, |target| {
+            let Some((id, stream)) = self.catalog.find(target.as_str()) else { return 0 };
+            let seqs = self.catalog.seqs_of(stream);
+            seqs.end.saturating_sub(seqs.start.max(self.retried_before(id)))
+        });
+        self.row.dead + kept.min(self.row.totals.dead.saturating_sub(self.row.totals.retried))
+    }
+
+    /// Returns whether it has dead jobs that wait for their dead letters.
+    pub const fn has_dead_jobs(&self) -> bool {
+        self.row.dead > 0
+    }
+
+    /// Returns how many more pending jobs the catalog has room for. Like a client, a queue leaves a part to others.
+    pub(crate) fn room(&self) -> u64 {
+        let (Queue { owner, .. }, jobs) = (self.row, &self.catalog.queues.usage);
+        let of_offsets = self.catalog.consumers.usage.room_of(owner);
+        let bytes = jobs.room_of(owner).min(jobs.room_beside(self.row.job_bytes()));
+        (bytes.min(of_offsets.saturating_sub(OFFSETS_RESERVE_BYTES)) / ITEM_BYTES) as u64
+    }
+
+    /// Returns what keeps it from going on at a log time, if anything does.
+    pub fn obstacle(&self, log_ms: u64) -> Option<QueueObstacle> {
+        let runs = self.partitions().filter(|_| self.has_dead_jobs()).flat_map(|it| it.1.runs());
+        let mut dead_since = runs.filter_map(|run| run.state.dead_since());
+        if dead_since.any(|since_ms| since_ms + DEAD_LETTER_TIMEOUT_MS < log_ms) {
+            return Some(QueueObstacle::DeadLetters);
+        } else if self.room() == 0 {
+            return Some(QueueObstacle::Catalog);
+        } else if self.row.pending == 0 {
+            return None;
+        }
+        let most = u64::from(self.settings().pending_max);
+        let full = self.partitions().filter(|(_, partition)| partition.pending >= most);
+        full.map(|(id, partition)| (&self.catalog.streams[&id], partition.cursor))
+            .find(|(stream, cursor)| *cursor < stream.extent.next_seq)
+            .map(|(stream, _)| QueueObstacle::Partition(stream.name.clone()))
+    }
+}
+
+impl Catalog {
+    /// Returns a queue.
+    pub fn queue(&self, name: &str) -> Option<QueueInfo<'_>> {
+        let (name, row) = self.queues.rows.get_key_value(name)?;
+        Some(QueueInfo { name, row, catalog: self })
+    }
+
+    /// Returns the queues from a name on.
+    pub fn queues_from(&self, from: Bound<&str>) -> impl Iterator<Item = QueueInfo<'_>> + use<'_> {
+        let rows = shared::rows_from(&self.queues.rows, from);
+        rows.map(|(name, row)| QueueInfo { name, row, catalog: self })
+    }
+
+    /// Returns the number of queues.
+    pub fn queue_count(&self) -> usize {
+        self.queues.rows.size()
+    }
+
+    /// Returns whether any queue [has dead jobs](QueueInfo::has_dead_jobs).
+    pub const fn has_dead_jobs(&self) -> bool {
+        self.queues.dead > 0
+    }
+
+    /// Returns the name of the stream with an id.
+    pub fn name_of(&self, id: u64) -> Option<&Name> {
+        Some(&self.get(id)?.name)
+    }
+
+    /// Returns the ends of the stream with an id.
+    pub fn ends(&self, id: u64) -> Option<Ends> {
+        let stream = self.get(id)?;
+        Some(Ends::new(self.seqs_of(stream), Some(self.stable_seq(id, stream))))
+    }
+}
