@@ -65,14 +65,16 @@ impl<U: Message + Default + 'static> Decoder for CountingDecoder<U> {
 
 #[doc(hidden)]
 impl v1::AppendRequest {
-    /// Counts the appends, positions and trims of an encoded request, and its records and headers.
+    /// Counts the items in the lists of an encoded request, and its records and headers.
     ///
     /// # Errors
     /// `TOO_LARGE` if there are too many to decode.
     pub fn count_parts(request: &[u8]) -> Result<(usize, usize), ApiError> {
-        let items = fields(request, 1..=3).count();
+        let items = fields(request, 1..=3).chain(fields(request, 10..=10)).count();
         let records = fields(request, 1..=1).flat_map(|append| fields(append, 2..=2));
-        let parts = records.map(|record| 1 + fields(record, 3..=3).count()).sum();
+        // Each byte of an acknowledgement may become a number of eight. So many take the memory of one record.
+        let numbers = fields(request, 10..=10).map(|ack| ack.len() / 16);
+        let parts = records.map(|record| 1 + fields(record, 3..=3).count()).chain(numbers).sum();
         if items.max(parts) > PARTS_MAX {
             let what = if items > parts { "items" } else { "records and headers" };
             let why = format!("the request has more than {PARTS_MAX} {what}: split it");

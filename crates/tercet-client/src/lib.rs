@@ -1,7 +1,8 @@
 //! The wire schema of Tercet, a replicated log, and its Rust client.
 //!
 //! Most programs need only [`Client`], and a [`StreamHandle`] for each named stream. A [`Consumer`]
-//! follows a stream and stores its offset. [`Replicated`] keeps state that is computed from a stream, such as a
+//! follows a stream and stores its offset, and workers share the jobs of a [`QueueHandle`].
+//! [`Replicated`] keeps state that is computed from a stream, such as a
 //! key-value store. [`v1`] has the messages and services of the schema, for programs that call them directly. [`ApiError`] is the error type that all
 //! protocols share.
 //!
@@ -21,6 +22,7 @@ pub mod explain;
 mod operate;
 mod pin;
 mod pki;
+mod queues;
 mod read_response;
 mod replicated;
 mod retry;
@@ -42,6 +44,7 @@ pub use error::{ApiError, Outcome, Reason};
 pub use operate::Entries;
 pub use pin::{CLUSTER_HEADER, GENERATION_HEADER};
 pub use pki::{Pki, host_name, tls_advice, tls_error};
+pub use queues::{Job, QueueHandle};
 pub use replicated::{Apply, ApplyRecord, Load, Replicated, Save, Snapshot};
 pub use retry::random_u64;
 pub use session::{NumberedRequest, Sessions};

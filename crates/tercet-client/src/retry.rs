@@ -41,6 +41,11 @@ pub(crate) trait Repeatable: Clone {
     fn has_position(&self) -> bool {
         false
     }
+
+    /// Returns how long a node may hold the request back. That time counts towards no limit.
+    fn wait(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 impl Repeatable for v1::ReadRequest {
@@ -106,7 +111,7 @@ impl Client {
             send(node, request)
         };
         let mut maybe_done = false;
-        let answer = self.retry(timeout, attempt, &mut maybe_done).await;
+        let answer = self.retry((timeout, message.wait()), attempt, &mut maybe_done).await;
         let outcome =
             if R::CHANGES && maybe_done { Outcome::Unknown } else { Outcome::NotAppended };
         answer.map_err(|error| error.with_outcome(outcome))
@@ -136,10 +141,11 @@ impl Client {
         }
     }
 
-    /// Asks one node after the other until one succeeds, an error is final, or the time is up.
+    /// Asks one node after the other until one succeeds, an error is final, or the time is up. Each attempt may
+    /// take longer by `wait`.
     pub(crate) async fn retry<T, F>(
         &self,
-        timeout: Duration,
+        (timeout, wait): (Duration, Duration),
         call: impl Fn(Node, Duration) -> F,
         maybe_appended: &mut bool,
     ) -> Result<T, ApiError>
@@ -152,7 +158,7 @@ impl Client {
         let mut at = self.preferred.load(Ordering::Relaxed) % self.nodes.len();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let attempt = if self.nodes.len() > 1 { left.min(ATTEMPT) } else { left };
+            let attempt = wait + if self.nodes.len() > 1 { left.min(ATTEMPT) } else { left };
             // The node reaches its time limit first and reports whether it appended anything. Only
             // a node that is paused or cut off does not answer at all.
             let patience = attempt + PATIENCE;
@@ -319,7 +325,10 @@ mod tests {
         let ask = |node: Node, _| async move {
             crate::connection::log_client(&node.channel).submit(v1::SubmitRequest::default()).await
         };
-        let error = client.retry(Duration::from_millis(200), ask, &mut false).await.unwrap_err();
+        let error = client
+            .retry((Duration::from_millis(200), Duration::ZERO), ask, &mut false)
+            .await
+            .unwrap_err();
         assert!(error.message.starts_with(&address), "{error}");
     }
 
@@ -338,7 +347,8 @@ mod tests {
                     let refusal = to_status(&ApiError::new(Reason::NoLeader, "no leader"));
                     std::future::ready(Err::<Response<()>, _>(refusal))
                 };
-                let error = client.retry(timeout, refuse, &mut false).await.unwrap_err();
+                let error =
+                    client.retry((timeout, Duration::ZERO), refuse, &mut false).await.unwrap_err();
                 assert_eq!(error.reason, Reason::NoLeader);
                 Duration::from_micros(least.into_inner())
             });

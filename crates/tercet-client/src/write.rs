@@ -101,7 +101,7 @@ impl Client {
     ) -> Result<W::Done, ApiError> {
         let attempt = |node, left| request.clone().send(self, node, left);
         let left = deadline.saturating_duration_since(Instant::now());
-        let result = self.retry(left, attempt, maybe_appended).await;
+        let result = self.retry((left, Duration::ZERO), attempt, maybe_appended).await;
         result.map_err(
             |error| if *maybe_appended { error.with_outcome(Outcome::Unknown) } else { error },
         )

@@ -236,6 +236,7 @@ pub(crate) fn answer(command: Command) {
         Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
         Command::SubmitHere { .. }
         | Command::Suspect { .. }
+        | Command::Watch { .. }
         | Command::Topology { .. }
         | Command::ReadMany { .. }
         | Command::Partitions { .. } => {}

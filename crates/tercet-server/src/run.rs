@@ -23,6 +23,7 @@ use crate::lab;
 use crate::metrics::Metrics;
 use crate::port::{self, ApiThread};
 use crate::security::{Guard, Trust};
+use crate::service::queues::write_dead_letters;
 use crate::service::{Context, NodeHandle, Shared};
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
@@ -197,6 +198,7 @@ fn run_boxed(
         progress: progress_rx.clone(),
         condition: condition_rx,
         catalog_index: Arc::default(),
+        dead_jobs: Arc::default(),
         scans: Arc::default(),
         scrapes: Arc::default(),
         searches: Default::default(),
@@ -222,6 +224,7 @@ fn run_boxed(
         stop,
         started,
         catalog_index: Arc::clone(&handle.catalog_index),
+        dead_jobs: Arc::clone(&handle.dead_jobs),
         reporter: Reporter::new(NodeId::new(config.node).expect("the config was checked"), history),
         lab: lab::Hooks::new(&config),
         options,
@@ -246,10 +249,12 @@ fn run_boxed(
         let stopped = async {
             let _ = api_stop.await;
         };
+        let context = Context::new(handle, limits, unpacks_json);
+        tokio::spawn(write_dead_letters(context.clone()));
         let result = port::serve(
             client_listener,
             kafka,
-            Context::new(handle, limits, unpacks_json),
+            context,
             origins,
             connections_max,
             &runtimes,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 33] = [
+const SENT_AS_JSON: [&str; 39] = [
     "StreamTotals",
     "ListClientsResponse",
     "ClientUsage",
@@ -40,6 +40,12 @@ const SENT_AS_JSON: [&str; 33] = [
     "ResetGroupResponse",
     "MovedOffset",
     "DeleteGroupResponse",
+    "ListQueuesResponse",
+    "QueueInfo",
+    "QueuePartition",
+    "QueueSettings",
+    "ChangeQueueResponse",
+    "RetryDeadLettersResponse",
 ];
 /// Their fields that are left out instead of being null.
 const OPTIONAL_IN_JSON: [&str; 5] = [

@@ -1,4 +1,4 @@
-//! One request that appends to streams, stores positions and trims. It becomes one entry of the log,
+//! One request that appends to streams, stores positions, trims and accepts jobs. It becomes one entry of the log,
 //! so all of it happens, or nothing.
 
 use std::time::Duration;
@@ -12,12 +12,13 @@ use crate::access::Channel;
 use crate::client::{Client, Node, SubmitOptions};
 use crate::connection::{Pipelined, streams_client};
 use crate::error::ApiError;
+use crate::queues::Job;
 use crate::v1;
 use crate::v1::stream_trim::What;
 use crate::write::Write;
 
 /// A request whose parts all happen, or none. [`Client::atomic`] begins it. Its trims happen first,
-/// then its appends, then its positions. It takes up to 100 of each.
+/// then its appends, positions and acceptances. It takes up to 100 of each.
 ///
 /// ```no_run
 /// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {
@@ -39,6 +40,7 @@ pub struct AtomicRequest<'a> {
     client: &'a Client,
     request: v1::AppendRequest,
     options: SubmitOptions,
+    accepted: Vec<Job>,
 }
 
 /// A change of a consumer's position, for [`AtomicRequest::position`].
@@ -55,7 +57,7 @@ impl Client {
 
 impl<'a> AtomicRequest<'a> {
     pub(super) fn new(client: &'a Client, options: SubmitOptions) -> Self {
-        Self { client, request: v1::AppendRequest::default(), options }
+        Self { client, request: v1::AppendRequest::default(), options, accepted: Vec::new() }
     }
 
     /// Appends values or [records](v1::NewRecord) to a stream. There must be at least one.
@@ -94,8 +96,8 @@ impl<'a> AtomicRequest<'a> {
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        let v1::AppendRequest { appends, positions, trims, .. } = &self.request;
-        appends.is_empty() && positions.is_empty() && trims.is_empty()
+        let v1::AppendRequest { appends, positions, trims, acks, .. } = &self.request;
+        appends.is_empty() && positions.is_empty() && trims.is_empty() && acks.is_empty()
     }
 
     /// Stores or deletes the position of a consumer of a stream.
@@ -105,6 +107,14 @@ impl<'a> AtomicRequest<'a> {
             stream_id: stream.id(),
             ..position.0
         });
+        self
+    }
+
+    /// Accepts a job. The request fails with [`Reason::Conflict`](crate::Reason::Conflict) if the job's lease is lost,
+    /// so its appends are stored once for each job. The jobs of one acquisition count as one acceptance.
+    pub fn accept(mut self, job: &Job) -> Self {
+        job.accept_in(&mut self.request.acks);
+        self.accepted.push(job.clone());
         self
     }
 
@@ -147,7 +157,9 @@ impl<'a> AtomicRequest<'a> {
     /// [`ApiError::consumer`] name the part that was refused.
     pub async fn send(mut self) -> Result<v1::AppendResponse, ApiError> {
         self.request.set_wait(self.options.wait());
-        self.client.write(self.request, self.options).await
+        let done = self.client.write(self.request, self.options).await?;
+        self.accepted.iter().for_each(Job::close);
+        Ok(done)
     }
 }
 
@@ -244,6 +256,7 @@ impl Pipelined for v1::AppendRequest {
         self.appends.iter().any(in_append)
             || self.trims.iter().any(in_trim)
             || !self.positions.is_empty()
+            || !self.acks.is_empty()
     }
 
     fn set_id(&mut self, id: u64, timeout_ms: u32) {

@@ -1,7 +1,10 @@
 //! The errors that several layers give, so that all protocols have the same reasons and words.
 
 use tercet_client::{ApiError, Outcome, Reason};
-use tercet_replica::{Name, ReadError, StreamError, StreamRefusal, TransactionRefusal};
+use tercet_replica::{
+    Name, QueueInfo, QueueObstacle, QueueRefusal, ReadError, StreamError, StreamRefusal,
+    TransactionRefusal,
+};
 use tercet_wal::WalError;
 
 pub(crate) fn invalid(why: impl Into<String>) -> ApiError {
@@ -39,6 +42,17 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::OutOfOrder { .. } | StreamRefusal::SequenceReused => {
             (Reason::Conflict, None, None)
         }
+        StreamRefusal::Queue(ref why) => {
+            let reason = match why {
+                QueueRefusal::NotFound => Reason::NotFound,
+                QueueRefusal::Exists | QueueRefusal::IsGroup => Reason::Exists,
+                // A consumer takes `CONFLICT` for a position that has moved, and would try again.
+                QueueRefusal::IsQueue => Reason::Invalid,
+                QueueRefusal::NotHeld(_) | QueueRefusal::Outdated => Reason::Conflict,
+                QueueRefusal::Full => Reason::TooMany,
+            };
+            (reason, None, None)
+        }
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
         StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
         StreamRefusal::OtherGeneration
@@ -60,11 +74,34 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
     } else {
         None
     };
-    if matches!(error.why, StreamRefusal::HasMembers | StreamRefusal::NotIdle) {
+    if matches!(error.why, StreamRefusal::HasMembers | StreamRefusal::NotIdle)
+        || !error.has_stream()
+    {
         answer
     } else {
         answer.with_stream(error.stream.as_str(), consumer)
     }
+}
+
+/// Says what keeps a queue from going on at a log time, and the remedy.
+pub(crate) fn describe_obstacle(queue: QueueInfo<'_>, log_ms: u64) -> Option<String> {
+    Some(match queue.obstacle(log_ms)? {
+        QueueObstacle::DeadLetters => {
+            "dead jobs wait because their dead letters cannot be written: the leader's log \
+            says why, and tercet queue set --dead-letters names another topic"
+                .to_owned()
+        }
+        QueueObstacle::Catalog => {
+            "new jobs wait because the catalog has no room for further pending ones: let workers \
+            finish some, or delete idle consumers (tercet consumer prune --idle 7d)"
+                .to_owned()
+        }
+        QueueObstacle::Partition(stream) => format!(
+            "new jobs wait because {stream} has its limit of {} pending ones: let workers finish some, or use tercet \
+             queue set --max-pending",
+            queue.settings().pending_max
+        ),
+    })
 }
 
 /// Returns the answer to a client whose read failed.

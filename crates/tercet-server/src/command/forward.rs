@@ -44,7 +44,7 @@ pub(crate) struct WireSubmit {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireOperation {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     step: Option<Step>,
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError
             )
     };
     let is_newer = |it: &Operation| {
-        matches!(it.action, Action::GroupSettings(..))
+        matches!(it.action, Action::GroupSettings(..) | Action::Queue(..))
             || matches!(it.action, Action::Partition { count, .. } if (PARTITIONS_MAX_V4 + 1..=PARTITIONS_MAX).contains(&count))
     };
     let is_beyond = |it: &&Operation| {

@@ -18,20 +18,20 @@ mod submission;
 pub(crate) mod transactions;
 mod view;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, v1};
 use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet};
 use tercet_replica::{ClientName, Name, Request, Submitted, Upgrade};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::config::KafkaAddresses;
 
 pub(crate) use self::claim::{Claim, Reserved, text_memory};
 pub(crate) use self::errors::{
-    invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
+    describe_obstacle, invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::listing::{Listing, Order};
@@ -71,6 +71,8 @@ pub(crate) enum Command {
     Bounds { streams: Vec<Name>, reply: oneshot::Sender<Result<Vec<Option<Bounds>>, ApiError>> },
     /// Find the bounds of partitions with all that this node has acknowledged, if it leads.
     Partitions { query: PartitionsQuery, reply: PartitionsReply },
+    /// Notify `wake` whenever an entry changes the records or the jobs of the streams with these ids.
+    Watch { streams: Vec<u64>, wake: Weak<Notify> },
     /// Say which nodes there are, and where they listen.
     Topology { reply: oneshot::Sender<Topology> },
     /// Find the first applied record that is not older than this, in the log's own time.

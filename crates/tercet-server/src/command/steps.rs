@@ -10,7 +10,7 @@ use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
     Action, Compaction, ConsumerName, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
-    Operation, Retention, SettingChanges, TrimTo,
+    Operation, QueueAction, Retention, SettingChanges, TrimTo,
 };
 use tercet_text::suspect_age_millis;
 
@@ -34,6 +34,8 @@ pub(crate) enum Step {
     Settings(Setting),
     #[prost(message, tag = "7")]
     RequiringIdle(RequiringIdle),
+    #[prost(message, tag = "8")]
+    Queue(QueueStep),
 }
 
 /// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
@@ -130,6 +132,19 @@ pub(crate) struct RequiringIdle {
     prefixes: Vec<String>,
 }
 
+/// An [`Action::Queue`]. Only peers send it, and none before cluster version 5.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct QueueStep {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(uint64, optional, tag = "2")]
+    stream_id: Option<u64>,
+    #[prost(string, tag = "3")]
+    queue: String,
+    #[prost(bytes = "vec", tag = "4")]
+    action: Vec<u8>,
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 struct NamedValue {
     #[prost(string, tag = "1")]
@@ -214,6 +229,7 @@ impl Step {
             Self::Partition(partition) => (&partition.stream, partition.stream_id),
             Self::Settings(setting) => (&setting.stream, setting.stream_id),
             Self::RequiringIdle(check) => (&check.stream, check.stream_id),
+            Self::Queue(step) => (&step.stream, step.stream_id),
         };
         let stream = stream_name(stream)?;
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
@@ -272,6 +288,11 @@ impl Step {
                     deletes,
                     prefixes,
                 }
+            }
+            Self::Queue(QueueStep { queue, action, .. }) => {
+                let action = QueueAction::decode(&action)
+                    .ok_or_else(|| invalid("the step of a queue is unknown"))?;
+                Action::Queue(group_name(&queue)?, Box::new(action))
             }
             Self::Change(request) if request.compact => match request.change {
                 Some(_) => return Err(invalid("compact stands alone: send the change first")),
@@ -351,6 +372,11 @@ impl From<&Operation> for Step {
                     prefixes: prefixes.clone(),
                 });
             }
+            Action::Queue(queue, step) => {
+                let (queue, mut action) = (queue.to_string(), Vec::new());
+                step.encode(&mut action);
+                return Self::Queue(QueueStep { stream, stream_id, queue, action });
+            }
             Action::Settings(changes) => return setting(changes, None, None),
             Action::GroupSettings(group, changes) => {
                 return setting(changes, None, Some(group.to_string()));
@@ -396,6 +422,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::Compact
         | Action::RequireIdle { .. }
         | Action::GroupSettings(..)
+        | Action::Queue(..)
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -477,6 +504,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
         Action::Compact,
+        Action::Queue("q".parse().expect("it is a name"), QueueAction::Revive(vec![1, 3]).into()),
         Action::GroupSettings("g".parse().expect("it is a name"), vec![("a".to_owned(), None)]),
         Action::RequireIdle {
             group: "ä b".parse().expect("it is a name"),

@@ -25,11 +25,16 @@ struct Published {
     consumers: Consumers,
 }
 
-/// The consumers of Kafka that follow a stream. Each waits for all its partitions at once.
+/// The consumers of Kafka or the dispatchers that follow a stream. Each waits for all its partitions at once.
 #[derive(Default, Debug)]
 struct Consumers(Vec<Weak<Notify>>);
 
 impl Consumers {
+    fn add(&mut self, consumer: &Weak<Notify>) {
+        self.0.retain(|other| other.strong_count() > 0 && !other.ptr_eq(consumer));
+        self.0.push(Weak::clone(consumer));
+    }
+
     fn wake(&mut self) {
         self.0.retain(|consumer| consumer.upgrade().inspect(|it| it.notify_one()).is_some());
     }
@@ -52,12 +57,27 @@ pub(super) struct CatalogWaiters {
     requests: VecDeque<(u64, Instant, BarrierWaiter)>,
     /// The ends of each stream that has followers, by its id and by what they see.
     bounds: BTreeMap<(u64, Isolation), Published>,
+    /// The dispatchers of queues, by the ids of their streams. They also wait for steps of jobs, which move no end.
+    dispatchers: BTreeMap<u64, Consumers>,
     /// Whether this node led when they were last published.
     has_led: bool,
     pub(super) partitions: PartitionWaiters,
 }
 
 impl CatalogWaiters {
+    pub(super) fn watch(&mut self, streams: Vec<u64>, wake: &Weak<Notify>) {
+        streams.into_iter().for_each(|id| self.dispatchers.entry(id).or_default().add(wake));
+    }
+
+    /// Wakes the dispatchers of the streams with these ids, and forgets those that have ended.
+    fn wake_dispatchers(&mut self, first: u64, last: u64) {
+        let ended = self.dispatchers.extract_if(first..=last, |_, dispatchers| {
+            dispatchers.wake();
+            dispatchers.0.is_empty()
+        });
+        ended.for_each(drop);
+    }
+
     /// Returns when the oldest request must be refused.
     pub(super) fn due(&self) -> Option<Instant> {
         self.requests.front().map(|(_, deadline, _)| *deadline)
@@ -108,16 +128,25 @@ impl Driver<'_> {
         }
         self.desk.catalog_index.store(index, Ordering::Relaxed);
         match self.replica.take_touched() {
-            Touched::All => self.publish_ends(0, u64::MAX),
+            Touched::All => {
+                self.publish_ends(0, u64::MAX);
+                self.catalog.wake_dispatchers(0, u64::MAX);
+            }
             Touched::Only(mut ids) => {
                 // `default`, with the id 0, can change without the catalog.
                 self.publish_ends(0, 0);
                 ids.sort_unstable();
                 ids.dedup();
-                ids.into_iter().for_each(|id| self.publish_ends(id, id));
+                for id in ids {
+                    self.publish_ends(id, id);
+                    self.catalog.wake_dispatchers(id, id);
+                }
             }
         }
         let leads = self.leads();
+        if leads && self.replica.inspect(Catalog::has_dead_jobs).unwrap_or(false) {
+            self.desk.dead_jobs.notify_one();
+        }
         if std::mem::replace(&mut self.catalog.has_led, leads) && !leads {
             // Kafka's consumers must look for the next leader.
             self.catalog.bounds.values_mut().for_each(|known| known.consumers.wake());
@@ -171,11 +200,7 @@ impl Driver<'_> {
                 consumers: Consumers::default(),
             });
             if let Some(consumer) = consumer {
-                known
-                    .consumers
-                    .0
-                    .retain(|other| other.strong_count() > 0 && !other.ptr_eq(consumer));
-                known.consumers.0.push(Weak::clone(consumer));
+                known.consumers.add(consumer);
             }
             Bounds { stream_id, ends, changes: known.ends.subscribe() }
         }))

@@ -105,6 +105,7 @@ pub(crate) struct DriverChannels {
     pub(crate) options: ServerOptions,
     /// The index up to which the catalog has seen the log.
     pub(crate) catalog_index: Arc<AtomicU64>,
+    pub(crate) dead_jobs: Arc<tokio::sync::Notify>,
 }
 
 /// The reason for which the driver ended without an error.
@@ -595,6 +596,7 @@ impl Driver<'_> {
                         .collect(),
                 );
             }
+            Command::Watch { streams, wake } => self.catalog.watch(streams, &wake),
             Command::Partitions { query, reply } => self.find_partitions(query, reply)?,
             Command::Topology { reply } => drop(reply.send(self.topology())),
             Command::FirstSince { age, reply } => {

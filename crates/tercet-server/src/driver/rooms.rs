@@ -1,11 +1,12 @@
 //! Warns when a table of the catalog is nearly full, when it refuses a client, when compaction lacks room, and
-//! when a transaction holds readers back.
+//! when a transaction holds readers back or a queue is blocked.
 
+use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use tercet_client::v1;
 use tercet_replica::{
-    Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, Table,
+    Catalog, Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, Table,
     TransactionRefusal, VERSION_GROUPS,
 };
 use tercet_text::show_size;
@@ -42,6 +43,9 @@ fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String
         }
         Table::Producers => {
             "keep Kafka producers open instead of making new ones; idle ones go within ten minutes"
+        }
+        Table::Jobs => {
+            "let workers finish the jobs that they hold or have released (tercet queues)"
         }
         Table::Transactions => {
             "give each instance of a program the same transactional.id at each start; idle ones go within ten minutes"
@@ -88,6 +92,14 @@ fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
     ))
 }
 
+/// Names the first queue that cannot go on.
+fn describe_queues(catalog: &Catalog, log_ms: u64) -> Option<String> {
+    catalog.queues_from(Bound::Unbounded).find_map(|queue| {
+        let why = crate::command::describe_obstacle(queue, log_ms)?;
+        Some(format!("in the queue {}, {why}", quoted(queue.name.as_str())))
+    })
+}
+
 pub(super) fn describe_outrun(stream: &Name) -> String {
     format!(
         "the stream {stream} refuses records, because it grows faster than it is compacted or cleaned, and would \
@@ -100,8 +112,8 @@ impl Driver<'_> {
         self.replica.inspect(|catalog| catalog.rooms()).into_iter().flatten()
     }
 
-    /// Returns a sentence for each table that is nearly full, one if compaction cannot go on, and one for long
-    /// transactions.
+    /// Returns a sentence for each table that is nearly full, and one each for blocked compaction, long
+    /// transactions and blocked queues.
     pub(super) fn room_cautions(&self) -> impl Iterator<Item = String> {
         let full = self.rooms().filter(|room| room.used * 100 >= room.limit * WARNING_PERCENT);
         let obstacles = self.replica.obstacles();
@@ -111,6 +123,8 @@ impl Driver<'_> {
         let open =
             log_ms.and_then(|log_ms| self.replica.inspect(|it| open_transactions(it, log_ms)).ok());
         let long = open.and_then(|open| describe_transactions(&open));
+        let blocked = log_ms
+            .and_then(|log_ms| self.replica.inspect(|it| describe_queues(it, log_ms)).ok()?);
         let outrun =
             self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);
         let throttled = self.replica.throttled();
@@ -129,6 +143,7 @@ impl Driver<'_> {
             .chain(outrun.map(|(stream, _)| describe_outrun(stream)))
             .chain(slowed)
             .chain(long)
+            .chain(blocked)
     }
 
     pub(super) fn log_pass(&mut self) {

@@ -3,7 +3,7 @@
 //! ```text
 //!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
-//! `Log`, `Streams`, `Groups`, `Diagnostics`, `Admin` and `Transactions` carry records or long lists, so they are
+//! `Log`, `Streams`, `Groups`, `Queues`, `Diagnostics`, `Admin` and `Transactions` carry records or long lists, so they are
 //! framed within the memory budget (`calls.rs`). The others use tonic's generated servers.
 
 mod admin;
@@ -16,6 +16,7 @@ mod groups;
 mod lab;
 mod log;
 mod pipeline;
+mod queues;
 mod streams;
 mod transactions;
 
@@ -78,10 +79,11 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
     "tercet.v1.Groups",
+    "tercet.v1.Queues",
     "tercet.v1.Diagnostics",
     "tercet.v1.Cluster",
     "tercet.v1.Admin",
@@ -122,6 +124,7 @@ pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
         .merge(log::routes(context))
         .merge(streams::routes(context))
         .merge(groups::routes(context))
+        .merge(queues::routes(context))
         .merge(diagnostics::routes(context))
         .merge(admin::routes(context))
         .merge(transactions::routes(context));

@@ -16,6 +16,7 @@ use crate::config::Limits;
 use crate::security::Right;
 use crate::service::intake::{is_linearizable, known};
 use crate::service::operations::{operations_of, warn_of_units};
+use crate::service::queues::acknowledgements;
 use crate::service::{Context, Cursor, Format, Mode};
 
 fn weigh(_: &Limits, append: &[u8]) -> Result<usize, ApiError> {
@@ -23,11 +24,16 @@ fn weigh(_: &Limits, append: &[u8]) -> Result<usize, ApiError> {
     Ok(memory_of_operations(append.len(), operations, parts))
 }
 
-fn submission_of(request: v1::AppendRequest, deadline: Instant) -> Result<Submission, ApiError> {
+fn submission_of(
+    context: &Context,
+    request: v1::AppendRequest,
+    deadline: Instant,
+) -> Result<Submission, ApiError> {
     let appends = request.appends.into_iter().map(Into::into).collect();
     let name = request_of(&request.key, request.in_session.as_ref())?;
     let wait_all = known::<v1::Wait>("wait", request.wait)? == v1::Wait::All;
-    let operations = operations_of(appends, request.positions, request.trims)?;
+    let acks = acknowledgements(&context.node.client, &request.acks)?;
+    let operations = operations_of(appends, request.positions, request.trims, acks)?;
     Ok(Submission::of(operations, name, deadline).with(wait_all, request.never_forward))
 }
 
@@ -45,7 +51,7 @@ async fn append(mut call: Call) -> Reply {
     let (mut request, taken) = call.reserved::<v1::AppendRequest>(weigh).await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
-    let submission = submission_of(request, call.deadline())?;
+    let submission = submission_of(&call.context, request, call.deadline())?;
     answer(call.context.append(submission, taken, begun).await?)
 }
 
@@ -53,7 +59,9 @@ async fn append_many(call: Call) -> Reply {
     let timeout_ms = |request: &v1::AppendRequest| request.timeout_ms;
     pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
         let id = request.id;
-        let done = async { context.append(submission_of(request, deadline)?, taken, begun).await };
+        let done = async {
+            context.append(submission_of(&context, request, deadline)?, taken, begun).await
+        };
         let result = Some(match done.await {
             Ok(done) => Answer::Done(done),
             Err(error) => Answer::Error(to_detail(&error)),

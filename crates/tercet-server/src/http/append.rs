@@ -1,4 +1,4 @@
-//! `POST /v1/append`: the atomic request as JSON. A field that is unknown, repeated or of another type is
+//! The atomic request as JSON, and an acknowledgement alone. A field that is unknown, repeated or of another type is
 //! an error. The comments and types are the source of `openapi.json`.
 
 use std::time::{Duration, Instant};
@@ -14,11 +14,12 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Header, NewRecord as Record, Operation};
+use tercet_replica::{ClientName, Header, NewRecord as Record, Operation};
 
 use super::format::as_utf8;
 use super::json;
 use super::params::{self, Params};
+use super::path::Named;
 use super::records::{Wait, submission_of};
 use crate::command::invalid;
 use crate::command::steps::{Append, name_of};
@@ -27,6 +28,7 @@ use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
 use crate::service::Context;
 use crate::service::operations::operations_of;
+use crate::service::queues::acknowledgements;
 use crate::service::warnings::warn;
 
 #[derive(Deserialize)]
@@ -43,7 +45,7 @@ pub(crate) struct AppendParams {
     timeout: Option<Duration>,
 }
 
-/// An atomic request. Its trims happen first, then its appends, then its positions.
+/// An atomic request. Its trims happen first, then its appends, positions and acknowledgements.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -54,6 +56,57 @@ struct AppendRequest {
     positions: Vec<PositionChange>,
     #[serde(default, deserialize_with = "objects")]
     trims: Vec<StreamTrim>,
+    #[serde(default, deserialize_with = "objects")]
+    acks: Vec<Acknowledgement>,
+}
+
+/// What a worker says of jobs, by their sequence numbers. It fails unless the lease holds all of them.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct Acknowledgement {
+    /// It can be left out if the path names the queue.
+    queue: Option<String>,
+    /// As the acquisition has returned it, like `stream` and `stream_id`.
+    lease_id: String,
+    stream: String,
+    stream_id: Option<u64>,
+    /// These are done.
+    #[serde(default)]
+    accept: Vec<u64>,
+    /// These have failed, and are delivered again unless this was their last attempt.
+    #[serde(default)]
+    release: Vec<u64>,
+    /// These can never succeed, and become dead letters.
+    #[serde(default)]
+    reject: Vec<u64>,
+    /// The lease of these begins again.
+    #[serde(default)]
+    renew: Vec<u64>,
+    /// How long the released jobs wait, if not the queue's retry delay.
+    delay_ms: Option<u64>,
+    /// The length of the renewed lease, if not the queue's.
+    lease_ms: Option<u64>,
+}
+
+impl From<Acknowledgement> for v1::Acknowledgement {
+    fn from(ack: Acknowledgement) -> Self {
+        let Acknowledgement { lease_id, stream, stream_id, delay_ms, lease_ms, .. } = ack;
+        let Acknowledgement { queue, accept, release, reject, renew, .. } = ack;
+        let queue = queue.unwrap_or_default();
+        Self {
+            queue,
+            lease_id,
+            stream,
+            stream_id,
+            accept,
+            release,
+            reject,
+            renew,
+            delay_ms,
+            lease_ms,
+        }
+    }
 }
 
 /// Records for one stream. The first append creates the stream.
@@ -252,17 +305,22 @@ fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Record>, D::Error> 
     Ok(Vec::deserialize(from)?.into_iter().map(|Checked(record)| record).collect())
 }
 
-/// Returns the operations in a body.
-fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
+fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
     let mut from = serde_json::Deserializer::from_slice(body);
     let bad = |why: String| {
         // The message may quote a long part of the body.
         let why = &why[..why.floor_char_boundary(400)];
         invalid(format!("the body: {}", tercet_text::visible(&why.replace('`', "\""))))
     };
-    let Object(AppendRequest { appends, positions, trims }) =
+    let Object(object) =
         serde_path_to_error::deserialize(&mut from).map_err(|error| bad(error.to_string()))?;
     from.end().map_err(|error| bad(error.to_string()))?;
+    Ok(object)
+}
+
+/// Returns the operations in the body of a client's request.
+fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, ApiError> {
+    let AppendRequest { appends, positions, trims, acks } = object_in(body)?;
     // An empty name is more likely a variable that is not set than a wish for `default`.
     let names =
         appends.iter().map(|item| &item.stream).chain(positions.iter().map(|item| &item.stream));
@@ -300,13 +358,14 @@ fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
         appends.into_iter().map(append).collect(),
         positions.into_iter().map(position).collect(),
         trims.into_iter().map(trim).collect(),
+        acknowledgements(client, &Vec::from_iter(acks.into_iter().map(Into::into)))?,
     )
 }
 
-/// Append to several streams, move positions and trim, atomically
+/// Append to several streams, move positions, trim and acknowledge jobs, atomically
 ///
 /// All of the request happens, or nothing. Appends need the right to append to their streams, positions
-/// the right to read, and trims the right to operate.
+/// and acknowledgements the right to read, and trims the right to operate.
 #[cfg_attr(test, utoipa::path(
     post, path = "/v1/append", operation_id = "appendAtomically", params(AppendParams),
     request_body(content = AppendRequest, content_type = "application/json"),
@@ -318,7 +377,44 @@ pub(crate) async fn append(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
-    let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
+    carry_out(&context, &params, (headers, body), &|body| operations_in(body, &context.node.client))
+        .await
+}
+
+/// Acknowledge jobs
+///
+/// It accepts, releases, rejects or renews them. To store results in the same step, use `acks` in `/v1/append`.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/v1/queues/{queue}/ack", operation_id = "acknowledgeJobs", params(AppendParams),
+    request_body(content = Acknowledgement, content_type = "application/json"),
+    responses((status = 200, description = "The request is committed.", body = v1::AppendResponse)),
+))]
+pub(crate) async fn acknowledge(
+    context: Context,
+    Named(queue): Named,
+    Params(params): Params<AppendParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<v1::AppendResponse>, Problem> {
+    let parse = |body: &[u8]| {
+        let mut ack: Acknowledgement = object_in(body)?;
+        if *ack.queue.get_or_insert_with(|| queue.clone()) != queue {
+            return Err(invalid("the path and the body name different queues"));
+        }
+        acknowledgements(&context.node.client, &[ack.into()])
+    };
+    carry_out(&context, &params, (headers, body), &parse).await
+}
+
+type Parse<'a> = dyn Fn(&[u8]) -> Result<Vec<Operation>, ApiError> + Sync + 'a;
+
+async fn carry_out(
+    context: &Context,
+    params: &AppendParams,
+    (headers, body): (HeaderMap, Body),
+    parse: &Parse<'_>,
+) -> Result<Json<v1::AppendResponse>, Problem> {
+    let (body, taken) = whole_body(context, &headers, body, params.timeout).await?;
     let ContentType { essence, charset } = ContentType::of(&headers)?;
     // curl calls everything a form.
     if !matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
@@ -341,6 +437,10 @@ mod tests {
     use tercet_replica::{Action, TrimTo};
 
     use super::*;
+
+    fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
+        operations_in(body, &ClientName::ANONYMOUS)
+    }
 
     #[test]
     fn trims_come_first_and_documents_keep_their_spelling() {
@@ -387,7 +487,14 @@ mod tests {
     fn a_mistake_is_named_with_its_place() {
         let record = |text: &str| format!(r#"{{"appends":[{{"stream":"a","records":[{text}]}}]}}"#);
         let many = vec![json!({"stream": "a", "keep": 1}); 101];
+        let ack = |more: &str| {
+            format!(r#"{{"acks":[{{"queue":"q","lease_id":"l","stream":"a"{more}}}]}}"#)
+        };
         for (body, says) in [
+            (ack(""), "names a job in accept"),
+            (ack(r#","accept":1"#), "acks[0].accept"),
+            (ack(r#","renew":[1],"lease_ms":30"#), "a lease of 30"),
+            (ack(&format!(r#","accept":{:?}"#, vec![1; 10_001])), "10000 jobs together"),
             ("[]".to_owned(), "expected an object"),
             ("{}".to_owned(), "one append, position or trim at least"),
             ("{} {}".to_owned(), "trailing characters"),

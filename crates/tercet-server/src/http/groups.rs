@@ -105,7 +105,7 @@ pub(crate) async fn describe(
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum End {
+pub(super) enum End {
     First,
     End,
 }
@@ -148,7 +148,7 @@ pub(crate) struct ResetParams {
     timeout: Option<Duration>,
 }
 
-fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<End>, D::Error> {
+pub(super) fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<End>, D::Error> {
     End::deserialize(from).map(Some)
 }
 

@@ -13,6 +13,8 @@ pub(crate) mod groups;
 pub(crate) mod json;
 mod params;
 pub(crate) mod path;
+mod queue_metrics;
+pub(crate) mod queues;
 pub(crate) mod records;
 mod stream_metrics;
 pub(crate) mod streams;
@@ -57,6 +59,18 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/groups", get(groups::list))
         .route("/v1/groups/{group}", get(groups::describe).delete(groups::delete))
         .route("/v1/groups/{group}/reset", post(groups::reset))
+        .route("/v1/queues", get(queues::list))
+        .route(
+            "/v1/queues/{queue}",
+            get(queues::describe)
+                .put(queues::create)
+                .patch(queues::configure)
+                .delete(queues::delete),
+        )
+        .route("/v1/queues/{queue}/acquire", post(queues::acquire))
+        .route("/v1/queues/{queue}/ack", post(append::acknowledge))
+        .route("/v1/queues/{queue}/reset", post(queues::reset))
+        .route("/v1/queues/{queue}/retry", post(queues::retry))
         .route("/v1/permissions", get(cluster::permissions))
         .route("/v1/tail", get(records::tail))
         .route("/v1/members", get(cluster::members).post(cluster::change_member))

@@ -15,6 +15,8 @@ use crate::net::Problem;
 pub(crate) const STREAMS: &str = "/v1/streams/";
 /// The beginning of those that name a group.
 pub(crate) const GROUPS: &str = "/v1/groups/";
+/// The beginning of those that name a queue.
+pub(crate) const QUEUES: &str = "/v1/queues/";
 
 /// Returns whether a path fits a pattern such as `/v1/streams/{name}`.
 pub(crate) fn fits(pattern: &str, path: &str) -> bool {
@@ -48,7 +50,7 @@ impl<S: Sync> FromRequestParts<S> for StreamName {
     }
 }
 
-/// Extracts `{topic}` or `{group}` as a text.
+/// Extracts `{topic}`, `{group}` or `{queue}` as a text.
 pub(crate) struct Named(pub(super) String);
 
 impl<S: Sync> FromRequestParts<S> for Named {

@@ -9,14 +9,15 @@ use tercet_client::v1::{StreamInfo, Transaction};
 use tercet_replica::{ConsumerName, Name, Room};
 use tercet_text::visible;
 
+use super::queue_metrics::QueueMetrics;
 use crate::command::transactions::{open_transactions, transactions_memory};
 use crate::command::{Claim, Listing, Query, Reserved, text_memory};
 use crate::service::NodeHandle;
 use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
 
-/// The most streams that have series of their own, and the most consumers.
-const SERIES_MAX: usize = 1000;
+/// The most streams that have series of their own, and the most consumers and queues.
+pub(super) const SERIES_MAX: usize = 1000;
 /// How many streams are described at a time.
 const PAGE: usize = 500;
 /// How long a scrape waits for memory, and how long for all pages.
@@ -39,13 +40,14 @@ pub(crate) struct StreamMetrics {
     bytes: u64,
     consumers: u64,
     rooms: Vec<Room>,
+    queues: QueueMetrics,
     /// The open transactions, the oldest first.
     transactions: Vec<Transaction>,
 }
 
 /// Returns a text as the value of a label. The format has an escape only for line breaks, so other control
 /// characters are spelled out.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     let line = |line| visible(line).replace('\\', "\\\\").replace('"', "\\\"");
     Vec::from_iter(text.split('\n').map(line)).join("\\n")
 }
@@ -91,6 +93,8 @@ impl StreamMetrics {
         metrics.rooms = view.catalog.rooms().into();
         claim.add(transactions_memory(&view.catalog))?;
         metrics.transactions = open_transactions(&view.catalog, view.log_ms);
+        drop(view);
+        metrics.queues = QueueMetrics::read(node, &claim, Instant::now() + TIMEOUT).await?;
         Ok(metrics)
     }
 
@@ -198,7 +202,7 @@ impl StreamMetrics {
                 series.iter().map(|(labels, value)| format!("tercet_{name}{labels} {value}\n")),
             );
         }
-        out + "# EOF\n"
+        out + &self.queues.encode() + "# EOF\n"
     }
 }
 

@@ -56,7 +56,7 @@ const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 82] = [
+const ROUTES: [(&str, &str, Need); 96] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -93,6 +93,15 @@ const ROUTES: [(&str, &str, Need); 82] = [
     ("GET", "/v1/groups/{group}", READ_ANY),
     ("DELETE", "/v1/groups/{group}", OPERATE_ANY),
     ("POST", "/v1/groups/{group}/reset", OPERATE_ANY),
+    ("GET", "/v1/queues", READ_ANY),
+    ("GET", "/v1/queues/{queue}", READ_ANY),
+    ("PUT", "/v1/queues/{queue}", OPERATE_ANY),
+    ("PATCH", "/v1/queues/{queue}", OPERATE_ANY),
+    ("DELETE", "/v1/queues/{queue}", OPERATE_ANY),
+    ("POST", "/v1/queues/{queue}/acquire", READ_ANY),
+    ("POST", "/v1/queues/{queue}/ack", READ_ANY),
+    ("POST", "/v1/queues/{queue}/reset", OPERATE_ANY),
+    ("POST", "/v1/queues/{queue}/retry", OPERATE_ANY),
     ("GET", "/v1/permissions", Need::Name),
     ("GET", "/v1/status", READ),
     ("GET", "/v1/explain", READ),
@@ -121,6 +130,11 @@ const ROUTES: [(&str, &str, Need); 82] = [
     ("POST", "/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
     ("POST", "/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
     ("POST", "/tercet.v1.Groups/CountPartitions", Need::AnyRight),
+    ("POST", "/tercet.v1.Queues/Acquire", READ_ANY),
+    ("POST", "/tercet.v1.Queues/ListQueues", READ_ANY),
+    ("POST", "/tercet.v1.Queues/GetQueue", READ_ANY),
+    ("POST", "/tercet.v1.Queues/ChangeQueue", OPERATE_ANY),
+    ("POST", "/tercet.v1.Queues/RetryDeadLetters", OPERATE_ANY),
     ("POST", "/tercet.v1.Diagnostics/Search", READ_ANY),
     ("POST", "/tercet.v1.Diagnostics/ListClients", READ_ANY),
     ("POST", "/tercet.v1.Cluster/Status", READ),

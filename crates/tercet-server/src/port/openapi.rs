@@ -9,7 +9,9 @@ use tercet_client::Reason;
 use utoipa::{IntoParams as _, OpenApi};
 
 use super::access::{Need, need_of};
-use crate::http::{append, cluster, compat, diagnostics, groups, json, records, streams, topics};
+use crate::http::{
+    append, cluster, compat, diagnostics, groups, json, queues, records, streams, topics,
+};
 use crate::net::problem::{ProblemJson, status_of};
 use crate::xmlrpc;
 
@@ -45,6 +47,15 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         groups::describe,
         groups::reset,
         groups::delete,
+        queues::list,
+        queues::describe,
+        queues::create,
+        queues::configure,
+        queues::reset,
+        queues::delete,
+        queues::retry,
+        queues::acquire,
+        append::acknowledge,
         cluster::permissions,
         cluster::status,
         cluster::explain,
@@ -95,16 +106,23 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
         }
         "readStreamRecords" => (of_reading(&[R::Recreated, R::Future, R::Trimmed]), &[406]),
         "trimStreamRecords" => (of_operation(&[R::Future]), &[]),
-        "listStreams" | "listTopics" | "listGroups" => {
+        "listStreams" | "listTopics" | "listGroups" | "listQueues" => {
             (vec![R::NotLeader, R::Deadline, R::Repairing], &[])
         }
-        "getStream" | "getPosition" | "getTopic" | "getGroup" => (of_reading(&[]), &[]),
+        "getStream" | "getPosition" | "getTopic" | "getGroup" | "getQueue" => {
+            (of_reading(&[]), &[])
+        }
         "countPartitions" => (vec![R::Deadline, R::Repairing], &[]),
         "searchTopic" => (of_reading(&[R::Recreated]), &[]),
         "resetGroup" => {
             (of_change(&[&of_stream[..], &[R::Conflict, R::Recreated, R::TooMany]].concat()), &[])
         }
         "deleteGroup" => (of_change(&[&of_stream[..], &[R::Conflict, R::Recreated]].concat()), &[]),
+        "acquireJobs" => (of_operation(&[]), &[]),
+        "acknowledgeJobs" => (of_operation(&[R::Conflict, R::TooLarge]), &[415]),
+        "createQueue" | "configureQueue" | "resetQueue" | "deleteQueue" | "retryDeadLetters" => {
+            (of_operation(&[R::Conflict, R::Exists, R::TooMany, R::TooLarge]), &[])
+        }
         "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
         "configureStream" | "compactStream" => (of_operation(&[R::TooMany]), &[]),
         "deleteStream" => (of_operation(&[]), &[]),
@@ -240,10 +258,14 @@ fn document() -> Value {
     let of_append = paths["/v1/records"]["post"]["parameters"].as_array().unwrap().clone();
     for (path, operations) in paths.iter_mut() {
         for (method, operation) in operations.as_object_mut().unwrap() {
-            if path.starts_with("/v1/streams") || path == "/v1/append" {
+            let changes_queue =
+                matches!(path.strip_prefix("/v1/queues/{queue}"), Some("" | "/ack" | "/reset"));
+            if path.starts_with("/v1/streams") || path == "/v1/append" || changes_queue {
                 add_names(method, path, operation, &of_append);
             }
-            for name in ["topic", "group"].iter().filter(|it| path.contains(&format!("{{{it}}}"))) {
+            for name in
+                ["topic", "group", "queue"].iter().filter(|it| path.contains(&format!("{{{it}}}")))
+            {
                 let parameters = operation.as_object_mut().unwrap().entry("parameters");
                 parameters.or_insert(json!([])).as_array_mut().unwrap().push(json!({
                     "name": name, "in": "path", "required": true,

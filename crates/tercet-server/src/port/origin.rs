@@ -15,7 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::command::invalid;
 use crate::config::ServerConfig;
-use crate::http::path::{GROUPS, STREAMS};
+use crate::http::path::{GROUPS, QUEUES, STREAMS};
 use crate::net::Problem;
 use crate::service::NodeHandle;
 
@@ -67,7 +67,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
     let Some(origin) = origin else {
         return next(Request::from_parts(head, body)).await;
     };
-    let is_named = [STREAMS, GROUPS].iter().any(|start| head.uri.path().starts_with(start));
+    let is_named = [STREAMS, GROUPS, QUEUES].iter().any(|start| head.uri.path().starts_with(start));
     let methods = if is_named { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
     let mut response = if is_preflight {
         StatusCode::NO_CONTENT.into_response()

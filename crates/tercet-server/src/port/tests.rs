@@ -139,6 +139,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         | Command::Interfere { .. }
         | Command::Entries { .. }
         | Command::Suspect { .. }
+        | Command::Watch { .. }
         | Command::Upgrade { .. }
         | Command::Clean { .. }
         | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),

@@ -147,6 +147,12 @@ impl Cursor {
         self
     }
 
+    /// Lets a page end before a corrupt record, instead of failing.
+    pub(crate) const fn up_to_damage(mut self) -> Self {
+        self.range.up_to_damage = true;
+        self
+    }
+
     /// Sets the most records and bytes of each page.
     pub(crate) const fn with_pages(mut self, records: u64, bytes: u64) -> Self {
         (self.range.limit, self.range.bytes_max) = (records, bytes);

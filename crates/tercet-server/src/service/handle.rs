@@ -53,6 +53,8 @@ pub struct Shared {
     pub(crate) condition: watch::Receiver<Condition>,
     /// The index up to which this node's catalog has seen the log. All entries up to it are committed.
     pub(crate) catalog_index: Arc<AtomicU64>,
+    /// The driver notifies it while this node leads, and jobs wait for their dead letters.
+    pub(crate) dead_jobs: Arc<tokio::sync::Notify>,
     /// Held during a scan of the catalog.
     pub(crate) scans: Arc<tokio::sync::Mutex<()>>,
     /// Held for each page of a scrape. So a write waits for one page, however many scrapers there are.

@@ -18,6 +18,7 @@ pub(crate) mod groups;
 mod handle;
 pub(crate) mod intake;
 pub(crate) mod operations;
+pub(crate) mod queues;
 mod ranking;
 mod readiness;
 mod resets;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 
 use self::fanout::Fanout;
 use self::intake::{Intake, WaitSlot};
+use self::queues::Dispatchers;
 use self::readiness::Freshness;
 use crate::config::Limits;
 use crate::security::Principal;
@@ -50,6 +52,7 @@ pub(crate) struct Context {
     pub(crate) node: NodeHandle,
     pub(crate) intake: Arc<Intake>,
     pub(crate) fanout: Arc<Fanout>,
+    dispatchers: Arc<Dispatchers>,
     freshness: Freshness,
     /// The client of the request; `None` in the context that all requests share.
     principal: Option<Arc<Principal>>,
@@ -62,7 +65,8 @@ impl Context {
         let intake = Arc::new(Intake::new(limits, unpacks_json));
         let fanout = Fanout::new(node.clone());
         let freshness = Freshness::start(node.clone());
-        Self { freshness, node, intake, fanout, principal: None, wait_slot: None }
+        let dispatchers = Dispatchers::new(node.clone());
+        Self { dispatchers, freshness, node, intake, fanout, principal: None, wait_slot: None }
     }
 
     pub(crate) fn for_principal(&self, principal: Arc<Principal>) -> Self {

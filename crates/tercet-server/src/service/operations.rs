@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Action, Catalog, Name, Operation, Retention, Submitted, TrimTo, plain};
+use tercet_replica::{
+    Action, Catalog, Name, Operation, QueueAction, Retention, Submitted, TrimTo, plain,
+};
 use tercet_text::{shortened, visible};
 
 use super::Context;
@@ -33,6 +35,7 @@ pub(crate) fn operations_of(
     appends: Vec<Append>,
     positions: Vec<v1::PositionChange>,
     trims: Vec<v1::StreamTrim>,
+    acks: Vec<Operation>,
 ) -> Result<Vec<Operation>, ApiError> {
     let counts =
         [("appends", appends.len()), ("positions", positions.len()), ("trims", trims.len())];
@@ -40,12 +43,15 @@ pub(crate) fn operations_of(
         let why = format!("{count} {list} in one request; {ITEMS_MAX} are allowed");
         return Err(ApiError::new(Reason::TooLarge, why));
     }
-    if counts.iter().all(|(_, count)| *count == 0) {
-        return Err(invalid("a request has one append, position or trim at least"));
+    if acks.is_empty() && counts.iter().all(|(_, count)| *count == 0) {
+        return Err(invalid(
+            "a request has one append, position or trim at least, or an acknowledgement",
+        ));
     }
     (trims.into_iter().map(|trim| Step::Trim(trim).into_operation().inspect(warn_of_units)))
         .chain(appends.into_iter().map(Append::into_operation))
         .chain(positions.into_iter().map(|change| Step::Position(change).into_operation()))
+        .chain(acks.into_iter().map(Ok))
         .collect()
 }
 
@@ -262,10 +268,11 @@ impl Context {
     }
 }
 
-const fn right_for(action: &Action) -> Option<Right> {
+fn right_for(action: &Action) -> Option<Right> {
     Some(match action {
-        // Its stream says nothing. `groups` checks the topics of the group.
-        Action::RequireIdle { .. } | Action::GroupSettings(..) => return None,
+        Action::Queue(_, step) if matches!(**step, QueueAction::Acknowledge(..)) => Right::Read,
+        // Its stream says nothing. The caller checks the topics of the group or the queue.
+        Action::RequireIdle { .. } | Action::GroupSettings(..) | Action::Queue(..) => return None,
         Action::Append { .. } | Action::Produce { .. } => Right::Append,
         Action::Position { .. } | Action::Commit { .. } => Right::Read,
         Action::Trim(_)
@@ -282,7 +289,10 @@ const fn right_for(action: &Action) -> Option<Right> {
 /// Returns the words for the audit event of an operator's action.
 fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
     Some(match action {
-        Action::Append { .. } | Action::Produce { .. } | Action::Commit { .. } => return None,
+        Action::Append { .. }
+        | Action::Produce { .. }
+        | Action::Commit { .. }
+        | Action::Queue(..) => return None,
         Action::Position { consumer, next_seq, .. } => {
             match (quoted(consumer.as_str()), next_seq) {
                 (name, Some(seq)) => format!(

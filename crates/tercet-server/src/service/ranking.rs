@@ -41,6 +41,7 @@ impl Selection {
         (catalog.consumers_from(after.map_or(Bound::Included(&self.prefix), Bound::Excluded)))
             .take_while(|consumer| consumer.name.as_str().starts_with(&self.prefix))
             .filter(|consumer| self.listing.has(consumer.name.as_str()))
+            .filter(|consumer| catalog.queue(consumer.name.as_str()).is_none())
             .filter(may_read)
     }
 }

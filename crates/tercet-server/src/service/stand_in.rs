@@ -89,6 +89,7 @@ impl NodeHandle {
             progress,
             condition: STAND_IN.subscribe(),
             catalog_index: Arc::default(),
+            dead_jobs: Arc::default(),
             scans: Arc::default(),
             scrapes: Arc::default(),
             searches: Default::default(),

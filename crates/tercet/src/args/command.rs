@@ -8,9 +8,9 @@ use clap_complete::Shell;
 use super::{
     BackupArgs, BenchArgs, ClientsArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs,
     DoArgs, GetArgs, GroupCommand, GroupsArgs, InitArgs, LabCommand, MemberCommand, MembersArgs,
-    NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, ReadArgs, RestoreArgs, SearchArgs,
-    ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs, SwarmArgs, TailArgs,
-    TokenArgs, TransactionsArgs, TransferArgs, TrimArgs,
+    NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, QueueCommand, QueuesArgs, ReadArgs,
+    RestoreArgs, SearchArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs,
+    SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs, TrimArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -121,6 +121,11 @@ The tables have Kafka's offsets, which count from 0. --json has sequence numbers
     /// Reset or delete a group or a consumer, or let it skip a record
     #[command(subcommand)]
     Group(GroupCommand),
+    /// List the queues with their waiting, held and dead jobs
+    Queues(QueuesArgs),
+    /// Create a queue, work on its jobs, or retry its dead letters
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// Show the status of all nodes; works without a leader
     Status(StatusArgs),
     /// Describe the state of the cluster in words, and what to do about problems

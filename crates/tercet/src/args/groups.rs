@@ -120,7 +120,7 @@ pub(crate) struct DeleteGroupsArgs {
 }
 
 /// Its error does not offer a sequence number, which a reset refuses.
-fn parse_reset(text: &str) -> Result<Place, &'static str> {
+pub(super) fn parse_reset(text: &str) -> Result<Place, &'static str> {
     parse_place(text)
         .map_err(|_| "give first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m")
 }

@@ -15,7 +15,7 @@ const GROUPS: &str =
 const LISTS: &str = "list ls info describe report get show";
 
 /// Commands, the words that may follow them, and the advice. No words stand for any.
-const COMMANDS: [(&str, &str, &str); 19] = [
+const COMMANDS: [(&str, &str, &str); 20] = [
     ("produce pub publish put append write send", "", SUBMIT),
     ("consume sub subscribe get watch cat", "", READ),
     ("topic stream", "produce pub", SUBMIT),
@@ -44,6 +44,7 @@ const COMMANDS: [(&str, &str, &str); 19] = [
         "`tercet read NAME --consumer CONSUMER` creates a consumer, and reads on",
     ),
     ("consumers", "", "`tercet groups` lists consumers and groups"),
+    ("queue", LISTS, "`tercet queues` lists the queues, and `tercet queue show NAME` shows one"),
     ("member", LISTS, "`tercet members` lists the members"),
     (
         "endpoint cluster server health",
@@ -109,7 +110,7 @@ pub(super) fn with_advice(mut error: clap::Error, words: &[OsString]) -> clap::E
         (ErrorKind::InvalidSubcommand, _) => advice_for(command, next),
         // As in `topics create orders`.
         (ErrorKind::UnknownArgument, Some(ContextValue::String(word)))
-            if has("topics streams groups", command) && !word.starts_with('-') =>
+            if has("topics streams groups queues", command) && !word.starts_with('-') =>
         {
             advice_for(command.trim_end_matches('s'), next)
         }

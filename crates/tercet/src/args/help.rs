@@ -9,7 +9,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
         "Clients",
         &[
             "submit", "read", "tail", "get", "search", "streams", "stream", "consumer", "topics",
-            "groups", "group",
+            "groups", "group", "queues", "queue",
         ],
     ),
     ("Operators: setting up", &["init", "serve", "config", "token", "secret", "ca", "doctor"]),

@@ -15,6 +15,7 @@ mod habits;
 mod help;
 mod lab;
 mod operator;
+mod queues;
 #[cfg(test)]
 mod reference;
 mod serve;
@@ -47,6 +48,7 @@ pub(crate) use operator::{
     OperatorArgs, StatusArgs, TokenArgs, TokenCommand, TransactionsArgs, TransactionsCommand,
     TransferArgs, TrimArgs,
 };
+pub(crate) use queues::{NamedQueue, QueueCommand, QueueSettingArgs, QueuesArgs, WorkArgs};
 pub(crate) use serve::ServeArgs;
 pub(crate) use streams::{
     ConsumerCommand, Place, PruneArgs, StreamCommand, StreamLimits, StreamOrder, StreamsArgs,

@@ -22,6 +22,7 @@ mod node;
 mod page;
 mod play;
 mod prune;
+mod queues;
 mod read;
 mod recover;
 mod serve;
@@ -97,6 +98,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Topics(args) => block_on(topics::show(args, json)),
         Command::Groups(args) => block_on(groups::show(args, json)),
         Command::Group(change) => block_on(groups::change(change, json)),
+        Command::Queues(args) => block_on(queues::list(args, json)),
+        Command::Queue(command) => block_on(queues::run(command, json)),
         Command::Status(status) => block_on(status::status(status, json)),
         Command::Explain(nodes) => block_on(status::explain(nodes, json)),
         Command::Page(page) => block_on(page::serve_cluster(&page)),

@@ -27,7 +27,7 @@ pub(super) fn is_relayed(method: &Method, path: &str) -> bool {
     matches!(
         (method.as_str(), &parts[..]),
         ("GET" | "HEAD", ["metrics"] | ["v1", "status" | "explain" | "permissions" | "clients"])
-            | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups", ..])
+            | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups" | "queues", ..])
             | ("PUT" | "PATCH" | "DELETE", ["v1", "streams", _])
             | ("POST", ["v1", "streams", _, "records" | "compact"] | ["v1", "groups", _, "reset"])
             | ("DELETE", ["v1", "groups", _])

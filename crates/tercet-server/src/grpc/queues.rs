@@ -1,0 +1,73 @@
+//! The gRPC service `tercet.v1.Queues`.
+
+use std::time::Duration;
+
+use axum::Router;
+use tercet_client::v1;
+
+use super::calls::{Call, Reply, answer, description, method};
+use super::pipeline::{request_of, take_key};
+use super::streams::record_message;
+use crate::command::steps::millis;
+use crate::command::{Reserved, Submission};
+use crate::service::Context;
+use crate::service::intake::is_linearizable;
+
+/// The part of a call's timeout that is kept for the answer after a wait.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+
+pub(super) fn routes(context: &Context) -> Router {
+    Router::new()
+        .route("/tercet.v1.Queues/Acquire", method(context, acquire))
+        .route("/tercet.v1.Queues/ListQueues", method(context, list))
+        .route("/tercet.v1.Queues/GetQueue", method(context, describe))
+        .route("/tercet.v1.Queues/ChangeQueue", method(context, change))
+        .route("/tercet.v1.Queues/RetryDeadLetters", method(context, retry))
+}
+
+async fn acquire(mut call: Call) -> Reply {
+    let mut request: v1::AcquireRequest = call.request().await?;
+    let longest = call.timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(ANSWER_TIME));
+    request.wait_ms = request.wait_ms.min(millis(longest).try_into().unwrap_or(u32::MAX));
+    let timeout =
+        call.timeout.map(|timeout| timeout - Duration::from_millis(request.wait_ms.into()));
+    let (lease_id, found) = call.context.acquire(request, timeout).await?;
+    let Some(Reserved(delivery, taken)) = found else {
+        return answer(v1::AcquireResponse { lease_id, ..Default::default() });
+    };
+    let job = |(record, count)| v1::Job {
+        record: Some(record_message(record)),
+        deliveries: u32::from(count),
+    };
+    let response = v1::AcquireResponse {
+        jobs: delivery.jobs.into_iter().map(job).collect(),
+        lease_id,
+        stream: delivery.stream.to_string(),
+        stream_id: delivery.stream_id,
+        lease_ms: millis(delivery.lease),
+    };
+    description(Reserved(response, taken))
+}
+
+async fn list(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    description(call.context.queues(request, call.deadline()).await?)
+}
+
+async fn describe(mut call: Call) -> Reply {
+    let v1::GetQueueRequest { queue, consistency } = call.request().await?;
+    description(call.context.queue(&queue, is_linearizable(consistency)?, call.deadline()).await?)
+}
+
+async fn change(mut call: Call) -> Reply {
+    let v1::ChangeQueueRequest { queue, change, mut key, in_session } = call.request().await?;
+    take_key(&call.metadata, &mut key, in_session.is_some())?;
+    let (name, deadline) = (request_of(&key, in_session.as_ref())?, call.deadline());
+    let submission = |operations: Vec<_>| Ok(Submission::of(operations, name.clone(), deadline));
+    answer(call.context.change_queue((&queue, change), deadline, &submission).await?)
+}
+
+async fn retry(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    answer(call.context.retry_dead_letters(request, call.deadline()).await?)
+}

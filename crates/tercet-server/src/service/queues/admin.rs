@@ -1,0 +1,180 @@
+//! Creates, configures, resets and deletes queues. The route has checked the right to operate, which holds for all
+//! streams that the client may read.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use tercet_client::v1::change_queue_request::Change;
+use tercet_client::{ApiError, v1};
+use tercet_replica::{
+    Action, ConsumerName, NAME_BYTES_MAX, Name, Operation, PENDING_MAX, QueueAction, QueueSettings,
+    SettingChanges, Start, StreamInfo,
+};
+
+use super::{LEASE_MIN, queue_name, time_of};
+use crate::command::steps::name_of;
+use crate::command::{Source, Submission, View, invalid, quoted};
+use crate::security::Right;
+use crate::service::groups::rights_of;
+use crate::service::warnings::warn;
+use crate::service::{Context, Cursor, Mode};
+
+const DELIVERIES_MAX: u32 = 10_000;
+
+impl Context {
+    /// Changes a queue. `submission_of` gives the operations the name of their request.
+    pub(crate) async fn change_queue(
+        &self,
+        (queue, change): (&str, Option<Change>),
+        deadline: Instant,
+        submission_of: &(dyn Fn(Vec<Operation>) -> Result<Submission, ApiError> + Sync),
+    ) -> Result<v1::ChangeQueueResponse, ApiError> {
+        let (name, view) = (queue_name(queue)?, self.node.view(true, deadline).await?);
+        let step = |action| Operation::of_queue(&name, action);
+        let prefixes = rights_of(self.principal()?).prefixes;
+        let require_idle = |deletes| {
+            let (group, idle) = (name.clone(), Duration::ZERO);
+            Operation::new(
+                Name::default_stream(),
+                Action::RequireIdle { group, idle, deletes, prefixes },
+            )
+        };
+        let (verb, operations) = match change {
+            Some(Change::Create(new)) => {
+                ("create", vec![step(self.creation(&view, &name, new, deadline).await?)])
+            }
+            Some(Change::Configure(settings)) => {
+                let changes =
+                    self.setting_changes(settings, &self.find_queue(&view, &name)?.topics())?;
+                changes.first().ok_or_else(|| invalid("say which setting to change"))?;
+                ("change the settings of", vec![step(QueueAction::Configure(changes))])
+            }
+            Some(Change::Reset(start)) => {
+                let cursors =
+                    self.cursors(self.find_queue(&view, &name)?.streams(), start, deadline).await?;
+                let cursors = cursors.into_iter().map(|(id, seq)| (id, Some(seq))).collect();
+                ("reset", vec![require_idle(false), step(QueueAction::Reset(cursors))])
+            }
+            Some(Change::Delete(true)) => {
+                // Only the leader may say that it is missing, because this may repeat a deletion.
+                if view.catalog.queue(queue).is_some() {
+                    self.find_queue(&view, &name)?;
+                }
+                // The first step fails for a group.
+                ("delete", vec![step(QueueAction::Configure(Vec::new())), require_idle(true)])
+            }
+            Some(Change::Delete(false)) | None => {
+                return Err(invalid("say what to change: create, configure, reset or delete"));
+            }
+        };
+        drop(view);
+        let request =
+            self.submit(submission_of(operations)?, self.node.budget.nothing(), Instant::now());
+        self.node.operate(format!("{verb} the queue {}", quoted(queue)), request).await?;
+        Ok(v1::ChangeQueueResponse {})
+    }
+
+    async fn creation(
+        &self,
+        view: &View,
+        name: &ConsumerName,
+        v1::NewQueue { topic, settings, start }: v1::NewQueue,
+        deadline: Instant,
+    ) -> Result<QueueAction, ApiError> {
+        // Each step of each job has the name.
+        if name.as_str().len() > NAME_BYTES_MAX {
+            return Err(invalid(format!("the name of a queue has at most {NAME_BYTES_MAX} bytes")));
+        }
+        self.allow(Right::Operate, &name_of("topic", &topic)?)?;
+        let mut settings = settings.unwrap_or_default();
+        settings.dead_letters.get_or_insert_with(|| format!("{topic}.dead"));
+        let mut changes = self.setting_changes(settings, &BTreeSet::from([&*topic]))?;
+        let fixed = [
+            (QueueSettings::TOPIC, &*topic),
+            (QueueSettings::ISOLATION, "read_committed"),
+            (QueueSettings::START, "earliest"),
+        ];
+        changes.extend(fixed.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
+        let streams = view.catalog.partitions_of(&topic);
+        if streams.is_empty() {
+            warn(format!("the topic {topic} does not exist yet: its first append creates it"));
+        }
+        Ok(QueueAction::Create(
+            changes,
+            self.cursors(streams, start.unwrap_or_default(), deadline).await?,
+        ))
+    }
+
+    /// Checks the settings of a queue with these topics, and returns them as they are stored.
+    fn setting_changes(
+        &self,
+        settings: v1::QueueSettings,
+        topics: &BTreeSet<&str>,
+    ) -> Result<SettingChanges, ApiError> {
+        let v1::QueueSettings {
+            lease_ms,
+            max_deliveries,
+            retry_delay_ms,
+            max_pending,
+            dead_letters,
+        } = settings;
+        time_of("lease", lease_ms, LEASE_MIN)?;
+        time_of("delay", retry_delay_ms, Duration::ZERO)?;
+        let count = |what, count: Option<u32>, most| match count {
+            Some(count) if !(1..=most).contains(&count) => {
+                Err(invalid(format!("the limit of {what} is 1 to {most}")))
+            }
+            _ => Ok(count.map(u64::from)),
+        };
+        let numbers = [
+            (QueueSettings::LEASE, lease_ms),
+            (QueueSettings::RETRY_DELAY, retry_delay_ms),
+            (QueueSettings::DELIVERIES, count("deliveries", max_deliveries, DELIVERIES_MAX)?),
+            (QueueSettings::PENDING, count("pending jobs", max_pending, PENDING_MAX)?),
+        ];
+        let change = |(name, number): (&str, Option<u64>)| {
+            Some((name.to_owned(), Some(number?.to_string())))
+        };
+        let mut changes = Vec::from_iter(numbers.into_iter().filter_map(change));
+        let Some(target) = dead_letters else { return Ok(changes) };
+        let target = Some(target).filter(|target| !target.is_empty());
+        if let Some(target) = &target {
+            self.allow(Right::Append, &name_of("topic for dead letters", target)?)?;
+            if topics.contains(&**target) {
+                return Err(invalid(format!(
+                    "dead letters in {target} would be jobs again: name another topic"
+                )));
+            }
+        }
+        changes.push((QueueSettings::COPIES.to_owned(), target.as_ref().map(|_| true.to_string())));
+        changes.push((QueueSettings::DEAD_LETTERS.to_owned(), target));
+        Ok(changes)
+    }
+
+    /// Returns the id of each stream, with its record at `start`.
+    async fn cursors(
+        &self,
+        streams: Vec<StreamInfo>,
+        start: v1::QueueStart,
+        deadline: Instant,
+    ) -> Result<Vec<(u64, u64)>, ApiError> {
+        if start.end && start.since_ms.is_some() {
+            return Err(invalid("a queue begins at the end or at a time: give only one"));
+        }
+        let mut cursors = Vec::new();
+        for stream in streams {
+            let seq = match start.since_ms {
+                Some(time_ms) => {
+                    let mut cursor =
+                        Cursor::new(self.node.clone(), Source::of(&stream), Start::Since(time_ms))
+                            .with_pages(0, 1);
+                    cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq
+                }
+                None if start.end => stream.stable_seq,
+                None => stream.first_seq,
+            };
+            cursors.push((stream.id, seq));
+        }
+        Ok(cursors)
+    }
+}

@@ -1,0 +1,174 @@
+//! Queues as people see them. The catalog has the pending jobs; the ages, and counts among holes, take reads.
+
+use std::ops::Bound;
+use std::time::Instant;
+
+use tercet_client::{ApiError, v1};
+use tercet_replica::{Catalog, JobRun, JobState, QueueInfo, StreamInfo};
+
+use super::queue_name;
+use crate::command::steps::millis;
+use crate::command::{Claim, Reserved, describe_obstacle, text_memory};
+use crate::service::ages::{Ages, Unread};
+use crate::service::counts::Counter;
+use crate::service::groups::rights_of;
+use crate::service::intake::is_linearizable;
+use crate::service::operations::LIST_MAX;
+use crate::service::{Context, NodeHandle};
+
+/// The memory of a queue or a partition in a description, apart from its names.
+const ITEM_MEMORY: usize = 1024;
+/// The number of partitions from which a page of queues ends.
+const PAGE_PARTITIONS: usize = 4000;
+
+/// Queues as far as the catalog describes them, each with its partitions.
+pub(crate) struct QueuePage {
+    queues: Vec<(v1::QueueInfo, Vec<StreamInfo>)>,
+    more: bool,
+    log_ms: u64,
+}
+
+fn count_jobs(runs: &[JobRun], is_counted: fn(JobState) -> bool) -> u64 {
+    runs.iter().filter(|run| is_counted(run.state)).map(JobRun::count).sum()
+}
+
+fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePartition {
+    let (own, (topic, partition)) = (queue.partition(stream.id), stream.name.split());
+    let next_seq = own.cursor().max(stream.first_seq);
+    v1::QueuePartition {
+        stream: stream.name.to_string(),
+        topic: topic.to_owned(),
+        partition,
+        next_seq,
+        end_seq: stream.next_seq,
+        waiting: count_jobs(own.runs(), |state| matches!(state, JobState::Waiting(_))),
+        held: count_jobs(own.runs(), |state| state.holder().is_some()),
+        oldest_seq: own
+            .runs()
+            .first()
+            .map(|run| run.seqs.start)
+            .or((next_seq < stream.next_seq).then_some(next_seq)),
+        oldest_age_ms: None,
+    }
+}
+
+fn message(queue: QueueInfo<'_>, streams: &[StreamInfo], log_ms: u64) -> v1::QueueInfo {
+    let (settings, totals) = (queue.settings(), queue.totals());
+    v1::QueueInfo {
+        name: queue.name.to_string(),
+        topics: queue.topics().into_iter().map(str::to_owned).collect(),
+        settings: Some(v1::QueueSettings {
+            lease_ms: Some(millis(settings.lease)),
+            max_deliveries: Some(settings.deliveries_max.into()),
+            retry_delay_ms: Some(millis(settings.retry_delay)),
+            max_pending: Some(settings.pending_max),
+            dead_letters: Some(settings.dead_letters.map(|it| it.to_string()).unwrap_or_default()),
+        }),
+        dead: queue.dead(),
+        accepted: totals.accepted,
+        redelivered: totals.redelivered,
+        lost: totals.lost,
+        obstacle: describe_obstacle(queue, log_ms),
+        partitions: streams.iter().map(|stream| partition_message(queue, stream)).collect(),
+        ..Default::default()
+    }
+}
+
+impl QueuePage {
+    /// Copies the first of these queues, at a log time.
+    pub(crate) fn of<'a>(
+        mut all: impl Iterator<Item = QueueInfo<'a>>,
+        limit: usize,
+        log_ms: u64,
+        claim: &Claim,
+    ) -> Result<Self, ApiError> {
+        let (mut queues, mut partitions) = (Vec::new(), 0);
+        while queues.len() < limit
+            && partitions < PAGE_PARTITIONS
+            && let Some(queue) = all.next()
+        {
+            let streams = queue.streams();
+            let names = streams.iter().map(|it| it.name.as_str()).chain([queue.name.as_str()]);
+            claim.add(names.map(|name| ITEM_MEMORY + text_memory(name)).sum())?;
+            partitions += streams.len();
+            queues.push((message(queue, &streams, log_ms), streams));
+        }
+        Ok(Self { queues, more: all.next().is_some(), log_ms })
+    }
+
+    /// Adds the new jobs and the ages.
+    pub(crate) async fn measure(
+        self,
+        node: &NodeHandle,
+        with_partitions: bool,
+    ) -> v1::ListQueuesResponse {
+        let all =
+            self.queues.iter().flat_map(|(queue, streams)| queue.partitions.iter().zip(streams));
+        let oldest = Vec::from_iter(
+            all.map(|(partition, stream)| Unread::of(stream, partition.oldest_seq?)),
+        );
+        let mut ages = Ages::new(node, self.log_ms).of(&oldest).await.into_iter();
+        let (mut counter, mut queues) = (Counter::new(node), Vec::new());
+        for (mut queue, streams) in self.queues {
+            for (partition, stream) in queue.partitions.iter_mut().zip(&streams) {
+                partition.waiting += counter.records_from(stream, partition.next_seq).await;
+                partition.oldest_age_ms = ages.next().flatten();
+                queue.waiting += partition.waiting;
+                queue.held += partition.held;
+                queue.oldest_age_ms = queue.oldest_age_ms.max(partition.oldest_age_ms);
+            }
+            let partitions = if with_partitions { queue.partitions } else { Vec::new() };
+            queues.push(v1::QueueInfo { partitions, ..queue });
+        }
+        v1::ListQueuesResponse { queues, more: self.more }
+    }
+}
+
+impl Context {
+    /// Describes a queue.
+    pub(crate) async fn queue(
+        &self,
+        name: &str,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Reserved<v1::QueueInfo>, ApiError> {
+        let name = &queue_name(name)?;
+        let describe = |claim: Claim, deadline| async move {
+            let view = self.node.view(linearizable, deadline).await?;
+            let page =
+                QueuePage::of([self.find_queue(&view, name)?].into_iter(), 1, view.log_ms, &claim)?;
+            drop(view);
+            Ok(page.measure(&self.node, true).await.queues.remove(0))
+        };
+        self.node.reserved(deadline, describe).await
+    }
+
+    /// Lists the queues that the client may see. The route has checked that it may read some stream.
+    pub(crate) async fn queues(
+        &self,
+        request: v1::ListQueuesRequest,
+        deadline: Instant,
+    ) -> Result<Reserved<v1::ListQueuesResponse>, ApiError> {
+        let (linearizable, request) = (is_linearizable(request.consistency)?, &request);
+        let list = |claim: Claim, deadline| async move {
+            let v1::ListQueuesRequest { prefix, after, limit, topic, .. } = request.clone();
+            let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
+            let rights = rights_of(self.principal()?);
+            let look = move |catalog: &Catalog, log_ms| {
+                let is_wanted = |queue: &QueueInfo<'_>| {
+                    let topics = queue.topics();
+                    topics.iter().all(|it| rights.may_read(it))
+                        && topic.as_deref().is_none_or(|it| topics.contains(it))
+                };
+                let after = after.as_deref().filter(|after| **after >= *prefix);
+                let queues =
+                    catalog.queues_from(after.map_or(Bound::Included(&prefix), Bound::Excluded));
+                let queues = queues.take_while(|queue| queue.name.as_str().starts_with(&prefix));
+                QueuePage::of(queues.filter(is_wanted), limit, log_ms, &claim)
+            };
+            let page = self.node.scan_with_time(linearizable, deadline, look).await??;
+            Ok(page.measure(&self.node, false).await)
+        };
+        self.node.reserved(deadline, list).await
+    }
+}
