@@ -26,6 +26,7 @@ mod load;
 mod members;
 mod output;
 mod pulse;
+mod queues;
 mod reads;
 mod relay;
 mod streams;
@@ -132,6 +133,8 @@ enum Figure {
     SparseRead,
     /// Memory and the time of a start with 30,000 streams
     ManyStreams,
+    /// Jobs per second and memory with a backlog of `--records`, next to those with a tenth; and 1,000 idle workers
+    Queues,
     /// Records per second of librdkafka next to those of the Rust client; it needs kcat and Python
     Kafka,
     /// Time from the loss of the leader to the next record of librdkafka; it needs kcat
@@ -221,6 +224,7 @@ fn main() -> anyhow::Result<()> {
             Figure::Streams => streams::throughput(&program, &settings)?,
             Figure::SparseRead => streams::sparse_read(&program, &settings)?,
             Figure::ManyStreams => streams::many(&program)?,
+            Figure::Queues => queues::queues(&program, &settings)?,
             Figure::Kafka => kafka::throughput(&program, &settings)?,
             Figure::KafkaFailover => kafka::failover(&program)?,
             Figure::KafkaGroups => kafka_groups::changes(&program)?,
