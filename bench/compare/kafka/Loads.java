@@ -9,22 +9,30 @@ import java.util.Map;
 import java.util.Random;
 import java.util.Scanner;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.Callback;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The loads under Java's client. librdkafka.py has the same ones, and {@code Client} in compare.py
- * describes the lines that both read and print. Neither knows which system it talks to.
+ * The loads under Java's client. librdkafka.py has the same ones, except those of jobs.
+ * {@code Client} in compare.py describes the lines that both read and print. Neither knows which
+ * system it talks to.
  */
 public final class Loads {
     private static final Duration POLL = Duration.ofMillis(100);
@@ -71,6 +79,8 @@ public final class Loads {
             case "live" -> live(number);
             case "lockstep" -> lockstep(number);
             case "transactions" -> transactions(number);
+            case "backlog" -> backlog(number, Integer.parseInt(rest.get(0)));
+            case "jobs" -> jobs(number, Integer.parseInt(rest.get(0)));
             default -> throw new IllegalArgumentException(load);
         }
     }
@@ -86,9 +96,7 @@ public final class Loads {
             tasks.add(() -> repeat(send));
         }
         go();
-        for (var task : THREADS.invokeAll(tasks)) {
-            task.get();
-        }
+        runAll(tasks);
         stop(delays.size());
         producers.forEach(KafkaProducer::close);
     }
@@ -194,6 +202,91 @@ public final class Loads {
         }
     }
 
+    /** Writes batches of the size that workers take, because Kafka sends a batch whole. */
+    private void backlog(int records, int batch) {
+        var acknowledged = new AtomicInteger();
+        Callback count = (metadata, error) -> acknowledged.addAndGet(error == null ? 1 : 0);
+        // A record takes up to 267 bytes. A small buffer keeps it from waiting until it expires.
+        String size = "batch.size=" + 268 * batch;
+        try (var producer = producer(size, "linger.ms=1000", "buffer.memory=" + batch * 200_000)) {
+            int partitions = producer.partitionsFor(topics.get(0)).size();
+            go();
+            for (int i = 0; i < records; i++) {
+                int partition = i / batch % partitions;
+                producer.send(new ProducerRecord<>(topics.get(0), partition, null, SMALL), count);
+            }
+        }
+        check(acknowledged.get() == records, "records were refused");
+        stop(records);
+    }
+
+    /** A new share group works on the backlog. A job counts once its acceptance is confirmed. */
+    private void jobs(int records, int batch) throws Exception {
+        var group = new ConfigResource(ConfigResource.Type.GROUP, "workers-" + System.nanoTime());
+        int end;
+        try (var admin = Admin.create(settings())) {
+            var earliest = new ConfigEntry("share.auto.offset.reset", "earliest");
+            var change = new AlterConfigOp(earliest, AlterConfigOp.OpType.SET);
+            admin.incrementalAlterConfigs(Map.of(group, List.of(change))).all().get();
+            var topic = admin.describeTopics(topics).allTopicNames().get().get(topics.get(0));
+            end = records / topic.partitions().size();
+        }
+        var bytes = new ByteArrayDeserializer();
+        // Kafka walks through all that fits into a fetch, however few records it then acquires.
+        var settings = settings("group.id=" + group.name(), "max.poll.records=" + batch,
+                "share.acquire.mode=record_limit", "fetch.max.bytes=" + (700 + 300 * batch));
+        var workers = Stream.generate(() -> new KafkaShareConsumer<>(settings, bytes, bytes))
+                .limit(16).toList();
+        var seen = new ConcurrentHashMap<Integer, BitSet>();
+        var delivered = new AtomicInteger();
+        var confirmed = new AtomicInteger();
+        var isLow = new AtomicBoolean();
+        var joins = new ArrayList<Callable<Void>>();
+        var turns = new ArrayList<Callable<Void>>();
+        for (var worker : workers) {
+            worker.subscribe(topics);
+            worker.setAcknowledgementCommitCallback((offsets, error) -> offsets.values()
+                    .forEach(each -> confirmed.addAndGet(error == null ? each.size() : 0)));
+            // A poll accepts the jobs of the last one, which saves a request.
+            Callable<Boolean> poll = () -> {
+                var jobs = worker.poll(POLL);
+                for (var job : jobs) {
+                    var offsets = seen.computeIfAbsent(job.partition(), key -> new BitSet());
+                    synchronized (offsets) {
+                        offsets.set((int) job.offset());
+                    }
+                    isLow.compareAndSet(false, job.offset() > 0.9 * end);
+                }
+                delivered.addAndGet(jobs.count());
+                return !jobs.isEmpty();
+            };
+            joins.add(() -> work(worker, () -> !poll.call()));
+            // Only a poll with jobs ends a turn, because an empty one leaves a fetch under way.
+            turns.add(() -> work(worker, () -> !poll.call() || isRunning() && !isLow.get()));
+        }
+        runAll(joins);
+        // The first members give up partitions at their next heartbeat.
+        Thread.sleep(end < records ? 600 : 0);
+        int before = delivered.get();
+        go();
+        runAll(turns);
+        stop(delivered.get() - before);
+        workers.forEach(KafkaShareConsumer::close);
+        check(confirmed.get() == delivered.get(), "acceptances were not confirmed");
+        int gapless = seen.values().stream().mapToInt(offsets -> offsets.nextClearBit(0)).sum();
+        check(gapless == delivered.get(), "jobs were skipped or repeated");
+        check(seen.values().stream().allMatch(it -> it.length() < end), "a partition ran dry");
+    }
+
+    private static Void work(KafkaShareConsumer<?, ?> worker, Callable<Boolean> goesOn)
+            throws Exception {
+        while (goesOn.call()) {
+            continue;
+        }
+        worker.commitSync();
+        return null;
+    }
+
     /** Connects the producer to the leaders, and leaves the consumer waiting for new records. */
     private void meetAtEnd(KafkaProducer<byte[], byte[]> producer, KafkaConsumer<?, ?> consumer)
             throws Exception {
@@ -202,6 +295,12 @@ public final class Loads {
         }
         consumer.endOffsets(consumer.assignment()).forEach(consumer::seek);
         consumer.poll(Duration.ofMillis(600));
+    }
+
+    private static void runAll(List<Callable<Void>> tasks) throws Exception {
+        for (var task : THREADS.invokeAll(tasks)) {
+            task.get();
+        }
     }
 
     private Void repeat(Callable<?> step) throws Exception {

@@ -16,7 +16,12 @@ from pathlib import Path
 from typing import Any, Callable
 
 from confluent_kafka import KafkaException
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import (  # type: ignore[attr-defined]
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+)
 from confluent_kafka.cimpl import NewTopic
 
 NODES = (1, 2, 3)
@@ -194,6 +199,13 @@ class Kafka(Cluster):
             "min.insync.replicas": 2,
             # By default, deleted topics would stay on the disk for a minute.
             "log.segment.delete.delay.ms": 1000,
+            # The highest limit, so that a slow worker holds up no other.
+            "group.share.partition.max.record.locks": 10_000,
+            "group.share.max.partition.max.record.locks": 10_000,
+            # Each turn has a new share group, which would otherwise take 10 s to settle.
+            "group.share.heartbeat.interval.ms": 500,
+            "group.share.min.heartbeat.interval.ms": 500,
+            "group.share.assignment.interval.ms": 0,
         }
         if self.allows_hour:
             settings["transaction.max.timeout.ms"] = 3_600_000
@@ -212,6 +224,15 @@ class Kafka(Cluster):
 
         self.until("all replicas exist", lambda: replicas() == partitions * len(NODES))
         return names
+
+    def sync_acknowledgements(self, synced: bool) -> None:
+        """Sets whether the state of share groups is synced. The first group creates its topic."""
+        admin, name = self.admin(), "__share_group_state"
+        if name in admin.list_topics(timeout=30).topics:
+            operation = AlterConfigOpType.SET if synced else AlterConfigOpType.DELETE
+            entry = ConfigEntry("flush.messages", "1", incremental_operation=operation)
+            topic = ConfigResource("topic", name, incremental_configs=[entry])
+            admin.incremental_alter_configs([topic])[topic].result()
 
     def clear(self) -> None:
         admin = self.admin()

@@ -11,7 +11,7 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from statistics import median
 from subprocess import PIPE, CalledProcessError, check_output
@@ -53,6 +53,12 @@ class Row:
     synced: bool = True  # Whether "kafka-synced" takes part.
     usual: bool = True  # Whether it runs without `--rows`.
     kills: bool = False
+    shares: bool = False  # Whether it has a share group, which runs only under Java's client.
+
+
+def jobs(backlog: int, batch: int) -> Row:
+    title, sizes = f"jobs, {batch} at a time, 16 workers", f"{backlog} {batch}"
+    return Row(title, f"jobs {sizes}", 0, fill=f"backlog {sizes}", usual=False, shares=True)
 
 
 LZ4 = "compression.type=lz4 batch.size=262144 linger.ms=20"
@@ -78,6 +84,8 @@ ROWS = {
         fill="bulk 100000 256 batch.size=0",
         synced=False,
     ),
+    "jobs-1": jobs(48_000, 1),
+    "jobs-100": jobs(1_920_000, 100),
     "live": Row("delay to a live consumer, 500/s", "live 500", 10, "p50_ms"),
     "wide-10": Row("to a consumer of 10 partitions", "lockstep 10", 10, "nodes_us", synced=False),
     "wide-1000": Row(
@@ -146,8 +154,11 @@ class Trial:
     def prepare(self) -> None:
         if not self.row.fill and self.cluster.disk_bytes() > DISK_BYTES_MAX:
             self.cluster.clear()
+        synced = self.system == "kafka-synced"
+        if self.row.shares and isinstance(self.cluster, Kafka):
+            self.cluster.sync_acknowledgements(synced)
         if not set(self.topics) & set(self.cluster.topics):
-            settings = {"flush.messages": "1"} if self.system == "kafka-synced" else {}
+            settings = {"flush.messages": "1"} if synced and not self.row.fill else {}
             self.topics = self.cluster.create(self.row.partitions, settings)
         self.cluster.until("all replicas are in sync", self.cluster.is_whole)
         # What one system has left in the page cache must not slow the syncs of the next.
@@ -267,6 +278,8 @@ def parse_options() -> argparse.Namespace:
     add("--rounds", type=int, default=3, help="default: %(default)s")
     add("--seconds", type=float, default=3, help="of a turn (default: %(default)s)")
     add("--warm", type=float, default=180, help="most seconds of a warm-up (default: %(default)s)")
+    add("--rewarm", type=float, help="most seconds of repeating a cold turn (default: as --warm)")
+    add("--job-partitions", type=int, default=1, choices=(1, 3, 8, 16), help="default: 1")
     add("--faults", type=int, default=20, help="of each kind (default: %(default)s)")
     add("--flink-minutes", type=float, default=30, help="before its kill (default: %(default)s)")
     add("--down-minutes", type=float, default=12, help="before its restore (default: %(default)s)")
@@ -278,6 +291,7 @@ def parse_options() -> argparse.Namespace:
         parser.error("a run needs at least one round of 0.1 seconds")
     if min(options.faults, options.flink_minutes, options.down_minutes) <= 0:
         parser.error("--faults, --flink-minutes and --down-minutes must be above 0")
+    options.rewarm = options.warm if options.rewarm is None else options.rewarm
     options.only = options.only or [name for name in SYSTEMS if name != "other" or options.other]
     for name, scenario in SCENARIOS.items():
         if name in options.rows and not set(scenario.systems) & set(options.only):
@@ -312,7 +326,7 @@ def describe(options: argparse.Namespace) -> dict[str, object]:
         "system": platform.platform(),
         "file_system": line(1, "df", "--output=fstype", options.dir),
     }
-    keys = ("rounds", "seconds", "warm", "flink_minutes", "down_minutes")
+    keys = ("rounds", "seconds", "warm", "job_partitions", "flink_minutes", "down_minutes")
     settings = {key: vars(options)[key] for key in keys}
     return {"date": time.strftime("%F"), "machine": machine, "versions": versions, **settings}
 
@@ -345,13 +359,15 @@ def compare(
     name: str, clusters: dict[str, Cluster], clients: dict[str, Client], options: argparse.Namespace
 ) -> list[Result]:
     row, results = ROWS[name], []
+    if row.shares:
+        row = replace(row, partitions=options.job_partitions)
     systems = [system for system in clusters if row.synced or system != "kafka-synced"]
     trials = [Trial(row, system, clusters[system], options.seconds) for system in systems]
     if row.fill:
         say(f"{name}: filling")
         for trial in trials:
             trial.fill(clients["java"])
-    for kind in options.clients:
+    for kind in ["java"] if row.shares else options.clients:
         say(f"{name}, {kind}: warming up")
         # Kafka is first, because the client gets warm meanwhile.
         ordered = sorted(trials, key=lambda trial: trial.system != "kafka")
@@ -360,7 +376,7 @@ def compare(
         say(f"{name}, {kind}: measuring")
         for _ in range(options.rounds):
             for trial, result in zip(trials, found):
-                result.samples.append(trial.turn(clients[kind], options.warm))
+                result.samples.append(trial.turn(clients[kind], options.rewarm))
         results += found
     return results
 

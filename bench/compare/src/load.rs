@@ -50,6 +50,10 @@ pub(crate) enum Kind {
     ProduceOnce,
     /// A consumer of Kafka reads what a producer has written.
     Consume,
+    /// Each worker takes a job from a queue, and waits until its acceptance is confirmed.
+    Job,
+    /// As `Job`, with [`BATCH`] jobs at a time.
+    JobBatch,
 }
 
 /// A load: a number of requests in flight, on a number of connections.
@@ -61,6 +65,9 @@ pub(crate) struct Load {
 }
 
 impl Load {
+    /// The load that writes a backlog of jobs.
+    pub(crate) const FILL: Self = Self { kind: Kind::Batch, in_flight: 64, connections: 4 };
+
     /// Returns the loads. The loads of a group run on one cluster, one after the other, so the reads find a log
     /// with some history.
     pub(crate) fn groups() -> Vec<Vec<Self>> {
@@ -85,6 +92,8 @@ impl Load {
             vec![load(Kind::Follow, 256, 8)],
             vec![load(Kind::Produce, 1, 1), load(Kind::Consume, 1, 1)],
             vec![load(Kind::ProduceOnce, 1, 1)],
+            vec![load(Kind::Job, 16, 16)],
+            vec![load(Kind::JobBatch, 16, 16)],
             // Last, because the disk is slow for a while after its 10 GB are deleted.
             vec![load(Kind::Scan, 1, 1)],
         ]
@@ -98,13 +107,17 @@ impl Load {
         matches!(self.kind, Kind::Produce | Kind::ProduceOnce | Kind::Consume)
     }
 
+    pub(crate) const fn is_queue(self) -> bool {
+        matches!(self.kind, Kind::Job | Kind::JobBatch)
+    }
+
     pub(crate) fn value(self) -> Bytes {
         vec![b'v'; if self.is_large() { LARGE_VALUE } else { VALUE }].into()
     }
 
     /// Returns the number of values in a request.
     pub(crate) fn values(self) -> usize {
-        if self.kind == Kind::Batch { BATCH } else { 1 }
+        if matches!(self.kind, Kind::Batch | Kind::JobBatch) { BATCH } else { 1 }
     }
 }
 
@@ -127,6 +140,8 @@ impl fmt::Display for Load {
             Kind::Produce => write!(f, "Kafka's producer"),
             Kind::ProduceOnce => write!(f, "Kafka's idempotent producer"),
             Kind::Consume => write!(f, "Kafka's consumer"),
+            Kind::Job => write!(f, "jobs, one at a time, {count} workers"),
+            Kind::JobBatch => write!(f, "jobs, {BATCH} at a time, {count} workers"),
         }
     }
 }

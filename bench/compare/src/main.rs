@@ -11,6 +11,7 @@ mod floor;
 mod follow;
 mod grpc;
 mod http;
+mod jobs;
 mod kafka;
 mod life;
 mod load;

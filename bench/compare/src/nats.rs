@@ -5,13 +5,15 @@ use std::fs;
 
 use anyhow::Context as _;
 use async_nats::jetstream;
-use async_nats::jetstream::consumer::{DeliverPolicy, push};
-use async_nats::jetstream::stream::{Config, StorageType};
+use async_nats::jetstream::consumer::{DeliverPolicy, pull, push};
+use async_nats::jetstream::stream::{ClusterInfo, Config, StorageType};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::try_join_all;
 
 use crate::System;
 use crate::follow::{self, Followed};
+use crate::jobs::{self, Worker};
 use crate::life::Restartable;
 use crate::load::{Kind, Load, Run, Sample, closed_loop};
 use crate::peers::{Cluster, Node, Peer, until};
@@ -33,11 +35,16 @@ impl System for Nats {
         matches!(
             load.kind,
             Kind::Append | Kind::Batch | Kind::Large | Kind::LargeNamed | Kind::Follow
-        )
+        ) || load.is_queue()
     }
 
     fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
-        let (_cluster, leader) = self.start_with_leader()?;
+        let (cluster, leader) = self.start_with_leader()?;
+        if let [load] = loads
+            && load.is_queue()
+        {
+            return Ok(vec![self.jobs(&cluster.ports, leader, *load, run)?]);
+        }
         loads.iter().map(|load| self.one(leader, *load, run)).collect()
     }
 }
@@ -100,6 +107,31 @@ impl Followed for jetstream::Context {
     }
 }
 
+/// A worker that keeps its inbox. The client's `fetch` and `double_ack` would subscribe anew in each call.
+struct Puller {
+    client: async_nats::Client,
+    inbox: String,
+    messages: async_nats::Subscriber,
+}
+
+impl Worker for Puller {
+    async fn work(&mut self, limit: usize) -> anyhow::Result<Vec<u64>> {
+        let next = "$JS.API.CONSUMER.MSG.NEXT.compare.workers";
+        self.client.publish_with_reply(next, self.inbox.clone(), limit.to_string().into()).await?;
+        let (mut numbers, mut acks) = (Vec::new(), Vec::new());
+        for _ in 0..limit {
+            let message = self.messages.next().await.context("the inbox has ended")?;
+            let reply =
+                message.reply.with_context(|| format!("no job: {:?}", message.description))?;
+            // It ends with the numbers in the stream and in the consumer, a time, and the jobs left.
+            numbers.push(reply.rsplit('.').nth(3).context("a number")?.parse()?);
+            acks.push(self.client.request(reply, "+ACK".into()));
+        }
+        try_join_all(acks).await?;
+        Ok(numbers)
+    }
+}
+
 async fn connect(port: u16) -> anyhow::Result<async_nats::Client> {
     async_nats::connect(format!("nats://127.0.0.1:{port}")).await.map_err(anyhow::Error::from)
 }
@@ -133,7 +165,11 @@ async fn make_stream(ports: &[u16]) -> anyhow::Result<usize> {
     };
     let mut stream = context.get_or_create_stream(config).await.map_err(anyhow::Error::from)?;
     let info = stream.info().await.map_err(anyhow::Error::from)?;
-    let cluster = info.cluster.as_ref().context("no cluster yet")?;
+    leader_of(info.cluster.as_ref())
+}
+
+fn leader_of(cluster: Option<&ClusterInfo>) -> anyhow::Result<usize> {
+    let cluster = cluster.context("no cluster yet")?;
     let leader = cluster.leader.as_deref().context("no leader yet")?;
     anyhow::ensure!(
         cluster.replicas.iter().all(|replica| replica.current),
@@ -144,6 +180,31 @@ async fn make_stream(ports: &[u16]) -> anyhow::Result<usize> {
 }
 
 impl Nats {
+    fn jobs(&self, ports: &[u16], leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+        self.one(leader, Load::FILL, run)?;
+        let create = || async {
+            let config = pull::Config {
+                durable_name: Some("workers".into()),
+                num_replicas: 3,
+                // The default of 1,000 is less than the workers hold.
+                max_ack_pending: -1,
+                ..Default::default()
+            };
+            let context = Self::connect(leader).await?;
+            let mut consumer = context.create_consumer_on_stream(config, "compare").await?;
+            let info = consumer.info().await?;
+            Ok((leader_of(info.cluster.as_ref())?, info.num_pending))
+        };
+        // A consumer has a leader of its own.
+        let (node, backlog) =
+            tokio::runtime::Runtime::new()?.block_on(until("a consumer", create))?;
+        jobs::measure(self.name(), load, run, backlog, async || {
+            let client = connect(ports[node]).await?;
+            let inbox = client.new_inbox();
+            Ok(Puller { messages: client.subscribe(inbox.clone()).await?, client, inbox })
+        })
+    }
+
     fn one(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
         let connect = async || Self::connect(leader).await;
         if load.kind == Kind::Follow {

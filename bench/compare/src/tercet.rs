@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use crate::follow::{self, Followed};
 use crate::grpc::Client;
 use crate::http::Posts;
+use crate::jobs::{self, Worker};
 use crate::life::Restartable;
 use crate::load::{BATCH, Kind, LONG_LOG, Load, Run, Sample, VALUE, closed_loop};
 use crate::peers::{Cluster, Node, Peer, free_ports, until};
@@ -65,9 +66,9 @@ impl System for Tercet {
     }
 
     fn knows(&self, load: &Load) -> bool {
-        let has_streams = || self.peer.output(&["help", "stream"], &self.peer.dir).is_ok();
+        let has = |command| self.peer.output(&["help", command], &self.peer.dir).is_ok();
         let needs_streams = matches!(load.kind, Kind::LargeNamed | Kind::Follow) || load.is_kafka();
-        !needs_streams || has_streams()
+        (!needs_streams || has("stream")) && (!load.is_queue() || has("queue"))
     }
 
     fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
@@ -88,7 +89,10 @@ impl System for Tercet {
                     run,
                 )
             }
-            Kind::Batch | Kind::Large | Kind::LargeNamed => self.bulk(leader, *load, run),
+            Kind::Batch | Kind::Large | Kind::LargeNamed => {
+                self.bulk(leader, *load, run, load.kind == Kind::LargeNamed)
+            }
+            Kind::Job | Kind::JobBatch => self.jobs(leader, *load, run),
             Kind::Scan => self.scan(leader, *load),
             Kind::Follow => {
                 let connect = async || Ok(client_of(leader)?.stream("compare"));
@@ -137,6 +141,14 @@ impl Followed for StreamHandle {
             let record = reader.next().await?.context("the read has ended")?;
             arrived(&record.value.unwrap_or_default());
         }
+    }
+}
+
+impl Worker for tercet_client::Client {
+    async fn work(&mut self, limit: usize) -> anyhow::Result<Vec<u64>> {
+        let jobs = self.queue("workers").acquire(limit.try_into()?, Duration::MAX).await?;
+        jobs.iter().fold(self.atomic(), |request, job| request.accept(job)).send().await?;
+        Ok(jobs.iter().map(|job| job.record().seq).collect())
     }
 }
 
@@ -191,20 +203,30 @@ impl Tercet {
         self.bench(&cluster, Some(url.trim()), load, run)
     }
 
-    fn bulk(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+    fn bulk(&self, leader: u16, load: Load, run: Run<'_>, named: bool) -> anyhow::Result<Sample> {
         let client = |client: tercet_client::Client, _| {
             let values = vec![load.value(); load.values()];
             move |_| {
                 let (client, values) = (client.clone(), values.clone());
                 async move {
-                    match load.kind {
-                        Kind::LargeNamed => client.stream("compare").append(values).await.is_ok(),
-                        _ => client.submit(values).await.is_ok(),
+                    match named {
+                        true => client.stream("compare").append(values).await.is_ok(),
+                        false => client.submit(values).await.is_ok(),
                     }
                 }
             }
         };
         closed_loop(self.name(), load, run, async || client_of(leader), client)
+    }
+
+    fn jobs(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+        self.bulk(leader, Load::FILL, run, true)?;
+        let backlog = tokio::runtime::Runtime::new()?.block_on(async {
+            let queue = client_of(leader)?.queue("workers");
+            queue.create("compare").await?;
+            anyhow::Ok(queue.info().await?.waiting)
+        })?;
+        jobs::measure(self.name(), load, run, backlog, async || client_of(leader))
     }
 
     /// Fills a log, and reads it through a pipe.
