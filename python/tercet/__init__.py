@@ -13,22 +13,27 @@ from typing import TYPE_CHECKING
 
 from . import aio as aio
 from ._version import __version__ as __version__
-from .client import Atomic, Client, Consumer, Stream, Topic
-from .errors import Closed, Conflict, Error
+from .client import Atomic, Batch, Client, Consumer, Job, Queue, Stream, Topic
+from .errors import Closed, Conflict, Error, LeaseLost
 from .reader import Reader, Search
 from .records import Appended, Match, NewRecord, Record
-from .settings import TopicInfo
+from .settings import QueueInfo, TopicInfo
 
 __all__ = [
     "Appended",
     "Atomic",
+    "Batch",
     "Client",
     "Closed",
     "Conflict",
     "Consumer",
     "Error",
+    "Job",
+    "LeaseLost",
     "Match",
     "NewRecord",
+    "Queue",
+    "QueueInfo",
     "Reader",
     "Record",
     "Search",

@@ -67,6 +67,10 @@ class Sessions:
     async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
         return await self._run(_shake_hands(address, server_name), timeout, None)
 
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
+        task = self._start(work())
+        return lambda: not task.done()
+
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
@@ -86,9 +90,7 @@ class Sessions:
 
         Closing a session is not enough: that can leave a read of a body waiting forever.
         """
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = self._start(work)
         try:
             while not task.done():
                 sent = chunks and chunks.sent
@@ -100,6 +102,12 @@ class Sessions:
         if task.cancelled():
             raise ConnectionError("the client was closed")
         return task.result()
+
+    def _start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
     def _session(self) -> aiohttp.ClientSession:
         loop = asyncio.get_running_loop()

@@ -10,6 +10,7 @@ import http.client
 import os
 import socket
 import ssl
+import threading
 import time
 import weakref
 from collections import deque
@@ -103,6 +104,13 @@ class Sockets:
                 sock.sendall(data)
                 handshake.receive(sock.recv(CHUNK_BYTES))
         return handshake.received
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
+        thread = threading.Thread(target=lambda: run(work()), name="tercet", daemon=True)
+        # No thread starts at a limit or while the interpreter exits. The caller sees it as ended.
+        with suppress(RuntimeError):
+            thread.start()
+        return thread.is_alive
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 (there is no event loop)

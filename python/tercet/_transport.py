@@ -13,7 +13,7 @@ import random
 import socket
 import ssl
 import time
-from typing import Any, Awaitable, Callable, Dict, NamedTuple, Protocol
+from typing import Any, Awaitable, Callable, Coroutine, Dict, NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
 from ._access import Access
@@ -96,6 +96,9 @@ class Network(Protocol):
     async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
         """Returns what a `Handshake` has received, or raises `OSError`."""
 
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
+        """Starts work in the background. The result tells whether it still runs."""
+
     async def sleep(self, seconds: float) -> None: ...
 
     async def close(self) -> None: ...
@@ -156,14 +159,21 @@ class Transport:
         has_seq: bool = False,
     ) -> Json:
         """Changes something. All attempts have the same idempotency key."""
-        headers = {
-            "Content-Type": "application/json",
-            "Content-Length": str(len(body)),
-            "Idempotency-Key": key_or_random(idempotency_key),
-        }
-        # Each attempt adds its timeout.
-        target = f"{path}?{urlencode({**query, 'timeout': ''})}"
-        return await self._call(Request(method, target, headers, body), has_seq, self._timeout)
+        request = _change(method, path, query, body)
+        request.headers["Idempotency-Key"] = key_or_random(idempotency_key)
+        return await self._call(request, has_seq, self._timeout)
+
+    async def post(self, path: str, query: Json, *, wait: float = 0) -> Json:
+        """Takes a step of a queue that is safe to repeat without an idempotency key."""
+        if wait:
+            query = {**query, "wait": _duration(wait)}
+        request = _change("POST", path, query, b"")._replace(wait=wait)
+        return await self._call(request, True, self._timeout)
+
+    async def post_urgently(self, path: str, body: bytes) -> Json:
+        """Does the same ahead of the calls that queue, behind which a lease could run out."""
+        request, deadline = _change("POST", path, {}, body), time.monotonic() + self._timeout
+        return await self._retry(request, True, self._timeout, deadline)
 
     async def _call(self, request: Request, has_seq: bool, timeout: float) -> Json:
         deadline, closes = time.monotonic() + timeout + request.wait, self.closes
@@ -291,6 +301,12 @@ def no_answer(address: str, error: BaseException) -> Error:
         return Error("DEADLINE", f"{address} did not answer in time", "unknown")
     why = f"{type(error).__name__}: {error}"
     return Error("LEADERSHIP_LOST", f"{address} gave no answer in HTTP: {why}", "unknown")
+
+
+def _change(method: str, path: str, query: Json, body: bytes) -> Request:
+    headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
+    # Each attempt adds its timeout.
+    return Request(method, f"{path}?{urlencode({**query, 'timeout': ''})}", headers, body)
 
 
 def _closed() -> Closed:

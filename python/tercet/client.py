@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import atexit
 import ssl
+import weakref
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Iterator
+from typing import TYPE_CHECKING, Iterator, TypeVar
 
 from . import aio
 from ._arguments import instance
 from ._blocking import Forwarded, Sockets, run
 from ._transport import Network
+from .aio.job import Held
+from .aio.leases import Keeper
+from .aio.queue import Start
 from .aio.reader import PAGE_RECORDS
 from .partitioners import Partitioner
 from .reader import Blocking, Reader, Search
 from .records import Appended, Data, Headers, Record, Values
-from .settings import Settings, TopicInfo
+from .settings import QueueInfo, QueueSettings, Settings, TopicInfo
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+_Self = TypeVar("_Self", bound="_Held")
+_keepers: weakref.WeakSet[Keeper] = weakref.WeakSet()
 
 
 class Client:
@@ -50,6 +58,15 @@ class Client:
         """Returns the topics that the client may read, in the order of their names."""
         return run(self._core.topics(prefix))
 
+    def queue(self, name: str, *, lease: timedelta | None = None) -> Queue:
+        """Returns a handle to a queue, without a request. `lease` replaces the queue's own."""
+        _keepers.add(self._core._keeper)
+        return Queue(self._core.queue(name, lease=lease))
+
+    def queues(self, prefix: str = "", *, topic: str | None = None) -> list[QueueInfo]:
+        """Returns the queues that the client may read, in the order of their names."""
+        return run(self._core.queues(prefix, topic=topic))
+
     def partitions(self, topic: str) -> list[Stream]:
         """Returns the streams of a topic, in order: `orders`, `orders:1` and so on."""
         return self.topic(topic).partitions()
@@ -59,7 +76,7 @@ class Client:
         return Atomic(self._core.atomic())
 
     def close(self) -> None:
-        """Closes the idle connections, and ends each wait for records with `Closed`.
+        """Releases all jobs, closes the idle connections, and ends each wait with `Closed`.
 
         A later request opens another connection.
         """
@@ -262,6 +279,149 @@ class Consumer:
         return run(self._core.commit_with(core, record))
 
 
+class Queue:
+    """A handle to a queue, from `Client.queue`. Threads may share it, each with its own loop.
+
+        for job in queue:
+            with job:
+                handle(job.value)
+
+    A thread renews the leases of all jobs that the client holds.
+    """
+
+    name: Forwarded[str] = Forwarded()
+
+    def __init__(self, core: aio.Queue) -> None:
+        self._core = core
+
+    def __iter__(self) -> Iterator[Job]:
+        return self.jobs()
+
+    def jobs(self, *, wait: float | None = None, prefetch: int = 1) -> Iterator[Job]:
+        """Returns jobs until none comes for `wait` seconds, and acquires `prefetch` at a time.
+
+        Leaving the loop releases the current job and the prefetched ones.
+        """
+        return map(Job, Blocking(self._core.jobs(wait=wait, prefetch=prefetch)))
+
+    def acquire(self, limit: int = 1, *, wait: float | None = None) -> Batch:
+        """Waits for jobs, and returns up to `limit`; none after `wait` seconds."""
+        return Batch(run(self._core.acquire(limit, wait=wait)))
+
+    def create(
+        self, topic: str, *, start: Start = "first", **settings: Unpack[QueueSettings]
+    ) -> Queue:
+        """Creates the queue, and returns this handle. Other settings of it raise `EXISTS`.
+
+        Its jobs begin at the `"first"` record of the topic, at its `"end"`, or at a time.
+        """
+        run(self._core.create(topic, start=start, **settings))
+        return self
+
+    def configure(self, **settings: Unpack[QueueSettings]) -> None:
+        """Changes the settings that are given."""
+        run(self._core.configure(**settings))
+
+    def reset(self, to: Start) -> None:
+        """Ends all leases, and makes a new job of each record from there on."""
+        run(self._core.reset(to))
+
+    def retry_dead_letters(self) -> int:
+        """Makes the dead jobs wait again, and returns their number."""
+        return run(self._core.retry_dead_letters())
+
+    def delete(self) -> None:
+        """Deletes the queue. Its topic and its dead letters stay."""
+        run(self._core.delete())
+
+    def describe(self) -> QueueInfo:
+        """Returns the counts and the settings of the queue."""
+        return run(self._core.describe())
+
+    def __repr__(self) -> str:
+        return f"<tercet.Queue {self.name}>"
+
+
+class _Held:
+    """What a job and a batch share. Each method raises `LeaseLost` if it comes too late."""
+
+    def __init__(self, core: Held) -> None:
+        self._core = core
+
+    def accept(self) -> None:
+        """Says that the work is done."""
+        run(self._core.accept())
+
+    def accept_with(self, atomic: Atomic) -> list[Appended]:
+        """Does the same as `accept`, in one request with `atomic`: both happen, or neither."""
+        core = instance("atomic", atomic, Atomic, "from client.atomic()")._core
+        return run(self._core.accept_with(core))
+
+    def release(self, *, delay: timedelta | None = None) -> None:
+        """Says that this attempt has failed. The next comes after `delay`, or the queue's."""
+        run(self._core.release(delay=delay))
+
+    def reject(self) -> None:
+        """Says that no attempt can succeed, which makes a dead letter."""
+        run(self._core.reject())
+
+    def __enter__(self: _Self) -> _Self:
+        run(self._core.__aenter__())
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: object
+    ) -> bool:
+        return run(self._core.__aexit__(kind, error, traceback))
+
+
+class Job(_Held):
+    """A record that this worker holds, with the fields of a `Record`.
+
+    A `with` block accepts it at its end, or releases it and lets the exception pass. A lost lease
+    only ends the block, and is logged.
+    """
+
+    seq: Forwarded[int] = Forwarded()
+    value: Forwarded[bytes] = Forwarded()
+    key: Forwarded[bytes | None] = Forwarded()
+    headers: Forwarded[tuple[tuple[str, bytes | None], ...]] = Forwarded()
+    time: Forwarded[datetime] = Forwarded()
+    time_ms: Forwarded[int] = Forwarded()
+    is_tombstone: Forwarded[bool] = Forwarded()
+    record: Forwarded[Record] = Forwarded()
+    stream: Forwarded[str] = Forwarded()
+    """The name of the partition's stream."""
+    deliveries: Forwarded[int] = Forwarded()
+    """How often the job was acquired, including this time."""
+    is_held: Forwarded[bool] = Forwarded()
+    """Whether this worker has the job, as far as it knows."""
+
+    def __repr__(self) -> str:
+        return f"<tercet.Job {self.seq} of {self.stream}>"
+
+
+class Batch(_Held):
+    """Jobs of one partition, from `Queue.acquire`.
+
+    Its methods and its `with` block are those of a `Job`, in one request for all its jobs that are
+    not acknowledged yet.
+    """
+
+    def __init__(self, core: aio.Batch) -> None:
+        super().__init__(core)
+        self._jobs = [Job(it) for it in core]
+
+    def __len__(self) -> int:
+        return len(self._jobs)
+
+    def __iter__(self) -> Iterator[Job]:
+        return iter(self._jobs)
+
+    def __getitem__(self, index: int) -> Job:
+        return self._jobs[index]
+
+
 class Atomic:
     """A request from `Client.atomic`. Its trims happen first, then its appends, then its offsets.
 
@@ -317,6 +477,13 @@ class Atomic:
     def send(self, *, idempotency_key: str | None = None) -> list[Appended]:
         """Sends the request, and returns the result of each append."""
         return run(self._core.send(idempotency_key=idempotency_key))
+
+
+@atexit.register
+def _release_jobs() -> None:
+    """The jobs of a program that ends without `close` need not wait for their leases."""
+    for keeper in list(_keepers):
+        run(keeper.release_all())
 
 
 def _core_of(stream: Stream | str) -> aio.Stream | str:

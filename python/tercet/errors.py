@@ -38,5 +38,11 @@ class Conflict(Error):
     """A condition has failed: another writer has appended first, or moved the consumer offset."""
 
 
+class LeaseLost(Conflict):
+    """The worker does not hold this job any more, so its acknowledgement has changed nothing."""
+
+    _lease: str | None = None
+
+
 class Closed(Error):
     """`close()` of the client has ended this call. Its reason is `CLOSED`."""

@@ -1,4 +1,4 @@
-"""The settings of a topic, and their form in the HTTP API."""
+"""The settings of topics and queues, and their form in the HTTP API."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Mapping, TypedDict
 
-from ._arguments import age_ms, count, instance
+from ._arguments import age_ms, count, instance, text
 
 
 class Settings(TypedDict, total=False):
@@ -40,6 +40,63 @@ class TopicInfo:
     compaction_lag: timedelta | None
 
 
+class QueueSettings(TypedDict, total=False):
+    """The keywords of `Queue.create` and `Queue.configure`."""
+
+    lease: timedelta
+    max_deliveries: int
+    retry_delay: timedelta
+    max_pending: int
+    """For each partition."""
+    dead_letters: str | None
+    """The topic for dead jobs. `None` drops them."""
+
+
+@dataclass(frozen=True)
+class QueueInfo:
+    """The counts of a queue's jobs, and its `QueueSettings`."""
+
+    name: str
+    topics: tuple[str, ...]
+    """Only Kafka's clients can give it several."""
+    waiting: int
+    held: int
+    dead: int
+    oldest_age: timedelta | None
+    accepted: int
+    redelivered: int
+    lost: int
+    """The records that a trim or retention has deleted before they were done."""
+    obstacle: str | None
+    """What keeps the queue from going on, and the remedy."""
+    lease: timedelta
+    max_deliveries: int
+    retry_delay: timedelta
+    max_pending: int
+    dead_letters: str | None
+
+
+def encode_queue_settings(settings: Mapping[str, Any]) -> dict[str, str]:
+    return {name: _encode_of_queue(name, value) for name, value in settings.items()}
+
+
+def decode_queue(queue: dict[str, Any]) -> QueueInfo:
+    settings = queue["settings"]
+    counts = ("waiting", "held", "dead", "accepted", "redelivered", "lost")
+    return QueueInfo(
+        name=queue["name"],
+        topics=tuple(queue["topics"]),
+        oldest_age=_age(queue.get("oldest_age_ms")),
+        obstacle=queue.get("obstacle"),
+        lease=timedelta(milliseconds=settings["lease_ms"]),
+        max_deliveries=settings["max_deliveries"],
+        retry_delay=timedelta(milliseconds=settings["retry_delay_ms"]),
+        max_pending=settings["max_pending"],
+        dead_letters=settings.get("dead_letters") or None,
+        **{name: queue[name] for name in counts},
+    )
+
+
 def encode_settings(settings: Mapping[str, Any]) -> dict[str, str]:
     return {name: _encode(name, value) for name, value in settings.items()}
 
@@ -71,6 +128,14 @@ def _encode(name: str, value: Any) -> str:
     if name in ("partitions", "retention_records"):
         return str(count(name, value))
     return f"{count(name, value)}B" if name == "retention_size" else f"{age_ms(name, value)}ms"
+
+
+def _encode_of_queue(name: str, value: Any) -> str:
+    if name not in (known := QueueSettings.__annotations__):
+        raise TypeError(f"{name} is no setting: there are {', '.join(known)}")
+    if name == "dead_letters":
+        return "none" if value is None else text(name, value)
+    return str(count(name, value)) if name.startswith("max_") else f"{age_ms(name, value)}ms"
 
 
 def _age(milliseconds: int | None) -> timedelta | None:

@@ -16,9 +16,22 @@ Any `await` may be cancelled. So state changes only after the last `await` of a 
 from .atomic import Atomic
 from .client import Client
 from .consumer import Consumer
+from .job import Batch, Job
+from .queue import Queue
 from .reader import Reader
 from .search import Search
 from .stream import Stream
 from .topic import Topic
 
-__all__ = ["Atomic", "Client", "Consumer", "Reader", "Search", "Stream", "Topic"]
+__all__ = [
+    "Atomic",
+    "Batch",
+    "Client",
+    "Consumer",
+    "Job",
+    "Queue",
+    "Reader",
+    "Search",
+    "Stream",
+    "Topic",
+]

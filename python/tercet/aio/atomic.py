@@ -102,11 +102,17 @@ class Atomic:
             self._keyed.append(name)
 
     async def _send(
-        self, transport: Transport, positions: list[Json], idempotency_key: str | None
+        self,
+        transport: Transport,
+        positions: list[Json],
+        idempotency_key: str | None,
+        ack: Json | None = None,
     ) -> list[Appended]:
-        """Sends the request with further offsets, and leaves it as it is."""
+        """Sends the request with further offsets or an acknowledgement, and leaves it as it is."""
         parts = {**self._parts, "positions": [*self._parts["positions"], *positions]}
-        numbers = {"expect_next", "next_seq", "before"}
+        if ack:
+            parts["acks"] = [ack]
+        numbers = {"expect_next", "next_seq", "before", "accept"}
         has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
         lists = (f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
         body = f"{{{','.join(lists)}}}".encode()

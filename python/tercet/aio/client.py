@@ -1,15 +1,18 @@
-"""The client: it hands out streams, topics and atomic requests that share one transport."""
+"""The client: it hands out streams, topics, queues and atomic requests that share one transport."""
 
 from __future__ import annotations
 
 import ssl
+from datetime import timedelta
 
-from .._arguments import instance
-from .._transport import Network, Transport, path_of
+from .._arguments import instance, text
+from .._transport import Json, Network, Transport, path_of
 from ..partitioners import Partitioner
-from ..settings import TopicInfo, decode_topic
+from ..settings import QueueInfo, TopicInfo, decode_queue, decode_topic
 from .atomic import Atomic
+from .leases import Keeper
 from .partitions import Partitions
+from .queue import Queue
 from .stream import Stream
 from .topic import Topic
 
@@ -22,6 +25,7 @@ class Client:
     ) -> None:
         self._transport = Transport(self._network(), url, timeout, tls)
         self._partitions = Partitions(self._transport)
+        self._keeper = Keeper(self._transport)
 
     def stream(self, name: str) -> Stream:
         """Returns a handle to a stream, without a request."""
@@ -33,14 +37,16 @@ class Client:
 
     async def topics(self, prefix: str = "") -> list[TopicInfo]:
         """Returns the topics that the client may read, in the order of their names."""
-        query = {"prefix": prefix} if instance("prefix", prefix, str, "str") else {}
-        topics: list[TopicInfo] = []
-        while True:
-            page = await self._transport.get(path_of("topics"), query)
-            topics += map(decode_topic, page["topics"])
-            if not page["more"]:
-                return topics
-            query["after"] = topics[-1].name
+        return [decode_topic(it) for it in await self._list("topics", prefix, {})]
+
+    def queue(self, name: str, *, lease: timedelta | None = None) -> Queue:
+        """Returns a handle to a queue, without a request."""
+        return Queue(self._transport, self._keeper, name, lease)
+
+    async def queues(self, prefix: str = "", *, topic: str | None = None) -> list[QueueInfo]:
+        """Returns the queues that the client may read, in the order of their names."""
+        query = {} if topic is None else {"topic": text("the name of a topic", topic)}
+        return [decode_queue(it) for it in await self._list("queues", prefix, query)]
 
     async def partitions(self, topic: str) -> list[Stream]:
         """Returns the streams of a topic, in order."""
@@ -51,8 +57,10 @@ class Client:
         return Atomic(self._transport, self._partitions)
 
     async def close(self) -> None:
-        """Closes the connections. Calls under way raise `Closed`; a later one opens another."""
+        """Releases all jobs, and closes the connections. Calls under way raise `Closed`."""
+        # The waits end first, or one of them would acquire the released jobs.
         await self._transport.close()
+        await self._keeper.release_all()
 
     async def __aenter__(self) -> Client:
         return self
@@ -62,6 +70,17 @@ class Client:
 
     def __repr__(self) -> str:
         return f"<tercet.aio.Client of {','.join(self._transport.access.addresses)}>"
+
+    async def _list(self, kind: str, prefix: str, query: Json) -> list[Json]:
+        if instance("prefix", prefix, str, "str"):
+            query["prefix"] = prefix
+        rows: list[Json] = []
+        while True:
+            page = await self._transport.get(path_of(kind), query)
+            rows += page[kind]
+            if not page["more"]:
+                return rows
+            query["after"] = rows[-1]["name"]
 
     def _network(self) -> Network:
         from .._aiohttp import Sessions  # The blocking client must work without aiohttp.

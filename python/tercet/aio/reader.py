@@ -15,7 +15,7 @@ from ..records import Record, decode
 
 PAGE_RECORDS = 1000
 # The longest wait of one request, in seconds. A paused node is noticed only after it.
-_LONG_POLL = 1.0
+LONG_POLL = 1.0
 # A node cannot wait for a stream that does not exist, so the reader polls.
 _CREATION_POLL = 0.1
 
@@ -99,7 +99,7 @@ class Reader(AsyncIterator[Record]):
         while not self._buffer:
             if wait:
                 self._transport.raise_if_closed(closes)
-            await self._fetch(limit, min(max(deadline - time.monotonic(), 0), _LONG_POLL))
+            await self._fetch(limit, min(max(deadline - time.monotonic(), 0), LONG_POLL))
             # A page within a hole is empty, too.
             if time.monotonic() >= deadline and not self._is_before(self._end_seq):
                 break

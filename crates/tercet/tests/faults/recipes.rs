@@ -19,7 +19,7 @@ use crate::streams_rust::records;
 use crate::{TERCET, eventually, not_run, on_cluster, on_three};
 
 /// Each page in docs/ that has a program, and its program in examples/recipes.
-const RECIPES: [(&str, &str); 10] = [
+const RECIPES: [(&str, &str); 11] = [
     ("concepts/retention.md", "table.py"),
     ("concepts/topics.md", "group.py"),
     ("concepts/transactions.md", "transaction.py"),
@@ -30,6 +30,7 @@ const RECIPES: [(&str, &str); 10] = [
     ("recipes/safe-retries.md", "safe_retries.py"),
     ("recipes/state-from-a-log.md", "state.py"),
     ("recipes/testing.md", "test_shop.py"),
+    ("recipes/work-queue.md", "worker.py"),
 ];
 
 /// How long a program may take. It outlasts a failover on a busy machine.

@@ -1,0 +1,123 @@
+"""Jobs and batches. Both are some claims of one lease, and take the same verdicts."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+from typing import Iterator, TypeVar
+
+from .._arguments import age_ms, instance
+from .._transport import Json
+from ..errors import Error, LeaseLost
+from ..records import Appended, decode
+from .atomic import Atomic
+from .leases import Claim, Lease, log
+
+_Self = TypeVar("_Self", bound="Held")
+
+
+class Held:
+    """What a job and a batch share. An empty batch has no lease."""
+
+    def __init__(self, lease: Lease | None, claims: list[Claim]) -> None:
+        self._lease = lease
+        self._claims = claims
+
+    async def accept(self) -> None:
+        """Says that the work is done."""
+        await self._acknowledge("accept", {})
+
+    async def accept_with(self, atomic: Atomic) -> list[Appended]:
+        """Does the same as `accept`, in one request with `atomic`: both happen, or neither."""
+        instance("atomic", atomic, Atomic, "from client.atomic()")
+        return await self._acknowledge("accept", {}, atomic)
+
+    async def release(self, *, delay: timedelta | None = None) -> None:
+        """Says that this attempt has failed. The next comes after `delay`, or the queue's."""
+        fields = {} if delay is None else {"delay_ms": age_ms("delay", delay)}
+        await self._acknowledge("release", fields)
+
+    async def reject(self) -> None:
+        """Says that no attempt can succeed, which makes a dead letter."""
+        await self._acknowledge("reject", {})
+
+    async def __aenter__(self: _Self) -> _Self:
+        for claim in self._claims:
+            claim.is_in_block = True
+        return self
+
+    async def __aexit__(
+        self, _: type[BaseException] | None, error: BaseException | None, __: object
+    ) -> bool:
+        if self._lease and self._lease.has_raised(error):
+            log.warning("%s", error)
+            return True
+        try:
+            if self._open():
+                await (self.accept() if error is None else self.release())
+        except Error as failure:
+            # A failed release must not hide the exception of the block.
+            if error is None and not isinstance(failure, LeaseLost):
+                raise
+            log.warning("%s", failure)
+        finally:
+            for claim in self._claims:
+                claim.is_abandoned |= claim.is_held
+        return False
+
+    def _open(self) -> list[Claim]:
+        return [it for it in self._claims if not it.is_acknowledged]
+
+    async def _acknowledge(
+        self, verdict: str, fields: Json, atomic: Atomic | None = None
+    ) -> list[Appended]:
+        if self._lease and (claims := self._open()):
+            return await self._lease.acknowledge(claims, verdict, fields, atomic)
+        # Without a job, nothing would stop a second copy of the results.
+        if isinstance(self, Job) or (atomic and any(atomic._parts.values())):
+            raise RuntimeError(f"there is no job to {verdict}: each is acknowledged only once")
+        return []
+
+
+class Job(Held):
+    """As `tercet.Job`, for asyncio."""
+
+    def __init__(self, core: Lease, claim: Claim, job: Json) -> None:
+        super().__init__(core, [claim])
+        self._claim = claim
+        self.record = decode(job)
+        self.seq, self.value, self.key, self.headers, self.time_ms, self.is_tombstone = self.record
+        self.stream = core.stream
+        self.deliveries: int = job["deliveries"]
+
+    @property
+    def time(self) -> datetime:
+        """`time_ms` in UTC."""
+        return self.record.time
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this worker has the job, as far as it knows."""
+        return self._claim.is_held and not self._claim.is_abandoned
+
+    def __del__(self) -> None:
+        self._claim.is_dropped = True
+
+    def __repr__(self) -> str:
+        return f"<tercet.aio.Job {self.seq} of {self.stream}>"
+
+
+class Batch(Held):
+    """As `tercet.Batch`, for asyncio. A plain `for` goes through its jobs."""
+
+    def __init__(self, core: Lease | None, jobs: list[Json]) -> None:
+        super().__init__(core, core.claims if core else [])
+        self._jobs = [Job(core, *it) for it in zip(core.claims, jobs)] if core else []
+
+    def __len__(self) -> int:
+        return len(self._jobs)
+
+    def __iter__(self) -> Iterator[Job]:
+        return iter(self._jobs)
+
+    def __getitem__(self, index: int) -> Job:
+        return self._jobs[index]

@@ -1,0 +1,165 @@
+"""A handle to a queue: it acquires jobs, and manages the queue."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import deque
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, AsyncIterator, Literal, Union
+
+from .._arguments import age_ms, count, text, warn
+from .._transport import Json, Transport, path_of
+from ..records import milliseconds
+from ..settings import QueueInfo, QueueSettings, decode_queue, encode_queue_settings
+from .job import Batch, Job
+from .leases import Claim, Keeper, Lease
+from .reader import LONG_POLL, wait_seconds
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Start = Union[Literal["first", "end"], datetime]
+
+_JOBS_MAX = 1000
+
+
+class Queue:
+    """As `tercet.Queue`, for asyncio. Tasks may share it."""
+
+    def __init__(
+        self, transport: Transport, keeper: Keeper, name: str, lease: timedelta | None
+    ) -> None:
+        self.name = text("the name of a queue", name)
+        self._transport = transport
+        self._keeper = keeper
+        self._path = path_of("queues", name)
+        self._query = {} if lease is None else {"lease": f"{age_ms('lease', lease)}ms"}
+        # Lease ids that have returned no jobs, but may hold some after a lost or cancelled request,
+        # each with the time since which it may. They are kept by process and by limit.
+        self._unused: dict[tuple[int, int], list[tuple[str, float | None]]] = {}
+
+    def __aiter__(self) -> AsyncIterator[Job]:
+        return self.jobs()
+
+    def jobs(self, *, wait: float | None = None, prefetch: int = 1) -> AsyncIterator[Job]:
+        """Returns jobs until none comes for `wait` seconds, and acquires `prefetch` at a time."""
+        return _Loop(self, _limit("prefetch", prefetch), wait_seconds(wait))
+
+    async def acquire(self, limit: int = 1, *, wait: float | None = None) -> Batch:
+        """Waits for jobs, and returns up to `limit`; none after `wait` seconds."""
+        transport, closes = self._transport, self._transport.closes
+        deadline = time.monotonic() + wait_seconds(wait)
+        unused = self._unused.setdefault((os.getpid(), _limit("limit", limit)), [])
+        try:
+            lease_id, asked_at = unused.pop()
+        except IndexError:
+            lease_id, asked_at = os.urandom(16).hex(), None
+        path, query = f"{self._path}/acquire", {**self._query, "lease_id": lease_id, "limit": limit}
+        while True:
+            asked_at = asked_at or time.monotonic()
+            poll = min(max(deadline - time.monotonic(), 0), LONG_POLL)
+            try:
+                transport.raise_if_closed(closes)
+                answer = await transport.post(path, query, wait=poll)
+            except BaseException:
+                unused.append((lease_id, asked_at))
+                raise
+            if answer["jobs"]:
+                lease = Lease(transport, self.name, answer, asked_at)
+                batch = Batch(lease, answer["jobs"])
+                self._keeper.add(lease)
+                return batch
+            asked_at = None
+            if time.monotonic() >= deadline:
+                unused.append((lease_id, None))
+                return Batch(None, [])
+
+    async def create(
+        self, topic: str, *, start: Start = "first", **settings: Unpack[QueueSettings]
+    ) -> Queue:
+        """Creates the queue, unless it exists with these settings, and returns this handle."""
+        query = {"topic": text("the name of a topic", topic), **_start("start", "from", start)}
+        await self._transport.write("PUT", self._path, {**query, **encode_queue_settings(settings)})
+        return self
+
+    async def configure(self, **settings: Unpack[QueueSettings]) -> None:
+        """Changes the settings that are given."""
+        await self._transport.write("PATCH", self._path, encode_queue_settings(settings))
+
+    async def reset(self, to: Start) -> None:
+        """Ends all leases, and makes a new job of each record from there on."""
+        await self._transport.write("POST", f"{self._path}/reset", _start("to", "to", to))
+
+    async def retry_dead_letters(self) -> int:
+        """Makes the dead jobs wait again, and returns their number."""
+        query: Json = {}
+        retried = skipped = 0
+        while True:
+            step = await self._transport.post(f"{self._path}/retry", query)
+            retried += int(step["retried"])
+            skipped += step["skipped"]
+            if not step["more"]:
+                break
+            query = {"end_seq": step["end_seq"]}
+        if skipped:
+            warn(f"{skipped} dead letters of {self.name} were skipped: their records are gone")
+        return retried
+
+    async def delete(self) -> None:
+        """Deletes the queue. Its topic and its dead letters stay."""
+        await self._transport.write("DELETE", self._path, {})
+
+    async def describe(self) -> QueueInfo:
+        """Returns the counts and the settings of the queue."""
+        return decode_queue(await self._transport.get(self._path, {}))
+
+    def __repr__(self) -> str:
+        return f"<tercet.aio.Queue {self.name}>"
+
+
+class _Loop(AsyncIterator[Job]):
+    """Unlike a generator, it goes on after a wait that was cancelled or has failed."""
+
+    def __init__(self, queue: Queue, prefetch: int, wait: float) -> None:
+        self._queue = queue
+        self._prefetch = prefetch
+        self._wait = wait
+        self._closes = queue._transport.closes
+        self._buffer: deque[Job] = deque()
+        self._current: Claim | None = None
+
+    async def __anext__(self) -> Job:
+        self._current = None  # The program may have passed it to another thread or task.
+        while True:
+            self._queue._transport.raise_if_closed(self._closes)
+            while self._buffer:
+                if (job := self._buffer.popleft()).is_held:
+                    self._current, job._claim.is_prefetched = job._claim, False
+                    return job
+            self._buffer.extend(await self._queue.acquire(self._prefetch, wait=self._wait))
+            if not self._buffer:
+                raise StopAsyncIteration
+            for job in self._buffer:
+                job._claim.is_prefetched = True
+
+    def __del__(self) -> None:
+        """A `for` statement tells its iterator of a `break` or an exception in no other way."""
+        for job in self._buffer:
+            job._claim.is_abandoned = True
+        if self._current and not self._current.is_in_block:
+            self._current.is_abandoned = True
+
+
+def _limit(what: str, value: int) -> int:
+    if not 1 <= count(what, value) <= _JOBS_MAX:
+        raise ValueError(f"{what} must be from 1 to {_JOBS_MAX}, not {value}")
+    return value
+
+
+def _start(what: str, parameter: str, start: Start) -> Json:
+    if isinstance(start, datetime):
+        return {"since": milliseconds(start)}
+    if start not in ("first", "end"):
+        raise ValueError(f'{what} must be "first", "end" or a datetime, not {start!r}')
+    return {parameter: start}
