@@ -129,7 +129,7 @@ function show(visit) {
 }
 
 /** Returns whether the address names a place in the console. */
-const wantsStreams = () => /^#(streams?|topics?|groups?|clients|nodes)(=|&|$)/.test(location.hash)
+const wantsStreams = () => /^#(streams?|topics?|groups?|queues?|clients|nodes)(=|&|$)/.test(location.hash)
 
 /** Shows the place in the console that the address names. Its code runs only now. */
 async function openStreams() {

@@ -1,4 +1,4 @@
-/** Topics and groups as docs/reference/http.md describes them, also from nodes that know only streams. */
+/** Topics, groups and queues as docs/reference/http.md describes them, also from nodes that know only streams. */
 import { Failure } from './nodes.js'
 import { ofStream } from './place.js'
 /** @import { Nodes, Params } from './nodes.js' */
@@ -50,6 +50,18 @@ import { ofStream } from './place.js'
  *   group_protocol?: string, idle_ms?: number | null, lag_age_ms?: number | null, members: Member[], offsets: Offset[],
  * }} Group
  */
+/**
+ * @typedef {{waiting: number, held: number, oldest_age_ms?: number | null}} Jobs
+ * @typedef {Jobs & {
+ *   stream: string, topic: string, partition: number, next_seq: number, end_seq: number, oldest_seq?: number | null,
+ * }} QueuePartition
+ * @typedef {Jobs & {
+ *   name: string, topics: string[], dead: number, accepted: number, redelivered: number, lost: number,
+ *   obstacle?: string | null, partitions: QueuePartition[],
+ *   settings: {lease_ms: number, max_deliveries: number, retry_delay_ms: number, max_pending: number, dead_letters?: string | null},
+ * }} Queue
+ * @typedef {{queues: Queue[], more: boolean}} Queues
+ */
 /** An answer `isOld` if it comes from a release without topics and groups. */
 /** @typedef {{topics: Topic[], more: boolean, isOld?: boolean}} Topics */
 /** @typedef {{groups: Group[], more: boolean, isOld?: boolean}} Groups */
@@ -65,8 +77,8 @@ export const NO_GROUPS =
   'These nodes run an older release, which does not describe groups. Upgrade them to see groups here.'
 
 /**
- * Returns the path of a stream, a topic or a group. A browser would take `..` for a step in the path.
- * @param {'streams' | 'topics' | 'groups'} kind
+ * Returns the path of a stream, a topic, a group or a queue. A browser would take `..` for a step in the path.
+ * @param {'streams' | 'topics' | 'groups' | 'queues'} kind
  * @param {string} name
  */
 export function pathOf(kind, name) {
@@ -152,6 +164,26 @@ export const getGroup = async (nodes, name, signal) =>
   read(nodes, pathOf('groups', name), {}, signal).catch(
     ifOld(() => Promise.reject(new Failure(NO_GROUPS, 404, 'INVALID'))),
   )
+
+/**
+ * An older release has no queues.
+ * @param {Nodes} nodes
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ * @returns {Promise<Queues>}
+ */
+export const listQueues = (nodes, { prefix, after, name: topic }, signal) =>
+  read(nodes, 'queues', { prefix, after, topic, limit: LISTED }, signal).catch(
+    ifOld(() => ({ queues: [], more: false })),
+  )
+
+/**
+ * @param {Nodes} nodes
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Queue>}
+ */
+export const getQueue = async (nodes, name, signal) => read(nodes, pathOf('queues', name), {}, signal)
 
 /**
  * @param {Nodes} nodes

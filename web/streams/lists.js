@@ -1,4 +1,4 @@
-/** The lists of topics, groups and clients. */
+/** The lists of topics, groups, queues and clients. */
 import { h } from '../vendor/preact.js'
 import { NO_GROUPS, topicsOf } from './api.js'
 import { clientTable, missingClients } from './clients.js'
@@ -16,11 +16,13 @@ import {
   link,
   notices,
   rate,
+  shortened,
   stateOf,
   table,
   topicLink,
 } from './parts.js'
 import { ofStream } from './place.js'
+import { topicLinks } from './queue.js'
 import { createTopic } from './settings.js'
 import { clusterStatus } from './survey.js'
 /** @import { ComponentChildren } from 'preact' */
@@ -98,6 +100,44 @@ export function groupsScreen(state, actions) {
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
+export const queuesScreen = (state, actions) =>
+  screen(state, actions, h('h1', null, 'Queues'), false, queueList(state))
+
+/**
+ * Draws a page of all queues, or of those of the open topic.
+ * @param {ViewState} state
+ */
+export function queueList(state) {
+  if (state.queues?.queues.length === 0) return nothing(state, 'queues')
+  return table(
+    'Queues',
+    [
+      ['Name'],
+      ['Topic', 'words'],
+      ['Waiting', 'number'],
+      ['Held', 'number'],
+      ['Dead', 'number'],
+      ['Oldest job', 'number'],
+    ],
+    (state.queues?.queues ?? []).map(queue => [
+      queue.name,
+      [
+        link({ screen: 'queue', name: queue.name }, shortened(queue.name)),
+        queue.obstacle && [' ', h('span', { class: 'state behind' }, 'blocked')],
+      ],
+      topicLinks(queue),
+      lag(queue.waiting),
+      grouped(queue.held),
+      lag(queue.dead),
+      lagAge(queue.oldest_age_ms),
+    ]),
+  )
+}
+
+/**
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
 export const clientsScreen = (state, actions) =>
   screen(state, actions, h('h1', null, 'Clients'), false, clientList(state, actions))
 
@@ -162,8 +202,8 @@ export function groupList(state) {
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-export function pager({ place, topics, groups, clients }, actions) {
-  const more = (topics ?? groups ?? clients)?.more
+export function pager({ place, topics, groups, queues, clients }, actions) {
+  const more = (topics ?? groups ?? queues ?? clients)?.more
   const isLater = !!(place.after || place.skip)
   const buttons = [button('← Previous', isLater && actions.previous), button('Next →', more && actions.next)]
   return (isLater || more) && h('div', { class: 'group pager' }, buttons)
@@ -190,19 +230,20 @@ function nothing({ place: { after, skip, prefix, contains, name } }, things) {
  * @param {ComponentChildren} list
  */
 function screen(state, actions, header, notice, list) {
-  const { place, failure, topics, groups, clients } = state
+  const { place, failure, topics, groups, queues, clients } = state
+  const isByPrefix = place.screen === 'queues'
   const filter = h('input', {
     ...PLAIN,
     type: 'search',
     value: place.contains ?? place.prefix ?? '',
-    placeholder: 'Name contains …',
+    placeholder: isByPrefix ? 'Name begins with …' : 'Name contains …',
     'aria-label': 'A part of the names',
     // The name of a group may have spaces.
     onInput: (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
       actions.go(
         {
           screen: place.screen,
-          contains: place.screen === 'topics' ? value.trim() : value,
+          [isByPrefix ? 'prefix' : 'contains']: place.screen === 'topics' ? value.trim() : value,
           sort: place.sort,
         },
         true,
@@ -214,7 +255,10 @@ function screen(state, actions, header, notice, list) {
     h('header', { class: 'tools' }, header),
     notices(
       state,
-      failure && [failure.message, (topics ?? groups ?? clients) && ' This is the last list that was read.'],
+      failure && [
+        failure.message,
+        (topics ?? groups ?? queues ?? clients) && ' This is the last list that was read.',
+      ],
       notice,
     ),
     h('div', { class: 'tools filter' }, filter, pager(state, actions)),

@@ -1,14 +1,15 @@
 /** A place in the console, and its address. */
 
 /**
- * `name` is that of the topic or the group. A list has the names that begin with `prefix` or that `contains` a text.
+ * `name` is that of the topic, the group or the queue.
+ * A list has the names that begin with `prefix` or that `contains` a text.
  * Its page comes `after` a name, or in the order `sort` after `skip` rows.
  * A topic shows a `tab`, or else the records of one `partition` or of all. Their page begins at `from` or ends at
  * `before`, which have a sequence number for each partition that is shown; with neither it is the latest.
  * A search is for the text `find`, or for a `key`, which is text unless it is meant `as` hex or as a number,
  * and perhaps only for its `latest` value. `record` is the one that is open, and `follow` adds new ones.
  * @typedef {{
- *   screen: 'topics' | 'groups' | 'clients' | 'nodes' | 'topic' | 'group', name?: string,
+ *   screen: 'topics' | 'groups' | 'queues' | 'clients' | 'nodes' | 'topic' | 'group' | 'queue', name?: string,
  *   prefix?: string, contains?: string, after?: string, sort?: string, skip?: number,
  *   tab?: (typeof TABS)[number], partition?: number, from?: number[], before?: number[],
  *   find?: string, key?: string, as?: 'hex' | `int${number}`, latest?: boolean,
@@ -16,7 +17,7 @@
  * }} Place
  */
 
-const TABS = /** @type {const} */ (['partitions', 'groups', 'clients'])
+const TABS = /** @type {const} */ (['partitions', 'groups', 'queues', 'clients'])
 
 /** The orders of the lists. The first needs no name in an address. @type {Record<string, string[]>} */
 export const SORTS = {
@@ -80,6 +81,8 @@ export function fromAddress(address) {
     return sort || list === 'clients' ? { sort, skip: numbers('skip')?.[0] } : { after }
   }
   if (group) return { screen: 'group', name: group }
+  if (text('queue')) return { screen: 'queue', name: text('queue') }
+  if (fields.has('queues')) return { screen: 'queues', prefix: text('prefix'), after }
   if (fields.has('nodes')) return { screen: 'nodes' }
   if (!stream && !topic) {
     const screen = fields.has('groups') ? 'groups' : fields.has('clients') ? 'clients' : 'topics'

@@ -1,9 +1,10 @@
 /** The frame of the console: its navigation, and the screen of the place. */
 import { h } from '../vendor/preact.js'
 import { groupScreen } from './group.js'
-import { clientsScreen, groupsScreen, topicsScreen } from './lists.js'
+import { clientsScreen, groupsScreen, queuesScreen, topicsScreen } from './lists.js'
 import { nodesScreen } from './overview.js'
 import { shortened } from './parts.js'
+import { queueScreen } from './queue.js'
 import { topicScreen } from './topic.js'
 /** @import { ViewActions, ViewState } from './view.js' */
 
@@ -12,6 +13,8 @@ const SCREENS = {
   topic: topicScreen,
   groups: groupsScreen,
   group: groupScreen,
+  queues: queuesScreen,
+  queue: queueScreen,
   clients: clientsScreen,
   nodes: nodesScreen,
 }
@@ -35,7 +38,7 @@ export function shell(state, actions) {
     h(
       'nav',
       { class: 'side', 'aria-label': 'Console' },
-      ['Topics', 'Groups', 'Clients', 'Nodes'].map(item),
+      ['Topics', 'Groups', 'Queues', 'Clients', 'Nodes'].map(item),
       h('ul', null, nodes),
       permissions?.name &&
         h('p', null, h('b', null, shortened(permissions.name)), ` may ${permissions.may.join(', ')}`),

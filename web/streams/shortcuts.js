@@ -10,7 +10,7 @@ const KEYS = [
   ['← →', 'the previous or the next page'],
   ['j k', 'open the next or the previous record'],
   ['f', 'follow'],
-  ['Esc', 'close the record, the topic or the group'],
+  ['Esc', 'close the record, the topic, the group or the queue'],
   ['v', 'consensus'],
   ['d', 'dark or light'],
 ]
@@ -37,7 +37,7 @@ export function shortcuts(state, actions) {
     ArrowRight: actions.next,
     ...(isTopic && { j: () => step(1), k: () => step(-1), f: actions.toggleFollow }),
     ...(place.name && {
-      Escape: () => (open ? actions.select(undefined) : actions.go(isTopic ? lists.topics : lists.groups)),
+      Escape: () => (open ? actions.select(undefined) : actions.go(lists[`${place.screen}s`])),
     }),
   }
 }

@@ -1,8 +1,8 @@
-/** One topic: its figures, and a tab each for its records, its partitions, its groups and its clients. */
+/** One topic: its figures, and a tab each for its records, partitions, groups, queues and clients. */
 import { h } from '../vendor/preact.js'
 import { endOf } from './api.js'
 import { offset, recordCount, retention, sequence, size, totalSize } from './format.js'
-import { clientList, groupList, pager } from './lists.js'
+import { clientList, groupList, pager, queueList } from './lists.js'
 import { button, commands, figures, lagging, link, notices, rate, table } from './parts.js'
 import { toAddress } from './place.js'
 import { produce } from './produce.js'
@@ -55,12 +55,14 @@ export function topicScreen(state, actions) {
       tab('Records'),
       tab('Partitions', 'partitions'),
       tab('Groups', 'groups'),
+      tab('Queues', 'queues'),
       tab('Clients', 'clients'),
     ),
     notices(state, ...(failureOf(state, actions) ?? (place.tab ? [] : recordNotices(state)))),
     !place.tab && recordsTab(state, actions, open),
     topic && place.tab === 'partitions' && partitions(topic, state),
     topic && place.tab === 'groups' && groupList(state),
+    topic && place.tab === 'queues' && queueList(state),
     topic && place.tab === 'clients' && clientList(state, actions),
     topic && place.tab && h('div', { class: 'tools' }, pager(state, actions)),
   )

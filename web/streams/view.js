@@ -2,7 +2,7 @@
 import { leaders } from '../cluster.js'
 import { closeDialog, element, hasDialog, showDialog } from '../screen.js'
 import { h, render } from '../vendor/preact.js'
-import { LISTED, getGroup, getPermissions, listGroups, listTopics } from './api.js'
+import { LISTED, getGroup, getPermissions, getQueue, listGroups, listQueues, listTopics } from './api.js'
 import { OpenTopic } from './browse.js'
 import { listClients } from './clients.js'
 import { chooseFormat, chosenFormats, keyType, withGuesses } from './decode.js'
@@ -18,7 +18,7 @@ import { shortcuts } from './shortcuts.js'
 import { Survey } from './survey.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Visit } from '../visit.js' */
-/** @import { Bytes, Group, Groups, Permissions, Topic, Topics } from './api.js' */
+/** @import { Bytes, Group, Groups, Permissions, Queue, Queues, Topic, Topics } from './api.js' */
 /** @import { Clients } from './clients.js' */
 /** @import { Format, Formats } from './decode.js' */
 /** @import { Result, Task } from './form.js' */
@@ -31,13 +31,15 @@ import { Survey } from './survey.js'
  * - `lists` are the pages of the lists that were shown last. `done` is the result of the user's last change.
  * - Of the cluster: what is surveyed, and its diagnosis `explained`, which is null if no node answers.
  *   The console `isRelayed` if a program serves it, whose `permissions` it then has.
- * - Of the place: `topics`, `groups`, `clients`, `topic` or `group`, and why they could not be read, `failure`.
+ * - Of the place: `topics`, `groups`, `queues`, `clients`, `topic`, `group` or `queue`,
+ *   and why they could not be read, `failure`.
  * - Of its records: `excerpt`, `readFailure` and their `formats`. `remark` answers what was typed.
  *   `typed` and `mode` are the next search, and `someKey` tells how wide a number in it is.
  * @typedef {Surveyed & {
- *   place: Place, lists: {topics: Place, groups: Place}, done?: ComponentChildren, source: number, isLeaderless: boolean,
+ *   place: Place, lists: Record<string, Place>, done?: ComponentChildren, source: number, isLeaderless: boolean,
  *   explained?: {level: number, summary: string, findings: string[]} | null, permissions?: Permissions, isRelayed?: boolean,
  *   topics?: Topics, groups?: Groups, clients?: Clients, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
+ *   queues?: Queues, queue?: Queue,
  *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, formats: Formats, remark: string,
  *   typed: string, mode: Mode, someKey?: Bytes,
  * }} ViewState
@@ -65,6 +67,8 @@ const UNDESCRIBED = {
   clients: undefined,
   topic: undefined,
   group: undefined,
+  queues: undefined,
+  queue: undefined,
 }
 
 /** The fields of a place that say which records it shows, on any page. @type {(keyof Place)[]} */
@@ -97,7 +101,7 @@ export class StreamsView {
   /** @type {ViewState} */
   #state = {
     place: { screen: 'topics' },
-    lists: { topics: { screen: 'topics' }, groups: { screen: 'groups' } },
+    lists: { topics: { screen: 'topics' }, groups: { screen: 'groups' }, queues: { screen: 'queues' } },
     source: 0,
     isLeaderless: false,
     surveyed: 0,
@@ -202,6 +206,7 @@ export class StreamsView {
         excerpt: undefined,
         readFailure: undefined,
         groups: undefined,
+        queues: undefined,
         clients: undefined,
       }),
     })
@@ -259,6 +264,8 @@ export class StreamsView {
       const hasGroups = screen === 'groups' || tab === 'groups'
       const groups = hasGroups ? await listGroups(nodes, place, signal) : undefined
       const clients = (tab ?? screen) === 'clients' ? await listClients(nodes, place, signal) : undefined
+      const queues = (tab ?? screen) === 'queues' ? await listQueues(nodes, place, signal) : undefined
+      const queue = screen === 'queue' ? await getQueue(nodes, name, signal) : undefined
       const group = screen === 'group' ? await getGroup(nodes, name, signal) : undefined
       if (signal.aborted) return
       if (topics)
@@ -266,7 +273,7 @@ export class StreamsView {
           topics.topics.flatMap(topic => topic.partitions),
           performance.now(),
         )
-      this.#change({ topics, groups, clients, group, failure: undefined })
+      this.#change({ topics, groups, queues, clients, group, queue, failure: undefined })
     } catch (error) {
       if (signal.aborted) return
       if (!(error instanceof Failure)) throw error
@@ -336,9 +343,9 @@ export class StreamsView {
       else if (beyond(this.#state).older) this.#turn({ before: edges(excerpt, 'from') })
     },
     next: () => {
-      const { place, excerpt, topics, groups, clients } = this.#state
-      const rows = (topics ?? groups ?? clients)?.more
-        ? (topics?.topics ?? groups?.groups ?? clients?.clients)
+      const { place, excerpt, topics, groups, queues, clients } = this.#state
+      const rows = (topics ?? groups ?? queues ?? clients)?.more
+        ? (topics?.topics ?? groups?.groups ?? queues?.queues ?? clients?.clients)
         : []
       const after = rows?.at(-1)?.name
       if (rows?.length && (place.sort || clients))

@@ -127,6 +127,8 @@ test('a place survives its address, and nonsense in an address is left out', () 
     for (const place of [
       { screen: 'topics', prefix: text, after: text },
       { screen: 'groups', prefix: text },
+      { screen: 'queues', prefix: text, after: text },
+      { screen: 'queue', name: text },
       { screen: 'groups', contains: text, sort: 'age', skip: 50 },
       { screen: 'clients', contains: text, sort: 'read' },
       { screen: 'topic', name: 'a', tab: 'clients', skip: 50 },
