@@ -334,3 +334,58 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n1"}', value: 1 }
           - { labels: '{alertname="TercetCertificateExpiring", job="tercet", instance="n1"}', value: 1 }
+
+  - name: a queue is blocked and then stuck, and a stale follower misses its recovery
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="n1"}', values: 1x30 }
+      - { series: 'tercet_leader{job="tercet", instance="n1"}', values: 1x30 }
+      - { series: 'tercet_leader{job="tercet", instance="n2"}', values: 0x30 }
+      - { series: 'tercet_queue_blocked{job="tercet", instance="n1", queue="mailer"}', values: 1x24 0x5 }
+      - { series: 'tercet_queue_blocked{job="tercet", instance="n2", queue="mailer"}', values: 1x30 }
+      - { series: 'tercet_queue_oldest_job_age_seconds{job="tercet", instance="n1", queue="mailer"}', values: 0+60x24 0x5 }
+      - { series: 'tercet_queue_oldest_job_age_seconds{job="tercet", instance="n2", queue="mailer"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TercetQueueBlocked", job="tercet"}', value: 1 }
+      - expr: *firing
+        eval_time: 22m
+        exp_samples:
+          - { labels: '{alertname="TercetQueueBlocked", job="tercet"}', value: 1 }
+          - { labels: '{alertname="TercetQueueStuck", job="tercet"}', value: 1 }
+      - expr: *firing
+        eval_time: 26m
+        exp_samples: []
+
+  - name: jobs die and are lost, but old ones do not count when a node catches up and leads
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="n1"}', values: 1x80 }
+      - { series: 'tercet_leader{job="tercet", instance="n1"}', values: 1x4 0x75 }
+      - { series: 'tercet_leader{job="tercet", instance="n2"}', values: 0x4 1x75 }
+      - { series: 'tercet_queue_jobs{job="tercet", instance="n1", queue="mailer", state="dead"}', values: 3x9 4x70 }
+      - { series: 'tercet_queue_jobs{job="tercet", instance="n2", queue="mailer", state="dead"}', values: 3 0 3x7 4x70 }
+      - { series: 'tercet_queue_jobs{job="tercet", instance="n2", queue="mailer", state="waiting"}', values: 0+9x80 }
+      - { series: 'tercet_queue_lost_total{job="tercet", instance="n1", queue="mailer"}', values: 7x14 9x65 }
+      - { series: 'tercet_queue_lost_total{job="tercet", instance="n2", queue="mailer"}', values: 7 0 7x12 9x65 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="TercetQueueJobsDied", job="tercet"}', value: 1 }
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="TercetQueueJobsDied", job="tercet"}', value: 1 }
+          - { labels: '{alertname="TercetQueueJobsLost", job="tercet"}', value: 1 }
+      - expr: *firing
+        eval_time: 77m
+        exp_samples: []

@@ -162,6 +162,46 @@ groups:
           summary: "{{ $labels.consumer }} has left a record unread for {{ $value | humanizeDuration }}."
           description: "`tercet groups NAME` shows the partition, and `tercet group skip NAME` passes a record."
 
+      - alert: TercetQueueStuck
+        expr: >-
+          max by (job, queue) (
+            tercet_queue_oldest_job_age_seconds and on (job, instance) tercet_leader == 1) > 15 * 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The oldest job of {{ $labels.queue }} is {{ $value | humanizeDuration }} old."
+          description: "`tercet queue show NAME` tells whether workers hold jobs. Start or add workers."
+
+      - alert: TercetQueueBlocked
+        expr: >-
+          max by (job, queue) (
+            tercet_queue_blocked and on (job, instance) tercet_leader == 1) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The queue {{ $labels.queue }} cannot go on."
+          description: "`tercet queue show NAME` says why, and what to do."
+
+      # Dead jobs that nobody retries stay counted, so only new ones fire.
+      - alert: TercetQueueJobsDied
+        expr: >-
+          delta(max by (job, queue) (
+            tercet_queue_jobs{state="dead"} and on (job, instance) tercet_leader == 1)[1h:1m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs of {{ $labels.queue }} have died in the last hour."
+          description: "Read the dead letters, remove the cause, and run `tercet queue retry NAME`."
+
+      # A node that catches up counts old losses again, which `increase` of its own series would report.
+      - alert: TercetQueueJobsLost
+        expr: >-
+          delta(max by (job, queue) (
+            tercet_queue_lost_total and on (job, instance) tercet_leader == 1)[1h:1m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A trim or retention has deleted jobs of {{ $labels.queue }} before they were done."
+          description: "Raise the topic's retention, or add workers."
+
       # A backup reports to any one node, which forgets that when it restarts.
       - alert: TercetBackupStale
         expr: >-

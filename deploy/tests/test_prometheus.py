@@ -80,12 +80,13 @@ class Queries(Check):
         self.assertNotEqual(check(["rate(tercet_records_total)"]).returncode, 0)
 
     def scrape(self):
-        """Returns the names of the series of a node that has taken a record."""
+        """Returns the names of the series of a node that has a record and a queue."""
         ports = ["--cluster=1=127.0.0.1:7201", "--peer-listen=127.0.0.1:0", "--listen=127.0.0.1:0"]
         command = [PROGRAM, "serve", "--json", "--id=1", f"--data={self.dir / 'data'}", *ports]
         node = self.spawn("node", *command, stdout=subprocess.PIPE)
         address = json.loads(node.stdout.readline())["client"]
         run(PROGRAM, "submit", "--node", address, "a")
+        run(PROGRAM, "queue", "create", "mailer", "--topic=jobs", "--node", address)
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(f"http://{address}/metrics", timeout=PATIENCE) as answer:
             # Without a PKI, the gauges of certificates have no series.
