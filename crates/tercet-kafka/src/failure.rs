@@ -1,7 +1,7 @@
 //! The one place in which a refusal of the log gets Kafka's code. Clients act on the code alone.
 
 use tercet_replica::SubmitError;
-use tercet_streams::{Name, StreamRefusal, TransactionRefusal};
+use tercet_streams::{Name, QueueRefusal, StreamRefusal, TransactionRefusal};
 
 use crate::code::{Code, Refusal};
 
@@ -30,7 +30,8 @@ impl Failure {
         if let Self::Refused { why, .. } = self { Some(why) } else { None }
     }
 
-    pub(crate) fn of_stream(&self) -> Option<&StreamRefusal> {
+    /// Returns the reason of the stream that has refused the request.
+    pub fn of_stream(&self) -> Option<&StreamRefusal> {
         if let SubmitError::Stream(error) = self.why()? { Some(&error.why) } else { None }
     }
 
@@ -88,11 +89,13 @@ impl Failure {
                 Code::PolicyViolation
                     | Code::MessageTooLarge
                     | Code::InvalidRecord
+                    | Code::GroupIdNotFound
                     | Code::OffsetOutOfRange
             )
     }
 
-    pub(crate) fn refusal(&self) -> Refusal {
+    /// Returns its [code](Self::code) with its message.
+    pub fn refusal(&self) -> Refusal {
         self.code().because(self.to_string())
     }
 }
@@ -120,8 +123,14 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         | StreamRefusal::Moved { .. }
         | StreamRefusal::OtherGeneration
         | StreamRefusal::HasMembers
-        | StreamRefusal::Queue(_)
+        | StreamRefusal::Queue(
+            QueueRefusal::Exists | QueueRefusal::Outdated | QueueRefusal::Full,
+        )
         | StreamRefusal::NotIdle => Code::NotLeaderOrFollower,
+        StreamRefusal::Queue(QueueRefusal::NotHeld(_)) => Code::InvalidRecordState,
+        StreamRefusal::Queue(
+            QueueRefusal::NotFound | QueueRefusal::IsGroup | QueueRefusal::IsQueue,
+        ) => Code::GroupIdNotFound,
         StreamRefusal::Transaction(why) => match why {
             TransactionRefusal::UnknownId => Code::InvalidProducerIdMapping,
             // Flink repeats its last commit at a restore. After any other code it would restart for ever.

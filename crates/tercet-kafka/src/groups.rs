@@ -16,6 +16,8 @@ use crate::wire::{Reader, Writer};
 
 /// The type of the protocol that consumers speak in their groups.
 pub const CONSUMER: &str = "consumer";
+/// That of share groups.
+pub const SHARE: &str = "share";
 /// The session timeouts that a member may choose.
 pub const SESSION_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_mins(30);
@@ -26,6 +28,11 @@ pub const SESSION_TIMEOUT: (&str, Duration) =
 /// See [`SESSION_TIMEOUT`].
 pub const HEARTBEAT_INTERVAL: (&str, Duration) =
     ("consumer.heartbeat.interval.ms", Duration::from_secs(5));
+
+/// The same for a share group.
+pub const SHARE_SESSION_TIMEOUT: &str = "share.session.timeout.ms";
+/// See [`SHARE_SESSION_TIMEOUT`].
+pub const SHARE_HEARTBEAT_INTERVAL: &str = "share.heartbeat.interval.ms";
 
 /// The names of a member.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

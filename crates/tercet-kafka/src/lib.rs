@@ -27,6 +27,7 @@ mod pattern;
 pub mod pipeline;
 mod records;
 pub mod requests;
+pub mod shares;
 mod topic_id;
 pub mod transactions;
 pub mod unsupported;

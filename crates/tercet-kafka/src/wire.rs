@@ -146,12 +146,18 @@ impl Reader {
         self.nullable_string().map(Option::unwrap_or_default)
     }
 
+    /// Counts elements towards [`ELEMENTS_MAX`].
+    pub(crate) fn count(&mut self, elements: usize) -> Option<()> {
+        self.elements_left = self.elements_left.checked_sub(elements)?;
+        Some(())
+    }
+
     pub(crate) fn nullable_array<T>(
         &mut self,
         mut element: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<Option<Vec<T>>> {
         let Some(count) = self.length(Self::i32)? else { return Some(None) };
-        self.elements_left = self.elements_left.checked_sub(count)?;
+        self.count(count)?;
         let mut elements = Vec::new();
         for _ in 0..count {
             elements.push(element(self)?);
@@ -348,6 +354,11 @@ impl Writer {
     /// Appends the code of a result.
     pub(crate) fn code_of<T>(&mut self, result: &Result<T, Refusal>) -> &mut Self {
         self.code(result.as_ref().err().map_or(Code::None, |refusal| refusal.code))
+    }
+
+    /// Appends the code and the message of a refusal, or those of a success.
+    pub(crate) fn refusal(&mut self, refusal: Option<&Refusal>) -> &mut Self {
+        self.code(refusal.map_or(Code::None, |refusal| refusal.code)).message(refusal)
     }
 
     /// Appends the message of a result, or null.

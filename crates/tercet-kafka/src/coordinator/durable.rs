@@ -10,6 +10,8 @@ use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use tercet_streams::GroupKind;
+
 use super::consumer::Topics;
 use super::group::{Group, State};
 use super::io::{Answer, Ask, Call, Leadership, Loaded, Output, Permit, Stored, Ticket};
@@ -154,17 +156,25 @@ impl<W> Durable<W> {
         };
         let (now, is_consumer) = (step.shared.now, group.state == State::Consumer);
         let Call { rights, in_log, ask, .. } = &call;
+        let (client, topics) = ((rights, *in_log), step.shared.topics.as_ref());
         let allowed = match ask {
+            _ if let Some(refusal) = group.refuse_kind(ask, *in_log) => Err(refusal),
             Ask::Commit(of, partitions) | Ask::CommitPending(of, partitions) => {
                 let is_pending = matches!(ask, Ask::CommitPending(..));
-                group.allow_commit(now, (rights, *in_log), (of, is_pending), partitions)
+                group.allow_commit(now, client, (of, is_pending), partitions)
             }
             Ask::DeleteOffsets(topics) => group.allow_offset_deletion(rights, *in_log, topics),
             Ask::Delete => group.allow_deletion(rights, *in_log),
             Ask::ConsumerHeartbeat(from) => Err(group
-                .consumer_heartbeat(from, (rights, *in_log), step.shared)
+                .consumer_heartbeat(from, client, step.shared)
                 .map_or_else(|refusal| refusal, Answer::Assigned)),
-            Ask::DescribeConsumers => Err(group.describe_consumers(rights, *in_log)),
+            Ask::ShareHeartbeat(from) => Err(group
+                .share_heartbeat(from, client, step.shared)
+                .map_or_else(|refusal| refusal, Answer::Assigned)),
+            Ask::DescribeConsumers => {
+                Err(group.describe_consumers(client, GroupKind::Consumer, topics))
+            }
+            Ask::DescribeShare => Err(group.describe_consumers(client, GroupKind::Share, topics)),
             Ask::Heartbeat(of) if is_consumer => Err(group
                 .translate_heartbeat(of, step.shared)
                 .map_or_else(Answer::Refused, |()| Answer::Alive)),
@@ -261,6 +271,10 @@ impl<W> Durable<W> {
             self.settle(step);
             self.resume(step);
         }
+    }
+
+    pub(super) fn awaits(&self, ticket: Ticket) -> bool {
+        self.attempts.in_flight == Some(ticket)
     }
 
     /// Notes that the log does not have this group as it is, although nothing has changed in it.
@@ -397,10 +411,13 @@ impl Ask {
             }
             Self::Sync(request) => Some(&request.of.member.id),
             Self::Join(joiner) => Some(&joiner.request.member.id),
-            Self::ConsumerHeartbeat(from) => Some(&from.request.of.member.id),
+            Self::ConsumerHeartbeat(from) | Self::ShareHeartbeat(from) => {
+                Some(&from.request.of.member.id)
+            }
             Self::Leave(_)
             | Self::Describe
             | Self::DescribeConsumers
+            | Self::DescribeShare
             | Self::DeleteOffsets(_)
             | Self::Delete => None,
         }

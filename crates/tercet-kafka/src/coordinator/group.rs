@@ -40,7 +40,7 @@ pub(super) enum State {
     },
     Completing,
     Stable,
-    /// At least one member speaks the consumer protocol.
+    /// At least one member speaks the consumer protocol, or it is a share group.
     Consumer,
 }
 
@@ -173,7 +173,9 @@ impl<W> Group<W> {
         let texts = name.len() + self.protocol_type.len();
         let Snapshot { phase, protocol, leader, members, epochs, assignment, .. } = snapshot;
         let is_consumer = assignment.is_some();
-        self.kind = if is_consumer { GroupKind::Consumer } else { GroupKind::Classic };
+        if self.kind != GroupKind::Share {
+            self.kind = if is_consumer { GroupKind::Consumer } else { GroupKind::Classic };
+        }
         (self.assignment, self.target.is_outdated) =
             (assignment.unwrap_or_default(), phase == Phase::Assigning);
         (self.protocol, self.leader) = (protocol, leader);
@@ -261,6 +263,7 @@ impl<W> Group<W> {
             State::Empty | State::Preparing { .. } => Phase::Preparing,
             State::Completing => Phase::Completing,
             State::Stable => Phase::Stable,
+            State::Consumer if self.kind == GroupKind::Share => Phase::Stable,
             State::Consumer => self.consumer_phase(),
         }
     }

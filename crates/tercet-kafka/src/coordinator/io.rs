@@ -98,6 +98,10 @@ pub enum Ask {
     ConsumerHeartbeat(Heartbeater),
     /// Gets [`Answer::ConsumersDescribed`].
     DescribeConsumers,
+    /// Gets [`Answer::Assigned`].
+    ShareHeartbeat(Heartbeater),
+    /// Gets [`Answer::ConsumersDescribed`].
+    DescribeShare,
     /// Commits offsets. Gets [`Output::Write`].
     Commit(Membership, Committing),
     /// Does the same in a transaction.
@@ -124,7 +128,7 @@ pub struct Joiner {
     pub topic_ids: BTreeMap<String, u64>,
 }
 
-/// A heartbeat of the consumer protocol, with what the server knows about it.
+/// A heartbeat of the consumer protocol or of a share group, with what the server knows about it.
 #[derive(Clone, Debug)]
 pub struct Heartbeater {
     /// The request.

@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 pub const MEMORY_BYTES: usize = 16 << 20;
 
 #[derive(Default, Debug)]
-pub(super) struct Memory {
+pub(crate) struct Memory {
     total: Arc<AtomicUsize>,
     shares: BTreeMap<String, Arc<AtomicUsize>>,
 }
 
 /// Bytes that are counted until this value is dropped.
 #[derive(Debug)]
-pub(super) struct Charge {
+pub(crate) struct Charge {
     total: Arc<AtomicUsize>,
     share: Arc<AtomicUsize>,
     bytes: usize,
@@ -29,7 +29,7 @@ impl Memory {
     }
 
     /// Charges bytes to a name, if they fit. The caller drops `replaced` next.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         name: &str,
         bytes: usize,
@@ -51,7 +51,7 @@ impl Memory {
         Charge { total: Arc::clone(&self.total), share, bytes }
     }
 
-    pub(super) fn forget_idle_names(&mut self) {
+    pub(crate) fn forget_idle_names(&mut self) {
         self.shares.retain(|_, share| Arc::strong_count(share) > 1);
     }
 }

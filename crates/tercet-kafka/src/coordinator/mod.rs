@@ -33,8 +33,7 @@ use tercet_streams::{Catalog, GroupKind};
 
 use self::durable::{Attempts, Durable, Shared, Step};
 use self::group::State;
-use self::memory::Memory;
-use crate::code::Code;
+use crate::code::{Code, Refusal};
 use crate::groups::Listed;
 
 pub use self::consumer::{Assignment, Assignor, Epochs, Owner, Slot};
@@ -44,6 +43,7 @@ pub use self::io::{
     Rights, Stored, Ticket,
 };
 pub use self::memory::MEMORY_BYTES;
+pub(crate) use self::memory::{Charge, Memory};
 pub use self::snapshot::{GROUP_BYTES_MAX, Options, Phase, Profile, Snapshot};
 
 /// The interval at which [`Coordinator::tick`] should be called.
@@ -137,7 +137,11 @@ impl<W> Coordinator<W> {
         // A tool may wait for exactly one session timeout, so its answer must not lag by a tick.
         if matches!(
             call.ask,
-            Ask::Describe | Ask::DescribeConsumers | Ask::DeleteOffsets(_) | Ask::Delete
+            Ask::Describe
+                | Ask::DescribeConsumers
+                | Ask::DescribeShare
+                | Ask::DeleteOffsets(_)
+                | Ask::Delete
         ) {
             durable.expire(step, &|_| false);
         }
@@ -185,6 +189,17 @@ impl<W> Coordinator<W> {
         let Some(durable) = term.groups.get_mut(name) else { return };
         let step = &mut Step { name, lead: term.lead, shared: &mut self.shared };
         durable.stored(step, ticket, is_committed);
+    }
+
+    /// Takes the outcome of an [`Output::Store`] that can never succeed, because the log has another kind of group
+    /// with this name. The group is forgotten, and its clients get the refusal.
+    pub fn refused(&mut self, ticket: Ticket, name: &str, why: &Refusal) {
+        let Some(term) = &mut self.term else { return };
+        if term.groups.get(name).is_some_and(|durable| durable.awaits(ticket)) {
+            let waiters = term.groups.remove(name).into_iter().flat_map(Durable::into_waiters);
+            let refuse = |waiter| Output::Respond(waiter, Answer::Denied(why.clone()));
+            self.shared.outputs.extend(waiters.map(refuse));
+        }
     }
 
     /// Ends what has timed out, and repeats what has failed. `is_gone` says whether a client has stopped waiting.
@@ -246,6 +261,7 @@ impl<W> Coordinator<W> {
             group.totals.bytes
                 + group.assignment.bytes()
                 + named.sum::<usize>()
+                + group.shared_bytes(self.shared.topics.as_ref())
                 + group.members.values().map(|it| it.assignment.len()).sum::<usize>()
         })
     }

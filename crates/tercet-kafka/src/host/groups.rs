@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_streams::{Catalog, ConsumerInfo, GroupInfo, GroupKind};
+use tercet_streams::{Catalog, ConsumerInfo, GroupInfo, GroupKind, QueueSettings};
 use tercet_text::shortened;
 
 use super::{Client, Host, Node, Outcome};
@@ -13,13 +13,18 @@ use crate::Code;
 use crate::coordinator::{Answer, Ask, Call, Heartbeater, InLog, Joiner, Rights, TICK, WAIT_MAX};
 use crate::groups::{
     CONSUMER, ConsumerGroupDescription, ConsumerHeartbeat, Description, HEARTBEAT_INTERVAL, Listed,
-    SESSION_TIMEOUT,
+    SESSION_TIMEOUT, SHARE, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
 };
 
 /// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
 /// and let nobody in.
 pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     let Some(consumer) = consumer else { return InLog::Missing };
+    if let Some(queue) = consumer.queue() {
+        let is_readable =
+            rights.may_read("") || queue.topics().iter().all(|it| rights.may_read(it));
+        return if is_readable { InLog::Visible } else { InLog::Foreign };
+    }
     let readable = || consumer.streams().filter(|(stream, _)| rights.may_read(stream.split().0));
     // A consumer that is in use keeps a deleted group of its name from being swept.
     let exists = |group: GroupInfo| group.members.is_some() || consumer.streams().next().is_none();
@@ -35,7 +40,11 @@ pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
 
 /// A consumer that the log does not know as a group may have been one before cluster version 4.
 fn protocol_type(consumer: ConsumerInfo<'_>) -> String {
-    consumer.group().map_or_else(|| CONSUMER.to_owned(), |group| group.protocol_type)
+    match consumer.group() {
+        Some(group) if group.kind == GroupKind::Share => SHARE.to_owned(),
+        Some(group) => group.protocol_type,
+        None => CONSUMER.to_owned(),
+    }
 }
 
 fn kind(consumer: ConsumerInfo<'_>) -> GroupKind {
@@ -149,47 +158,57 @@ impl<N: Node> Host<N> {
         Ok(catalog)
     }
 
-    /// Carries out a heartbeat of the consumer protocol. The settings of the group replace the times in `from`.
+    /// Carries out a heartbeat of the consumer protocol or of a share group. The settings of the group replace the
+    /// times in `from`.
     pub async fn consumer_heartbeat(
         self: &Arc<Self>,
         client: &dyn Client,
+        kind: GroupKind,
         mut from: Heartbeater,
     ) -> Answer {
         let ConsumerHeartbeat { of, topics, pattern, .. } = &from.request;
         let subscribes = topics.is_some() || pattern.is_some();
-        let in_log = match self.look_for_member(client, &of.group, subscribes, true).await {
-            Ok(catalog) => {
-                let stored = catalog.consumer(&of.group);
-                let settings = stored
-                    .and_then(|stored| stored.group())
-                    .map(|group| group.settings)
-                    .unwrap_or_default();
-                let time = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
-                from.session_timeout = time(SESSION_TIMEOUT.0).unwrap_or(from.session_timeout);
-                from.interval = time(HEARTBEAT_INTERVAL.0)
-                    .unwrap_or(from.interval)
-                    .min(from.session_timeout / 3);
-                in_log(stored, &client.rights())
-            }
+        let catalog = match self.look_for_member(client, &of.group, subscribes, true).await {
+            Ok(catalog) => catalog,
             Err(code) => return Answer::Refused(code),
         };
-        self.repeat(client, &of.group, in_log, || Ask::ConsumerHeartbeat(from.clone())).await
+        let stored = catalog.consumer(&of.group);
+        let settings = stored.and_then(|it| it.group()).map(|it| it.settings).unwrap_or_default();
+        let (ask, timeout, interval): (fn(_) -> _, _, _) = match kind == GroupKind::Share {
+            true => (Ask::ShareHeartbeat, SHARE_SESSION_TIMEOUT, SHARE_HEARTBEAT_INTERVAL),
+            false => (Ask::ConsumerHeartbeat, SESSION_TIMEOUT.0, HEARTBEAT_INTERVAL.0),
+        };
+        let time = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
+        from.session_timeout = time(timeout).unwrap_or(from.session_timeout);
+        from.interval = time(interval).unwrap_or(from.interval).min(from.session_timeout / 3);
+        let in_log = in_log(stored, &client.rights());
+        // The queue's other workers expect no jobs of another topic.
+        if let Some(own) = settings.get(QueueSettings::TOPIC)
+            && (kind, in_log) == (GroupKind::Share, InLog::Visible)
+            && topics.iter().flatten().any(|topic| topic != own)
+        {
+            let why = format!("this queue is for the topic {own} alone: choose another group.id");
+            return Answer::Denied(Code::InvalidRequest.because(why));
+        }
+        drop(catalog);
+        self.repeat(client, &of.group, in_log, || ask(from.clone())).await
     }
 
-    /// Describes a group of the consumer protocol.
+    /// Describes a group of the consumer protocol, or a share group.
     ///
     /// # Errors
-    /// Returns the code for the client, which is `GroupIdNotFound` for a classic group.
+    /// Returns the code for the client, which is `GroupIdNotFound` for a group of another kind.
     pub async fn describe_consumers(
         self: &Arc<Self>,
         client: &dyn Client,
-        group: &str,
+        (group, kind): (&str, GroupKind),
     ) -> Result<ConsumerGroupDescription, Code> {
-        let name = group.to_owned();
-        let in_log = self
-            .find(client, true, move |catalog, rights| in_log(catalog.consumer(&name), rights))
-            .await?;
-        let answer = self.repeat(client, group, in_log, || Ask::DescribeConsumers).await;
+        let is_share = kind == GroupKind::Share;
+        let catalog = self.look_for_member(client, group, true, is_share).await?;
+        let in_log = in_log(catalog.consumer(group), &client.rights());
+        drop(catalog);
+        let ask = || if is_share { Ask::DescribeShare } else { Ask::DescribeConsumers };
+        let answer = self.repeat(client, group, in_log, ask).await;
         let Answer::ConsumersDescribed(found) = answer else {
             return Err(refusal_code(client, group, answer));
         };

@@ -213,6 +213,11 @@ impl<N: Node> Host<N> {
     ) {
         let result = attempt.await;
         if let Err(why) = &result
+            && why.code() == Code::GroupIdNotFound
+        {
+            return self.step(|state, _| state.coordinator.refused(ticket, &group, &why.refusal()));
+        }
+        if let Err(why) = &result
             && failures % 64 == LOGGED_FAILURES
         {
             self.node.warn(&format_args!(

@@ -11,7 +11,8 @@ use crate::wire::{Reader, Writer};
 pub(super) const CODES: &[Code] = &[Code::UnsupportedVersion, Code::RebootstrapRequired];
 
 /// The features with the levels that they have from cluster version 5 on.
-const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
+const FEATURES: [(&str, i16); 3] =
+    [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
 /// The first versions that wait for these features. Some clients take a version alone for its feature.
 /// `ConsumerGroupHeartbeat` is offered and refused, as in Kafka: without it, librdkafka would wait for ever.
 const WITH_FEATURES: [(Api, i16); 4] = [

@@ -71,24 +71,38 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     })
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, ids: &TopicIds, groups: &Described) -> &'w mut Writer {
+/// Appends a response. `put` appends a member.
+pub(super) fn put_groups<'w>(
+    w: &'w mut Writer,
+    groups: &Described,
+    put: impl for<'a> Fn(&'a mut Writer, &ConsumerDescription) -> &'a mut Writer,
+) -> &'w mut Writer {
     let none = ConsumerGroupDescription::default();
     w.throttle(0).structs(groups, |w, (name, result)| {
         let group = result.as_ref().unwrap_or(&none);
         w.code(code_of(result)).nullable_string(None).string(name).string(group.state);
         w.i32(group.epoch).i32(group.assignment_epoch).string(&group.assignor);
-        w.structs(&group.members, |w, it| {
-            it.member.encode(w, 0).nullable_string(it.rack.as_deref()).i32(it.epoch);
-            w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));
-            w.string(it.pattern.as_deref().unwrap_or_default());
-            for topics in [&it.owned, &it.target] {
-                w.structs(topics, |w, (id, name, numbers)| {
-                    w.topic_id(ids.topic_id(*id)).string(name.as_str()).numbers(numbers)
-                })
-                .tags();
-            }
-            w.since(1, |w| w.bool(!it.is_classic))
-        })
-        .operations(group.operations)
+        w.structs(&group.members, &put).operations(group.operations)
+    })
+}
+
+pub(super) fn put_partitions<'w>(
+    w: &'w mut Writer,
+    ids: &TopicIds,
+    topics: &[(u64, Name, Vec<i32>)],
+) -> &'w mut Writer {
+    w.structs(topics, |w, (id, name, numbers)| {
+        w.topic_id(ids.topic_id(*id)).string(name.as_str()).numbers(numbers)
+    })
+    .tags()
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, ids: &TopicIds, groups: &Described) -> &'w mut Writer {
+    put_groups(w, groups, |w, it| {
+        it.member.encode(w, 0).nullable_string(it.rack.as_deref()).i32(it.epoch);
+        w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));
+        w.string(it.pattern.as_deref().unwrap_or_default());
+        put_partitions(w, ids, &it.owned);
+        put_partitions(w, ids, &it.target).since(1, |w| w.bool(!it.is_classic))
     })
 }

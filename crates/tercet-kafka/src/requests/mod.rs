@@ -11,6 +11,7 @@ mod table;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod alter_configs;
+pub mod alter_share_group_offsets;
 pub mod api_versions;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
@@ -18,6 +19,7 @@ pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_groups;
 pub mod delete_records;
+pub mod delete_share_group_offsets;
 pub mod delete_topics;
 pub mod describe_cluster;
 pub mod describe_configs;
@@ -25,6 +27,7 @@ pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod elect_leaders;
@@ -49,6 +52,10 @@ pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod security;
+pub mod share_acknowledge;
+pub mod share_fetch;
+pub mod share_group_describe;
+pub mod share_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 
@@ -60,7 +67,7 @@ use self::security::{
 };
 use crate::code::{Code, Refusal};
 use crate::wire::{Topic, Topics};
-use crate::{TopicIds, admin, cluster, data, groups, transactions};
+use crate::{TopicIds, admin, cluster, data, groups, shares, transactions};
 
 /// Stands for the first flexible version of a request that has none.
 const NEVER: i16 = i16::MAX;
@@ -170,6 +177,21 @@ requests! {
     DescribeTopicPartitions = 75, 0..=0, 0, describe_topic_partitions
         => [(Vec<String>, describe_topic_partitions::Page)]
         -> (metadata: cluster::Metadata, page: describe_topic_partitions::Page);
+    ShareGroupHeartbeat = 76, 1..=1, 0, share_group_heartbeat
+        => [(groups::ConsumerHeartbeat)] -> (ids: TopicIds, result: Result<groups::Assigned, Refusal>);
+    ShareGroupDescribe = 77, 1..=1, 0, share_group_describe
+        => [{ names: Vec<String>, with_operations: bool }]
+        -> (ids: TopicIds, groups: consumer_group_describe::Described);
+    ShareFetch = 78, 1..=2, 0, share_fetch
+        => [(shares::ShareRequest)] -> (result: Result<shares::Shared, Refusal>);
+    ShareAcknowledge = 79, 1..=2, 0, share_acknowledge
+        => [(shares::ShareRequest)] -> (result: Result<shares::Shared, Refusal>);
+    DescribeShareGroupOffsets = 90, 0..=1, 0, describe_share_group_offsets
+        => [(describe_share_group_offsets::Wanted)] -> (groups: describe_share_group_offsets::Described);
+    AlterShareGroupOffsets = 91, 0..=0, 0, alter_share_group_offsets
+        => [(String, Topics<i64>)] -> (result: Result<describe_share_group_offsets::Results<()>, Refusal>);
+    DeleteShareGroupOffsets = 92, 0..=0, 0, delete_share_group_offsets
+        => [(String, Vec<String>)] -> (result: Result<delete_share_group_offsets::Deleted, Refusal>);
 }
 
 /// The features of Kafka that Tercet lacks: what to do instead, and the keys and names of their requests.
@@ -190,15 +212,6 @@ pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
     (
         "Kafka Streams must assign its own tasks: set group.protocol=classic",
         &[(88, "StreamsGroupHeartbeat"), (89, "StreamsGroupDescribe")],
-    ),
-    (
-        "there are no share groups: use a consumer group",
-        &[
-            (76, "ShareGroupHeartbeat"),
-            (77, "ShareGroupDescribe"),
-            (78, "ShareFetch"),
-            (79, "ShareAcknowledge"),
-        ],
     ),
     (
         "each node holds all partitions in one directory: see tercet members and tercet status",

@@ -6,6 +6,7 @@ mod large;
 mod membership;
 mod neighbours;
 mod random;
+mod shares;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

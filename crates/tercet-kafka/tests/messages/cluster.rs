@@ -217,7 +217,7 @@ impl Case {
                 cluster: self.since(5, Some("c".into()), None),
             },
         );
-        let features = [("group.version", 1), ("transaction.version", 2)];
+        let features = [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
         let supported = features.map(|(name, max_version)| {
             plain!(api_versions_response::SupportedFeatureKey { name: text(name), max_version })
         });

@@ -64,6 +64,7 @@ mod cluster;
 mod consumers;
 mod data;
 mod groups;
+mod shares;
 mod tools;
 mod transactions;
 
@@ -246,6 +247,13 @@ impl Case {
             Api::DescribeCluster => self.describe_cluster(),
             Api::ConsumerGroupHeartbeat => self.consumer_group_heartbeat(),
             Api::ConsumerGroupDescribe => self.consumer_group_describe(),
+            Api::ShareGroupHeartbeat => self.share_group_heartbeat(),
+            Api::ShareGroupDescribe => self.share_group_describe(),
+            Api::ShareFetch => self.share_fetch(),
+            Api::ShareAcknowledge => self.share_acknowledge(),
+            Api::DescribeShareGroupOffsets => self.describe_share_group_offsets(),
+            Api::AlterShareGroupOffsets => self.alter_share_group_offsets(),
+            Api::DeleteShareGroupOffsets => self.delete_share_group_offsets(),
             Api::DescribeQuorum => self.describe_quorum(),
             Api::DescribeTopicPartitions => self.describe_topic_partitions(),
             Api::ListConfigResources => self.list_config_resources(),

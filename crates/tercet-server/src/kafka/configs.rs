@@ -8,7 +8,9 @@ use tercet_kafka::cluster::{Broker, Metadata};
 use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{Action, Catalog, ConsumerName, GroupInfo, Name, Operation, TopicInfo};
+use tercet_replica::{
+    Action, Catalog, ConsumerName, GroupInfo, Name, Operation, QueueSettings, TopicInfo,
+};
 
 use super::admin::without_repetitions;
 use super::errors::refusal_of;
@@ -197,12 +199,29 @@ impl Client {
                 (name, [facts.plan_of_broker(broker, edits, !is_incremental)?, None])
             }
             Resource::GROUP => {
-                self.barrier().await.map_err(refusal_of)?;
+                let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;
                 let (name, _) = self.settings_of_group(&resource.name).await?;
-                (
-                    Name::default_stream(),
-                    [Some(Action::GroupSettings(name, group::plan(edits, !is_incremental)?)), None],
-                )
+                let (queue, changes) =
+                    (catalog.queue(name.as_str()), group::plan(edits, !is_incremental)?);
+                self.allow_queue_change(queue)?;
+                let target = changes.iter().find(|(name, _)| name == QueueSettings::DEAD_LETTERS);
+                if let Some(target) =
+                    target.and_then(|it| it.1.as_deref()).filter(|it| !it.is_empty())
+                {
+                    // The group may later read topics that this client may not, and copy their records there.
+                    self.stream(Right::Operate, target, 0).and(self.stream(
+                        Right::Append,
+                        target,
+                        0,
+                    ))?;
+                    if queue.is_some_and(|queue| queue.topics().contains(target)) {
+                        let why = format!(
+                            "dead letters in {target} would be jobs again: name another topic"
+                        );
+                        return Err(Code::InvalidConfig.because(why));
+                    }
+                }
+                (Name::default_stream(), [Some(Action::GroupSettings(name, changes)), None])
             }
             _ => return Err(no_settings()),
         };

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_kafka::{Code, Header, Request, Response};
+use tercet_replica::GroupKind;
 
 use super::configs::RESOURCES_MAX;
 use super::memory::{
-    TOPIC_MEMORY, of_all_groups, of_all_topics, of_offsets, of_protocol_types, of_settings,
+    TOPIC_MEMORY, of_all_groups, of_all_topics, of_offsets, of_protocol_types, of_queues,
+    of_settings,
 };
 use super::{Client, Reply, distinct, transactions};
 use crate::budget::SMALL_BYTES;
@@ -68,12 +70,39 @@ impl Client {
             Request::SyncGroup(request) => Response::SyncGroup(self.sync(request).await),
             Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of).await),
             Request::ConsumerGroupHeartbeat(request) => {
-                let result = self.consumer_heartbeat(header, request).await;
+                let result = self.consumer_heartbeat((header, GroupKind::Consumer), request).await;
                 Response::ConsumerGroupHeartbeat(self.topic_ids(), result)
             }
             Request::ConsumerGroupDescribe { names, with_operations } => {
-                let groups = self.describe_consumer_groups(names, with_operations).await;
+                let groups = self
+                    .describe_consumer_groups((names, GroupKind::Consumer), with_operations)
+                    .await;
                 Response::ConsumerGroupDescribe(self.topic_ids(), groups)
+            }
+            Request::ShareGroupHeartbeat(request) => {
+                let result = self.consumer_heartbeat((header, GroupKind::Share), request).await;
+                Response::ShareGroupHeartbeat(self.topic_ids(), result)
+            }
+            Request::ShareGroupDescribe { names, with_operations } => {
+                let groups =
+                    self.describe_consumer_groups((names, GroupKind::Share), with_operations).await;
+                Response::ShareGroupDescribe(self.topic_ids(), groups)
+            }
+            // These are boxed, or the future of each request would be as large.
+            Request::ShareFetch(request) => {
+                Response::ShareFetch(Box::pin(self.share(request)).await)
+            }
+            Request::ShareAcknowledge(request) => {
+                Response::ShareAcknowledge(Box::pin(self.share(request)).await)
+            }
+            Request::DescribeShareGroupOffsets(groups) => {
+                Response::DescribeShareGroupOffsets(self.describe_share_offsets(groups).await)
+            }
+            Request::AlterShareGroupOffsets(group, offsets) => {
+                Response::AlterShareGroupOffsets(self.alter_share_offsets(&group, offsets).await)
+            }
+            Request::DeleteShareGroupOffsets(group, topics) => {
+                Response::DeleteShareGroupOffsets(self.delete_share_offsets(&group, topics).await)
             }
             Request::LeaveGroup(group, members) => {
                 Response::LeaveGroup(self.leave(&group, members).await)
@@ -167,7 +196,8 @@ impl Client {
                 self.node().scan(false, self.deadline(), of_all_groups).await.unwrap_or(0)
             }
             Request::DescribeGroups { names, .. }
-            | Request::ConsumerGroupDescribe { names, .. } => {
+            | Request::ConsumerGroupDescribe { names, .. }
+            | Request::ShareGroupDescribe { names, .. } => {
                 let names = BTreeSet::from_iter(names.iter().cloned());
                 let members: usize = names.iter().map(|name| self.port.host.bytes_of(name)).sum();
                 2 * members + self.weigh(move |catalog| of_protocol_types(catalog, &names)).await
@@ -178,6 +208,10 @@ impl Client {
                     *groups.entry(name.clone()).or_insert(false) |= topics.is_none();
                 }
                 self.weigh(move |catalog| of_offsets(catalog, &groups)).await
+            }
+            Request::DescribeShareGroupOffsets(groups) => {
+                let names = BTreeSet::from_iter(groups.iter().map(|(name, _)| name.clone()));
+                self.weigh(move |catalog| of_queues(catalog, &names)).await
             }
             Request::ListTransactions(_) | Request::DescribeTransactions(_) => {
                 self.weigh(transactions_memory).await

@@ -16,7 +16,7 @@ use super::{Client, no_such_partition, remove_repeated_partitions};
 use crate::service::clients::Flow;
 
 /// The longest wait for records.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for memory and the disk. Clients give up on a request after 30 s.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first version of `Fetch` whose clients may get every compression.

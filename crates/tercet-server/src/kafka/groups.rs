@@ -14,7 +14,7 @@ use tercet_kafka::groups::{
 use tercet_kafka::host::{LOADS_MAX, refusal_code};
 use tercet_kafka::requests::consumer_group_describe::Described;
 use tercet_kafka::{Code, Header, Refusal};
-use tercet_replica::ConsumerName;
+use tercet_replica::{ConsumerName, GroupKind};
 use tercet_text::shortened;
 
 use super::{Client, distinct};
@@ -84,12 +84,14 @@ impl Client {
 
     pub(super) async fn consumer_heartbeat(
         &self,
-        header: &Header,
+        (header, kind): (&Header, GroupKind),
         mut request: ConsumerHeartbeat,
     ) -> Result<Assigned, Refusal> {
         let group = self.group(&request.of.group).map_err(|code| code.because(""))?;
         if !self.has_kafka_4() {
-            let why = "group.protocol=consumer needs cluster version 5: run tercet upgrade";
+            let what =
+                if kind == GroupKind::Share { "a share group" } else { "group.protocol=consumer" };
+            let why = format!("{what} needs cluster version 5: run tercet upgrade");
             return Err(if self.leads() {
                 self.logged(Code::UnsupportedVersion.because(why))
             } else {
@@ -109,7 +111,7 @@ impl Client {
             session_timeout: SESSION_TIMEOUT.1,
             interval: HEARTBEAT_INTERVAL.1,
         };
-        match self.port.host.consumer_heartbeat(self, from).await {
+        match self.port.host.consumer_heartbeat(self, kind, from).await {
             Answer::Assigned(assigned) => {
                 if let Some(why) = assigned.obstacle {
                     self.log(&format_args!(
@@ -132,13 +134,13 @@ impl Client {
 
     pub(super) async fn describe_consumer_groups(
         &self,
-        names: Vec<String>,
+        (names, kind): (Vec<String>, GroupKind),
         with_operations: bool,
     ) -> Described {
         let operations = with_operations.then_some(Operations::OF_GROUP);
         let describe = |name: String| async move {
             let described = async {
-                self.port.host.describe_consumers(self, self.group(&name)?.as_str()).await
+                self.port.host.describe_consumers(self, (self.group(&name)?.as_str(), kind)).await
             }
             .await;
             (name, described.map(|it| ConsumerGroupDescription { operations, ..it }))

@@ -48,6 +48,11 @@ pub(super) fn of_offsets(catalog: &Catalog, groups: &BTreeMap<String, bool>) -> 
     offsets.sum()
 }
 
+pub(super) fn of_queues(catalog: &Catalog, names: &BTreeSet<String>) -> usize {
+    let streams = names.iter().filter_map(|name| catalog.queue(name)).flat_map(|it| it.streams());
+    streams.map(|stream| ITEM_MEMORY + stream.name.as_str().len()).sum()
+}
+
 pub(super) fn of_protocol_types(catalog: &Catalog, groups: &BTreeSet<String>) -> usize {
     let stored = groups.iter().filter_map(|name| catalog.consumer(name)?.group());
     stored.map(|group| WEIGHT * group.protocol_type.len()).sum()

@@ -74,8 +74,10 @@ impl Client {
         // A transactional producer of librdkafka hangs for good once its last coordinator is not listed
         // (its issue 5511). It always names its topics, which a tool that asks all nodes does not.
         let names_topics = wanted.as_ref().is_some_and(|topics| !topics.is_empty());
-        let keeps_down =
-            names_topics && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
+        // But Java's share consumer gets nothing more while its last leader is listed.
+        let keeps_down = names_topics
+            && !self.is_java
+            && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
         // Java's client forgets its topics and rebalances when it loses its only broker. So behind a shared address it
         // gets the nodes as spare ones, except in the request by which its tools find all brokers.
         let wants_topics = names_topics || wanted.is_none();

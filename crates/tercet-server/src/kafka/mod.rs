@@ -31,6 +31,8 @@ mod produce;
 mod seek;
 mod serve;
 mod settings;
+mod share_fetch;
+mod share_offsets;
 mod topic_ids;
 mod transaction_names;
 mod transactions;
@@ -39,12 +41,13 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Instant;
 
 use tercet_client::ApiError;
 use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
 use tercet_kafka::pipeline::Gaps;
+use tercet_kafka::shares::ShareSessions;
 use tercet_kafka::{Code, Refusal, Response, Topics};
 use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS, VERSION_KAFKA_4};
 use tokio::sync::{Semaphore, watch};
@@ -72,6 +75,8 @@ pub(crate) struct Port {
     options: KafkaOptions,
     host: Arc<Host<ServerNode>>,
     gaps: Gaps,
+    share_sessions: Mutex<ShareSessions>,
+    started: Instant,
     lagging: in_sync::Lagging,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
@@ -96,6 +101,8 @@ impl Port {
             options,
             host,
             gaps: Gaps::default(),
+            share_sessions: Mutex::default(),
+            started: Instant::now(),
             lagging: Default::default(),
             followed: Semaphore::new(locate::FOLLOWED_MAX).into(),
             is_open,
@@ -138,6 +145,8 @@ struct Client {
     read_requests: Budget,
     from: IpAddr,
     connection: Connection,
+    /// Whether it has closed the connection.
+    has_closed: watch::Sender<bool>,
     /// Whether it has introduced itself as Java's client.
     is_java: bool,
     /// A client that waits for a topic asks again and again, and is logged once.

@@ -156,6 +156,9 @@ impl Client {
 
     async fn delete_group(&self, name: &str) -> Result<(), Code> {
         let change = OffsetChange::new(self.group(name)?, Purpose::DeleteGroup, BTreeMap::new());
+        let catalog = self.inspect(Catalog::clone).await.map_err(|_| Code::NotCoordinator)?;
+        self.allow_queue_change(catalog.queue(name)).map_err(|why| why.code)?;
+        drop(catalog);
         let failed = self.audited("delete", name, change).await?;
         failed.into_values().next().map_or(Ok(()), Err)
     }

@@ -57,7 +57,7 @@ pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arriv
             admitted = log_in(&endpoint, &mut arrival, &mut input, &mut output) => admitted?,
         };
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
-        let (closes, has_closed) = watch::channel(false);
+        let (closes, has_closed) = (client.has_closed.clone(), client.has_closed.subscribe());
         let taken = async {
             let ended = take_requests(client, first, &mut input, queue, outdated).await;
             closes.send_replace(true);
@@ -133,6 +133,7 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Client, ApiError> {
         connection: Connection { id: random_u64(), opened_at },
         lacks_topic: Once::new(),
         consumer: Default::default(),
+        has_closed: watch::Sender::new(false),
         is_java: false,
     })
 }

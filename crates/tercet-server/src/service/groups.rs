@@ -152,6 +152,10 @@ impl Group {
         })
     }
 
+    pub(super) fn is_queue(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.kind == GroupKind::Share)
+    }
+
     pub(super) fn has_members(&self) -> bool {
         self.stored.as_ref().is_some_and(|stored| stored.members.is_some())
     }
@@ -193,7 +197,7 @@ impl Group {
                 group_protocol: if profile.is_classic() {
                     GroupKind::Classic
                 } else {
-                    GroupKind::Consumer
+                    self.stored.as_ref().map_or(GroupKind::Consumer, |stored| stored.kind)
                 }
                 .name()
                 .to_owned(),

@@ -8,8 +8,8 @@ use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_replica::{
-    Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start,
-    StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
+    Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, QueueRefusal, RequestName,
+    Start, StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
 };
 use tercet_text::show_time;
 
@@ -234,10 +234,12 @@ impl Context {
                        nodes, and run tercet upgrade. Until then, use tercet consumer set or delete";
             return Err(ApiError::new(Reason::UpgradeNeeded, why));
         }
-        if group.has_members() {
-            return Err(stream_error(&StreamError::without_stream(StreamRefusal::HasMembers)));
-        }
-        Ok(())
+        let why = match (group.is_queue(), group.has_members()) {
+            (true, _) => QueueRefusal::IsQueue.into(),
+            (false, true) => StreamRefusal::HasMembers,
+            (false, false) => return Ok(()),
+        };
+        Err(stream_error(&StreamError::without_stream(why)))
     }
 
     /// Changes offsets in as few requests as possible.

@@ -98,6 +98,11 @@ pub struct ProducerInfo {
 }
 
 impl<'a> ConsumerInfo<'a> {
+    /// Returns its queue, if it is a share group.
+    pub fn queue(&self) -> Option<super::QueueInfo<'a>> {
+        self.catalog.queue(self.name.as_str())
+    }
+
     /// Returns the state of the group, if a Kafka client has used this name since cluster version 4.
     pub fn group(&self) -> Option<GroupInfo> {
         self.row.consumer.group.as_ref().map(|group| GroupInfo {

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use super::{Window, WindowRead};
 use crate::{
-    Acquired, Acquisition, Catalog, ConsumerName, Holder, JobState, Name, Operation, QueueAction,
-    QueueInfo, QueueSettings, StreamRecord,
+    Acquired, Acquisition, Catalog, ConsumerName, Holder, JobState, Name, Operation, PENDING_MAX,
+    QueueAction, QueueInfo, QueueSettings, StreamRecord,
 };
 
 /// The fewest and the most records of a window. Between these, its size follows the demand.
@@ -44,6 +44,8 @@ pub struct Want {
     pub holder: Holder,
     /// The most jobs.
     pub limit: u32,
+    /// About their size. The first may exceed it.
+    pub bytes_max: usize,
     /// The length of the lease, if not the queue's.
     pub lease: Option<Duration>,
     /// Where the jobs may be.
@@ -119,6 +121,18 @@ pub struct Dispatcher<W, M> {
     streams_of: ((u64, u64), usize, Option<Name>),
     /// The id of the stream of the last window.
     turn: Option<u64>,
+}
+
+impl Want {
+    /// Returns the most jobs that it takes, if these are the next records.
+    fn limit_among(&self, records: &[StreamRecord]) -> u32 {
+        let mut bytes = 0;
+        let beyond = (0..self.limit).zip(records).find(|(_, record)| {
+            bytes += record.bytes();
+            bytes > self.bytes_max
+        });
+        beyond.map_or(self.limit, |(count, _)| count.max(1))
+    }
 }
 
 impl Scope {
@@ -271,8 +285,8 @@ impl<W, M> Dispatcher<W, M> {
     fn claim(&mut self, view: &View<'_>) -> Option<(Ticket, Operation)> {
         let (window, end_ms) = self.window.take()?;
         let WindowRead { stream, stream_id, .. } = &window.read;
-        let (ticket, due, cursor) = match self.retrying.take() {
-            Some(ticket) => (ticket, 0..0, 0),
+        let (ticket, limit, due, cursor) = match self.retrying.take() {
+            Some(ticket) => (ticket, PENDING_MAX, 0..0, 0),
             None => {
                 let next = self.next_in(view, *stream_id);
                 if next.as_ref().is_none_or(|next| next.start >= window.seqs.end) {
@@ -281,16 +295,18 @@ impl<W, M> Dispatcher<W, M> {
                 let next = next.filter(|next| window.seqs.contains(&next.start))?;
                 let ticket = self.first_for(*stream_id, stream)?;
                 let records = window.records_in(&(next.start..window.seqs.end));
-                let after = records.get(self.waiting[&ticket].want.limit as usize);
+                let limit = self.waiting[&ticket].want.limit_among(records);
+                let after = records.get(limit as usize);
                 let end = after.map_or(window.seqs.end, |record| record.seq);
                 match next.is_empty() {
-                    true => (ticket, 0..0, end),
-                    false => (ticket, next.start..next.end.min(end), 0),
+                    true => (ticket, limit, 0..0, end),
+                    false => (ticket, limit, next.start..next.end.min(end), 0),
                 }
             }
         };
         let waiter = self.waiting.remove(&ticket)?;
-        let Want { holder, limit, lease, .. } = waiter.want;
+        let Want { holder, lease, .. } = waiter.want;
+        let limit = limit.min(waiter.want.limit);
         let present = Arc::clone(&window.present);
         let request = Acquisition { holder, limit, lease, window: window.seqs.clone(), present };
         let operation =

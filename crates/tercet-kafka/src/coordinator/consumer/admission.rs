@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use tercet_streams::GroupKind;
+
 use super::target::PATTERNS_MAX;
 use super::{Assignor, Epochs};
 use crate::Pattern;
@@ -47,6 +49,7 @@ impl<W> Group<W> {
         &mut self,
         from: &Heartbeater,
         (rights, in_log): (&Rights, InLog),
+        kind: GroupKind,
         shared: &mut Shared<W>,
     ) -> Result<(), Answer> {
         let (now, of) = (shared.now, &from.request.of);
@@ -74,7 +77,10 @@ impl<W> Group<W> {
         let charge = charge.ok_or_else(|| out_of_memory(Code::CoordinatorLoadInProgress))?;
         let keeps_target = self.state == State::Consumer
             && old.is_some_and(|old| old.profile.reads_like(&profile));
-        self.convert_to_consumer(shared)?;
+        match kind {
+            GroupKind::Share => self.convert_to_share(),
+            GroupKind::Consumer | GroupKind::Classic => self.convert_to_consumer(shared)?,
+        }
 
         let member = if self.members.contains_key(&old_id) {
             let old = self.take_out(now, &old_id, Code::FencedInstanceId);

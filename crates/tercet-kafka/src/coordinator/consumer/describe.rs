@@ -1,9 +1,9 @@
-//! A group of the consumer protocol, for people and tools.
+//! A group of the consumer protocol or a share group, for people and tools.
 
 use bytes::Bytes;
 use tercet_streams::GroupKind;
 
-use super::Assignor;
+use super::{Assignor, Topics, share};
 use crate::code::Code;
 use crate::coordinator::group::{Group, State, not_authorized};
 use crate::coordinator::{Answer, InLog, Rights};
@@ -13,14 +13,15 @@ use crate::groups::{ConsumerDescription, ConsumerGroupDescription, Partitions};
 impl<W> Group<W> {
     pub(in crate::coordinator) fn describe_consumers(
         &self,
-        rights: &Rights,
-        in_log: InLog,
+        (rights, in_log): (&Rights, InLog),
+        kind: GroupKind,
+        topics: Option<&Topics>,
     ) -> Answer {
         if !self.is_open_to(rights, in_log) {
             return not_authorized();
         }
         // Admin clients ask this first, and fall back to `DescribeGroups` at this code.
-        if self.is_dead(in_log) || self.kind != GroupKind::Consumer {
+        if self.is_dead(in_log) || self.kind != kind {
             return Answer::Refused(Code::GroupIdNotFound);
         }
         let mut owned = self.assignment.by_member(|slot| Some(slot.owner?.member));
@@ -34,7 +35,7 @@ impl<W> Group<W> {
         };
         let members = self.members.iter().map(|(id, member)| {
             let (profile, epochs) = (&member.profile, member.epochs());
-            ConsumerDescription {
+            let described = ConsumerDescription {
                 member: member.named(id),
                 rack: profile.options.rack.clone(),
                 epoch: epochs.shown(),
@@ -45,10 +46,18 @@ impl<W> Group<W> {
                 owned: named(owned.remove(&epochs.number)),
                 target: named(targets.remove(&epochs.number)),
                 is_classic: profile.is_classic(),
+            };
+            match topics.filter(|_| kind == GroupKind::Share) {
+                Some(topics) => {
+                    let (epoch, owned) = (self.generation, member.shared_topics(topics));
+                    ConsumerDescription { epoch, owned, ..described }
+                }
+                None => described,
             }
         });
         let (epoch, assignor) = match self.state == State::Consumer {
             true => (self.assignment.epoch, self.protocol.as_str()),
+            false if kind == GroupKind::Share => (self.generation, share::ASSIGNOR),
             false => (self.generation, Assignor::Uniform.name()),
         };
         Answer::ConsumersDescribed(ConsumerGroupDescription {

@@ -21,13 +21,14 @@ mod assignment;
 mod assignors;
 mod describe;
 mod migration;
+mod share;
 mod target;
 mod topics;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tercet_streams::Name;
+use tercet_streams::{GroupKind, Name};
 
 pub use self::assignment::{Assignment, Epochs, Owner, Slot};
 use self::assignment::{Claim, claim_of};
@@ -80,7 +81,7 @@ impl<W> Group<W> {
             self.leave_consumer(now, of);
             return Ok(Assigned { id: id.clone(), epoch: of.generation, ..Assigned::default() });
         }
-        self.admit_consumer(from, client, shared)?;
+        self.admit_consumer(from, client, GroupKind::Consumer, shared)?;
         self.update_target(shared);
         self.reconcile(now, id, of.generation, claim.as_ref());
 

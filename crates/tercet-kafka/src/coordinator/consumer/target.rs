@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tercet_streams::GroupKind;
+
 use super::assignment::{Slot, topic_bytes};
 use super::assignors::{Assignor, Division};
 use super::topics::{Matches, Topics};
@@ -42,7 +44,7 @@ impl<W> Group<W> {
     /// that it had.
     pub(in crate::coordinator) fn outdate_target(&mut self) {
         if self.state == State::Consumer {
-            self.target.is_outdated = true;
+            self.target.is_outdated = self.kind != GroupKind::Share;
             self.raise_epoch();
         }
     }

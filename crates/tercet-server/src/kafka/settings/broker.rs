@@ -143,7 +143,9 @@ impl Facts {
         all.extend(known::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
             setting(it.of_broker, it.values.value_type(), self.default_of(it), Source::Default)
         }));
-        all.extend(super::group::ALL.map(|((_, default), _, name)| int(name, millis(default))));
+        all.extend(super::group::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
+            setting(it.of_broker, it.values.value_type(), it.default.to_owned(), Source::Node)
+        }));
         all.extend(tuning(Some(id), stored));
         all.sort_by_key(|setting| setting.name);
         all

@@ -1,32 +1,51 @@
-//! The settings of a group. They apply to the members of the consumer protocol, which do not choose their timeouts.
+//! The settings of a group. They apply to the members of the consumer protocol, which do not choose their timeouts, and
+//! to share groups, whose settings are those of their queues.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
-use tercet_kafka::groups::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT, SESSION_TIMEOUTS};
+use tercet_client::v1;
+use tercet_kafka::admin::{Edit, Setting, Source};
+use tercet_kafka::groups::{
+    HEARTBEAT_INTERVAL, SESSION_TIMEOUT, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
+};
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::SettingChanges;
+use tercet_replica::{PENDING_MAX, QueueSettings as Queue, SettingChanges};
 
-use super::known::Values;
+use super::known::Values::{Bool, Int, OneOf, Start, Topic};
+use super::known::{Known, age_of, known};
 use super::{NO_LIST, Stored, refuse};
+use crate::command::steps::millis;
 
-/// The name and the default of each, its least value, and the setting of a broker that shows the default. The
-/// interval between assignments only tunes Kafka.
-pub(super) const ALL: [((&str, Duration), Duration, &str); 3] = [
-    (
-        ("consumer.assignment.interval.ms", Duration::ZERO),
-        Duration::ZERO,
-        "group.consumer.assignment.interval.ms",
-    ),
-    (HEARTBEAT_INTERVAL, Duration::from_millis(100), "group.consumer.heartbeat.interval.ms"),
-    (SESSION_TIMEOUT, *SESSION_TIMEOUTS.start(), "group.consumer.session.timeout.ms"),
+/// The setting that says whether the members of a share group may renew their leases.
+pub(in crate::kafka) const RENEWALS: &str = "share.renew.acknowledge.enable";
+/// The longest session timeout, and the longest lease.
+const TIMEOUT_MS_MAX: i32 = 1_800_000;
+const LEASE_MS_MAX: i32 = 43_200_000;
+
+/// The intervals between assignments only tune Kafka.
+#[rustfmt::skip]
+pub(super) const ALL: [Known; 14] = [
+    known("consumer.assignment.interval.ms", Int(0, TIMEOUT_MS_MAX), "0", "group.consumer.assignment.interval.ms"),
+    known(HEARTBEAT_INTERVAL.0, Int(100, TIMEOUT_MS_MAX), "5000", "group.consumer.heartbeat.interval.ms"),
+    known(SESSION_TIMEOUT.0, Int(1000, TIMEOUT_MS_MAX), "45000", "group.consumer.session.timeout.ms"),
+    known(Queue::COPIES, Bool, "false", ""),
+    known(Queue::DEAD_LETTERS, Topic, "", ""),
+    known("share.assignment.interval.ms", Int(0, TIMEOUT_MS_MAX), "0", "group.share.assignment.interval.ms"),
+    known(Queue::START, Start, "latest", ""),
+    known(Queue::DELIVERIES, Int(1, 10_000), "5", "group.share.delivery.count.limit"),
+    known(SHARE_HEARTBEAT_INTERVAL, Int(100, TIMEOUT_MS_MAX), "5000", "group.share.heartbeat.interval.ms"),
+    known(Queue::ISOLATION, OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted", ""),
+    known(Queue::PENDING, Int(1, PENDING_MAX.cast_signed()), "2000", "group.share.partition.max.record.locks"),
+    known(Queue::LEASE, Int(1000, LEASE_MS_MAX), "30000", "group.share.record.lock.duration.ms"),
+    known(RENEWALS, Bool, "true", ""),
+    known(SHARE_SESSION_TIMEOUT, Int(1000, TIMEOUT_MS_MAX), "45000", "group.share.session.timeout.ms"),
 ];
 
 /// Checks changes of a group. With `replaces`, its other settings get their defaults.
 pub(in crate::kafka) fn plan(edits: &[Edit], replaces: bool) -> Result<SettingChanges, Refusal> {
     let mut texts: BTreeMap<_, _> =
-        ALL.iter().filter(|_| replaces).map(|((name, _), ..)| ((*name).to_owned(), None)).collect();
+        ALL.iter().filter(|_| replaces).map(|it| (it.name.to_owned(), None)).collect();
     for edit in edits {
         texts.insert(
             edit.name.clone(),
@@ -37,28 +56,78 @@ pub(in crate::kafka) fn plan(edits: &[Edit], replaces: bool) -> Result<SettingCh
 }
 
 fn value_after(edit: &Edit) -> Result<Option<String>, String> {
-    let unknown = || format!("a group has only {}", ALL.map(|((name, _), ..)| name).join(", "));
-    let (_, least, _) =
-        ALL.iter().find(|((name, _), ..)| *name == edit.name).ok_or_else(unknown)?;
-    let [least, most] = [least, SESSION_TIMEOUTS.end()]
-        .map(|time| time.as_millis().try_into().expect("it is short"));
+    let unknown = || format!("a group has only {}", ALL.map(|it| it.name).join(", "));
+    let known = ALL.iter().find(|it| it.name == edit.name).ok_or_else(unknown)?;
     match (edit.operation, &edit.value) {
         (Edit::DELETE, _) | (Edit::SET, None) => Ok(None),
-        (Edit::SET, Some(text)) => Values::Int(least, most).parse(text).map(Some),
+        (Edit::SET, Some(text)) => known.values.parse(text).map(Some),
         _ => Err(NO_LIST.to_owned()),
     }
 }
 
 pub(in crate::kafka) fn describe(stored: &Stored) -> Vec<Setting> {
-    let settings = ALL.map(|((name, default), _, of_broker)| {
+    let settings = ALL.map(|Known { name, values, default, of_broker }| {
         let own = stored.get(name).map(|value| (name, value.clone(), Source::Group));
-        let synonyms = Vec::from_iter(own.into_iter().chain([(
-            of_broker,
-            default.as_millis().to_string(),
+        let inherited = (
+            if of_broker.is_empty() { name } else { of_broker },
+            default.to_owned(),
             Source::Default,
-        )]));
+        );
+        let synonyms = Vec::from_iter(own.into_iter().chain([inherited]));
         let (_, value, source) = synonyms[0].clone();
-        Setting { name, value, value_type: ValueType::Int, source, is_read_only: false, synonyms }
+        Setting {
+            name,
+            value,
+            value_type: values.value_type(),
+            source,
+            is_read_only: false,
+            synonyms,
+        }
     });
     settings.into()
+}
+
+/// Returns where a share group with these settings begins in a partition that it has never read.
+pub(in crate::kafka) fn start_of(stored: &Stored) -> v1::QueueStart {
+    let text = stored.get(Queue::START).map_or("latest", String::as_str);
+    let before = |age: Duration| {
+        millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age))
+    };
+    v1::QueueStart { end: text == "latest", since_ms: age_of(text).map(before) }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_kafka::groups::SESSION_TIMEOUTS;
+    use tercet_replica::LEASE_MAX;
+
+    use super::*;
+
+    #[test]
+    fn the_defaults_and_limits_are_those_that_apply() {
+        let shown = Stored::from_iter(ALL.map(|it| (it.name.to_owned(), it.default.to_owned())));
+        assert_eq!(Queue::of(&shown), Queue::of(&Stored::new()));
+        for (name, default) in [SESSION_TIMEOUT, HEARTBEAT_INTERVAL] {
+            assert_eq!(shown[name], millis(default).to_string());
+        }
+        let limits =
+            [*SESSION_TIMEOUTS.end(), LEASE_MAX].map(|it| i32::try_from(millis(it)).unwrap());
+        assert_eq!(limits, [TIMEOUT_MS_MAX, LEASE_MS_MAX]);
+    }
+
+    #[test]
+    fn an_age_is_a_duration_of_iso_8601() {
+        let ms = |text: &str| age_of(&format!("by_duration:{text}")).map(millis);
+        assert_eq!(
+            ["P2DT3H4M5.5S", "pt15m", "P1D"].map(ms),
+            [183_845_500, 900_000, 86_400_000].map(Some)
+        );
+        for text in [
+            "", "P", "PT", "P1DT", "1H", "P1H", "PT1D", "PT1M1H", "PT-1S", "PT1.5H", "PT1e3S",
+            "P1W", "PTé",
+        ] {
+            assert_eq!(ms(text), None, "{text}");
+        }
+        assert_eq!(ms(&format!("P{}D", "9".repeat(400))), None);
+    }
 }

@@ -1,9 +1,12 @@
 //! The settings that topics and brokers have in Kafka 4.4, with the values that Kafka takes for each. The settings and
 //! values that only Kafka 3.9 has are here, too.
 
-use tercet_kafka::admin::ValueType;
+use std::time::Duration;
 
-use self::Values::{Bool, Int, Long, OneOf, Policies, Ratio, Replicas, Version};
+use tercet_kafka::admin::ValueType;
+use tercet_replica::Name;
+
+use self::Values::{Bool, Int, Long, OneOf, Policies, Ratio, Replicas, Start, Topic, Version};
 
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -24,7 +27,7 @@ const INT_MAX: i32 = i32::MAX;
 const NEVER: &str = "9223372036854775807";
 const CODECS: &[&str] = &["uncompressed", "producer", "gzip", "snappy", "lz4", "zstd"];
 
-/// A setting of a topic.
+/// A setting of a topic or of a group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known {
     pub(super) name: &'static str,
@@ -52,9 +55,13 @@ pub(super) enum Values {
     Policies,
     /// A list of `partition:broker`, or `*`.
     Replicas,
+    /// The place where a share group begins.
+    Start,
+    /// The name of a topic, or nothing.
+    Topic,
 }
 
-const fn known(
+pub(super) const fn known(
     name: &'static str,
     values: Values,
     default: &'static str,
@@ -137,6 +144,24 @@ pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+/// Reads `by_duration:` with a duration of ISO 8601, from days to seconds.
+pub(super) fn age_of(text: &str) -> Option<Duration> {
+    let text = text.strip_prefix("by_duration:")?.to_ascii_uppercase();
+    let (mut rest, mut seconds) = (text.strip_prefix('P').filter(|it| !it.is_empty())?, 0.0);
+    for (unit, length) in [('D', 86_400.0), ('H', 3600.0), ('M', 60.0), ('S', 1.0)] {
+        if unit == 'H' && !rest.is_empty() {
+            rest = rest.strip_prefix('T').filter(|it| !it.is_empty())?;
+        }
+        let after =
+            rest.trim_start_matches(|it: char| it.is_ascii_digit() || (it, unit) == ('.', 'S'));
+        if let Some(next) = after.strip_prefix(unit) {
+            seconds += length * rest[..rest.len() - after.len()].parse::<f64>().ok()?;
+            rest = next;
+        }
+    }
+    Duration::try_from_secs_f64(seconds).ok().filter(|_| rest.is_empty())
+}
+
 impl Values {
     pub(super) const fn value_type(self) -> ValueType {
         match self {
@@ -144,7 +169,7 @@ impl Values {
             Int(..) => ValueType::Int,
             Long(_) => ValueType::Long,
             Ratio => ValueType::Double,
-            OneOf(_) | Version => ValueType::String,
+            OneOf(_) | Version | Start | Topic => ValueType::String,
             Policies | Replicas => ValueType::List,
         }
     }
@@ -196,6 +221,14 @@ impl Values {
             Replicas => (
                 as_it_is(text == "*").or_else(|| list(is_replica)),
                 "* or a list of partition:broker".into(),
+            ),
+            Start => (
+                as_it_is(matches!(text, "earliest" | "latest") || age_of(text).is_some()),
+                "earliest, latest, or an age such as by_duration:P1DT12H".into(),
+            ),
+            Topic => (
+                as_it_is(text.is_empty() || text.parse::<Name>().is_ok()),
+                "the name of a topic".into(),
             ),
         };
         value.ok_or_else(|| format!("this is {wanted}"))

@@ -152,7 +152,7 @@ impl Context {
     }
 
     /// Returns the id of each stream, with its record at `start`.
-    async fn cursors(
+    pub(crate) async fn cursors(
         &self,
         streams: Vec<StreamInfo>,
         start: v1::QueueStart,

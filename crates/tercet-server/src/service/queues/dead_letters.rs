@@ -25,6 +25,8 @@ const BACKOFF: Duration = Duration::from_secs(5);
 const PARTITIONS_MAX: usize = 16;
 /// The size of a dead letter without a value, beyond which it loses its key, too.
 const BARE_BYTES_MAX: usize = 4096;
+/// The most records that a line of the node's log names.
+const LOGGED_MAX: usize = 10;
 /// The most records, and about their bytes, that one retry looks at.
 const RETRY_PAGE: (u64, u64) = (100, 512 << 10);
 
@@ -94,8 +96,10 @@ impl Context {
             let Err(error) = self.node.ask(self.deadline(None), submit).await?.result else {
                 if dead.target.is_none() {
                     let (queue, stream) = (quoted(dead.queue.as_str()), &dead.read.stream);
+                    let (count, first) = (seqs.len(), &seqs[..seqs.len().min(LOGGED_MAX)]);
                     tracing::warn!(
-                        "the queue {queue} has no topic for dead letters, and gives up the records {seqs:?} of {stream}"
+                        "the queue {queue} has no topic for dead letters, and gives up {count} records of {stream}, \
+                         from {first:?} on"
                     );
                 }
                 return Ok(());

@@ -132,6 +132,7 @@ impl Context {
         let want = Want {
             holder: holder_of(&self.node.client, &lease_id)?,
             limit: limit.clamp(1, JOBS_MAX),
+            bytes_max: usize::MAX,
             lease: time_of("lease", lease_ms, LEASE_MIN)?,
             scope: QueueScope::Prefixes(rights.prefixes.into()),
         };

@@ -3,6 +3,7 @@
 use tercet_kafka::coordinator::Heartbeater;
 use tercet_kafka::embedded::encode_assignment;
 use tercet_kafka::groups::{Assigned, ConsumerHeartbeat};
+use tercet_replica::GroupKind;
 
 use super::*;
 
@@ -68,8 +69,9 @@ impl Player {
         let (client_id, host, interval) = Default::default();
         let from =
             Heartbeater { request, client_id, host, session_timeout: SESSION_TIMEOUT, interval };
-        client.waiting =
-            Some(self.broker.request(async |host| host.consumer_heartbeat(&Anonymous, from).await));
+        client.waiting = Some(self.broker.request(async |host| {
+            host.consumer_heartbeat(&Anonymous, GroupKind::Consumer, from).await
+        }));
         self.hear(client)
     }
 

@@ -79,10 +79,13 @@ pub(super) const fn member_of(call: &Call) -> Option<(&MemberId, i32)> {
         }
         Ask::Sync(request) => Some((&request.of.member, request.of.generation)),
         Ask::Join(joiner) => Some((&joiner.request.member, -1)),
-        Ask::ConsumerHeartbeat(from) => Some((&from.request.of.member, from.request.of.generation)),
+        Ask::ConsumerHeartbeat(from) | Ask::ShareHeartbeat(from) => {
+            Some((&from.request.of.member, from.request.of.generation))
+        }
         Ask::Leave(_)
         | Ask::Describe
         | Ask::DescribeConsumers
+        | Ask::DescribeShare
         | Ask::DeleteOffsets(_)
         | Ask::Delete => None,
     }

@@ -10,7 +10,7 @@ use tercet_kafka::coordinator::{Answer, Ask, Call, GAP_MAX, Leadership, Loaded};
 use tercet_kafka::groups::Committed;
 use tercet_kafka::host::{Event, Host, OffsetChange, Purpose};
 use tercet_raft::{Invariant, NodeId};
-use tercet_replica::{Action, ClientName, Name, Operation, offset_of_seq};
+use tercet_replica::{Action, ClientName, GroupKind, Name, Operation, offset_of_seq};
 
 use super::Caller;
 use super::causes::Causes;
@@ -92,7 +92,9 @@ async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply
             return Reply::Answer(host.join(&Anonymous, joiner, new_id).await);
         }
         Ask::ConsumerHeartbeat(from) => {
-            return Reply::Answer(host.consumer_heartbeat(&Anonymous, from).await);
+            return Reply::Answer(
+                host.consumer_heartbeat(&Anonymous, GroupKind::Consumer, from).await,
+            );
         }
         ask => return Reply::Answer(host.ask(&Anonymous, &call.group, ask).await),
     };

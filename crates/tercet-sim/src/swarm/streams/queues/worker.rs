@@ -86,7 +86,8 @@ impl Worker {
         self.holder = Some(holder);
         let (limit, scope) =
             (1 << random.below(5), QueueScope::Prefixes(Arc::new([String::new()])));
-        Some((id, ticket, Want { holder, limit, lease: None, scope }, term))
+        let bytes_max = if self.member.is_some() { 100 } else { usize::MAX };
+        Some((id, ticket, Want { holder, limit, bytes_max, lease: None, scope }, term))
     }
 
     fn acknowledge(

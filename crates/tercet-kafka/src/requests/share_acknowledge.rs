@@ -1,0 +1,17 @@
+//! Acknowledges jobs of a share group, as `ShareFetch` does. Version 2 adds renewals.
+
+use super::Request;
+pub(super) use super::share_fetch::CODES;
+use super::share_fetch::{ShareRequest, Shared, put_outcome, put_shared};
+use crate::code::Refusal;
+use crate::wire::{Reader, Writer};
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    let mut request = ShareRequest::decode_head(r)?;
+    request.decode_partitions(r)?;
+    Some(Request::ShareAcknowledge(request))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Shared, Refusal>) -> &'w mut Writer {
+    put_shared(w, result, 2, put_outcome)
+}

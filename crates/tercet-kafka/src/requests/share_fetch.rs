@@ -1,0 +1,200 @@
+//! Acknowledges jobs of a share group, and acquires further ones. Version 2 adds renewals, and a strict limit of
+//! records, which holds here for all versions.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_streams::Verdict;
+
+use super::Request;
+use crate::code::{Code, Refusal};
+use crate::data::millis;
+use crate::wire::{Reader, TopicId, Writer, signed};
+
+/// As in Java's `ShareFetchCollector` and `ShareSessionHandler`. The last three are only for acknowledgements, whose
+/// errors go to the program.
+pub(super) const CODES: &[Code] = &[
+    Code::NotLeaderOrFollower,
+    Code::KafkaStorageError,
+    Code::UnknownTopicOrPartition,
+    Code::UnknownTopicId,
+    Code::TopicAuthorizationFailed,
+    Code::GroupAuthorizationFailed,
+    Code::ShareSessionNotFound,
+    Code::InvalidShareSessionEpoch,
+    Code::ShareSessionLimitReached,
+    Code::InvalidRequest,
+    Code::InvalidRecordState,
+    Code::RequestTimedOut,
+];
+
+/// A partition, by the id of its topic and its number.
+pub type SharePartition = (TopicId, i32);
+/// What a member says of its jobs in a partition, by their sequence numbers, or why that is malformed.
+pub type Verdicts = Result<Vec<(Range<u64>, Verdict)>, &'static str>;
+
+/// A `ShareFetch` or a `ShareAcknowledge`.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ShareRequest {
+    /// The group.
+    pub group: String,
+    /// The id of the member.
+    pub member: String,
+    /// The number of the request in its session, or one of the constants of this type.
+    pub epoch: i32,
+    /// The partitions that it names. Those of a fetch join the session.
+    pub partitions: BTreeMap<SharePartition, Verdicts>,
+    /// The rest of a `ShareFetch`.
+    pub demand: Option<Demand>,
+}
+
+/// What a fetch asks for.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Demand {
+    /// How long to wait for a job.
+    pub wait: Duration,
+    /// The most jobs.
+    pub records_max: u32,
+    /// Their size. The first may exceed it, unless it is 0.
+    pub bytes_max: u32,
+    /// The partitions that leave the session.
+    pub forgotten: Vec<SharePartition>,
+}
+
+/// The answer to a [`ShareRequest`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Shared {
+    /// The length of a lease.
+    pub lease: Duration,
+    /// The partitions that the request names, and those with jobs or errors.
+    pub partitions: BTreeMap<SharePartition, SharedPartition>,
+}
+
+/// A partition in a [`Shared`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct SharedPartition {
+    /// The reason why its acknowledgements are not confirmed.
+    pub unacknowledged: Option<Refusal>,
+    /// The reason why it has no jobs.
+    pub refusal: Option<Refusal>,
+    /// The batches with the jobs.
+    pub records: Bytes,
+    /// Their sequence numbers and delivery counts.
+    pub acquired: Vec<(Range<u64>, u16)>,
+}
+
+impl ShareRequest {
+    /// The epoch of a fetch that opens a session.
+    pub const OPENS: i32 = 0;
+    /// That of a request that closes it.
+    pub const CLOSES: i32 = -1;
+
+    pub(super) fn decode_head(r: &mut Reader) -> Option<Self> {
+        Some(Self { group: r.string()?, member: r.string()?, epoch: r.i32()?, ..Self::default() })
+    }
+
+    /// Takes the flag for renewals, and the partitions.
+    pub(super) fn decode_partitions(&mut self, r: &mut Reader) -> Option<()> {
+        let may_renew = r.since(2, Reader::bool)?;
+        let batch = |r: &mut Reader| Some((r.i64()?, r.i64()?, r.bytes()?));
+        let partition = |r: &mut Reader| Some((r.i32()?, r.structs(batch)?));
+        for (topic, partitions) in r.structs(|r| Some((r.topic_id()?, r.structs(partition)?)))? {
+            for (number, batches) in partitions {
+                let verdicts = self.partitions.entry((topic, number)).or_insert(Ok(Vec::new()));
+                for batch in batches {
+                    let Ok(all) = verdicts else { break };
+                    r.count(batch.2.chunk_by(u8::eq).count())?;
+                    if let Err(why) = add_batch(all, batch, may_renew) {
+                        *verdicts = Err(why);
+                    }
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Returns whether it acknowledges any job.
+    pub fn acknowledges(&self) -> bool {
+        self.partitions.values().any(|verdicts| !verdicts.as_ref().is_ok_and(Vec::is_empty))
+    }
+}
+
+/// A batch has one type for all of its offsets, or one for each.
+fn add_batch(
+    all: &mut Vec<(Range<u64>, Verdict)>,
+    (first, last, types): (i64, i64, Bytes),
+    may_renew: bool,
+) -> Result<(), &'static str> {
+    let (mut seq, end) =
+        (first.cast_unsigned().wrapping_add(1), last.cast_unsigned().wrapping_add(2));
+    if first < 0 || last < first || all.last().is_some_and(|(seqs, _)| seq < seqs.end) {
+        return Err("the offsets of the acknowledgements are out of order");
+    } else if types.len() != 1 && types.len() as u64 != end - seq {
+        return Err("an acknowledgement has one type, or one for each offset");
+    }
+    for run in types.chunk_by(u8::eq) {
+        let verdict = match run[0] {
+            // With 0, the client has found no record at this offset.
+            0 | 1 => Verdict::Accept,
+            2 => Verdict::Release(None),
+            3 => Verdict::Reject,
+            4 if may_renew => Verdict::Renew(None),
+            _ => return Err("an acknowledgement has an unknown type"),
+        };
+        let next = if types.len() == 1 { end } else { seq + run.len() as u64 };
+        all.push((std::mem::replace(&mut seq, next)..next, verdict));
+    }
+    Ok(())
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    let count = |r: &mut Reader| r.i32().map(|count| count.try_into().unwrap_or(0));
+    let mut request = ShareRequest::decode_head(r)?;
+    let (wait, _bytes_min, bytes_max) = (millis(r.i32()?), r.i32()?, count(r)?);
+    let (records_max, _batch_size, _mode) = (count(r)?, r.i32()?, r.since(2, Reader::i8)?);
+    request.decode_partitions(r)?;
+    let forgotten = r.structs(|r| {
+        let topic = r.topic_id()?;
+        r.array(|r| Some((topic, r.i32()?)))
+    })?;
+    request.demand = Some(Demand { wait, records_max, bytes_max, forgotten: forgotten.concat() });
+    Some(Request::ShareFetch(request))
+}
+
+/// Appends a response, which has the length of a lease from a version on.
+pub(super) fn put_shared<'w>(
+    w: &'w mut Writer,
+    result: &Result<Shared, Refusal>,
+    lease_since: i16,
+    put: impl for<'a> Fn(&'a mut Writer, &SharedPartition) -> &'a mut Writer,
+) -> &'w mut Writer {
+    let none = Shared::default();
+    let Shared { lease, partitions } = result.as_ref().unwrap_or(&none);
+    w.throttle(0).code_of(result).message_of(result);
+    w.since(lease_since, |w| w.i32(lease.as_millis().try_into().unwrap_or(i32::MAX)));
+    let partitions = Vec::from_iter(partitions);
+    let topics = Vec::from_iter(partitions.chunk_by(|a, b| a.0.0 == b.0.0));
+    w.structs(&topics, |w, topic| {
+        w.topic_id(topic[0].0.0).structs(topic, |w, ((_, number), it)| put(w.i32(*number), it))
+    })
+    .empty_array()
+}
+
+/// Appends the outcome of acknowledgements. Without a leader in it, the client asks for one.
+pub(super) fn put_outcome<'w>(w: &'w mut Writer, partition: &SharedPartition) -> &'w mut Writer {
+    w.refusal(partition.unacknowledged.as_ref()).i32(-1).i32(-1).tags()
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Shared, Refusal>) -> &'w mut Writer {
+    put_shared(w, result, 1, |w, it| {
+        put_outcome(w.refusal(it.refusal.as_ref()), it)
+            .joined(std::slice::from_ref(&it.records))
+            .structs(&it.acquired, |w, (seqs, deliveries)| {
+                w.i64(signed(seqs.start - 1))
+                    .i64(signed(seqs.end - 2))
+                    .i16((*deliveries).try_into().unwrap_or(i16::MAX))
+            })
+    })
+}
