@@ -64,6 +64,8 @@ enum Part {
     SaramaHoles,
     /// Java's client with the groups and transactions of Kafka 4; `cargo xtask test` runs it, too
     Java,
+    /// Java's share consumer, which holds jobs during a transfer and a kill
+    JavaShares,
     /// Stateful Kafka Streams, exactly once through a transfer and a kill
     Streams,
     /// The same through an upgrade from 0.3.0, which is built unless `TERCET_RELEASE` names it
@@ -97,9 +99,12 @@ impl Part {
                 &["python3", "ip", "apt-get", "make", "c++"]
             }
             Self::Differential | Self::DifferentialControl => &["python3", "ip", "java", "mvn"],
-            Self::Java | Self::Streams | Self::StreamsUpgrade | Self::Flink | Self::Tools => {
-                &["python3", "ip", "javac", "mvn"]
-            }
+            Self::Java
+            | Self::JavaShares
+            | Self::Streams
+            | Self::StreamsUpgrade
+            | Self::Flink
+            | Self::Tools => &["python3", "ip", "javac", "mvn"],
             Self::Debezium => &["python3", "ip", "java", "mvn", "apt-get"],
             Self::KafkaPython | Self::Quix | Self::QuixOnce | Self::QuixState | Self::Faust => {
                 &["python3", "ip"]

@@ -40,6 +40,7 @@ PROGRAMS = {
 # A JVM keeps two cores busy, so these run one at a time.
 JAVA_PROGRAMS = {
     "java": (partial(install.java_program, "clients", "Clients"), "java_clients.py"),
+    "java-shares": (partial(install.java_program, "clients", "Shares"), "java_shares.py"),
     "streams": (partial(install.java_program, "streams", "StreamsCount"), "streams.py"),
     "streams-upgrade": (partial(install.java_program, "streams", "StreamsCount"), "streams.py"),
     "debezium": (install.debezium, "debezium.py"),

@@ -40,9 +40,9 @@ class Test:
 
 
 # These are run one function at a time: the first obstacle would hide the rest, or they take long.
-SPLIT = {"0011", "0081", "0113", "0137"}
+SPLIT = {"0011", "0081", "0113", "0137", "0171", "0177"}
 # The first two saturate the nodes, and the others measure time.
-ALONE = {"0038", "0041", "0127", "0137"}
+ALONE = {"0038", "0041", "0127", "0137", "0174"}
 # Each variation of this function takes minutes, so it is run by itself.
 VARIATIONS = {
     "u_multiple_subscription_changes": [

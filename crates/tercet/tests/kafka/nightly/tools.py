@@ -22,6 +22,7 @@ CLASSES = {
     "configs": "ConfigCommand",
     "console-consumer": "consumer.ConsoleConsumer",
     "console-producer": "ConsoleProducer",
+    "console-share-consumer": "consumer.ConsoleShareConsumer",
     "consumer-groups": "consumer.group.ConsumerGroupCommand",
     "delete-records": "DeleteRecordsCommand",
     "features": "FeatureCommand",
@@ -29,6 +30,7 @@ CLASSES = {
     "groups": "GroupsCommand",
     "log-dirs": "LogDirsCommand",
     "metadata-quorum": "MetadataQuorumCommand",
+    "share-groups": "consumer.group.ShareGroupCommand",
     "topics": "TopicCommand",
     "transactions": "TransactionsCommand",
 }
@@ -75,6 +77,14 @@ def create(expect):
         group = f"--group {protocol} --command-property group.protocol={protocol}"
         consume = "console-consumer --topic orders --from-beginning --max-messages 2"
         expect(f"{consume} {group}", r"\Aa\nb\Z")
+    expect(
+        "configs --alter --group share --add-config share.auto.offset.reset=earliest", "Completed"
+    )
+    expect("console-share-consumer --topic orders --group share --max-messages 3", r"\Aa\nb\nc\Z")
+    expect(
+        "share-groups --reset-offsets --to-earliest --execute --group share --topic orders",
+        "^share orders 0 0$",
+    )
     expect("topics --alter --topic orders --partitions 2", NOTHING)
     expect("configs --alter --topic orders --add-config retention.ms=86400000", "Completed")
     expect(
@@ -107,7 +117,9 @@ def describe_topics(expect, leader):
 
 
 def describe_groups(expect):
-    expect("groups --list", "^classic Classic", "^consumer Consumer")
+    expect("groups --list", "^classic Classic", "^consumer Consumer", "^share Share")
+    expect("share-groups --list --state", "^share Empty$")
+    expect("share-groups --describe --group share", "^share orders 0 0 3$")
     expect(
         "consumer-groups --describe --all-groups",
         "^classic orders 0 2 3 1 ",
@@ -178,6 +190,8 @@ def delete(expect, directory):
     expect(f"{reset} --group consumer --topic orders:0", "^consumer orders 0 1$")
     expect("consumer-groups --delete --group classic --group consumer", "was successful")
     expect("consumer-groups --list", NOTHING)
+    expect("share-groups --delete-offsets --group share --topic orders", "^orders Successful$")
+    expect("share-groups --delete --group share", "was successful")
     expect("topics --delete --topic orders", NOTHING)
     expect("topics --list", r"\Adefault\Z")
 

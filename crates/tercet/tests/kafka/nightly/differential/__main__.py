@@ -16,7 +16,7 @@ import tomllib
 from cluster import Cluster
 from suites import AS_STORED, STABLE_LEADER
 
-from . import consumer_groups, describing, seeded, topics, transactions, written
+from . import consumer_groups, describing, seeded, share_groups, topics, transactions, written
 from .answers import Normaliser, differences
 from .apache import apache_kafka
 from .client import Client
@@ -32,7 +32,7 @@ HIGHEST_OF_KAFKA_3 = HIGHEST | {"Produce": 11, "Fetch": 17, "ListOffsets": 9, "M
 HIGHEST_OF_KAFKA_3 |= {"OffsetCommit": 9, "OffsetFetch": 9, "DescribeGroups": 5, "DeleteGroups": 2}
 HIGHEST_OF_KAFKA_3 |= {"EndTxn": 4, "TxnOffsetCommit": 4, "ListTransactions": 1}
 # The sequences of these files, and those called `seed4-NUMBER`, have the versions of Kafka 4.
-FILES_FOR_KAFKA_4 = [consumer_groups, describing, topics, transactions]
+FILES_FOR_KAFKA_4 = [consumer_groups, describing, share_groups, topics, transactions]
 
 
 class Diverged(Exception):

@@ -18,11 +18,17 @@ SETTINGS = {
     "transaction.state.log.num.partitions": 1,
     "transaction.state.log.replication.factor": 1,
     "transaction.state.log.min.isr": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
+    "share.coordinator.state.topic.replication.factor": 1,
+    "share.coordinator.state.topic.min.isr": 1,
+    "group.share.min.record.lock.duration.ms": 1000,
+    "errors.deadletterqueue.topic.name.prefix": "",
     # Requests come one at a time, so nothing is worth waiting for.
     "controller.quorum.append.linger.ms": 0,
     "group.coordinator.append.linger.ms": 0,
     "group.initial.rebalance.delay.ms": 0,
     "group.consumer.assignment.interval.ms": 0,
+    "group.share.assignment.interval.ms": 0,
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 200,
     # No answer may depend on a background job, or on a busy machine.
     "group.consumer.assignor.offload.enable": "false",

@@ -7,7 +7,6 @@ its broker gave them. Further keywords replace the request's fields of these nam
 from __future__ import annotations
 
 import copy
-import time
 import uuid
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
@@ -18,7 +17,8 @@ from kafka.protocol.consumer.metadata import (
 )
 
 from . import records
-from .wire import APIS, TIMEOUT, Connection, build, error_codes, find, structs
+from .share_client import ShareSteps
+from .wire import APIS, TOPIC_RESOURCE, Connection, build, error_codes, find, poll, structs
 
 # Each client repeats its request after these.
 RETRIABLE = {
@@ -31,19 +31,9 @@ RETRIABLE = {
 }
 OFFSETS = {"offset", "base_offset", "log_start_offset", "last_stable_offset"}
 OFFSETS |= {"low_watermark", "high_watermark", "current_txn_start_offset"}
-TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
-FEATURES = {"group.version", "transaction.version"}
+FEATURES = {"group.version", "share.version", "transaction.version"}
 # No session or transaction times out during a sequence.
 LONG_MS = 600_000
-
-
-def poll(ask, is_final):
-    deadline = time.monotonic() + TIMEOUT
-    while not is_final(answer := ask()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"still {answer}")
-        time.sleep(0.005)
-    return answer
 
 
 def trend(before, after):
@@ -83,7 +73,7 @@ class Log:
     has_markers: bool = False
 
 
-class Client:
+class Client(ShareSteps):
     def __init__(self, address, prefix, versions, is_apache):
         self.address, self.prefix, self.versions = address, prefix, versions
         self.is_apache = is_apache
@@ -92,6 +82,7 @@ class Client:
         self.logs = defaultdict(lambda: defaultdict(Log))
         self.group, self.leader, self.batches = prefix + "g", None, []
         self.topic_names, self.former_ids, self.is_range = {}, {}, True
+        self.share_epochs = Counter()
 
     def close(self):
         for connection in self.connections.values():

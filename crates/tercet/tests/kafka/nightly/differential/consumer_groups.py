@@ -1,6 +1,7 @@
 """Sequences for the new group protocol (KIP-848). The member `c` speaks the classic one."""
 
-from .client import GROUP_RESOURCE, LONG_MS
+from .client import LONG_MS
+from .wire import GROUP_RESOURCE
 from .written import sequence
 
 LEAVES, LEAVES_FOR_A_WHILE = -1, -2

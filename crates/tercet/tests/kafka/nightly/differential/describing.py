@@ -1,6 +1,6 @@
 """Sequences for the requests with which tools and consoles look at a cluster."""
 
-from .client import GROUP_RESOURCE, TOPIC_RESOURCE
+from .wire import GROUP_RESOURCE, TOPIC_RESOURCE
 from .written import sequence
 
 ANY_ACL = {

@@ -2,6 +2,7 @@
 
 import select
 import socket
+import time
 import zipfile
 from unittest import mock
 
@@ -11,9 +12,12 @@ from kafka.protocol import admin, consumer, metadata, producer, sasl
 from kafka.protocol.api_message import ApiMessage
 
 TIMEOUT = 30
+TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
 # kafka-python lacks these requests, or their newest versions.
 NEWER = ["ApiVersions", "ConsumerGroupDescribe", "ConsumerGroupHeartbeat"]
 NEWER += ["DeleteGroups", "TxnOffsetCommit"]
+NEWER += ["ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge"]
+NEWER += [f"{verb}ShareGroupOffsets" for verb in ["Describe", "Alter", "Delete"]]
 
 
 def from_jar(name):
@@ -81,6 +85,15 @@ def find(response, name):
 def error_codes(response):
     fields = (field for it in structs(response) for field in it.items())
     return {code for name, code in fields if name.endswith("error_code")} - {"OK"}
+
+
+def poll(ask, is_final):
+    deadline = time.monotonic() + TIMEOUT
+    while not is_final(answer := ask()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"still {answer}")
+        time.sleep(0.005)
+    return answer
 
 
 class Connection:
