@@ -138,6 +138,15 @@ fn request_seeds() -> Vec<Vec<u8>> {
             r#""positions":[{"stream":"a","consumer":"c","next_seq":2,"expect_seq":0,"note":"n"}],"#,
             r#""trims":[{"stream":"a","older_than_ms":9,"stream_id":1}]}"#,
         ),
+        "GET /v1/queues?prefix=q&after=q&topic=a&limit=5\n\n",
+        "PUT /v1/queues/q?topic=a&from=end&lease=5s&max_deliveries=3&dead_letters=none\n\n",
+        "POST /v1/queues/q/acquire?lease_id=l&limit=2&wait=1s&lease=1m\n\n",
+        concat!(
+            "POST /v1/queues/q/ack\n\n",
+            r#"{"lease_id":"l","stream":"a","accept":[1,2],"release":[4],"renew":[3],"delay_ms":9}"#,
+        ),
+        "POST /v1/queues/q/reset?to=first\n\n",
+        "POST /v1/queues/q/retry?end_seq=2\n\n",
         "GET /v1/status\n\n",
         "GET /v1/explain\n\n",
         "GET /v1/events\n\n",
@@ -178,6 +187,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
     seeds.push(grpc("tercet.v1.Streams/ListStreams", "", b"\x0a\x01a\x18\x01"));
     seeds.push(grpc("tercet.v1.Streams/GetStream", "", b"\x0a\x01a"));
     seeds.push(grpc("tercet.v1.Streams/ChangeStream", "", b"\x0a\x01a\x12\x02\x18\x05"));
+    seeds.push(grpc("tercet.v1.Queues/Acquire", "", b"\x0a\x01q\x12\x01l\x18\x02"));
     seeds.push(grpc("tercet.v1.Cluster/Status", "", b""));
     seeds.push(grpc("tercet.v1.Cluster/Explain", "\ngrpc-encoding: gzip", b""));
     seeds.push(grpc("tercet.v1.Cluster/TransferLeadership", "", b"\x08\x02"));

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{NodeId, Time};
 use tercet_replica::{
-    Action, ClientName, Header, Name, NewRecord, Operation, Reading, RecordBatch, RecordPage,
-    Replica, ReplicaConfig, RestoreError, Restoring, Retention, Start, Submit, TrimTo, VERSION_MAX,
-    first_seq_after,
+    Acquisition, Action, ClientName, Header, Holder, Name, NewRecord, Operation, QueueAction,
+    Reading, RecordBatch, RecordPage, Replica, ReplicaConfig, RestoreError, Restoring, Retention,
+    Start, Submit, TrimTo, VERSION_MAX, Verdict, first_seq_after,
 };
 use tercet_wal::{Entry, MemDisk, Wal, WalOptions};
 
@@ -82,6 +82,18 @@ impl Node {
 
     fn change(&mut self, stream: &str, action: Action) {
         self.submit(Vec::new(), vec![Operation::new(stream.parse().expect("a name"), action)]);
+    }
+
+    /// Fills the stream `b` until the log is cleaned, and deletes it.
+    fn clean(&mut self) {
+        for _ in 0..200 {
+            if self.replica.cleaning().relocated_bytes > 0 {
+                break;
+            }
+            self.change("b", append(Bytes::from(vec![b'x'; 4 * KIB]).into()));
+        }
+        self.change("b", Action::Delete);
+        (0..10).for_each(|_| self.settle());
     }
 }
 
@@ -163,15 +175,31 @@ fn seeds() -> Vec<Vec<u8>> {
         Action::Position { consumer, next_seq: Some(2), expect_seq: None, note: "n".to_owned() },
     );
     let young = log_of(&disk);
-    for _ in 0..200 {
-        if node.replica.cleaning().relocated_bytes > 0 {
-            break;
-        }
-        node.change("b", append(Bytes::from(vec![b'x'; 4 * KIB]).into()));
+    node.clean();
+    [young, log_of(&disk), compacted()].into_iter().chain(queued()).collect()
+}
+
+/// Returns a log with each change of a queue, and then one whose head has its jobs.
+fn queued() -> [Vec<u8>; 2] {
+    let disk = MemDisk::new();
+    let mut node = Node::start(disk.clone());
+    (0..5).for_each(|_| node.change("a", append(NewRecord::default())));
+    let (holder, present) = (Holder::of_lease(0), [1..3, 3..6].into());
+    let verdicts = [Verdict::Accept, Verdict::Reject, Verdict::Release(None)];
+    for step in [
+        QueueAction::Create(Vec::new(), vec![(1, 1)]),
+        QueueAction::Acquire(Acquisition { holder, limit: 4, lease: None, window: 1..6, present }),
+        QueueAction::Acknowledge(holder, (1..4).map(|seq| seq..seq + 1).zip(verdicts).collect()),
+        QueueAction::Retried(1..2, 1),
+    ] {
+        node.change("a", Action::Queue("q".parse().expect("a name"), step.into()));
     }
-    node.change("b", Action::Delete);
-    (0..10).for_each(|_| node.settle());
-    vec![young, log_of(&disk), compacted()]
+    let pending = node.replica.inspect(|catalog| Some(catalog.queue("q")?.partition(1).pending()));
+    assert_eq!(pending.ok(), Some(Some(3)));
+    let young = log_of(&disk);
+    node.change("b", Action::Create(Retention { records: Some(1), ..Retention::default() }));
+    node.clean();
+    [young, log_of(&disk)]
 }
 
 /// Returns a log with a base, a tombstone, and batches of a producer with and without compression.

@@ -463,6 +463,12 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
             "the metadata of an offset has at most 4096 bytes"
         }
         Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
+        // A follower applies the changes first, and would find a cursor beyond the end of its stream.
+        Action::Queue(_, step)
+            if step.moves_cursors() && earlier.iter().any(|it| it.record_count() > 0) =>
+        {
+            "a step that moves a queue's cursor must come before the appends"
+        }
         Action::CreateWith(..) | Action::Compact if operation.stream.is_default() => {
             "it cannot be compacted: use a named stream"
         }

@@ -164,6 +164,12 @@ pub enum QueueAction {
     Retried(Range<u64>, u64),
 }
 
+impl QueueAction {
+    pub(crate) const fn moves_cursors(&self) -> bool {
+        matches!(self, Self::Create(..) | Self::Begin(_) | Self::Reset(_) | Self::Acquire(_))
+    }
+}
+
 /// The reason why a queue refuses a step.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum QueueRefusal {

@@ -141,6 +141,12 @@ fn sections_that_are_unknown_repeated_or_corrupt_give_no_unsound_catalog() {
     let mut pair = Pair::extended();
     pair.store("g", 1, b"members").unwrap();
     pair.init("t").unwrap();
+    let step = |action: QueueAction| on("a", Action::Queue("q".parse().unwrap(), action.into()));
+    let (holder, present) = (Holder::of_lease(0), [1..2, 3..4].into());
+    let request = Acquisition { holder, limit: 2, lease: None, window: 1..4, present };
+    pair.run("a", append(3, 0)).unwrap();
+    let steps = [QueueAction::Create(Vec::new(), Vec::new()), QueueAction::Acquire(request)];
+    pair.decide(&steps.map(step)).unwrap();
     let (catalog, mut bytes) = (pair.follower, Vec::new());
     catalog.encode(&mut bytes);
     let (header, bytes) = (&bytes[..72], bytes[76..].to_vec());

@@ -1,6 +1,7 @@
 //! No request makes an entry that a node refuses. Each field takes the limits of its type and of the formats, and
 //! each entry is encoded, decoded and applied. The catalog that results must fit into a head.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -194,6 +195,45 @@ impl Draw {
         TransactionRequest { id: self.text().into(), step }
     }
 
+    fn seqs(&mut self) -> Range<u64> {
+        let start = self.rarely(Self::number).unwrap_or_else(|| 1 + self.0.below(3));
+        start..start.saturating_add(self.rarely(Self::number).unwrap_or(1))
+    }
+
+    fn queue_setting(&mut self) -> (String, Option<String>) {
+        let names = [
+            QueueSettings::LEASE,
+            QueueSettings::DELIVERIES,
+            QueueSettings::RETRY_DELAY,
+            QueueSettings::PENDING,
+        ];
+        (self.one_of(&names).into(), self.maybe(|draw| draw.number().to_string()))
+    }
+
+    fn queue_step(&mut self) -> QueueAction {
+        let holder = Holder(self.one_of(&[0, 0, 1, u64::MAX]));
+        let (seqs, time, number) = (self.seqs(), self.maybe(Self::duration), self.number());
+        let verdicts =
+            [Verdict::Accept, Verdict::Reject, Verdict::Release(time), Verdict::Renew(time)];
+        let cursors = self.few(0, |draw| (draw.seqs().start, draw.number()));
+        match self.0.below(16) {
+            0 => QueueAction::Create(self.few(0, Self::setting), cursors),
+            1 => QueueAction::Configure(self.few(0, Self::queue_setting)),
+            2 => QueueAction::Begin(cursors),
+            3 => QueueAction::Reset(vec![(seqs.start, self.maybe(Self::number))]),
+            4 => QueueAction::ReleaseAll(holder),
+            5 => QueueAction::GiveUp(self.few(0, |draw| draw.seqs().start)),
+            6 => QueueAction::Revive(self.few(0, |draw| draw.seqs().start)),
+            7 => QueueAction::Retried(seqs, number),
+            8..12 => QueueAction::Acknowledge(holder, vec![(seqs, self.one_of(&verdicts))]),
+            _ => {
+                let (limit, window) = (self.u32(), self.0.below(2)..seqs.end);
+                let present = self.few(1, Self::seqs).into();
+                QueueAction::Acquire(Acquisition { holder, limit, lease: time, window, present })
+            }
+        }
+    }
+
     fn request(&mut self) -> Request {
         let sequence = Sequence { producer: self.number(), epoch: self.epoch(), first: self.u32() };
         match self.0.below(24) {
@@ -261,6 +301,46 @@ fn extreme_requests_make_entries_that_every_node_applies() {
             assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
             pair.check();
         }
+    }
+}
+
+#[test]
+fn extreme_steps_of_a_queue_make_entries_that_every_node_applies() {
+    let step = |action: QueueAction| on("s", Action::Queue("q".parse().unwrap(), action.into()));
+    for seed in 0..256 {
+        let (mut draw, mut pair) = (Draw(Random::new(seed)), Pair::extended());
+        pair.run("s", append(2, 0)).unwrap();
+        pair.decide(&[step(QueueAction::Create(Vec::new(), Vec::new()))]).unwrap();
+        for at in 0..60 {
+            let request = match draw.0.below(10) {
+                0 => Request::Sweep(draw.u32()),
+                1 => {
+                    Request::Operations(vec![draw.operation(Draw::action), step(draw.queue_step())])
+                }
+                _ => Request::Operations(vec![step(draw.queue_step())]),
+            };
+            assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
+            pair.check();
+        }
+    }
+}
+
+#[test]
+fn a_forwarded_step_of_a_queue_is_decoded_whole_or_not_at_all() {
+    let encoded = |step: &QueueAction| {
+        let mut bytes = Vec::new();
+        step.encode(&mut bytes);
+        bytes
+    };
+    for seed in 0..2000 {
+        let mut draw = Draw(Random::new(seed));
+        let mut bytes = encoded(&draw.queue_step());
+        assert_eq!(QueueAction::decode(&bytes).as_ref().map(encoded).as_ref(), Some(&bytes));
+        let at = usize::try_from(draw.0.below(bytes.len() as u64)).unwrap();
+        assert_eq!(QueueAction::decode(&bytes[..at]), None, "seed {seed}");
+        bytes[at] ^= 1 << draw.0.below(8);
+        let Some(other) = QueueAction::decode(&bytes) else { continue };
+        assert_eq!(QueueAction::decode(&encoded(&other)), Some(other), "seed {seed}");
     }
 }
 

@@ -8,6 +8,7 @@ mod groups;
 mod index;
 mod offsets;
 mod producers;
+mod queues;
 mod retention;
 mod situation;
 mod transactions;
@@ -147,7 +148,7 @@ impl Pair {
         let (tip, follower) = (&self.tip.catalog, &self.follower);
         assert_eq!(Vec::from_iter(tip.list("")), Vec::from_iter(follower.list("")));
         assert!(tip.producers == follower.producers && tip.consumers == follower.consumers);
-        assert!(tip.transactions == follower.transactions);
+        assert!(tip.transactions == follower.transactions && tip.queues == follower.queues);
         assert!(tip.by_id(0).eq(follower.by_id(0)) && tip.rooms() == follower.rooms());
         let mut bytes = Vec::new();
         follower.encode(&mut bytes);
@@ -162,8 +163,8 @@ impl Pair {
             true => header + 5 * tables - 4 * usize::from(follower.consumers.rows.is_empty()),
             false => header,
         };
-        // The windows of an extended catalog count for more than they take.
-        let is_exact = !(follower.is_extended() && has_producers);
+        // The windows of an extended catalog count for more than they take, and so do queues.
+        let is_exact = !(follower.is_extended() && has_producers) && follower.queue_count() == 0;
         assert!(bytes.len() == header + follower.bytes() || !is_exact);
         assert!(bytes.len() <= header + follower.bytes());
         let (mut rest, outline) = (&bytes[..], (follower.index, follower.default_seqs().start));

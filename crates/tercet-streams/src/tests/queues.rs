@@ -1,0 +1,356 @@
+//! Tests of a leader's decisions on the queue `q` of the stream `a`.
+
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_wal::{Batch, HardState, Head, MemDisk, Wal, WalOptions};
+
+use super::groups::{commit, position, require_idle};
+use super::*;
+use crate::QueueAction::{Acknowledge, Begin, GiveUp, ReleaseAll, Reset, Retried, Revive};
+use crate::QueueRefusal::{Exists, Full, IsGroup, IsQueue, NotFound, NotHeld, Outdated};
+use crate::Verdict::{Accept, Reject, Release, Renew};
+
+const X: Holder = Holder::of_lease(2);
+const Y: Holder = Holder::of_lease(4);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn step(stream: &str, action: QueueAction) -> Operation {
+    on(stream, Action::Queue("q".parse().unwrap(), action.into()))
+}
+
+fn create(settings: &[(&str, &str)]) -> QueueAction {
+    let settings = settings.iter().map(|(name, value)| ((*name).into(), Some((*value).into())));
+    QueueAction::Create(settings.collect(), Vec::new())
+}
+
+/// Returns an acquisition whose read has found all numbers of the window but the holes.
+fn acquire(holder: Holder, limit: u32, window: Range<u64>, holes: &[u64]) -> QueueAction {
+    let present = window.clone().filter(|seq| !holes.contains(seq)).map(|seq| seq..seq + 1);
+    QueueAction::Acquire(Acquisition {
+        holder,
+        limit,
+        lease: None,
+        present: present.collect(),
+        window,
+    })
+}
+
+fn take(holder: Holder, limit: u32) -> QueueAction {
+    acquire(holder, limit, 1..7, &[])
+}
+
+fn ack(holder: Holder, seqs: Range<u64>, verdict: Verdict) -> QueueAction {
+    Acknowledge(holder, vec![(seqs, verdict)])
+}
+
+impl Pair {
+    /// Returns a pair with the queue, and six records in its stream, whose id is 1.
+    fn with_queue(settings: &[(&str, &str)]) -> Self {
+        let mut pair = Self::extended();
+        pair.decide(&[step("default", create(settings)), on("a", append(6, 1))]).unwrap();
+        pair
+    }
+
+    fn queue(&self) -> QueueInfo<'_> {
+        self.follower.queue("q").unwrap()
+    }
+
+    /// Shows each run with its holder or state and its delivery count, and then the cursor.
+    fn jobs(&self) -> String {
+        self.check();
+        let (partition, mut text) = (self.queue().partition(1), String::new());
+        for JobRun { seqs, deliveries, state } in partition.runs() {
+            let state = match *state {
+                JobState::Held(X, _) => "X",
+                JobState::Held(Y, _) => "Y",
+                JobState::Held(..) => "member",
+                JobState::Waiting(_) => "waiting",
+                JobState::Rejected(_) => "rejected",
+                JobState::Exhausted(_) => "exhausted",
+            };
+            write!(text, "{seqs:?} {state} {deliveries}, ").unwrap();
+        }
+        format!("{text}{}", partition.cursor())
+    }
+
+    /// Makes steps. Each leaves these jobs, or is refused and changes nothing.
+    #[track_caller]
+    fn play(&mut self, steps: &[(QueueAction, Result<&str, QueueRefusal>)]) {
+        for (action, wanted) in steps {
+            let before = self.tip.catalog.clone();
+            let found = self.decide(&[step("a", action.clone())]).map(|_| self.jobs());
+            assert_eq!(found, wanted.clone().map(String::from).map_err(Into::into), "{action:?}");
+            assert!(found.is_ok() || before == self.tip.catalog, "{action:?}");
+        }
+    }
+
+    /// Lets time pass, sweeps, and shows the jobs.
+    fn jobs_after(&mut self, ms: u64) -> String {
+        self.log_ms += ms;
+        self.sweep(None);
+        self.jobs()
+    }
+
+    /// Acquires all that it can in a new stream of 10,000 records, and returns how many jobs that are.
+    fn fill(&mut self, stream: &str, holder: Holder) -> u64 {
+        self.run(stream, append(10_000, 0)).unwrap();
+        let _ = self.decide(&[step(stream, acquire(holder, 10_000, 1..10_001, &[]))]);
+        self.queue().partition(self.follower.id_of(stream).unwrap()).pending()
+    }
+}
+
+#[test]
+fn only_its_holder_acknowledges_a_job() {
+    let mut pair = Pair::with_queue(&[]);
+    pair.play(&[
+        (take(X, 3), Ok("1..4 X 1, 4")),
+        // The answer was lost.
+        (take(X, 6), Ok("1..4 X 1, 4")),
+        (take(Y, 2), Ok("1..4 X 1, 4..6 Y 1, 6")),
+        (ack(Y, 3..5, Accept), Err(NotHeld(3))),
+        (ack(X, 1..5, Renew(None)), Err(NotHeld(4))),
+        (ack(Y, 5..7, Reject), Err(NotHeld(6))),
+        (ack(X, 2..3, Accept), Ok("1..2 X 1, 3..4 X 1, 4..6 Y 1, 6")),
+        (ack(X, 2..3, Accept), Err(NotHeld(2))),
+        (ack(X, 1..2, Reject), Ok("1..2 rejected 1, 3..4 X 1, 4..6 Y 1, 6")),
+        (ReleaseAll(X), Ok("1..2 rejected 1, 3..4 waiting 1, 4..6 Y 1, 6")),
+        (ack(X, 3..4, Accept), Err(NotHeld(3))),
+        (ack(Y, 4..6, Accept), Ok("1..2 rejected 1, 3..4 waiting 1, 6")),
+        (take(Y, 6), Ok("1..2 rejected 1, 3..4 Y 2, 6..7 Y 1, 7")),
+        (take(X, 6), Err(Outdated)),
+        (acquire(X, 6, 7..8, &[]), Err(Outdated)),
+    ]);
+    let twice = pair.decide(&[step("a", Acknowledge(Y, vec![(3..4, Accept), (3..4, Reject)]))]);
+    assert!(matches!(twice, Err(StreamRefusal::Invalid(_))));
+    assert_eq!(
+        pair.queue().totals(),
+        QueueTotals { accepted: 3, redelivered: 1, ..Default::default() }
+    );
+}
+
+#[test]
+fn leases_and_delays_end_in_log_time() {
+    let mut pair = Pair::with_queue(&[(QueueSettings::RETRY_DELAY, "5000")]);
+    pair.play(&[
+        (take(X, 4), Ok("1..5 X 1, 5")),
+        (ack(X, 1..2, Release(None)), Ok("1..2 waiting 1, 2..5 X 1, 5")),
+        (ack(X, 2..3, Release(Some(SECOND))), Ok("1..2 waiting 1, 2..3 waiting 1, 3..5 X 1, 5")),
+        (acquire(Y, 4, 1..5, &[]), Err(Outdated)),
+    ]);
+    pair.log_ms += 1000;
+    pair.play(&[
+        (acquire(Y, 4, 1..5, &[]), Ok("1..2 waiting 1, 2..3 Y 2, 3..5 X 1, 5")),
+        (ack(Y, 2..3, Accept), Ok("1..2 waiting 1, 3..5 X 1, 5")),
+        (ack(X, 4..5, Renew(None)), Ok("1..2 waiting 1, 3..4 X 1, 4..5 X 1, 5")),
+    ]);
+    assert_eq!(pair.jobs_after(28_999), "1..2 waiting 1, 3..4 X 1, 4..5 X 1, 5");
+    assert_eq!(pair.jobs_after(1), "1..2 waiting 1, 3..4 waiting 1, 4..5 X 1, 5");
+    // A lease counts until an entry ends it.
+    pair.log_ms += 1000;
+    pair.play(&[
+        (ack(X, 3..4, Accept), Err(NotHeld(3))),
+        (ack(X, 4..5, Accept), Ok("1..2 waiting 1, 3..4 waiting 1, 5")),
+    ]);
+}
+
+#[test]
+fn a_member_of_an_earlier_term_loses_its_jobs_without_a_dead_letter() {
+    let mut pair = Pair::with_queue(&[(QueueSettings::DELIVERIES, "1")]);
+    for term in [0, 1] {
+        pair.decide(&[step("a", take(Holder::of_member(0, term), 1))]).unwrap();
+    }
+    assert_eq!(pair.jobs_after(0), "1..2 waiting 1, 2..3 member 1, 3");
+    assert_eq!(pair.jobs_after(30_000), "1..2 waiting 1, 2..3 exhausted 1, 3");
+}
+
+#[test]
+fn results_are_appended_only_with_their_acceptance() {
+    let mut pair = Pair::with_queue(&[]);
+    pair.play(&[(take(X, 1), Ok("1..2 X 1, 2"))]);
+    let mut finish = |holder, expect_next| {
+        let result = Action::Append { records: vec![NewRecord::default()], expect_next };
+        let is_done = pair.decide(&[on("a", result), step("a", ack(holder, 1..2, Accept))]).is_ok();
+        (is_done, pair.jobs(), pair.tip.catalog.extent(1).next_seq)
+    };
+    assert_eq!(finish(Y, None), (false, "1..2 X 1, 2".into(), 7));
+    assert_eq!(finish(X, Some(1)), (false, "1..2 X 1, 2".into(), 7));
+    assert_eq!(finish(X, None), (true, "2".into(), 8));
+    assert_eq!(finish(X, None), (false, "2".into(), 8));
+}
+
+#[test]
+fn no_cursor_passes_the_records_of_its_own_entry() {
+    let mut pair = Pair::with_queue(&[]);
+    for action in [acquire(X, 7, 1..8, &[]), Reset(vec![(1, Some(8))]), Begin(vec![(1, 8)])] {
+        let refused = pair.decide(&[on("a", append(1, 0)), step("a", action)]);
+        assert!(matches!(refused, Err(StreamRefusal::Invalid(_))));
+    }
+}
+
+#[test]
+fn a_poison_job_fails_alone_and_is_given_up_once() {
+    let mut pair =
+        Pair::with_queue(&[(QueueSettings::DELIVERIES, "3"), (QueueSettings::PENDING, "2")]);
+    pair.play(&[
+        (take(X, 6), Ok("1..3 X 1, 3")),
+        (ReleaseAll(X), Ok("1..3 waiting 1, 3")),
+        (take(X, 6), Ok("1..2 X 2, 2..3 waiting 1, 3")),
+        (ReleaseAll(X), Ok("1..2 waiting 2, 2..3 waiting 1, 3")),
+        (take(X, 6), Ok("1..2 X 3, 2..3 waiting 1, 3")),
+        (GiveUp(vec![1]), Err(Outdated)),
+        (ReleaseAll(X), Ok("1..2 exhausted 3, 2..3 waiting 1, 3")),
+        (take(X, 6), Ok("1..2 exhausted 3, 2..3 X 2, 3")),
+        (GiveUp(vec![1]), Ok("2..3 X 2, 3")),
+        (GiveUp(vec![1]), Err(Outdated)),
+        (take(Y, 6), Ok("2..3 X 2, 3..4 Y 1, 4")),
+        (Revive(vec![1]), Err(Full)),
+        (ack(Y, 3..4, Accept), Ok("2..3 X 2, 4")),
+        (Revive(vec![1, 2, 4]), Ok("1..2 waiting 0, 2..3 X 2, 4")),
+        (take(Y, 6), Ok("1..2 Y 1, 2..3 X 2, 4")),
+        (Retried(1..3, 1), Ok("1..2 Y 1, 2..3 X 2, 4")),
+        (Retried(2..4, 1), Err(Outdated)),
+    ]);
+    assert_eq!(pair.queue().obstacle(0), Some(QueueObstacle::Partition("a".parse().unwrap())));
+}
+
+#[test]
+fn a_dead_letter_names_its_job_and_has_what_fits() {
+    let (queue, bytes) = ("q".parse().unwrap(), |text: &'static str| Some(Bytes::from(text)));
+    let headers = vec![Header { name: "own".into(), value: None }];
+    let job = StreamRecord { seq: 2, time_ms: 0, value: bytes("v"), key: bytes("k"), headers };
+    let mut pair =
+        Pair::with_queue(&[(QueueSettings::DEAD_LETTERS, "dead"), (QueueSettings::COPIES, "true")]);
+    pair.decide(&[step("a", take(X, 2)), step("a", ack(X, 2..3, Reject))]).unwrap();
+    assert_eq!(pair.queue().obstacle(20_000), Some(QueueObstacle::DeadLetters));
+    let dead = DeadJobs::of(&pair.follower, pair.queue()).next().unwrap();
+    let window = dead.read.clone().into_window(vec![job.clone()], 3, ());
+    let request = |fits: fn(&NewRecord) -> bool| dead.request(&window, 9, fits).0;
+    for (operations, wanted) in [
+        (request(|_| true), (bytes("k"), bytes("v"), 7)),
+        (request(|it| it.value.is_none()), (bytes("k"), None, 6)),
+        (request(|_| false), (None, None, 6)),
+    ] {
+        let NewRecord { key, value, headers, .. } = operations[1].records()[0].clone();
+        let headers = headers.iter().map(|(name, value)| Header {
+            name: name.into(),
+            value: value.map(Bytes::copy_from_slice),
+        });
+        let record = StreamRecord { key, value, headers: headers.collect(), ..job.clone() };
+        let letter = DeadLetter::of(&record, &queue).unwrap();
+        assert!(letter.is_of(&job) && DeadLetter::of(&record, &"r".parse().unwrap()).is_none());
+        assert_eq!((record.key, record.value, record.headers.len()), wanted);
+    }
+    pair.decide(&request(|_| true)).unwrap();
+    assert_eq!(pair.decide(&request(|_| true)).err(), Some(Outdated.into()));
+    assert_eq!((&*pair.jobs(), pair.queue().dead()), ("1..2 X 1, 3", 1));
+}
+
+#[test]
+fn holes_are_passed_and_trimmed_jobs_are_counted() {
+    let mut pair = Pair::with_queue(&[]);
+    pair.play(&[
+        (acquire(X, 1, 1..2, &[1]), Ok("2")),
+        // A read that begins after the cursor says nothing of the records before it.
+        (acquire(X, 1, 3..7, &[]), Err(Outdated)),
+        (acquire(X, 2, 1..7, &[3, 5]), Ok("2..3 X 1, 4..5 X 1, 6")),
+        (ReleaseAll(X), Ok("2..3 waiting 1, 4..5 waiting 1, 6")),
+        (acquire(X, 1, 1..7, &[2]), Ok("4..5 X 2, 6")),
+        (Reset(vec![(1, Some(1))]), Ok("1")),
+        (ack(X, 4..5, Accept), Err(NotHeld(4))),
+        (take(X, 2), Ok("1..3 X 1, 3")),
+        (ack(X, 1..2, Release(None)), Ok("1..2 waiting 1, 2..3 X 1, 3")),
+    ]);
+    pair.run("a", Action::Trim(TrimTo::Keep(0))).unwrap();
+    assert_eq!((&*pair.jobs_after(0), pair.queue().totals().lost), ("2..3 X 1, 3", 5));
+    // The read is from before the trim.
+    pair.play(&[(take(Y, 6), Ok("2..3 X 1, 7")), (ack(X, 2..3, Accept), Ok("7"))]);
+    assert_eq!(pair.queue().totals().lost, 5);
+}
+
+#[test]
+fn a_full_table_delays_new_jobs_and_leaves_room_for_offsets() {
+    // The jobs meet their own limit, or else that of the offsets.
+    for groups in [1, 1000] {
+        let mut pair = Pair::with_queue(&[(QueueSettings::PENDING, "10000")]);
+        for group in 0..groups {
+            pair.run("a", commit(&group.to_string(), None, 1, &"n".repeat(4000))).unwrap();
+        }
+        pair.play(&[(take(X, 2), Ok("1..3 X 1, 3"))]);
+        let taken = (3..).map(|at| pair.fill(&format!("s{at}"), Holder::of_lease(2 * at)));
+        let taken: u64 = taken.take_while(|count| *count > 0).sum();
+        assert_eq!(taken + 2 == (2 << 20) / 32 * 7 / 8, groups == 1, "{taken}");
+        assert_eq!(pair.queue().obstacle(0), Some(QueueObstacle::Catalog));
+        pair.run("s3", commit("0", None, 1, &"n".repeat(4000))).unwrap();
+        pair.play(&[
+            (take(Y, 6), Err(Outdated)),
+            (ack(X, 1..2, Release(None)), Ok("1..2 waiting 1, 2..3 X 1, 3")),
+            (take(Y, 6), Ok("1..2 Y 2, 2..3 X 1, 3")),
+            (ack(Y, 1..2, Accept), Ok("2..3 X 1, 3")),
+        ]);
+        pair.decide(&[step("s3", ack(Holder::of_lease(6), 1..1000, Accept))]).unwrap();
+        pair.play(&[(take(Y, 6), Ok("2..3 X 1, 3..7 Y 1, 7"))]);
+    }
+}
+
+#[test]
+fn a_name_is_a_group_or_a_queue() {
+    let mut pair = Pair::with_queue(&[]);
+    pair.play(&[(create(&[]), Ok("1")), (create(&[(QueueSettings::LEASE, "1")]), Err(Exists))]);
+    for action in [commit("q", None, 1, ""), position("q")] {
+        assert_eq!(pair.run("a", action).err(), Some(IsQueue.into()));
+    }
+    assert_eq!(pair.store("q", 1, b"members").err(), Some(IsQueue.into()));
+    pair.log_ms += 1 << 40;
+    assert!(!pair.sweep(Some(SECOND)));
+    assert_eq!(pair.run("a", require_idle("q", 1, true)).err(), Some(StreamRefusal::NotIdle));
+    pair.run("a", require_idle("q", 0, true)).unwrap();
+    pair.run("a", position("q")).unwrap();
+    pair.play(&[(take(X, 1), Err(NotFound)), (create(&[]), Err(IsGroup))]);
+}
+
+#[test]
+fn a_deleted_topic_takes_its_jobs_along() {
+    let mut pair = Pair::with_queue(&[]);
+    let empty = pair.follower.room(Table::Offsets);
+    pair.run("a", Action::Partition { count: 2, create: None }).unwrap();
+    pair.run("a:1", append(6, 0)).unwrap();
+    pair.decide(&[step("a", take(X, 2)), step("a:1", take(Y, 2))]).unwrap();
+    pair.decide(&[step("a:1", ack(Y, 1..2, Reject)), on("a", Action::Delete)]).unwrap();
+    assert!(pair.follower.room(Table::Offsets) == empty && !pair.follower.has_dead_jobs());
+    pair.run("a", append(6, 0)).unwrap();
+    pair.play(&[(ack(X, 1..2, Accept), Err(NotHeld(1))), (Begin(vec![(1, 1)]), Ok("1"))]);
+}
+
+#[test]
+fn a_recovery_forgets_the_jobs_whose_numbers_are_used_again() {
+    let mut pair = Pair::extended();
+    let kept = pair.run("a", append(3, 1)).unwrap();
+    pair.decide(&[step("a", create(&[])), on("a", append(3, 1))]).unwrap();
+    pair.decide(&[step("a", take(X, 5)), step("a", ack(X, 1..2, Accept))]).unwrap();
+    let mut disk = MemDisk::new();
+    let options = WalOptions { segment_bytes: 64 << 10, reserve_bytes: 0, ..WalOptions::default() };
+    let mut wal = Wal::create(&mut disk, options).unwrap();
+    wal.stage(Batch {
+        hard_state: Some(HardState { term: 1, vote: None }),
+        new_head: Some(Head { index: 1, term: 1, content: Bytes::new() }),
+        entries: vec![kept],
+        ..Batch::default()
+    });
+    wal.commit(&mut disk).unwrap();
+    let mut head = Vec::new();
+    salvage(&wal, pair.follower, 1).unwrap().unwrap().0.encode(&mut head);
+    let follower = Catalog::decode(&mut &head[..]).unwrap();
+    let pair = Pair { tip: Tip::new(follower.clone()), follower, ..Pair::extended() };
+    assert_eq!(pair.jobs(), "2..4 X 1, 4");
+}
+
+#[test]
+fn a_queue_needs_cluster_version_5() {
+    for version in [3, 4] {
+        let refused = Pair { version, ..Pair::new() }.decide(&[step("default", create(&[]))]);
+        assert_eq!(refused.err(), Some(StreamRefusal::UpgradeNeeded));
+    }
+}
