@@ -6,7 +6,8 @@ use super::{Cluster, names, origin};
 
 /// Returns whether a node's caution is about what all nodes have in common. It may quote any name.
 pub(super) fn is_of_catalog(caution: &str) -> bool {
-    ["the catalog", "the stream ", "the transaction "].iter().any(|it| caution.starts_with(it))
+    let subjects = ["the catalog", "the stream ", "the transaction ", "the queue "];
+    subjects.iter().any(|it| caution.starts_with(it))
 }
 
 impl Cluster<'_> {

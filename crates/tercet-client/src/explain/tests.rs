@@ -270,13 +270,13 @@ fn cautions_leave_a_cluster_healthy() {
 }
 
 #[test]
-fn a_long_transaction_is_named_once_whatever_its_id() {
-    let mut statuses = led(&["voter"; 3]);
-    statuses[0].cautions = vec!["the transaction of \"certificate\" has been open".to_owned()];
-    assert_eq!(
-        explain_up(statuses).findings,
-        ["The transaction of \"certificate\" has been open."]
-    );
+fn a_long_transaction_or_a_blocked_queue_is_named_once_whatever_its_name() {
+    for rest in ["transaction of \"certificate\" has been open", "queue \"certificate\" is blocked"]
+    {
+        let mut statuses = led(&["voter"; 3]);
+        statuses[0].cautions = vec![format!("the {rest}")];
+        assert_eq!(explain_up(statuses).findings, [format!("The {rest}.")]);
+    }
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
 fn describe_queues(catalog: &Catalog, log_ms: u64) -> Option<String> {
     catalog.queues_from(Bound::Unbounded).find_map(|queue| {
         let why = crate::command::describe_obstacle(queue, log_ms)?;
-        Some(format!("in the queue {}, {why}", quoted(queue.name.as_str())))
+        Some(format!("the queue {} is blocked: {why}", quoted(queue.name.as_str())))
     })
 }
 
