@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tercet_client::{ApiError, Client, Job, Outcome, QueueHandle, Reason, v1};
+use tercet_text::show_size;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -149,6 +150,10 @@ async fn work(client: &Client, args: &WorkArgs, job: Job) -> anyhow::Result<()> 
             anyhow::bail!(
                 "cannot run {program}: {error}. A script needs a first line such as #!/bin/sh, without a carriage return"
             );
+        }
+        // Its pipe was closed, so its exit code would only mislead.
+        Ok(Ok((_, result))) if result.len() as u64 > RESULT_BYTES_MAX => {
+            fail(format!("its output is larger than {}", show_size(RESULT_BYTES_MAX))).await
         }
         Ok(Ok((status, _))) if status.code() == Some(REJECTS) => {
             output::note(&format!("{name} is rejected"));
