@@ -20,7 +20,7 @@ use crate::{
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 24] = [
+const PROCESSES: [(&str, &str); 26] = [
     ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),
     ("a_submitter_keeps_its_order_through_leaders", "kill -9 under a submitter"),
     ("kill_under_a_backup", "kill -9 under a backup, then a restore"),
@@ -34,6 +34,8 @@ const PROCESSES: [(&str, &str); 24] = [
     ("faults_during_cleaning", "kills, wipes and a lost index while the log is cleaned"),
     ("cleaning_frees_full_disks", "full disks with streams"),
     ("each_record_is_processed_once", "kill -9 of a consumer and the leader"),
+    ("leases_outlive_their_leader", "kill -9 of the leader under a queue's workers"),
+    ("each_job_has_one_result", "kills, pauses and wipes of a queue's workers and of nodes"),
     (
         "idempotent_producers_lose_and_double_nothing",
         "kills, wipes and cuts under Kafka's producers",

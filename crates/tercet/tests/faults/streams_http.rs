@@ -22,7 +22,7 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    fn of(cluster: &Cluster, id: usize) -> Self {
+    pub(crate) fn of(cluster: &Cluster, id: usize) -> Self {
         Self { url: format!("http://{}", cluster.address(id)), options: Vec::new() }
     }
 
@@ -75,7 +75,10 @@ fn contains(found: &Value, expected: &Value) -> bool {
 }
 
 /// Runs a test on three nodes. It gets the leader and a follower.
-fn with_curl(name: &str, body: impl FnOnce(&mut Cluster, usize, usize) -> anyhow::Result<()>) {
+pub(crate) fn with_curl(
+    name: &str,
+    body: impl FnOnce(&mut Cluster, usize, usize) -> anyhow::Result<()>,
+) {
     if !has("curl") {
         return not_run(name, "it needs the command curl");
     }
