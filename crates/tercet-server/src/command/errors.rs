@@ -92,8 +92,9 @@ pub(crate) fn describe_obstacle(queue: QueueInfo<'_>, log_ms: u64) -> Option<Str
                 .to_owned()
         }
         QueueObstacle::Catalog => {
-            "new jobs wait because the catalog has no room for further pending ones: let workers \
-            finish some, or delete idle consumers (tercet consumer prune --idle 7d)"
+            "new jobs wait because the catalog has no room for further pending ones: let the workers \
+            of this or other queues finish some (tercet queues). If few are held, offsets fill the room: delete idle \
+            consumers (tercet consumer prune --idle 7d)"
                 .to_owned()
         }
         QueueObstacle::Partition(stream) => format!(

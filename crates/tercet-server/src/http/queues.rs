@@ -85,10 +85,9 @@ pub(crate) async fn acquire(
     _: NoBody,
 ) -> Result<Response, Problem> {
     if params.limit == Some(0) || params.lease_id.as_deref() == Some("") {
-        return Err(invalid(
-            "limit is not 0, and lease_id is not empty: give a value, or leave it out",
-        )
-        .into());
+        return Err(
+            invalid("limit is 0, or lease_id is empty: give a value, or leave it out").into()
+        );
     }
     let request = v1::AcquireRequest {
         queue,

@@ -147,7 +147,8 @@ pub enum QueueAction {
     Configure(SettingChanges),
     /// Gives it these cursors where it has none.
     Begin(Vec<(u64, u64)>),
-    /// Moves or removes these cursors, and forgets the pending jobs of their partitions.
+    /// Moves or removes these cursors, and forgets the pending jobs of their partitions. No earlier dead letter is
+    /// retried afterwards.
     Reset(Vec<(u64, Option<u64>)>),
     /// Takes jobs of the partition. The result is an [`Acquired`].
     Acquire(Acquisition),
@@ -177,13 +178,16 @@ pub enum QueueRefusal {
     #[error("there is no such queue: see tercet queues")]
     NotFound,
     /// The queue to create exists with other settings.
-    #[error("the queue exists with other settings: change them with tercet queue set")]
+    #[error(
+        "the queue exists with other settings: see tercet queue show, and change them with tercet queue set. \
+         If it has another topic, or a Kafka client has created it, choose another name or delete it first"
+    )]
     Exists,
     /// A queue was to get the name of a group.
     #[error("a group or a consumer has this name: choose another, or see tercet groups")]
     IsGroup,
     /// A group or a consumer was to get the name of a queue.
-    #[error("a queue has this name: choose another, or see tercet queues")]
+    #[error("a queue has this name, so no group or consumer can have it: see tercet queues")]
     IsQueue,
     /// The job with this sequence number has another holder, or none.
     #[error(
@@ -195,7 +199,9 @@ pub enum QueueRefusal {
     #[error("the queue has changed meanwhile: try again")]
     Outdated,
     /// There is no room for further pending jobs.
-    #[error("the queue has as many pending jobs as it may have: let its workers finish some")]
+    #[error(
+        "the partition or the catalog has no room for further pending jobs: let workers finish some"
+    )]
     Full,
 }
 
@@ -208,7 +214,7 @@ pub struct QueueTotals {
     pub redelivered: u64,
     /// The jobs that were given up.
     pub dead: u64,
-    /// Those of them that were retried.
+    /// Those of them that were retried, or no longer can be.
     pub retried: u64,
     /// The sequence numbers that were trimmed before they were done.
     pub lost: u64,

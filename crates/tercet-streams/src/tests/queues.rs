@@ -217,6 +217,27 @@ fn a_poison_job_fails_alone_and_is_given_up_once() {
 }
 
 #[test]
+fn a_reset_or_another_topic_ends_the_retry_of_dead_letters() {
+    let target = |name: &str| {
+        step(
+            "a",
+            QueueAction::Configure(vec![(QueueSettings::DEAD_LETTERS.into(), Some(name.into()))]),
+        )
+    };
+    for operations in
+        [vec![step("a", Reset(vec![(1, Some(1))]))], vec![target("other"), target("dead")]]
+    {
+        let mut pair = Pair::with_queue(&[(QueueSettings::DEAD_LETTERS, "dead")]);
+        pair.decide(&[step("a", take(X, 1)), step("a", ack(X, 1..2, Reject))]).unwrap();
+        pair.decide(&[step("a", GiveUp(vec![1])), on("dead", append(1, 1))]).unwrap();
+        assert_eq!(pair.queue().dead(), 1);
+        pair.decide(&operations).unwrap();
+        assert_eq!(pair.queue().dead(), 0);
+        assert_eq!(pair.decide(&[step("dead", Retried(1..2, 1))]).err(), Some(Outdated.into()));
+    }
+}
+
+#[test]
 fn a_dead_letter_names_its_job_and_has_what_fits() {
     let (queue, bytes) = ("q".parse().unwrap(), |text: &'static str| Some(Bytes::from(text)));
     let headers = vec![Header { name: "own".into(), value: None }];

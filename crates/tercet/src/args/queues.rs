@@ -89,19 +89,19 @@ pub(crate) struct NamedQueue {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct QueueSettingArgs {
-    /// How long a job stays with a worker that has stopped renewing it [at first: 30s]
+    /// How long a job stays with a worker that has stopped renewing it; a new queue has 30s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) lease: Option<Duration>,
-    /// Number of attempts after which a job is dead [at first: 5]
+    /// Number of attempts after which a job is dead; a new queue has 5
     #[arg(long, value_name = "N")]
     pub(crate) max_deliveries: Option<u32>,
-    /// How long a released job waits [at first: 0s]
+    /// How long a released job waits; a new queue has 0s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) retry_delay: Option<Duration>,
-    /// The most jobs of a partition that were delivered and are not done [at first: 2000]
+    /// The most jobs of a partition that were delivered and are not done; a new queue has 2000
     #[arg(long, value_name = "N")]
     pub(crate) max_pending: Option<u32>,
-    /// The topic for dead jobs, or none to drop them [at first: TOPIC.dead]
+    /// The topic for dead jobs, or none to drop them; a new queue has TOPIC.dead
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) dead_letters: Option<String>,
 }

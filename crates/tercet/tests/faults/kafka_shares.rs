@@ -51,7 +51,7 @@ fn a_member_needs_the_right_to_read_and_changes_no_queue_of_an_operator() {
         let shop = with("--name=shop --may=append,read --prefix=shop.")?;
         let other = with("--name=other --may=append,read --prefix=other.")?;
         with("--name=ops --may=operate --bearer")?.call(
-            "from support import http; http('/v1/queues/mail', {'topic': 'shop.jobs'}, 'PUT')",
+            "from support import http; http('/v1/queues/mail?topic=shop.jobs', None, 'PUT')",
         )?;
         shop.call("confluent.produce('shop.jobs', [Record(0, None, b'one', [])])")?;
         let configure = |group, setting| format!("{IMPORTS}; configure('{group}', {setting})");

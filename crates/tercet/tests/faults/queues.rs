@@ -84,6 +84,42 @@ fn a_queue_runs_a_program_for_each_job() {
     });
 }
 
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn no_retry_repeats_a_job_that_is_done() {
+    on_three("no_retry_repeats_a_job_that_is_done", 1, |cluster, _| {
+        let reject = |letters| {
+            format!(
+                "tercet queue work q --until-empty 2>/dev/null -- sh -c 'exit 65'; \
+                 until [ $(tercet read --stream jobs.dead 2>/dev/null | wc -l) = {letters} ]; do sleep 0.05; done"
+            )
+        };
+        let cases = [
+            ("tercet submit --stream jobs a b", &*appended("1 to 2")),
+            ("for name in q other; do tercet queue create $name --topic jobs >/dev/null; done", ""),
+            (&reject(2), ""),
+            (
+                "tercet queue reset q first",
+                "warning: 2 dead letters can no longer be retried[..]\n[..]\n",
+            ),
+            ("tercet queue retry q", "retried 0 dead letters\n"),
+            (&reject(4), ""),
+            ("tercet trim --stream jobs --before 2", "[..]\n"),
+            (
+                "tercet queue retry q",
+                "retried 1 dead letter\nwarning: skipped 1 [..]other readers[..]\n",
+            ),
+            // The worker ends when nobody reads its program's output.
+            (
+                "tercet queue work q -- sh -c 'while echo y; do :; done' 2>/dev/null | head -1",
+                "y\n",
+            ),
+            ("tercet queue work q --until-empty -- printenv TERCET_JOB_DELIVERIES", "2\n"),
+        ];
+        expect_of(cluster, &cases)
+    });
+}
+
 /// Acquires jobs of the queue `q`, which must be these, each as its number and its delivery count.
 fn acquires(port: &Port, query: &str, jobs: &[(u64, u64)]) -> anyhow::Result<()> {
     let jobs =
@@ -190,7 +226,7 @@ fn a_queue_is_for_those_who_may_read_its_topic() {
                     "shop.",
                     "queue work q --until-empty -- printenv TERCET_JOB_DELIVERIES",
                 ),
-                "2\n",
+                "1\n",
             ),
         ];
         expect_of(cluster, &cases)

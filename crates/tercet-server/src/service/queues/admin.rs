@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tercet_client::v1::change_queue_request::Change;
-use tercet_client::{ApiError, v1};
+use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
     Action, ConsumerName, NAME_BYTES_MAX, Name, Operation, PENDING_MAX, QueueAction, QueueSettings,
     SettingChanges, Start, StreamInfo,
@@ -39,6 +39,13 @@ impl Context {
                 Action::RequireIdle { group, idle, deletes, prefixes },
             )
         };
+        let members = view.catalog.consumer(queue).and_then(|it| it.group()?.members);
+        if members.is_some() && matches!(change, Some(Change::Reset(_) | Change::Delete(true))) {
+            self.find_queue(&view, &name)?;
+            let why = "Kafka's share consumers work on the queue: stop them first. One that was killed stays until its \
+                       session timeout";
+            return Err(ApiError::new(Reason::Conflict, why));
+        }
         let (verb, operations) = match change {
             Some(Change::Create(new)) => {
                 ("create", vec![step(self.creation(&view, &name, new, deadline).await?)])

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::{
     Action, Catalog, ClientName, ConsumerName, DeadJobs, DeadLetter, NewRecord, Operation,
-    QueueAction, Request, RequestName, Start, StreamInfo,
+    QueueAction, QueueInfo, Request, RequestName, Start, StreamInfo,
 };
 
 use super::dispatch::read_window;
@@ -132,6 +132,12 @@ impl Context {
         let end_seq = request.end_seq.unwrap_or(u64::MAX).min(letters.stable_seq);
         let (from, streams) =
             (queue.retried_before(letters.id).max(letters.first_seq), queue.streams());
+        let own = queue.topics();
+        let shares =
+            |other: QueueInfo<'_>| *other.name != name && !other.topics().is_disjoint(&own);
+        let is_shared = streams.iter().any(|stream| !stream.consumers.is_empty())
+            || view.catalog.queues_from(Bound::Unbounded).any(shares);
+        drop(own);
         drop(view);
         if from >= end_seq {
             return Ok(v1::RetryDeadLettersResponse { end_seq, ..Default::default() });
@@ -142,7 +148,12 @@ impl Context {
         let (mut seqs, mut retries) = (from..page.resume_seq.min(end_seq), Vec::new());
         for record in page.records.iter().filter(|record| record.seq < end_seq) {
             if let Some(letter) = DeadLetter::of(record, &name) {
-                retries.push((record.seq, retry_of(&self.node, letter, &streams, deadline).await?));
+                // The topic's other readers would get the copy as a new record.
+                let retry = match retry_of(&self.node, letter, &streams, deadline).await? {
+                    Retry::Append(..) if is_shared => Retry::Skip,
+                    retry => retry,
+                };
+                retries.push((record.seq, retry));
             }
         }
         self.node

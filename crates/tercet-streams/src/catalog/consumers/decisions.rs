@@ -9,7 +9,7 @@ use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
 use crate::{
     CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, GroupKind, NewRecord,
-    QueueRefusal, StreamRefusal, offset_of_seq,
+    QueueRefusal, QueueSettings, StreamRefusal, offset_of_seq,
 };
 
 /// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
@@ -155,7 +155,13 @@ impl<'a> Draft<'a> {
         if settings == old.settings {
             return Ok(());
         }
-        self.set_group(name, Group { settings, ..old })
+        let [before, after] =
+            [&old.settings, &settings].map(|it| QueueSettings::of(it).dead_letters);
+        self.set_group(name, Group { settings, ..old })?;
+        if before != after {
+            self.retire_dead_letters(name);
+        }
+        Ok(())
     }
 
     /// Makes a group of a name, unless it is one.

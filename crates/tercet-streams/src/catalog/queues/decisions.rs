@@ -10,8 +10,8 @@ use crate::catalog::{Feature, Group};
 use crate::format::{Change, millis};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::{
-    ConsumerName, GroupKind, Holder, JobRun, JobState, LEASE_MAX, QueueAction, QueueRefusal,
-    QueueSettings, QueueTotals, SettingChanges, StreamRefusal, Verdict,
+    ConsumerName, DEFAULT_ID, GroupKind, Holder, JobRun, JobState, LEASE_MAX, QueueAction,
+    QueueRefusal, QueueSettings, QueueTotals, SettingChanges, StreamRefusal, Verdict,
 };
 
 /// The size of an entry's changes from which a sweep leaves further partitions to the next one.
@@ -103,7 +103,9 @@ impl Draft<'_> {
                 self.configure_group(name, changes)
             }
             QueueAction::Begin(cursors) => self.begin_queue(name, cursors),
-            QueueAction::Reset(cursors) => self.reset_queue(name, cursors),
+            QueueAction::Reset(cursors) => {
+                self.reset_queue(name, cursors).map(|()| self.retire_dead_letters(name))
+            }
             QueueAction::Acknowledge(holder, verdicts) => {
                 self.acknowledge(id, name, *holder, verdicts)
             }
@@ -129,14 +131,21 @@ impl Draft<'_> {
         self.check_kind(name, GroupKind::Share)?;
         let old = self.group(name);
         let settings = changed_settings(&old.settings, settings)?;
-        let dead_letters = QueueSettings::of(&settings).dead_letters;
         self.set_group(name, Group { kind: GroupKind::Share, settings, ..old })?;
-        // Older dead letters are those of an earlier queue with this name.
-        if let Some((id, stream)) = dead_letters.and_then(|it| self.catalog().find(it.as_str())) {
-            let change = QueueChange::Retried { next_seq: stream.extent.next_seq, count: 0 };
-            self.change(id, Change::Queue(name.clone(), change));
-        }
+        self.retire_dead_letters(name);
         self.begin_queue(name, cursors)
+    }
+
+    /// Keeps retries from the dead letters so far. Their jobs may be done: by an earlier queue with this name, after a
+    /// reset, or by a retry while the queue last had this topic for them.
+    pub(crate) fn retire_dead_letters(&mut self, name: &ConsumerName) {
+        let Ok(queue) = self.queue(name) else { return };
+        let count = queue.row.totals.dead.saturating_sub(queue.row.totals.retried);
+        let letters = queue.settings().dead_letters.and_then(|it| self.catalog().find(it.as_str()));
+        let end = letters.map(|(id, stream)| (id, stream.extent.next_seq));
+        if let Some((id, next_seq)) = end.or((count > 0).then_some((DEFAULT_ID, 0))) {
+            self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
+        }
     }
 
     fn begin_queue(

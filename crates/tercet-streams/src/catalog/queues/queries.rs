@@ -26,7 +26,7 @@ pub struct QueueInfo<'a> {
 pub enum QueueObstacle {
     /// Dead jobs stay pending, because their dead letters are not appended.
     DeadLetters,
-    /// The catalog has no room for further pending jobs.
+    /// It has new jobs, and the catalog has no room for further pending ones.
     Catalog,
     /// This partition has new jobs, and as many pending ones as the settings allow.
     Partition(Name),
@@ -122,7 +122,9 @@ impl<'a> QueueInfo<'a> {
         if dead_since.any(|since_ms| since_ms + DEAD_LETTER_TIMEOUT_MS < log_ms) {
             return Some(QueueObstacle::DeadLetters);
         } else if self.room() == 0 {
-            return Some(QueueObstacle::Catalog);
+            let has_new =
+                |it: &StreamInfo| self.partition(it.id).cursor.max(it.first_seq) < it.next_seq;
+            return self.streams().iter().any(has_new).then_some(QueueObstacle::Catalog);
         } else if self.row.pending == 0 {
             return None;
         }

@@ -132,7 +132,14 @@ fn start_of(place: Place) -> Result<v1::QueueStart, Failure> {
 }
 
 /// Runs a subcommand of `tercet queue`.
+#[expect(clippy::wildcard_enum_match_arm, reason = "only two commands retire dead letters")]
 pub(crate) async fn run(command: QueueCommand, json: bool) -> anyhow::Result<u8> {
+    let before = match &command {
+        QueueCommand::Set { queue, .. } | QueueCommand::Reset { queue, .. } => {
+            handle(queue)?.info().await.ok()
+        }
+        _ => None,
+    };
     let (changed, queue, state) = match command {
         QueueCommand::Work(args) => return work::run(args).await,
         QueueCommand::Show(queue) => return show(&queue, json).await,
@@ -154,11 +161,19 @@ pub(crate) async fn run(command: QueueCommand, json: bool) -> anyhow::Result<u8>
         QueueCommand::Delete(queue) => (handle(&queue)?.delete().await, queue, "is deleted"),
     };
     changed.map_err(|error| change_failure(&error))?;
+    let info = handle(&queue)?.info().await.ok();
+    if let Some((before, after)) = before.zip(info.as_ref())
+        && after.dead < before.dead
+        && let Some(topic) =
+            before.settings.and_then(|it| it.dead_letters).filter(|it| !it.is_empty())
+    {
+        let letters = count(before.dead - after.dead, "dead letter");
+        output::note(&format!("warning: {letters} can no longer be retried: read them in {topic}"));
+    }
     if json {
         output::line(json!({ "queue": queue.name }).to_string())?;
         return Ok(0);
     }
-    let info = handle(&queue)?.info().await.ok();
     let facts = info
         .as_ref()
         .map(|it| format!(", with {} ({})", count(it.waiting, "waiting job"), settings_text(it)));
@@ -188,13 +203,13 @@ async fn retry(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
     }
     if done.skipped > 0 {
         output::note(&format!(
-            "warning: skipped {}: the topic has lost their records, and is compacted or gone, or they have no copy",
+            "warning: skipped {}: the topic has lost their records, and is compacted, gone or has other readers, or they have no copy",
             count(done.skipped, "dead letter")
         ));
     }
     if done.more {
         return Err(Failure::new(
-            3,
+            1,
             "the queue has no room for the others: repeat this when its workers have finished some",
         )
         .into());

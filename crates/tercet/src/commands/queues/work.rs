@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tercet_client::{ApiError, Client, Job, Outcome, QueueHandle, Reason, v1};
@@ -27,6 +28,8 @@ const KEY_BYTES_MAX: usize = 4096;
 const RESULT_BYTES_MAX: u64 = 16 << 20;
 /// How long `--until-empty` waits for a job before it looks at the queue.
 const EMPTY_AFTER: Duration = Duration::from_millis(200);
+/// The same otherwise, to say why the queue is blocked.
+const BLOCKED_AFTER: Duration = Duration::from_secs(30);
 /// How long a result waits for a leader.
 const RESULT_TIMEOUT: Duration = Duration::from_hours(24);
 /// How long a killed program's job may take to be released.
@@ -51,8 +54,15 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
         )
         .into());
     }
+    if let Some(stream) = &args.results {
+        check_permission(&client, stream.as_str()).await?;
+    }
     let signals = count_signals()?;
     loop {
+        // Otherwise the program would fail each job by SIGPIPE.
+        if args.results.is_none() && is_output_closed() {
+            return Ok(0);
+        }
         let job = tokio::select! {
             biased;
             () = signalled(&signals, 1) => None,
@@ -92,6 +102,21 @@ fn check_program(program: &OsStr) -> Result<(), Failure> {
     is_found.then_some(()).ok_or_else(|| Failure::new(2, why))
 }
 
+/// Nor must a wrong token. The request has a condition that never holds, so it appends nothing.
+async fn check_permission(client: &Client, stream: &str) -> anyhow::Result<()> {
+    match client.atomic().append_at(&client.stream(stream), u64::MAX / 4, [""]).send().await {
+        Err(error) if error.reason == Reason::Forbidden => Err(read_failure(&error)),
+        _ => Ok(()),
+    }
+}
+
+fn is_output_closed() -> bool {
+    let stdout = io::stdout();
+    let mut output = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut output, Some(&Timespec::default())).is_ok()
+        && output[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
 fn count_signals() -> io::Result<Signals> {
     let (count, signals) = watch::channel(0);
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
@@ -115,13 +140,18 @@ fn may_pass(error: &ApiError) -> bool {
 
 /// Waits for a job, through any outage.
 async fn next(queue: &QueueHandle, until_empty: bool) -> anyhow::Result<Option<Job>> {
+    let mut obstacle = None;
     loop {
-        match queue.acquire(1, if until_empty { EMPTY_AFTER } else { Duration::MAX }).await {
+        match queue.acquire(1, if until_empty { EMPTY_AFTER } else { BLOCKED_AFTER }).await {
             Ok(mut jobs) if !jobs.is_empty() => return Ok(jobs.pop()),
-            Ok(_) if queue.info().await.is_ok_and(|info| info.waiting + info.held == 0) => {
-                return Ok(None);
-            }
-            Ok(_) => {}
+            Ok(_) => match queue.info().await {
+                Ok(info) if until_empty && info.waiting + info.held == 0 => return Ok(None),
+                Ok(info) if info.obstacle != obstacle => {
+                    obstacle = info.obstacle;
+                    obstacle.iter().for_each(|why| output::note(&format!("warning: {why}")));
+                }
+                Ok(_) | Err(_) => {}
+            },
             Err(error) if may_pass(&error) => {
                 output::note(&format!("warning: {}; trying again", error.message));
             }
