@@ -24,7 +24,7 @@ const VALUE: Bytes = Bytes::from_static(&[b'x'; 16]);
 const IDLE_WORKERS: usize = 1000;
 /// Each idle worker repeats its request twice in this time.
 const IDLE: Duration = Duration::from_secs(12);
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(crate) fn queues(program: &Path, settings: &Settings) -> anyhow::Result<()> {
     backlogs(program, settings)?;
@@ -50,7 +50,7 @@ fn work(cluster: &Cluster, batch: u32, most: u64, length: Duration) -> anyhow::R
     let step = move |client: Client, _| async move {
         let mut left = batch;
         while left > 0 {
-            let jobs = client.queue(QUEUE).acquire(left, PATIENCE).await?;
+            let jobs = client.queue(QUEUE).acquire(left, TIMEOUT).await?;
             ensure!(!jobs.is_empty(), "a worker got no job");
             jobs.iter().fold(client.atomic(), |request, job| request.accept(job)).send().await?;
             left -= u32::try_from(jobs.len())?;
@@ -112,7 +112,7 @@ fn idle(program: &Path) -> anyhow::Result<()> {
     // A job for each shows that all were waiting.
     cluster.run(async {
         cluster.client().stream(TOPIC).append(vec![VALUE; IDLE_WORKERS]).await?;
-        let ended = tokio::time::timeout(PATIENCE, workers.join_all()).await;
+        let ended = tokio::time::timeout(TIMEOUT, workers.join_all()).await;
         anyhow::Ok(ended.context("a worker got no job")?.into_iter().collect::<Result<(), _>>()?)
     })?;
     let columns = &["entries added", "MiB added to the leader", "ms until each has done a job"];

@@ -8,7 +8,7 @@ use tercet_load::{Threads, per_second};
 use crate::load::{Load, Run, Sample};
 
 /// A worker that gets no job for so long fails the run.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A worker with its own connection.
 pub(crate) trait Worker: Send + 'static {
@@ -38,7 +38,7 @@ pub(crate) fn measure<W: Worker>(
             tasks.push(runtime(number).spawn(async move {
                 let mut own = Vec::new();
                 while begun.elapsed() < length && own.last() < Some(&last) {
-                    let jobs = tokio::time::timeout(PATIENCE, worker.work(load.values())).await;
+                    let jobs = tokio::time::timeout(TIMEOUT, worker.work(load.values())).await;
                     own.extend(jobs.context("a worker waits in vain")??);
                 }
                 anyhow::Ok((worker, own))

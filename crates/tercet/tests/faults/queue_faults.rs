@@ -191,7 +191,7 @@ async fn work(addresses: &str) -> Result<(), ApiError> {
         match done.await {
             Err(error) if error.reason == Reason::Conflict => println!("it is late: {error}"),
             Err(error) if error.is_retryable() || error.reason == Reason::Deadline => {
-                println!("{error}")
+                println!("{error}");
             }
             done => done?,
         }

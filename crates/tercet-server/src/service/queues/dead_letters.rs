@@ -148,12 +148,10 @@ impl Context {
         let (mut seqs, mut retries) = (from..page.resume_seq.min(end_seq), Vec::new());
         for record in page.records.iter().filter(|record| record.seq < end_seq) {
             if let Some(letter) = DeadLetter::of(record, &name) {
+                let retry = retry_of(&self.node, letter, &streams, deadline).await?;
                 // The topic's other readers would get the copy as a new record.
-                let retry = match retry_of(&self.node, letter, &streams, deadline).await? {
-                    Retry::Append(..) if is_shared => Retry::Skip,
-                    retry => retry,
-                };
-                retries.push((record.seq, retry));
+                let is_refused = is_shared && matches!(retry, Retry::Append(..));
+                retries.push((record.seq, if is_refused { Retry::Skip } else { retry }));
             }
         }
         self.node
