@@ -36,7 +36,8 @@ test('queues', async context => {
   await context.test('a blocked queue says why, also on a phone', async () => {
     await send(node, 'PATCH', `${PATH}?max_pending=100`)
     await fill(node, 'jobs:1', 8, 200)
-    await send(node, 'POST', `${PATH}/acquire?lease_id=b&limit=200&wait=30s`)
+    // An acquisition may get fewer jobs than its limit.
+    while ((await send(node, 'POST', `${PATH}/acquire?limit=200`)).jobs.length > 0);
     const { page, close } = await open(`${node}#queues`, PHONE, { bypassCSP: true })
     await has(page, 'tbody .state', 'blocked')
     await isAccessible(page, 'queues')
