@@ -19,6 +19,7 @@ use crate::error::Outcome;
 use crate::error::{ApiError, Reason};
 use crate::explain::Report;
 use crate::pin::Pin;
+use crate::queues::IdleCalls;
 use crate::retry::plain;
 use crate::session::Sessions;
 use crate::status::from_status;
@@ -123,6 +124,9 @@ pub(crate) struct Node {
 pub(crate) struct Pipelines {
     pub(crate) submits: SubmitStream<v1::SubmitRequest>,
     pub(crate) appends: SubmitStream<v1::AppendRequest>,
+    /// The appends that acknowledge jobs.
+    pub(crate) acks: SubmitStream<v1::AppendRequest>,
+    pub(crate) acquisitions: IdleCalls,
 }
 
 pub(crate) fn channel(address: &str, access: Option<&Access>) -> Result<Channel, String> {
@@ -173,6 +177,8 @@ impl Client {
             let pipelines = Arc::new(Pipelines {
                 submits: SubmitStream::new(channel.clone(), Arc::clone(&pin)),
                 appends: SubmitStream::new(channel.clone(), Arc::clone(&pin)),
+                acks: SubmitStream::new(channel.clone(), Arc::clone(&pin)).with_positions(),
+                acquisitions: IdleCalls::default(),
             });
             nodes.push(Node { address, channel, pipelines });
         }

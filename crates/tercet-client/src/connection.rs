@@ -125,6 +125,8 @@ impl Pipelined for v1::SubmitRequest {
 pub(crate) struct SubmitStream<R: Pipelined> {
     channel: Channel,
     pin: Arc<Pin>,
+    /// Whether the stream names the client's generation, and so can carry requests with positions.
+    has_positions: bool,
     stream: Arc<Shared<R>>,
 }
 
@@ -145,7 +147,12 @@ fn lock<R: Pipelined>(stream: &Shared<R>) -> MutexGuard<'_, Option<OpenStream<R>
 
 impl<R: Pipelined> SubmitStream<R> {
     pub(crate) fn new(channel: Channel, pin: Arc<Pin>) -> Self {
-        Self { channel, pin, stream: Arc::default() }
+        Self { channel, pin, has_positions: false, stream: Arc::default() }
+    }
+
+    /// Makes it a stream whose requests all fail in another generation.
+    pub(crate) fn with_positions(self) -> Self {
+        Self { has_positions: true, ..self }
     }
 
     /// Submits and waits for the answer. `timeout` is the time limit for the node.
@@ -157,7 +164,8 @@ impl<R: Pipelined> SubmitStream<R> {
         // Only a separate call has headers of its own, by which the client learns its cluster or
         // names its generation.
         let has_position = request.has_position();
-        if request.encoded_len() > STREAMED_BYTES_MAX || has_position || !self.pin.is_settled() {
+        let needs_headers = has_position && !self.has_positions || !self.pin.is_settled();
+        if request.encoded_len() > STREAMED_BYTES_MAX || needs_headers {
             let mut request = Request::new(request);
             self.pin.add_to(request.metadata_mut(), has_position);
             request.set_timeout(timeout);
@@ -184,7 +192,7 @@ impl<R: Pipelined> SubmitStream<R> {
         let (requests, taken) = mpsc::unbounded_channel();
         let (channel, stream) = (self.channel.clone(), Arc::downgrade(&self.stream));
         let mut call = Request::new(UnboundedReceiverStream::new(taken));
-        self.pin.add_to(call.metadata_mut(), false);
+        self.pin.add_to(call.metadata_mut(), self.has_positions);
         tokio::spawn(async move {
             let ended = read_answers(&channel, call, &stream).await;
             let Some(stream) = stream.upgrade() else { return };

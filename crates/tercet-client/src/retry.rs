@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const LEAST_TIME: Duration = Duration::from_millis(20);
 
 /// The time limit for all attempts of a request that has none of its own.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest time in which the nodes are asked for their cluster, before the first request.
 const SURVEY: Duration = Duration::from_millis(500);
 
@@ -40,11 +40,6 @@ pub(crate) trait Repeatable: Clone {
     /// Returns whether the request names a record. Another generation has other records there.
     fn has_position(&self) -> bool {
         false
-    }
-
-    /// Returns how long a node may hold the request back. That time counts towards no limit.
-    fn wait(&self) -> Duration {
-        Duration::ZERO
     }
 }
 
@@ -111,7 +106,7 @@ impl Client {
             send(node, request)
         };
         let mut maybe_done = false;
-        let answer = self.retry((timeout, message.wait()), attempt, &mut maybe_done).await;
+        let answer = self.retry((timeout, Duration::ZERO), attempt, &mut maybe_done).await;
         let outcome =
             if R::CHANGES && maybe_done { Outcome::Unknown } else { Outcome::NotAppended };
         answer.map_err(|error| error.with_outcome(outcome))

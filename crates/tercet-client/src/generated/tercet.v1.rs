@@ -868,6 +868,9 @@ pub struct AcquireRequest {
     /// The length of the lease in milliseconds, if not the queue's.
     #[prost(uint64, optional, tag = "5")]
     pub lease_ms: ::core::option::Option<u64>,
+    /// The time limit for the node in milliseconds, including the wait. 0 means the time limit of the call.
+    #[prost(uint32, tag = "6")]
+    pub timeout_ms: u32,
 }
 /// Jobs of one partition. If there are none, only `lease_id` is set.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4436,12 +4439,13 @@ pub mod queues_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Waits for jobs, and takes them under a lease. It needs the right to read the queue's topic.
+        /// Waits for jobs, and takes them under a lease. It needs the right to read the queue's topic. A worker may keep
+        /// the call for further requests, which are served one after the other. An error ends the call.
         pub async fn acquire(
             &mut self,
-            request: impl tonic::IntoRequest<super::AcquireRequest>,
+            request: impl tonic::IntoStreamingRequest<Message = super::AcquireRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::AcquireResponse>,
+            tonic::Response<tonic::codec::Streaming<super::AcquireResponse>>,
             tonic::Status,
         > {
             self.inner
@@ -4454,9 +4458,9 @@ pub mod queues_client {
                 })?;
             let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static("/tercet.v1.Queues/Acquire");
-            let mut req = request.into_request();
+            let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Queues", "Acquire"));
-            self.inner.unary(req, path, codec).await
+            self.inner.streaming(req, path, codec).await
         }
         /// Lists the queues that the client may see, by name and without their partitions.
         pub async fn list_queues(
@@ -4569,11 +4573,18 @@ pub mod queues_server {
     /// Generated trait containing gRPC methods that should be implemented for use with QueuesServer.
     #[async_trait]
     pub trait Queues: std::marker::Send + std::marker::Sync + 'static {
-        /// Waits for jobs, and takes them under a lease. It needs the right to read the queue's topic.
+        /// Server streaming response type for the Acquire method.
+        type AcquireStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::AcquireResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Waits for jobs, and takes them under a lease. It needs the right to read the queue's topic. A worker may keep
+        /// the call for further requests, which are served one after the other. An error ends the call.
         async fn acquire(
             &self,
-            request: tonic::Request<super::AcquireRequest>,
-        ) -> std::result::Result<tonic::Response<super::AcquireResponse>, tonic::Status>;
+            request: tonic::Request<tonic::Streaming<super::AcquireRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::AcquireStream>, tonic::Status>;
         /// Lists the queues that the client may see, by name and without their partitions.
         async fn list_queues(
             &self,
@@ -4685,16 +4696,21 @@ pub mod queues_server {
                 "/tercet.v1.Queues/Acquire" => {
                     #[allow(non_camel_case_types)]
                     struct AcquireSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::AcquireRequest>
+                    impl<
+                        T: Queues,
+                    > tonic::server::StreamingService<super::AcquireRequest>
                     for AcquireSvc<T> {
                         type Response = super::AcquireResponse;
+                        type ResponseStream = T::AcquireStream;
                         type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
+                            tonic::Response<Self::ResponseStream>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::AcquireRequest>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::AcquireRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -4720,7 +4736,7 @@ pub mod queues_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

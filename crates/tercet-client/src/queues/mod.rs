@@ -1,5 +1,6 @@
 //! The calls of the service `Queues`. `job` has what a worker does with the jobs that it holds.
 
+mod calls;
 mod job;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::calls::IdleCalls;
 pub use self::job::Job;
 use crate::client::{Client, Node, SubmitOptions};
-use crate::error::{ApiError, Reason};
+use crate::error::{ApiError, Outcome, Reason};
 use crate::operate::explain_older;
-use crate::retry::{Repeatable, random_u64};
+use crate::retry::{Repeatable, TIMEOUT, random_u64};
 use crate::v1;
 use crate::v1::change_queue_request::Change;
 use crate::v1::queues_client::QueuesClient;
@@ -108,19 +110,25 @@ impl QueueHandle {
         let lease_id =
             unused.unwrap_or_else(|| format!("{:016x}{:016x}", random_u64(), random_u64()));
         let mut kept = LeaseId(self, Some(lease_id.clone()));
-        let mut request = v1::AcquireRequest {
-            queue: self.name.to_string(),
-            lease_id,
-            limit,
-            ..Default::default()
-        };
+        let millis = |time: Duration| time.as_millis().try_into().expect("an attempt is short");
         loop {
             let left = wait.saturating_sub(begun.elapsed());
-            request.wait_ms = left.min(POLL).as_millis().try_into().expect("a poll is short");
-            let answer = self.client.call(request.clone(), |node, call| async move {
-                client(&node).acquire(call).await.map_err(|status| explain(status, &node))
-            });
-            let answer = answer.await?;
+            let attempt = |node, timeout| {
+                let request = v1::AcquireRequest {
+                    queue: self.name.to_string(),
+                    lease_id: lease_id.clone(),
+                    limit,
+                    wait_ms: millis(left.min(POLL)),
+                    lease_ms: None,
+                    timeout_ms: millis(timeout),
+                };
+                calls::acquire(node, &self.client.pin, request)
+            };
+            let mut maybe_done = false;
+            let answer =
+                self.client.retry((TIMEOUT, left.min(POLL)), attempt, &mut maybe_done).await;
+            let outcome = if maybe_done { Outcome::Unknown } else { Outcome::NotAppended };
+            let answer = answer.map_err(|error| error.with_outcome(outcome))?;
             if !answer.jobs.is_empty() {
                 kept.1 = None;
                 return Ok(Job::all_of(self, answer));
@@ -233,19 +241,6 @@ fn explain(status: Status, node: &Node) -> Status {
         node.address
     );
     explain_older(status, Reason::UpgradeNeeded, why)
-}
-
-impl Repeatable for v1::AcquireRequest {
-    const CHANGES: bool = true;
-
-    fn wait(&self) -> Duration {
-        Duration::from_millis(self.wait_ms.into())
-    }
-
-    /// A client of another generation could not acknowledge its jobs.
-    fn has_position(&self) -> bool {
-        true
-    }
 }
 
 impl Repeatable for v1::ListQueuesRequest {

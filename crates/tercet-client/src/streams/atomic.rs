@@ -238,7 +238,9 @@ impl Write for v1::AppendRequest {
         node: Node,
         timeout: Duration,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        let answer = node.pipelines.appends.submit(self, timeout).await;
+        let stream =
+            if self.acks.is_empty() { &node.pipelines.appends } else { &node.pipelines.acks };
+        let answer = stream.submit(self, timeout).await;
         answer.map_err(|status| explain_no_streams(status, &node))
     }
 }

@@ -32,7 +32,7 @@ pub(super) const CODES: &[Code] = &[
 
 /// A partition, by the id of its topic and its number.
 pub type SharePartition = (TopicId, i32);
-/// What a member says of its jobs in a partition, by their sequence numbers, or why that is malformed.
+/// A member's acknowledgements in one partition, by sequence numbers. The error says why they are malformed.
 pub type Verdicts = Result<Vec<(Range<u64>, Verdict)>, &'static str>;
 
 /// A `ShareFetch` or a `ShareAcknowledge`.
@@ -44,9 +44,9 @@ pub struct ShareRequest {
     pub member: String,
     /// The number of the request in its session, or one of the constants of this type.
     pub epoch: i32,
-    /// The partitions that it names. Those of a fetch join the session.
+    /// The partitions in the request, with their acknowledgements. A fetch also adds them to the session.
     pub partitions: BTreeMap<SharePartition, Verdicts>,
-    /// The rest of a `ShareFetch`.
+    /// The fields that only a `ShareFetch` has.
     pub demand: Option<Demand>,
 }
 
@@ -57,7 +57,7 @@ pub struct Demand {
     pub wait: Duration,
     /// The most jobs.
     pub records_max: u32,
-    /// Their size. The first may exceed it, unless it is 0.
+    /// The most bytes. The first job may be larger, but with 0 the fetch takes none.
     pub bytes_max: u32,
     /// The partitions that leave the session.
     pub forgotten: Vec<SharePartition>,

@@ -1,6 +1,7 @@
 //! Warns when a table of the catalog is nearly full, when it refuses a client, when compaction lacks room, and
 //! when a transaction holds readers back or a queue is blocked.
 
+use std::cell::RefCell;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,9 @@ const WARNING_PERCENT: usize = 80;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The age from which a transaction that holds readers back is named, in milliseconds.
 const LONG_TRANSACTION_MS: u64 = 10_000;
+/// A status looks at so many queues, and at further ones for so long. The next status goes on from there.
+const QUEUES_MIN: usize = 8;
+const QUEUES_TIME: Duration = Duration::from_millis(1);
 
 /// The times at which refusals were last logged.
 #[derive(Default, Debug)]
@@ -31,6 +35,8 @@ pub(super) struct RoomRefusals {
     by_throttle: Option<Instant>,
     /// The stream that the throttle has refused last, and when.
     outrun: Option<(Name, Instant)>,
+    /// The queue at which the search for a blocked one goes on.
+    next_queue: RefCell<String>,
 }
 
 /// Says how full a table is, who fills it, and what frees it.
@@ -92,12 +98,19 @@ fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
     ))
 }
 
-/// Names the first queue that cannot go on.
-fn describe_queues(catalog: &Catalog, log_ms: u64) -> Option<String> {
-    catalog.queues_from(Bound::Unbounded).find_map(|queue| {
-        let why = crate::command::describe_obstacle(queue, log_ms)?;
-        Some(format!("the queue {} is blocked: {why}", quoted(queue.name.as_str())))
-    })
+/// Names a queue that cannot go on. The search begins at `first`, and leaves there the queue at which it has ended.
+fn describe_queues(catalog: &Catalog, log_ms: u64, first: &mut String) -> Option<String> {
+    let (begun, from) = (Instant::now(), first.clone());
+    let before = catalog.queues_from(Bound::Unbounded).take_while(|it| *it.name.as_str() < *from);
+    for (count, queue) in catalog.queues_from(Bound::Included(&from)).chain(before).enumerate() {
+        queue.name.as_str().clone_into(first);
+        if count >= QUEUES_MIN && begun.elapsed() > QUEUES_TIME {
+            break;
+        } else if let Some(why) = crate::command::describe_obstacle(queue, log_ms) {
+            return Some(format!("the queue {} is blocked: {why}", quoted(first)));
+        }
+    }
+    None
 }
 
 pub(super) fn describe_outrun(stream: &Name) -> String {
@@ -123,8 +136,10 @@ impl Driver<'_> {
         let open =
             log_ms.and_then(|log_ms| self.replica.inspect(|it| open_transactions(it, log_ms)).ok());
         let long = open.and_then(|open| describe_transactions(&open));
-        let blocked = log_ms
-            .and_then(|log_ms| self.replica.inspect(|it| describe_queues(it, log_ms)).ok()?);
+        let first = &mut *self.room_refusals.next_queue.borrow_mut();
+        let blocked = log_ms.and_then(|log_ms| {
+            self.replica.inspect(|it| describe_queues(it, log_ms, first)).ok()?
+        });
         let outrun =
             self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);
         let throttled = self.replica.throttled();

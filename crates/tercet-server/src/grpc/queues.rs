@@ -1,12 +1,16 @@
 //! The gRPC service `tercet.v1.Queues`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use tercet_client::v1;
+use tonic::Status;
 
-use super::calls::{Call, Reply, answer, description, method};
-use super::pipeline::{request_of, take_key};
+use super::calls::{Call, FLAT, Reply, answer, answers, description, method};
+use super::pipeline::{request_of, take_key, until_stop};
+use super::status;
 use super::streams::record_message;
 use crate::command::steps::millis;
 use crate::command::{Reserved, Submission};
@@ -25,28 +29,39 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Queues/RetryDeadLetters", method(context, retry))
 }
 
-async fn acquire(mut call: Call) -> Reply {
-    let mut request: v1::AcquireRequest = call.request().await?;
-    let longest = call.timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(ANSWER_TIME));
+async fn acquire(call: Call) -> Reply {
+    let (context, timeout) = (Arc::new(call.context.clone()), call.timeout);
+    let (requests, end) = until_stop(&context.node, call.requests(FLAT));
+    let serve = move |(request, _)| acquire_one(Arc::clone(&context), request, timeout);
+    answers(requests.and_then(serve).chain(end))
+}
+
+async fn acquire_one(
+    context: Arc<Context>,
+    mut request: v1::AcquireRequest,
+    of_call: Option<Duration>,
+) -> Result<v1::AcquireResponse, Status> {
+    let own = Duration::from_millis(request.timeout_ms.into());
+    let timeout = Some(own).filter(|own| !own.is_zero()).or(of_call);
+    let longest = timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(ANSWER_TIME));
     request.wait_ms = request.wait_ms.min(millis(longest).try_into().unwrap_or(u32::MAX));
-    let timeout =
-        call.timeout.map(|timeout| timeout - Duration::from_millis(request.wait_ms.into()));
-    let (lease_id, found) = call.context.acquire(request, timeout).await?;
-    let Some(Reserved(delivery, taken)) = found else {
-        return answer(v1::AcquireResponse { lease_id, ..Default::default() });
+    let timeout = timeout.map(|timeout| timeout - Duration::from_millis(request.wait_ms.into()));
+    let (lease_id, found) = context.acquire(request, timeout).await.map_err(status)?;
+    // The answer is encoded at once, and from then on the connection counts its memory.
+    let Some(Reserved(delivery, _)) = found else {
+        return Ok(v1::AcquireResponse { lease_id, ..Default::default() });
     };
     let job = |(record, count)| v1::Job {
         record: Some(record_message(record)),
         deliveries: u32::from(count),
     };
-    let response = v1::AcquireResponse {
+    Ok(v1::AcquireResponse {
         jobs: delivery.jobs.into_iter().map(job).collect(),
         lease_id,
         stream: delivery.stream.to_string(),
         stream_id: delivery.stream_id,
         lease_ms: millis(delivery.lease),
-    };
-    description(Reserved(response, taken))
+    })
 }
 
 async fn list(mut call: Call) -> Reply {

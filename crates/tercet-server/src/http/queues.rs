@@ -95,6 +95,7 @@ pub(crate) async fn acquire(
         limit: saturated(params.limit.unwrap_or(1)),
         wait_ms: saturated(params.wait.map_or(0, millis)),
         lease_ms: params.lease,
+        ..Default::default()
     };
     let (lease_id, found) = context.acquire(request, params.timeout).await?;
     let Some(Reserved(delivery, taken)) = found else {

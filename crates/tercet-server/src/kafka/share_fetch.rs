@@ -48,7 +48,7 @@ struct Member {
     term: u64,
 }
 
-/// What a request does, as far as the catalog decides that.
+/// The partitions and settings that a request needs from the catalog.
 #[derive(Default)]
 struct Plan {
     streams: Streams,
@@ -105,7 +105,7 @@ impl Client {
         for (at, stream) in plan.streams.iter().filter(|_| request.demand.is_some()) {
             match (stream, &fetched) {
                 (Err(why), _) | (_, Err(why)) => {
-                    // Many partitions may have the same message.
+                    // A copy of the message for each of many partitions would make the response large.
                     let why = if partitions.len() > IN_FLIGHT_MAX {
                         why.code.because("")
                     } else {

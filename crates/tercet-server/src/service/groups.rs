@@ -342,6 +342,13 @@ impl Context {
         let describe = |claim: Claim, deadline| async move {
             let group =
                 self.load_group(name.clone(), linearizable, claim.clone(), deadline).await?;
+            if group.is_queue() {
+                let why = format!(
+                    "{} is no group, but a queue: see tercet queue show",
+                    quoted(name.as_str())
+                );
+                return Err(ApiError::new(Reason::NotFound, why));
+            }
             self.message_of(group, &mut self.lags(false, deadline).await?, claim, deadline).await
         };
         self.node.reserved(deadline, describe).await

@@ -214,7 +214,7 @@ pub struct QueueTotals {
     pub redelivered: u64,
     /// The jobs that were given up.
     pub dead: u64,
-    /// Those of them that were retried, or no longer can be.
+    /// The dead jobs that were retried, or that a reset or a new topic for dead letters has put out of a retry's reach.
     pub retried: u64,
     /// The sequence numbers that were trimmed before they were done.
     pub lost: u64,

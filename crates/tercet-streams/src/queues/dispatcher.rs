@@ -153,6 +153,13 @@ struct View<'a> {
     log_ms: u64,
 }
 
+impl View<'_> {
+    /// Returns the number after the last record of a stream that the queue may deliver.
+    fn end_of(&self, id: u64) -> Option<u64> {
+        Some(self.catalog.ends(id)?.visible(self.settings.isolation).end)
+    }
+}
+
 impl<W, M> Dispatcher<W, M> {
     /// Returns the dispatcher of a queue, which need not exist.
     pub fn new(queue: ConsumerName) -> Self {
@@ -273,8 +280,7 @@ impl<W, M> Dispatcher<W, M> {
         }
         let cursor = claims().map(|claim| claim.cursor).fold(partition.cursor(), u64::max);
         let has_room = view.has_room && partition.pending() < view.settings.pending_max.into();
-        let end = view.catalog.ends(id)?.visible(view.settings.isolation).end;
-        (has_room && cursor < end).then_some(cursor..cursor)
+        (has_room && cursor < view.end_of(id)?).then_some(cursor..cursor)
     }
 
     fn first_for(&self, id: u64, stream: &Name) -> Option<Ticket> {
@@ -296,6 +302,13 @@ impl<W, M> Dispatcher<W, M> {
                 let ticket = self.first_for(*stream_id, stream)?;
                 let records = window.records_in(&(next.start..window.seqs.end));
                 let limit = self.waiting[&ticket].want.limit_among(records);
+                // A new window would fill the batch.
+                let is_short = records.len() < limit as usize
+                    && window.seqs.start < next.start
+                    && window.seqs.end < view.end_of(*stream_id)?;
+                if is_short && next.is_empty() {
+                    return None;
+                }
                 let after = records.get(limit as usize);
                 let end = after.map_or(window.seqs.end, |record| record.seq);
                 match next.is_empty() {

@@ -1,5 +1,6 @@
 //! Tests of a leader's decisions on the queue `q` of the stream `a`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::Duration;
@@ -314,6 +315,36 @@ fn a_full_table_delays_new_jobs_and_leaves_room_for_offsets() {
         pair.decide(&[step("s3", ack(Holder::of_lease(6), 1..1000, Accept))]).unwrap();
         pair.play(&[(take(Y, 6), Ok("2..3 X 1, 3..7 Y 1, 7"))]);
     }
+}
+
+#[test]
+fn the_end_of_a_window_makes_no_short_batch() {
+    let mut pair = Pair::with_queue(&[(QueueSettings::TOPIC, "a")]);
+    pair.run("a", append(19, 1)).unwrap();
+    let (mut dispatcher, mut batches) = (Dispatcher::new("q".parse().unwrap()), Vec::new());
+    let record = |seq| StreamRecord { seq, time_ms: 0, value: None, key: None, headers: vec![] };
+    for number in 1..=3 {
+        let (holder, scope) =
+            (Holder::of_lease(2 * number), Scope::Streams(BTreeSet::from([1]).into()));
+        let want = Want { holder, limit: 10, bytes_max: usize::MAX, lease: None, scope };
+        dispatcher.wait(Ticket(number), want, ());
+        while let Some(task) = dispatcher.poll(&pair.follower, 0) {
+            match task {
+                Task::Read(read, ()) => {
+                    let seqs = read.from_seq..26.min(read.from_seq + read.limit as u64);
+                    let window = read.into_window(seqs.clone().map(record).collect(), seqs.end, ());
+                    dispatcher.note_read(Some(window), 0);
+                }
+                Task::Acquire(_, operation, ()) => {
+                    let before = pair.queue().partition(1).pending();
+                    pair.decide(&[operation]).unwrap();
+                    batches.push(pair.queue().partition(1).pending() - before);
+                }
+                Task::Dismiss(()) => panic!("there are jobs"),
+            }
+        }
+    }
+    assert_eq!(batches, [10, 10, 5]);
 }
 
 #[test]

@@ -1,7 +1,11 @@
 //! Queues on the command line and over HTTP, with tokens, and across restarts, restores and an upgrade.
 
-use anyhow::ensure;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
+use tercet_client::{Client, Reason};
+use tokio::time::timeout;
 
 use crate::backups::restore;
 use crate::foreign::{appended, expect_of};
@@ -9,7 +13,7 @@ use crate::operator::{at, says, soon};
 use crate::releases::install;
 use crate::secrets::init;
 use crate::streams_http::{Port, with_curl};
-use crate::{on_three, on_three_with};
+use crate::{PATIENCE, on_three, on_three_with};
 
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -74,6 +78,7 @@ fn a_queue_runs_a_program_for_each_job() {
                 &work("--results out -- cat /dev/zero"),
                 "[...]record 5 [..] its output is larger than 16 MiB\n",
             ),
+            ("tercet groups q", "error: [..] is no group, but a queue: [..]\n[exit 1]"),
             (
                 "tercet queue delete q; tercet queues --json",
                 "the queue q is deleted\n{\"queues\":[]}\n",
@@ -190,6 +195,46 @@ fn a_lease_holds_at_each_node_and_after_a_restart_or_a_restore() {
             Ok(())
         },
     );
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_rust_worker_cancels_its_wait_and_keeps_to_its_generation() {
+    on_three("a_rust_worker_cancels_its_wait_and_keeps_to_its_generation", 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        says(&format!("queue create q --topic jobs --lease 1h {}", at(cluster, &[1])), 0, "")?;
+        let client = cluster.run(async { Client::new([cluster.address(1)]) })?;
+        let next = async || {
+            client.stream("jobs").append(["a"]).await?;
+            let job = client.queue("q").acquire(1, PATIENCE).await?.pop();
+            job.filter(|job| job.deliveries() == 1).context("another lease has got the job")
+        };
+        cluster.run(async {
+            next().await?.accept().await?;
+            let wait = timeout(Duration::from_millis(100), client.queue("q").next()).await;
+            ensure!(wait.is_err(), "{wait:?}");
+            anyhow::Ok(next().await?.accept().await?)
+        })?;
+        // The client's open calls end with the node.
+        cluster.kill(1)?;
+        cluster.start(1)?;
+        cluster.await_healed()?;
+        let job = cluster.run(next())?;
+        cluster.stop_all()?;
+        (1..=2).try_for_each(|id| cluster.wipe(id))?;
+        says(&format!("recover --from={} --accept-loss --yes", cluster.data(3).display()), 0, "")?;
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        let acquired = cluster.run(client.queue("q").next()).map(drop);
+        for result in [acquired, cluster.run(job.accept())] {
+            ensure!(
+                result.as_ref().is_err_and(|it| it.reason == Reason::WrongCluster),
+                "{result:?}"
+            );
+        }
+        Ok(())
+    });
 }
 
 #[test]

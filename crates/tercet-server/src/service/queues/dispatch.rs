@@ -19,12 +19,14 @@ use tokio::time::sleep_until;
 
 use super::no_such_queue;
 use crate::budget::Reservation;
-use crate::command::{Command, Reserved, Source, Submission, stopping};
+use crate::command::{Command, Reserved, Source, Submission, View, stopping};
 use crate::service::clients::Flow;
 use crate::service::{Context, Cursor, Mode, NodeHandle, submit};
 
 /// The longest time between two polls. New settings, new partitions and free room wake nobody.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a view of the catalog is used again while it has jobs for all workers. A new one costs the driver a turn.
+const VIEW_TIME: Duration = Duration::from_millis(10);
 
 type Answer = Result<Option<Reserved<Delivery>>, ApiError>;
 /// A window holds the memory of its page.
@@ -208,6 +210,7 @@ impl Dispatchers {
             open: FuturesUnordered::new(),
             watched: Vec::new(),
             wake: Arc::default(),
+            view: None,
             log_ms: 0,
         };
         loop {
@@ -244,6 +247,8 @@ struct Task {
     /// The ids of the streams for which the driver notifies `wake`.
     watched: Vec<u64>,
     wake: Arc<Notify>,
+    /// The last view if it had jobs for all workers, and when it was taken.
+    view: Option<(Box<View>, Instant)>,
     /// The log time of the last poll.
     log_ms: u64,
 }
@@ -251,11 +256,32 @@ struct Task {
 impl Task {
     /// Begins all that the dispatcher asks for, and returns the time until it must be polled again.
     async fn poll(&mut self, node: &NodeHandle) -> Result<Duration, ApiError> {
+        if let Some((view, at)) = self.view.take().filter(|(_, at)| at.elapsed() < VIEW_TIME) {
+            self.begin_tasks(&view);
+            self.view = Some((view, at));
+        }
         if !self.dispatcher.has_waiters() {
             return Ok(POLL_INTERVAL);
         }
-        let (view, now) = (node.view(false, Mode::local().deadline).await?, Instant::now());
+        let view = node.view(false, Mode::local().deadline).await?;
         view.catalog.queue(self.queue.as_str()).ok_or_else(|| no_such_queue(&self.queue))?;
+        self.begin_tasks(&view);
+        if self.watched != self.dispatcher.streams() {
+            (self.watched, self.wake) = (self.dispatcher.streams().to_vec(), Arc::default());
+            let watch =
+                Command::Watch { streams: self.watched.clone(), wake: Arc::downgrade(&self.wake) };
+            node.commands.send(watch).map_err(|_| stopping())?;
+            // An entry may have come between the view and that command.
+            self.wake.notify_one();
+        }
+        let due_ms = self.dispatcher.due_ms(&view.catalog).unwrap_or(u64::MAX);
+        let pause = Duration::from_millis(due_ms.saturating_sub(view.log_ms));
+        self.view = (!self.dispatcher.has_waiters()).then(|| (view, Instant::now()));
+        Ok(pause.min(POLL_INTERVAL))
+    }
+
+    fn begin_tasks(&mut self, view: &View) {
+        let now = Instant::now();
         self.log_ms = view.log_ms;
         self.dispatcher.clean(view.log_ms, |worker| worker.is_gone(now));
         while let Some(next) = self.dispatcher.poll(&view.catalog, view.log_ms) {
@@ -271,16 +297,6 @@ impl Task {
                 QueueTask::Dismiss(worker) => worker.answer(Ok(None)),
             }
         }
-        if self.watched != self.dispatcher.streams() {
-            (self.watched, self.wake) = (self.dispatcher.streams().to_vec(), Arc::default());
-            let watch =
-                Command::Watch { streams: self.watched.clone(), wake: Arc::downgrade(&self.wake) };
-            node.commands.send(watch).map_err(|_| stopping())?;
-            // An entry may have come between the view and that command.
-            self.wake.notify_one();
-        }
-        let due_ms = self.dispatcher.due_ms(&view.catalog).unwrap_or(u64::MAX);
-        Ok(Duration::from_millis(due_ms.saturating_sub(view.log_ms)).min(POLL_INTERVAL))
     }
 
     fn take(&mut self, event: Event) {

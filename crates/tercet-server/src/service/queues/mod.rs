@@ -116,7 +116,7 @@ impl Context {
         request: v1::AcquireRequest,
         timeout: Option<Duration>,
     ) -> Result<(String, Option<Reserved<Delivery>>), ApiError> {
-        let v1::AcquireRequest { queue, mut lease_id, limit, wait_ms, lease_ms } = request;
+        let v1::AcquireRequest { queue, mut lease_id, limit, wait_ms, lease_ms, .. } = request;
         let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
         let (until, deadline) = (Instant::now() + wait, self.deadline(timeout) + wait);
         if lease_id.is_empty() {

@@ -82,7 +82,7 @@ async fn show(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
         ]
     };
     output::text(table(
-        ["stream", "waiting", "held", "oldest record", "its age"],
+        ["stream", "waiting", "held", "done before", "oldest job"],
         partitions.iter().map(row),
     ))?;
     Ok(0)
