@@ -84,8 +84,18 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
 }
 
 /// Says what keeps a queue from going on at a log time, and the remedy.
-pub(crate) fn describe_obstacle(queue: QueueInfo<'_>, log_ms: u64) -> Option<String> {
-    Some(match queue.obstacle(log_ms)? {
+pub(crate) fn describe_obstacle(
+    queue: QueueInfo<'_>,
+    log_ms: u64,
+    refuses_records: bool,
+) -> Option<String> {
+    Some(match queue.obstacle(log_ms, refuses_records)? {
+        QueueObstacle::Disks => {
+            "the disks are full, so results and dead letters are refused, and soon all steps of jobs: make space, as \
+            tercet explain says. A trim of the topic also deletes jobs that are not done: tercet queue show says \
+            where they begin"
+                .to_owned()
+        }
         QueueObstacle::DeadLetters => {
             "dead jobs wait because their dead letters cannot be written: the leader's log \
             says why, and tercet queue set --dead-letters names another topic"

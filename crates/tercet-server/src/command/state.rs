@@ -43,6 +43,8 @@ pub(crate) struct Condition {
     pub(crate) fenced: Option<String>,
     /// Whether its disk is full or takes no writes.
     pub(crate) has_disk_trouble: bool,
+    /// Whether the leader refuses records because of full disks, as far as this node knows.
+    pub(crate) refuses_records: bool,
     pub(crate) knows_revocations: bool,
     pub(crate) is_stopping: bool,
     /// When the driver published this. A new time alone wakes nobody.
@@ -60,6 +62,7 @@ impl Condition {
             version: tercet_replica::VERSION_MIN,
             fenced: None,
             has_disk_trouble: false,
+            refuses_records: false,
             knows_revocations: false,
             is_stopping: false,
             at: Instant::now(),

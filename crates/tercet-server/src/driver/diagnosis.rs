@@ -111,6 +111,8 @@ impl Driver<'_> {
             version: self.replica.versions().cluster,
             fenced: self.replica.fenced().map(str::to_owned),
             has_disk_trouble: is_stalled || self.replica.alarms().disk_full,
+            refuses_records: refuses_records
+                || self.leader().is_some_and(|leader| self.replica.full_peers().contains(leader)),
             knows_revocations,
             is_stopping,
             at: now,

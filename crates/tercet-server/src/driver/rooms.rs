@@ -99,14 +99,19 @@ fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
 }
 
 /// Names a queue that cannot go on. The search begins at `first`, and leaves there the queue at which it has ended.
-fn describe_queues(catalog: &Catalog, log_ms: u64, first: &mut String) -> Option<String> {
+fn describe_queues(
+    catalog: &Catalog,
+    log_ms: u64,
+    is_full: bool,
+    first: &mut String,
+) -> Option<String> {
     let (begun, from) = (Instant::now(), first.clone());
     let before = catalog.queues_from(Bound::Unbounded).take_while(|it| *it.name.as_str() < *from);
     for (count, queue) in catalog.queues_from(Bound::Included(&from)).chain(before).enumerate() {
         queue.name.as_str().clone_into(first);
         if count >= QUEUES_MIN && begun.elapsed() > QUEUES_TIME {
             break;
-        } else if let Some(why) = crate::command::describe_obstacle(queue, log_ms) {
+        } else if let Some(why) = crate::command::describe_obstacle(queue, log_ms, is_full) {
             return Some(format!("the queue {} is blocked: {why}", quoted(first)));
         }
     }
@@ -127,7 +132,7 @@ impl Driver<'_> {
 
     /// Returns a sentence for each table that is nearly full, and one each for blocked compaction, long
     /// transactions and blocked queues.
-    pub(super) fn room_cautions(&self) -> impl Iterator<Item = String> {
+    pub(super) fn room_cautions(&self, refuses_records: bool) -> impl Iterator<Item = String> {
         let full = self.rooms().filter(|room| room.used * 100 >= room.limit * WARNING_PERCENT);
         let obstacles = self.replica.obstacles();
         let obstacle = obstacles.first().map(|first| describe_obstacle(first, obstacles.len() - 1));
@@ -138,7 +143,7 @@ impl Driver<'_> {
         let long = open.and_then(|open| describe_transactions(&open));
         let first = &mut *self.room_refusals.next_queue.borrow_mut();
         let blocked = log_ms.and_then(|log_ms| {
-            self.replica.inspect(|it| describe_queues(it, log_ms, first)).ok()?
+            self.replica.inspect(|it| describe_queues(it, log_ms, refuses_records, first)).ok()?
         });
         let outrun =
             self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);

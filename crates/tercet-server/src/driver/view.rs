@@ -281,7 +281,11 @@ impl Driver<'_> {
             free_bytes: self.replica.free_bytes(),
             space: self.space(),
             log_bytes: self.replica.log_bytes(),
-            cautions: trust.cautions().into_iter().chain(self.room_cautions()).collect(),
+            cautions: trust
+                .cautions()
+                .into_iter()
+                .chain(self.room_cautions(status.refuses_records))
+                .collect(),
             certificates: trust.expiry.certificates.clone(),
             unreachable_by_expiry: trust.expiry.shuts_out_clients(now_ms()),
             insecure: trust.is_open,

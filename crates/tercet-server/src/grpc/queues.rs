@@ -1,7 +1,7 @@
 //! The gRPC service `tercet.v1.Queues`.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -17,7 +17,7 @@ use crate::command::{Reserved, Submission};
 use crate::service::Context;
 use crate::service::intake::is_linearizable;
 
-/// The part of a call's timeout that is kept for the answer after a wait.
+/// The part of a timeout that is kept for the answer after a wait, but at most half of it.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn routes(context: &Context) -> Router {
@@ -32,7 +32,11 @@ pub(super) fn routes(context: &Context) -> Router {
 async fn acquire(call: Call) -> Reply {
     let (context, timeout) = (Arc::new(call.context.clone()), call.timeout);
     let (requests, end) = until_stop(&context.node, call.requests(FLAT));
-    let serve = move |(request, _)| acquire_one(Arc::clone(&context), request, timeout);
+    let begun = Instant::now();
+    let serve = move |(request, _)| {
+        let left = timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
+        acquire_one(Arc::clone(&context), request, left)
+    };
     answers(requests.and_then(serve).chain(end))
 }
 
@@ -43,7 +47,7 @@ async fn acquire_one(
 ) -> Result<v1::AcquireResponse, Status> {
     let own = Duration::from_millis(request.timeout_ms.into());
     let timeout = Some(own).filter(|own| !own.is_zero()).or(of_call);
-    let longest = timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(ANSWER_TIME));
+    let longest = timeout.map_or(Duration::MAX, |timeout| timeout - ANSWER_TIME.min(timeout / 2));
     request.wait_ms = request.wait_ms.min(millis(longest).try_into().unwrap_or(u32::MAX));
     let timeout = timeout.map(|timeout| timeout - Duration::from_millis(request.wait_ms.into()));
     let (lease_id, found) = context.acquire(request, timeout).await.map_err(status)?;

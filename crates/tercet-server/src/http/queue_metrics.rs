@@ -36,7 +36,7 @@ impl QueueMetrics {
             let page = QueuePage::of(
                 view.catalog.queues_from(from),
                 SERIES_MAX - queues.len(),
-                view.log_ms,
+                (view.log_ms, node.condition.borrow().refuses_records),
                 claim,
             )?;
             let count = view.catalog.queue_count();

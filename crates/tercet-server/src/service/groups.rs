@@ -342,7 +342,7 @@ impl Context {
         let describe = |claim: Claim, deadline| async move {
             let group =
                 self.load_group(name.clone(), linearizable, claim.clone(), deadline).await?;
-            if group.is_queue() {
+            if group.is_queue() && !group.has_members() {
                 let why = format!(
                     "{} is no group, but a queue: see tercet queue show",
                     quoted(name.as_str())

@@ -214,7 +214,10 @@ fn a_poison_job_fails_alone_and_is_given_up_once() {
         (Retried(1..3, 1), Ok("1..2 Y 1, 2..3 X 2, 4")),
         (Retried(2..4, 1), Err(Outdated)),
     ]);
-    assert_eq!(pair.queue().obstacle(0), Some(QueueObstacle::Partition("a".parse().unwrap())));
+    assert_eq!(
+        pair.queue().obstacle(0, false),
+        Some(QueueObstacle::Partition("a".parse().unwrap()))
+    );
 }
 
 #[test]
@@ -246,7 +249,7 @@ fn a_dead_letter_names_its_job_and_has_what_fits() {
     let mut pair =
         Pair::with_queue(&[(QueueSettings::DEAD_LETTERS, "dead"), (QueueSettings::COPIES, "true")]);
     pair.decide(&[step("a", take(X, 2)), step("a", ack(X, 2..3, Reject))]).unwrap();
-    assert_eq!(pair.queue().obstacle(20_000), Some(QueueObstacle::DeadLetters));
+    assert_eq!(pair.queue().obstacle(20_000, false), Some(QueueObstacle::DeadLetters));
     let dead = DeadJobs::of(&pair.follower, pair.queue()).next().unwrap();
     let window = dead.read.clone().into_window(vec![job.clone()], 3, ());
     let request = |fits: fn(&NewRecord) -> bool| dead.request(&window, 9, fits).0;
@@ -304,7 +307,7 @@ fn a_full_table_delays_new_jobs_and_leaves_room_for_offsets() {
         let taken = (3..).map(|at| pair.fill(&format!("s{at}"), Holder::of_lease(2 * at)));
         let taken: u64 = taken.take_while(|count| *count > 0).sum();
         assert_eq!(taken + 2 == (2 << 20) / 32 * 7 / 8, groups == 1, "{taken}");
-        assert_eq!(pair.queue().obstacle(0), Some(QueueObstacle::Catalog));
+        assert_eq!(pair.queue().obstacle(0, false), Some(QueueObstacle::Catalog));
         pair.run("s3", commit("0", None, 1, &"n".repeat(4000))).unwrap();
         pair.play(&[
             (take(Y, 6), Err(Outdated)),

@@ -15,6 +15,7 @@ use tercet_replica::{Name, unescape_value};
 use tercet_server::Security;
 use tercet_text::show_time;
 
+use super::queues::{lost_jobs, warn_of_lost_jobs};
 use super::topics::note_partitions;
 use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure};
@@ -274,11 +275,13 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
             Trim::OlderThanMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
         }
     };
+    let lost = lost_jobs(&client, args.stream.as_deref().unwrap_or("default")).await;
     let first = match &args.stream {
         Some(name) => trim_stream(&client.stream(name), what).await,
         None => client.trim(what).await,
     };
     let first = first.map_err(|error| change_failure(&error))?;
+    warn_of_lost_jobs(&client, args.stream.as_deref().unwrap_or("default"), lost).await;
     if let Some(name) = &args.stream {
         warn_of_lost_keys(&client.stream(name)).await;
         note_partitions(&client.stream(name), &format!("trim the others as {name}:1 and so on"))

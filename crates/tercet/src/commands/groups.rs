@@ -70,7 +70,7 @@ pub(super) fn cell(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { visible(&shortened(text)).into_owned() }
 }
 
-pub(super) fn or_dash(number: Option<u64>) -> String {
+fn or_dash(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 

@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use tercet_client::{Client, Reason};
+use tercet_client::{ApiError, Client, Reason};
 use tokio::time::timeout;
 
 use crate::backups::restore;
+use crate::cleaning::SMALL;
+use crate::disks::SmallDisk;
 use crate::foreign::{appended, expect_of};
 use crate::operator::{at, says, soon};
 use crate::releases::install;
 use crate::secrets::init;
 use crate::streams_http::{Port, with_curl};
-use crate::{PATIENCE, on_three, on_three_with};
+use crate::{PATIENCE, not_run, on_three, on_three_with};
 
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -109,7 +111,10 @@ fn no_retry_repeats_a_job_that_is_done() {
             ),
             ("tercet queue retry q", "retried 0 dead letters\n"),
             (&reject(4), ""),
-            ("tercet trim --stream jobs --before 2", "[..]\n"),
+            (
+                "tercet trim --stream jobs --before 2",
+                "warning: the queue other has lost 1 job [..]\n[..]\n",
+            ),
             (
                 "tercet queue retry q",
                 "retried 1 dead letter\nwarning: skipped 1 [..]other readers[..]\n",
@@ -239,6 +244,45 @@ fn a_rust_worker_cancels_its_wait_and_keeps_to_its_generation() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_queue_on_full_disks_says_so_and_goes_on_after_a_deletion() {
+    const NAME: &str = "a_queue_on_full_disks_says_so_and_goes_on_after_a_deletion";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(NAME, 1, &SMALL, |cluster, _| {
+        let disks = (1..=3).map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20));
+        let _disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        let (client, all) = (cluster.client(), at(cluster, &[1, 2, 3]));
+        says(&format!("submit --stream jobs a b c {all}"), 0, "")?;
+        says(&format!("queue create q --topic jobs {all}"), 0, "")?;
+        let fill = || client.atomic().append(&client.stream("ballast"), [vec![b'x'; 200 << 10]]);
+        let is_full = |error: ApiError| error.reason == Reason::DiskFull;
+        while !cluster.run(fill().timeout(Duration::from_secs(2)).send()).is_err_and(is_full) {}
+        let leader = at(cluster, &[cluster.await_leader()?]);
+        let cases = [
+            (
+                "tercet trim --stream jobs --before 2",
+                "warning: the queue q has lost 1 job that no worker has done\njobs begins with record 2\n",
+            ),
+            (
+                &format!(
+                    "mkfifo said; tercet queue work q {leader} --results out --until-empty -- cat 2> said & \
+                 {{ head -n 1; tercet stream delete ballast > /dev/null; cat > /dev/null; }} < said; wait $!"
+                ),
+                "warning: record 2 of jobs, attempt 1 is done, and its acceptance waits: the disks are full[..]\n",
+            ),
+            ("tercet read --stream out", "b\nc\n"),
+        ];
+        expect_of(cluster, &cases)?;
+        cluster.stop_all()
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_queue_is_for_those_who_may_read_its_topic() {
     let dir = tempfile::tempdir().expect("a directory");
     init(dir.path(), "demo").expect("a file is written");
@@ -297,7 +341,7 @@ fn a_queue_waits_for_the_upgrade_and_survives_a_rolling_restart() {
         says(&format!("submit --stream jobs a b c {all}"), 0, "ok")?;
         says(&format!("queue create q --topic jobs {all}"), 0, "3 waiting jobs")?;
         let queue = cluster.client().queue("q");
-        let mut jobs = cluster.run(queue.acquire(3, crate::PATIENCE))?;
+        let mut jobs = cluster.run(queue.acquire(3, PATIENCE))?;
         for id in 1..=3 {
             cluster.stop(id)?;
             cluster.run(jobs.remove(0).accept())?;

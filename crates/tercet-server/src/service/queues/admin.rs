@@ -42,7 +42,7 @@ impl Context {
         let members = view.catalog.consumer(queue).and_then(|it| it.group()?.members);
         if members.is_some() && matches!(change, Some(Change::Reset(_) | Change::Delete(true))) {
             self.find_queue(&view, &name)?;
-            let why = "Kafka's share consumers work on the queue: stop them first. One that was killed stays until its \
+            let why = "Kafka's share consumers work on the queue (tercet groups NAME): stop them first. One that was killed stays until its \
                        session timeout";
             return Err(ApiError::new(Reason::Conflict, why));
         }

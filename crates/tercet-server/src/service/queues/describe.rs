@@ -52,7 +52,11 @@ fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePart
     }
 }
 
-fn message(queue: QueueInfo<'_>, streams: &[StreamInfo], log_ms: u64) -> v1::QueueInfo {
+fn message(
+    queue: QueueInfo<'_>,
+    streams: &[StreamInfo],
+    obstacle: Option<String>,
+) -> v1::QueueInfo {
     let (settings, totals) = (queue.settings(), queue.totals());
     v1::QueueInfo {
         name: queue.name.to_string(),
@@ -68,18 +72,18 @@ fn message(queue: QueueInfo<'_>, streams: &[StreamInfo], log_ms: u64) -> v1::Que
         accepted: totals.accepted,
         redelivered: totals.redelivered,
         lost: totals.lost,
-        obstacle: describe_obstacle(queue, log_ms),
+        obstacle,
         partitions: streams.iter().map(|stream| partition_message(queue, stream)).collect(),
         ..Default::default()
     }
 }
 
 impl QueuePage {
-    /// Copies the first of these queues, at a log time.
+    /// Copies the first of these queues, at a log time. `refuses_records` says that the disks are full.
     pub(crate) fn of<'a>(
         mut all: impl Iterator<Item = QueueInfo<'a>>,
         limit: usize,
-        log_ms: u64,
+        (log_ms, refuses_records): (u64, bool),
         claim: &Claim,
     ) -> Result<Self, ApiError> {
         let (mut queues, mut partitions) = (Vec::new(), 0);
@@ -91,7 +95,8 @@ impl QueuePage {
             let names = streams.iter().map(|it| it.name.as_str()).chain([queue.name.as_str()]);
             claim.add(names.map(|name| ITEM_MEMORY + text_memory(name)).sum())?;
             partitions += streams.len();
-            queues.push((message(queue, &streams, log_ms), streams));
+            let obstacle = describe_obstacle(queue, log_ms, refuses_records);
+            queues.push((message(queue, &streams, obstacle), streams));
         }
         Ok(Self { queues, more: all.next().is_some(), log_ms })
     }
@@ -135,8 +140,8 @@ impl Context {
         let name = &queue_name(name)?;
         let describe = |claim: Claim, deadline| async move {
             let view = self.node.view(linearizable, deadline).await?;
-            let page =
-                QueuePage::of([self.find_queue(&view, name)?].into_iter(), 1, view.log_ms, &claim)?;
+            let now = (view.log_ms, self.node.condition.borrow().refuses_records);
+            let page = QueuePage::of([self.find_queue(&view, name)?].into_iter(), 1, now, &claim)?;
             drop(view);
             Ok(page.measure(&self.node, true).await.queues.remove(0))
         };
@@ -154,6 +159,7 @@ impl Context {
             let v1::ListQueuesRequest { prefix, after, limit, topic, .. } = request.clone();
             let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
             let rights = rights_of(self.principal()?);
+            let refuses_records = self.node.condition.borrow().refuses_records;
             let look = move |catalog: &Catalog, log_ms| {
                 let is_wanted = |queue: &QueueInfo<'_>| {
                     let topics = queue.topics();
@@ -164,7 +170,7 @@ impl Context {
                 let queues =
                     catalog.queues_from(after.map_or(Bound::Included(&prefix), Bound::Excluded));
                 let queues = queues.take_while(|queue| queue.name.as_str().starts_with(&prefix));
-                QueuePage::of(queues.filter(is_wanted), limit, log_ms, &claim)
+                QueuePage::of(queues.filter(is_wanted), limit, (log_ms, refuses_records), &claim)
             };
             let page = self.node.scan_with_time(linearizable, deadline, look).await??;
             Ok(page.measure(&self.node, false).await)

@@ -17,7 +17,8 @@ use crate::{
 /// The size of an entry's changes from which a sweep leaves further partitions to the next one.
 const SWEEP_BYTES_MAX: usize = 1 << 20;
 
-const OUT_OF_ORDER: StreamRefusal = StreamRefusal::Invalid("the request names a job twice");
+const OUT_OF_ORDER: StreamRefusal =
+    StreamRefusal::Invalid("the request names a job twice, or a number that no record can have");
 
 /// The steps of jobs in one partition, while they are collected.
 pub(super) struct Steps {

@@ -24,6 +24,8 @@ pub struct QueueInfo<'a> {
 /// Something that keeps a queue from going on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum QueueObstacle {
+    /// It has jobs that are not done, and the disks are full.
+    Disks,
     /// Dead jobs stay pending, because their dead letters are not appended.
     DeadLetters,
     /// It has new jobs, and the catalog has no room for further pending ones.
@@ -116,15 +118,17 @@ impl<'a> QueueInfo<'a> {
     }
 
     /// Returns what keeps it from going on at a log time, if anything does.
-    pub fn obstacle(&self, log_ms: u64) -> Option<QueueObstacle> {
+    pub fn obstacle(&self, log_ms: u64, has_full_disks: bool) -> Option<QueueObstacle> {
         let runs = self.partitions().filter(|_| self.has_dead_jobs()).flat_map(|it| it.1.runs());
         let mut dead_since = runs.filter_map(|run| run.state.dead_since());
-        if dead_since.any(|since_ms| since_ms + DEAD_LETTER_TIMEOUT_MS < log_ms) {
+        let is_new = |it: &StreamInfo| self.partition(it.id).cursor.max(it.first_seq) < it.next_seq;
+        let has_new = || self.streams().iter().any(is_new);
+        if has_full_disks {
+            return (self.row.pending > 0 || has_new()).then_some(QueueObstacle::Disks);
+        } else if dead_since.any(|since_ms| since_ms + DEAD_LETTER_TIMEOUT_MS < log_ms) {
             return Some(QueueObstacle::DeadLetters);
         } else if self.room() == 0 {
-            let has_new =
-                |it: &StreamInfo| self.partition(it.id).cursor.max(it.first_seq) < it.next_seq;
-            return self.streams().iter().any(has_new).then_some(QueueObstacle::Catalog);
+            return has_new().then_some(QueueObstacle::Catalog);
         } else if self.row.pending == 0 {
             return None;
         }

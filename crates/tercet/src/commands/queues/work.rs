@@ -30,8 +30,12 @@ const RESULT_BYTES_MAX: u64 = 16 << 20;
 const EMPTY_AFTER: Duration = Duration::from_millis(200);
 /// The same otherwise, to say why the queue is blocked.
 const BLOCKED_AFTER: Duration = Duration::from_secs(30);
+/// How long the check of a token is repeated, such as on full disks.
+const PERMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a result waits for a leader.
 const RESULT_TIMEOUT: Duration = Duration::from_hours(24);
+/// After this time, a worker says why its acknowledgement waits.
+const SLOW_AFTER: Duration = Duration::from_secs(3);
 /// How long a killed program's job may take to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -104,7 +108,8 @@ fn check_program(program: &OsStr) -> Result<(), Failure> {
 
 /// Nor must a wrong token. The request has a condition that never holds, so it appends nothing.
 async fn check_permission(client: &Client, stream: &str) -> anyhow::Result<()> {
-    match client.atomic().append_at(&client.stream(stream), u64::MAX / 4, [""]).send().await {
+    let request = client.atomic().append_at(&client.stream(stream), u64::MAX / 4, [""]);
+    match request.timeout(PERMISSION_TIMEOUT).send().await {
         Err(error) if error.reason == Reason::Forbidden => Err(read_failure(&error)),
         _ => Ok(()),
     }
@@ -197,7 +202,7 @@ async fn work(client: &Client, args: &WorkArgs, job: Job) -> anyhow::Result<()> 
                     v1::NewRecord { key: job.record().key.clone(), ..v1::NewRecord::new(result) };
                 request = request.append(&client.stream(stream.as_str()), [record]);
             }
-            match request.send().await {
+            match with_warning(client, args, &name, request.send()).await {
                 Err(error) if error.reason == Reason::TooLarge => {
                     fail(format!("its result is refused: {}", error.message)).await
                 }
@@ -217,6 +222,28 @@ async fn work(client: &Client, args: &WorkArgs, job: Job) -> anyhow::Result<()> 
         done => done.map_err(|error| read_failure(&error))?,
     }
     Ok(())
+}
+
+/// Waits for an acceptance, and warns if that takes long.
+async fn with_warning<T>(
+    client: &Client,
+    args: &WorkArgs,
+    name: &str,
+    acceptance: impl Future<Output = T>,
+) -> T {
+    let warn = async {
+        tokio::time::sleep(SLOW_AFTER).await;
+        let why = match client.queue(&args.queue.name).info().await {
+            Ok(info) => info.obstacle.unwrap_or_else(|| "see tercet explain".to_owned()),
+            Err(error) => error.message,
+        };
+        output::note(&format!("warning: {name} is done, and its acceptance waits: {why}"));
+        std::future::pending().await
+    };
+    tokio::select! {
+        done = acceptance => done,
+        never = warn => never,
+    }
 }
 
 /// Kills a program with its children, unless it has ended.
