@@ -149,7 +149,8 @@ impl Queues {
         for at in 0..self.workers.len() {
             let (serial, worker) = (&mut self.serial, &mut self.workers[at]);
             let (wait, requests) = worker.act(world, (&mut self.random, serial), self.has_mishaps);
-            if let Some((id, ticket, want, term)) = wait {
+            // A dispatcher on a node that is down would get the answers for the one that has crashed.
+            if let Some((id, ticket, want, term)) = wait.filter(|(id, ..)| world.is_up(*id)) {
                 let queue = worker.queue.clone();
                 let dispatcher = self.dispatchers.entry((id, world.life(id), queue.clone()));
                 dispatcher.or_insert_with(|| Dispatcher::new(queue)).wait(
