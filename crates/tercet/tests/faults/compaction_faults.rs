@@ -20,8 +20,6 @@ const KEYS: u64 = 1200;
 const VALUE_BYTES: usize = 10_000;
 /// Free space that is enough for requests, and too little for a pass.
 const SPARE_BYTES: u64 = 10 << 20;
-/// More than a log with one copy of the records, and less than one with two.
-const CLEAN_LOG_BYTES: u64 = 20 << 20;
 
 /// A compacted stream, and the map of all that was acknowledged.
 struct Written {
@@ -217,11 +215,9 @@ fn a_pass_waits_for_room_on_full_disks() {
 }
 
 /// Fills the disks up to [`SPARE_BYTES`], and waits until the nodes have noticed.
-fn leave_no_room_for_a_pass(cluster: &Cluster, fillers: &[PathBuf]) -> anyhow::Result<()> {
-    // Deleting them later would make room again.
-    cluster.await_statuses("the segments before the last pass are deleted", |all| {
-        all.iter().flatten().all(|it| it.log_bytes < CLEAN_LOG_BYTES)
-    })?;
+fn leave_no_room_for_a_pass(cluster: &mut Cluster, fillers: &[PathBuf]) -> anyhow::Result<()> {
+    // Dead records that were freed later would make room again.
+    expect_of(cluster, &[("tercet clean >/dev/null", "")])?;
     fill(fillers, SPARE_BYTES)?;
     cluster.await_statuses("the nodes see their free space", |all| {
         all.iter().flatten().all(|it| it.free_bytes.is_some_and(|free| free < 2 * SPARE_BYTES))
