@@ -17,9 +17,18 @@ def before_call(context, case, kwargs):
         for change in ("add", "replace", "move", "remove"):
             if change in query and str(query[change]).strip("[]'\"n+0") in ("1", "2", "3"):
                 query[change] = "n4"
-    if case.method.upper() == "GET" and any(c.isdigit() for c in str(query.get("wait", ""))):
+    if any(c.isdigit() for c in str(query.get("wait", ""))):
         query["wait"] = "1ms"
     # A random cluster or generation is refused before any handler sees the request.
-    if next(CALLS) % 10 and case.headers:
+    most = next(CALLS) % 10
+    if most and case.headers:
         for name in ("Tercet-Cluster", "Tercet-Generation"):
             case.headers.pop(name, None)
+    path = case.path_parameters or {}
+    if case.method.upper() == "DELETE":
+        # The queue of run.py and its topic must last.
+        path.update({key: "other" for key, name in path.items() if name in ("workers", "jobs")})
+    elif most and "queue" in path:
+        path["queue"] = "workers"
+        if "topic" in query:
+            query["topic"] = "jobs"

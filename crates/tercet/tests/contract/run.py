@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 
+HERE = pathlib.Path(__file__).resolve().parent
 CHECKS = [
     "not_a_server_error",
     "status_code_conformance",
@@ -53,9 +54,18 @@ def main(tercet, seed):
             check=True,
             capture_output=True,
         )
+        # Nobody guesses the name of a queue, so hooks.py sends most requests to this one.
+        for command in (
+            ["stream", "create", "jobs"],
+            ["submit", "--stream=jobs", *map(str, range(100))],
+            ["queue", "create", "workers", "--topic=jobs"],
+        ):
+            nodes_flag = f"--node={','.join(clients)}"
+            subprocess.run([tercet, *command, nodes_flag], check=True, stdout=subprocess.DEVNULL)
         return subprocess.run(
             [
                 pathlib.Path(sys.executable).with_name("schemathesis"),
+                f"--config-file={HERE / 'schemathesis.toml'}",
                 "run",
                 f"http://{clients[0]}/openapi.json",
                 f"--checks={','.join(CHECKS)}",
@@ -66,10 +76,7 @@ def main(tercet, seed):
                 "--exclude-operation-id=followEvents",
             ],
             cwd=place,
-            env={
-                **os.environ,
-                "SCHEMATHESIS_HOOKS": str(pathlib.Path(__file__).resolve().with_name("hooks.py")),
-            },
+            env={**os.environ, "SCHEMATHESIS_HOOKS": str(HERE / "hooks.py")},
             check=False,
         ).returncode
 
