@@ -92,6 +92,11 @@ impl v1::SubmitRequest {
     }
 }
 
+/// Counts the items of a list in an encoded message.
+pub fn count_fields(message: &[u8], number: u32) -> usize {
+    fields(message, number..=number).count()
+}
+
 /// Returns the contents of the fields with these numbers, as far as the bytes can be decoded.
 fn fields(mut message: &[u8], numbers: RangeInclusive<u32>) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {

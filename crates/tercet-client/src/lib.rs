@@ -19,6 +19,7 @@ mod connection;
 mod diagnostics;
 mod error;
 pub mod explain;
+mod import;
 mod operate;
 mod pin;
 mod pki;
@@ -34,6 +35,8 @@ mod write;
 
 pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, parse_url, tls_provider};
 pub use client::{Client, SubmitOptions, Submitted};
+#[doc(hidden)]
+pub use codec::count_fields;
 #[allow(deprecated, reason = "they are deprecated for their users")]
 pub use compat::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES, Gather, STREAM_WINDOW_BYTES, new_request_id,

@@ -111,6 +111,7 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing => Code::InvalidRecord,
         StreamRefusal::TooManyStreams
         | StreamRefusal::TooManyPositions
+        | StreamRefusal::Importing
         | StreamRefusal::UpgradeNeeded => Code::PolicyViolation,
         StreamRefusal::TooManyProducers => Code::KafkaStorageError,
         StreamRefusal::OutOfOrder { .. } | StreamRefusal::SequenceReused => {

@@ -23,6 +23,7 @@ mod fetched;
 mod frame;
 pub mod groups;
 pub mod host;
+pub mod import;
 mod pattern;
 pub mod pipeline;
 mod records;

@@ -107,6 +107,10 @@ pub use tercet_streams::{
     TrimTo, Undecoded, Unsupported, batches_of, copied_values, offset_of_seq,
     remove_files as remove_stream_caches, seq_of_offset,
 };
+pub use tercet_streams::{
+    IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction, ImportError, ImportInfo,
+    ImportLimits, ImportedBatch, ImportedPart,
+};
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{
     Upgrade, UpgradeError, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_MAX, VERSION_MIN,

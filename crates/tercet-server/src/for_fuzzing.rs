@@ -198,6 +198,7 @@ pub(crate) fn answer(command: Command) {
             let default = StreamInfo {
                 stable_seq: NEXT_SEQ,
                 aborted_seq: 0,
+                import: None,
                 greatest_ms: 0,
                 id: 0,
                 name: Name::default_stream(),

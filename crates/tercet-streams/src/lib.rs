@@ -29,6 +29,9 @@
 //! A **queue** hands each record of a topic to one worker at a time. The catalog has the state of its jobs
 //! (`catalog/queues/`), and each node has a [`Dispatcher`] for the workers that wait there (`queues/`).
 //!
+//! An **imported** topic has the offsets of its source, and holes where that had no committed record
+//! (`catalog/imports/`).
+//!
 //! [`Streams`] holds all this for one node. Its caller, the replica, tells it what happens to the log, and
 //! asks it for proposals while the node leads:
 //!
@@ -63,7 +66,9 @@ mod runs;
 mod tests;
 
 pub use catalog::*;
-pub use format::kafka::RecordBatch;
+pub use format::kafka::{
+    IMPORTED_OFFSET_MAX, ImportError, ImportLimits, ImportedBatch, RecordBatch,
+};
 pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;

@@ -48,12 +48,13 @@ const SENT_AS_JSON: [&str; 39] = [
     "RetryDeadLettersResponse",
 ];
 /// Their fields that are left out instead of being null.
-const OPTIONAL_IN_JSON: [&str; 5] = [
+const OPTIONAL_IN_JSON: [&str; 6] = [
     "SubmitResponse.key_held_s",
     "AppendResponse.key_held_s",
     "ConsumerInfo.idle_ms",
     "StreamInfo.stable_seq",
     "StreamInfo.aborted_seq",
+    "StreamInfo.import_finished",
 ];
 const JSON_TRAITS: &str =
     "#[derive(serde::Serialize)]\n#[cfg_attr(feature = \"openapi\", derive(utoipa::ToSchema))]";

@@ -510,11 +510,15 @@ pub struct StreamInfo {
     #[prost(uint64, optional, tag = "10")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stable_seq: ::core::option::Option<u64>,
-    /// If aborted transactions have left holes: the number after the last one. `records` and each `lag`
-    /// count these holes, too.
+    /// If aborted transactions or an import have left holes: the number after the last one. `records` and each
+    /// `lag` count these holes, too.
     #[prost(uint64, optional, tag = "11")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub aborted_seq: ::core::option::Option<u64>,
+    /// If it is imported, or was: whether `tercet import finish` has opened it for appends.
+    #[prost(bool, optional, tag = "12")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub import_finished: ::core::option::Option<bool>,
 }
 /// The settings by which a stream keeps only the latest record of each key. Those that are absent stay as
 /// they are, or get their defaults. All times are the log's own.
@@ -2231,6 +2235,161 @@ pub struct ErrorDetail {
     #[prost(string, optional, tag = "9")]
     pub consumer: ::core::option::Option<::prost::alloc::string::String>,
 }
+/// Creates a topic for an import, or gives it the partitions and settings that its source has by now.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrepareImportRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// Names the source's cluster and topic, in at most 255 bytes. A topic with another source is refused.
+    #[prost(string, tag = "2")]
+    pub source: ::prost::alloc::string::String,
+    /// The number of partitions.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    /// All settings, by Kafka's names. The others get their defaults.
+    #[prost(message, repeated, tag = "4")]
+    pub settings: ::prost::alloc::vec::Vec<ImportSetting>,
+    /// Changes nothing.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportSetting {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrepareImportResponse {
+    /// The partitions, in order. After a dry run there may be fewer than were asked for, or none.
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: ::prost::alloc::vec::Vec<ImportedPartition>,
+    /// The settings that are left out, each with the reason.
+    #[prost(string, repeated, tag = "2")]
+    pub refused_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The size that each partition keeps with these settings, once the import is finished.
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_bytes: ::core::option::Option<u64>,
+    /// The size of the largest record that the node imports.
+    #[prost(uint64, tag = "4")]
+    pub record_bytes_max: u64,
+    /// The bytes that are left in the cluster's table of streams.
+    #[prost(uint64, tag = "5")]
+    pub catalog_free_bytes: u64,
+}
+/// A partition that is imported, or was. Its numbers are Kafka's offsets.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportedPartition {
+    #[prost(uint64, tag = "1")]
+    pub stream_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub first_offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub next_offset: u64,
+    /// The bytes that its records take in the log, with their overhead.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// The last `caught_up_ms` that was sent, or 0.
+    #[prost(uint64, tag = "5")]
+    pub caught_up_ms: u64,
+    /// The offset at which the import has ended, once it is finished.
+    #[prost(uint64, optional, tag = "6")]
+    pub final_offset: ::core::option::Option<u64>,
+    /// The offset before which this cluster has compacted it, or 0.
+    #[prost(uint64, tag = "7")]
+    pub compacted_offset: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportBatchesRequest {
+    /// At most 1,000, each of another stream.
+    #[prost(message, repeated, tag = "1")]
+    pub parts: ::prost::alloc::vec::Vec<ImportPart>,
+    /// Whether a record without a time gets the time 0. Otherwise it stops its partition.
+    #[prost(bool, tag = "2")]
+    pub zero_missing_times: bool,
+}
+/// All committed records that a partition of the source has from `offset` to before `next_offset`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportPart {
+    /// The stream of the partition, such as `orders:3`, and its id.
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub stream_id: u64,
+    /// The offset at which the stream must end now.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// Record batches of Kafka, one after the other, without markers and aborted ones. The first may begin earlier.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub batches: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "5")]
+    pub next_offset: u64,
+    /// If it is not 0, the stream is trimmed to begin here. It is not above `next_offset`.
+    #[prost(uint64, tag = "6")]
+    pub first_offset: u64,
+    /// A time of the importer, which is stored when the whole part is.
+    #[prost(uint64, optional, tag = "7")]
+    pub caught_up_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportBatchesResponse {
+    /// One for each part.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<ImportResult>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportResult {
+    /// The offset at which the stream ends now. The node may have taken only the beginning of the part, or another
+    /// request may have appended before: go on from here.
+    #[prost(uint64, tag = "1")]
+    pub next_offset: u64,
+    /// Whether the whole part is stored, with its trim and its time.
+    #[prost(bool, tag = "2")]
+    pub complete: bool,
+    /// If a record cannot be kept: the reason with the remedy, and the offset of the record or its batch.
+    #[prost(string, tag = "3")]
+    pub refusal: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub refused_offset: u64,
+}
+/// Stores offsets of a group without members, in topics that are being imported.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// At most 1,000.
+    #[prost(message, repeated, tag = "2")]
+    pub offsets: ::prost::alloc::vec::Vec<ImportOffset>,
+    /// Whether other offsets that the group has there are replaced. Otherwise the call fails with EXISTS.
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportOffset {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// It is not beyond the end of the stream.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(string, tag = "3")]
+    pub metadata: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportOffsetsResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishImportRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The id of partition 0.
+    #[prost(uint64, tag = "2")]
+    pub stream_id: u64,
+    /// The offsets at which the partitions must end.
+    #[prost(uint64, repeated, tag = "3")]
+    pub next_offsets: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishImportResponse {}
 /// The moment at which a submit is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -6838,6 +6997,545 @@ pub mod transactions_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tercet.v1.Transactions";
     impl<T> tonic::server::NamedService for TransactionsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod imports_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Copies of topics from another cluster, with the same offsets. `tercet import` calls this. Each call needs the
+    /// right to operate on its topics, and can be repeated. Only the leader changes anything.
+    #[derive(Debug, Clone)]
+    pub struct ImportsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ImportsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ImportsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ImportsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ImportsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates or updates a topic that takes records only from its import, and says how far it is copied.
+        pub async fn prepare_import(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PrepareImportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PrepareImportResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Imports/PrepareImport",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Imports", "PrepareImport"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Appends batches of the source.
+        pub async fn import_batches(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImportBatchesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportBatchesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Imports/ImportBatches",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Imports", "ImportBatches"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores offsets of a group.
+        pub async fn import_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImportOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Imports/ImportOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Imports", "ImportOffsets"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Opens a topic for producers. Its retention and compaction begin.
+        pub async fn finish_import(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinishImportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishImportResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Imports/FinishImport",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Imports", "FinishImport"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod imports_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ImportsServer.
+    #[async_trait]
+    pub trait Imports: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates or updates a topic that takes records only from its import, and says how far it is copied.
+        async fn prepare_import(
+            &self,
+            request: tonic::Request<super::PrepareImportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PrepareImportResponse>,
+            tonic::Status,
+        >;
+        /// Appends batches of the source.
+        async fn import_batches(
+            &self,
+            request: tonic::Request<super::ImportBatchesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportBatchesResponse>,
+            tonic::Status,
+        >;
+        /// Stores offsets of a group.
+        async fn import_offsets(
+            &self,
+            request: tonic::Request<super::ImportOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportOffsetsResponse>,
+            tonic::Status,
+        >;
+        /// Opens a topic for producers. Its retention and compaction begin.
+        async fn finish_import(
+            &self,
+            request: tonic::Request<super::FinishImportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishImportResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Copies of topics from another cluster, with the same offsets. `tercet import` calls this. Each call needs the
+    /// right to operate on its topics, and can be repeated. Only the leader changes anything.
+    #[derive(Debug)]
+    pub struct ImportsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ImportsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ImportsServer<T>
+    where
+        T: Imports,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tercet.v1.Imports/PrepareImport" => {
+                    #[allow(non_camel_case_types)]
+                    struct PrepareImportSvc<T: Imports>(pub Arc<T>);
+                    impl<
+                        T: Imports,
+                    > tonic::server::UnaryService<super::PrepareImportRequest>
+                    for PrepareImportSvc<T> {
+                        type Response = super::PrepareImportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PrepareImportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Imports>::prepare_import(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PrepareImportSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Imports/ImportBatches" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportBatchesSvc<T: Imports>(pub Arc<T>);
+                    impl<
+                        T: Imports,
+                    > tonic::server::UnaryService<super::ImportBatchesRequest>
+                    for ImportBatchesSvc<T> {
+                        type Response = super::ImportBatchesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportBatchesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Imports>::import_batches(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportBatchesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Imports/ImportOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportOffsetsSvc<T: Imports>(pub Arc<T>);
+                    impl<
+                        T: Imports,
+                    > tonic::server::UnaryService<super::ImportOffsetsRequest>
+                    for ImportOffsetsSvc<T> {
+                        type Response = super::ImportOffsetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportOffsetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Imports>::import_offsets(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportOffsetsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Imports/FinishImport" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinishImportSvc<T: Imports>(pub Arc<T>);
+                    impl<
+                        T: Imports,
+                    > tonic::server::UnaryService<super::FinishImportRequest>
+                    for FinishImportSvc<T> {
+                        type Response = super::FinishImportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinishImportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Imports>::finish_import(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinishImportSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ImportsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tercet.v1.Imports";
+    impl<T> tonic::server::NamedService for ImportsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -159,10 +159,13 @@ impl Request {
         self.operations().iter().map(Operation::record_count).sum()
     }
 
-    /// Returns whether the request cannot be forwarded. Kafka's clients send such ones to the leader themselves.
+    /// Returns whether the request cannot be forwarded. Kafka's clients and importers send such ones to the leader.
     pub fn is_local(&self) -> bool {
         let is_local = |step: &Operation| {
-            matches!(step.action, Action::Produce { .. } | Action::Commit { .. })
+            matches!(
+                step.action,
+                Action::Produce { .. } | Action::Commit { .. } | Action::Import(_)
+            )
         };
         self.write().is_some_and(|write| match write {
             Write::Operations { .. } | Write::Batch { .. } => {

@@ -63,9 +63,10 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => {
             (Reason::TooLarge, None, None)
         }
-        StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing | StreamRefusal::Transaction(_) => {
-            (Reason::Invalid, None, None)
-        }
+        StreamRefusal::Invalid(_)
+        | StreamRefusal::KeyMissing
+        | StreamRefusal::Importing
+        | StreamRefusal::Transaction(_) => (Reason::Invalid, None, None),
     };
     let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
     (answer.next_seq, answer.first_seq) = (next_seq, first_seq);

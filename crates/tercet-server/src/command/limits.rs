@@ -64,6 +64,12 @@ impl Limits {
         Ok(total.1 + framing)
     }
 
+    /// Returns the size of the largest record that a topic's own limit can allow.
+    pub(crate) fn record_bytes_ceiling(&self) -> usize {
+        let is_set = self.value_bytes_max != Self::default().value_bytes_max;
+        if is_set { self.value_bytes_max } else { self.request_bytes_max }
+    }
+
     /// Checks the sizes in a batch of a Kafka client.
     pub(crate) fn check_batch(&self, batch: &RecordBatch) -> Result<(), ApiError> {
         self.check_size("record", batch.largest_bytes)?;

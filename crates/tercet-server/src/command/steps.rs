@@ -388,7 +388,9 @@ impl From<&Operation> for Step {
                 let request = v1::ChangeStreamRequest { stream, stream_id, ..Default::default() };
                 return Self::Change(v1::ChangeStreamRequest { compact: true, ..request });
             }
-            Action::Produce { .. } | Action::Commit { .. } => unreachable!("it is not forwarded"),
+            Action::Produce { .. } | Action::Commit { .. } | Action::Import(_) => {
+                unreachable!("it is not forwarded")
+            }
             Action::Create(limits) => Change::Create(retention_message(*limits)),
             Action::Configure(limits) => Change::Configure(retention_message(*limits)),
             Action::Delete => Change::Delete(true),
@@ -423,6 +425,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::RequireIdle { .. }
         | Action::GroupSettings(..)
         | Action::Queue(..)
+        | Action::Import(_)
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }

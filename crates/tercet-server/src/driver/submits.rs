@@ -112,7 +112,7 @@ fn bytes_of(operation: &Operation) -> usize {
     );
     match operation.records() {
         [] if has_all_partitions => CHANGE_BYTES * PARTITIONS_MAX as usize,
-        [] => CHANGE_BYTES,
+        [] => CHANGE_BYTES + operation.imported().iter().map(|it| it.bytes()).sum::<usize>(),
         records => records.iter().map(NewRecord::bytes).sum(),
     }
 }

@@ -3,8 +3,8 @@
 //! ```text
 //!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
-//! `Log`, `Streams`, `Groups`, `Queues`, `Diagnostics`, `Admin` and `Transactions` carry records or long lists, so they are
-//! framed within the memory budget (`calls.rs`). The others use tonic's generated servers.
+//! `Log`, `Streams`, `Groups`, `Queues`, `Diagnostics`, `Admin`, `Imports` and `Transactions` carry records or long lists,
+//! so they are framed within the memory budget (`calls.rs`). The others use tonic's generated servers.
 
 mod admin;
 mod calls;
@@ -12,6 +12,7 @@ mod cluster;
 mod compat;
 mod diagnostics;
 mod groups;
+mod imports;
 #[cfg(feature = "lab")]
 mod lab;
 mod log;
@@ -79,7 +80,7 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 10] = [
+const SERVICES: [&str; 11] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
     "tercet.v1.Groups",
@@ -88,6 +89,7 @@ const SERVICES: [&str; 10] = [
     "tercet.v1.Cluster",
     "tercet.v1.Admin",
     "tercet.v1.Transactions",
+    "tercet.v1.Imports",
     "tercet.v1.Storage",
     "grpc.health.v1.Health",
 ];
@@ -126,6 +128,7 @@ pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
         .merge(groups::routes(context))
         .merge(queues::routes(context))
         .merge(diagnostics::routes(context))
+        .merge(imports::routes(context))
         .merge(admin::routes(context))
         .merge(transactions::routes(context));
     Ok([for_all, for_operators.into_axum_router()])

@@ -14,13 +14,13 @@ use tercet_replica::{
 use super::assignments::Assignments;
 use super::configs::RESOURCES_MAX;
 use super::errors::refusal_of;
-use super::settings::{Facts, Plan, Stored, only_compacts};
 use super::{
     Client, distinct, no_such_partition, partitions, remove_repeated_partitions, with_values,
 };
 use crate::command::Submission;
 use crate::command::steps::suspect_units;
 use crate::security::Right;
+use crate::service::settings::{Facts, Plan, Stored, only_compacts};
 
 /// Returns each key once, with its change, or with a refusal if it has several.
 pub(super) fn without_repetitions<T, K: Ord + Clone>(

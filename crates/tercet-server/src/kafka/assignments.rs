@@ -9,7 +9,7 @@ use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal};
 use tercet_replica::Action;
 
-use super::settings::Stored;
+use crate::service::settings::Stored;
 
 /// Their name among the stored settings of a topic. No client can set or see it, because Kafka has no such setting.
 const SETTING: &str = "replica.assignment";

@@ -14,10 +14,10 @@ use tercet_replica::{
 
 use super::admin::without_repetitions;
 use super::errors::refusal_of;
-use super::settings::{Facts, Node, Stored, group};
 use super::{Client, no_such_partition};
 use crate::security::{Right, Scope};
 use crate::service::groups::rights_of;
+use crate::service::settings::{Facts, Node, Stored, group};
 
 /// The most resources whose settings one request asks for.
 pub(super) const RESOURCES_MAX: usize = 10_000;

@@ -15,10 +15,10 @@ use tercet_replica::{Catalog, Name, Request, TopicInfo};
 use super::admin::creation;
 use super::assignments::Assignments;
 use super::errors::refusal_of;
-use super::settings::Plan;
 use super::{Client, Reply, distinct, topic_name};
 use crate::command::Submission;
 use crate::security::{Right, Scope};
+use crate::service::settings::Plan;
 
 /// The topics in which Kafka keeps its own state. A tool that found an empty one would report that there are
 /// no groups, or no transactions.

@@ -30,7 +30,6 @@ mod offsets;
 mod produce;
 mod seek;
 mod serve;
-mod settings;
 mod share_fetch;
 mod share_offsets;
 mod topic_ids;

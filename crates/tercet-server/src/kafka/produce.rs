@@ -19,10 +19,9 @@ use super::topic_ids::Names;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Memory, Submission, of_stream};
-use crate::config::Limits;
-use crate::net::body::run_decompression;
 use crate::security::{Right, Scope};
 use crate::service::clients::Flow;
+use crate::service::intake::run_decompression;
 use crate::service::{rights, submit};
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
@@ -203,9 +202,11 @@ impl Client {
     /// Returns the most that `max.message.bytes` can allow for one record.
     pub(super) fn record_bytes_ceiling(&self) -> usize {
         let limits = self.context.intake.limits;
-        let is_set = self.port.options.enforce_value_limit
-            || limits.value_bytes_max != Limits::default().value_bytes_max;
-        if is_set { limits.value_bytes_max } else { limits.request_bytes_max }
+        if self.port.options.enforce_value_limit {
+            limits.value_bytes_max
+        } else {
+            limits.record_bytes_ceiling()
+        }
     }
 
     /// Returns whether a topic's `max.message.bytes` replaces the node's limit for a record. The log checks it.

@@ -28,11 +28,11 @@ use tercet_text::shortened;
 
 use super::fetch::{WAIT_MAX, refusal_of_read};
 use super::locate::unknown;
-use super::settings::group::{RENEWALS, start_of};
 use super::{Client, no_such_partition};
 use crate::command::Reserved;
 use crate::service::groups::rights_of;
 use crate::service::queues::holder_hash;
+use crate::service::settings::group::{RENEWALS, start_of};
 use crate::service::submit::hand_over;
 
 /// The most partitions of a request whose acknowledgements are in flight together.

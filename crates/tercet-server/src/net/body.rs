@@ -11,43 +11,17 @@ use futures_util::StreamExt as _;
 use hyper::body::Body as _;
 use tercet_client::ApiError;
 use tercet_kafka::is_padded;
-use tokio::sync::Semaphore;
 
 use super::Problem;
 use super::headers::codings;
 use crate::budget::{Reservation, SMALL_BYTES, within};
 use crate::command::{invalid, memory_of_operations, quoted};
 use crate::service::Context;
-use crate::service::intake::too_large;
+use crate::service::intake::{run_decompression, too_large};
 use crate::service::operations::ITEMS_MAX;
 
 /// The most bytes that one byte of gzip or deflate stands for.
 const INFLATION_MAX: usize = 1032;
-/// Longer input is not decompressed on a thread that serves clients.
-const INLINE_BYTES_MAX: usize = 256 << 10;
-
-/// Runs the decompression of so many bytes of input. Tiny blocks can make it take a hundred times the usual time,
-/// so long input goes to another thread.
-pub(crate) async fn run_decompression<T: Send + 'static>(
-    input_bytes: usize,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    static THREADS: Semaphore = Semaphore::const_new(2);
-    if input_bytes <= INLINE_BYTES_MAX {
-        return work();
-    }
-    let permit = THREADS.acquire().await;
-    let task = tokio::task::spawn_blocking(move || {
-        let _held = permit;
-        work()
-    });
-    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and drops the caller next.
-        Err(Err(_)) => std::future::pending().await,
-    }
-}
 
 /// Refuses a body of a kind that this node does not read.
 pub(crate) fn unsupported(why: impl Into<String>) -> Problem {

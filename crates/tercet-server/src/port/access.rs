@@ -56,7 +56,7 @@ const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 96] = [
+const ROUTES: [(&str, &str, Need); 100] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -148,6 +148,10 @@ const ROUTES: [(&str, &str, Need); 96] = [
     ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
     ("POST", "/tercet.v1.Transactions/ListTransactions", OPERATE),
     ("POST", "/tercet.v1.Transactions/AbortTransaction", OPERATE),
+    ("POST", "/tercet.v1.Imports/PrepareImport", OPERATE_ANY),
+    ("POST", "/tercet.v1.Imports/ImportBatches", OPERATE_ANY),
+    ("POST", "/tercet.v1.Imports/ImportOffsets", OPERATE_ANY),
+    ("POST", "/tercet.v1.Imports/FinishImport", OPERATE_ANY),
     ("POST", "/tercet.v1.Storage/Clean", OPERATE),
     ("POST", "/tercet.v1.Lab/Look", READ),
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),

@@ -64,6 +64,7 @@ impl<'a> Counter<'a> {
             next_seq: info.next_seq,
             stable_seq: Some(info.stable_seq).filter(|seq| *seq < info.next_seq),
             aborted_seq: Some(info.aborted_seq).filter(|seq| *seq > info.first_seq),
+            import_finished: info.import.as_ref().map(|import| import.final_seq.is_some()),
             bytes: info.bytes,
             retention: Some(retention_message(info.retention)),
             consumers,

@@ -375,8 +375,11 @@ impl Cursor {
             && from < page.compacted_seq.max(page.aborted_seq)
             && page.resume_seq - from != count
         {
-            let cause =
-                if from < page.compacted_seq { "compaction" } else { "an aborted transaction" };
+            let cause = if from < page.compacted_seq {
+                "compaction"
+            } else {
+                "an aborted transaction or an import"
+            };
             let why =
                 format!("{cause} has left holes between its records from {from} on: {remedy}");
             return Err(of_stream(&self.range.source.name, invalid(why)));

@@ -252,15 +252,28 @@ impl NodeHandle {
         deadline: Instant,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
     ) -> Result<T, ApiError> {
+        wait_for(self.send(command)?, deadline).await
+    }
+
+    /// Sends a command to the driver, and returns the channel of its answer.
+    pub(super) fn send<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+    ) -> Result<oneshot::Receiver<T>, ApiError> {
         let (reply, answer) = oneshot::channel();
-        if self.commands.send(command(reply)).is_err() {
-            return Err(stopping());
-        }
-        match tokio::time::timeout_at(deadline.into(), answer).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(stopping().with_outcome(Outcome::Unknown)),
-            Err(_) => Err(ApiError::new(Reason::Deadline, "no answer before the deadline")
-                .with_outcome(Outcome::Unknown)),
-        }
+        self.commands.send(command(reply)).map(|()| answer).map_err(|_| stopping())
+    }
+}
+
+/// Waits for the driver's answer to a command.
+pub(super) async fn wait_for<T>(
+    answer: oneshot::Receiver<T>,
+    deadline: Instant,
+) -> Result<T, ApiError> {
+    match tokio::time::timeout_at(deadline.into(), answer).await {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(_)) => Err(stopping().with_outcome(Outcome::Unknown)),
+        Err(_) => Err(ApiError::new(Reason::Deadline, "no answer before the deadline")
+            .with_outcome(Outcome::Unknown)),
     }
 }

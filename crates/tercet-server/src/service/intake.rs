@@ -22,6 +22,8 @@ use crate::config::Limits;
 
 /// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
 const WAITING_STREAMS_MAX: usize = 64;
+/// Longer input is not decompressed on a thread that serves clients.
+const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// The limits on requests.
 #[derive(Debug)]
@@ -105,6 +107,29 @@ impl Context {
         let Ok(_slots) = slots.transpose() else { return budget.take(bytes) };
         // Boxed, because this case would make the future of every request larger.
         Box::pin(budget::within(timeout, budget.reserve(bytes))).await
+    }
+}
+
+/// Runs the decompression of so many bytes of input. Tiny blocks can make it take a hundred times the usual time,
+/// so long input goes to another thread.
+pub(crate) async fn run_decompression<T: Send + 'static>(
+    input_bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    static THREADS: Semaphore = Semaphore::const_new(2);
+    if input_bytes <= INLINE_BYTES_MAX {
+        return work();
+    }
+    let permit = THREADS.acquire().await;
+    let task = tokio::task::spawn_blocking(move || {
+        let _held = permit;
+        work()
+    });
+    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops the caller next.
+        Err(Err(_)) => std::future::pending().await,
     }
 }
 

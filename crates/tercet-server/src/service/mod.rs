@@ -16,6 +16,7 @@ mod cursor;
 mod fanout;
 pub(crate) mod groups;
 mod handle;
+pub(crate) mod imports;
 pub(crate) mod intake;
 pub(crate) mod operations;
 pub(crate) mod queues;
@@ -24,6 +25,7 @@ mod readiness;
 mod resets;
 pub(crate) mod rights;
 pub(crate) mod search;
+pub(crate) mod settings;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
 pub(crate) mod submit;

@@ -282,6 +282,7 @@ fn right_for(action: &Action) -> Option<Right> {
         | Action::Configure(_)
         | Action::Settings(_)
         | Action::Delete
+        | Action::Import(_)
         | Action::Partition { .. } => Right::Operate,
     })
 }
@@ -292,6 +293,7 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         Action::Append { .. }
         | Action::Produce { .. }
         | Action::Commit { .. }
+        | Action::Import(_)
         | Action::Queue(..) => return None,
         Action::Position { consumer, next_seq, .. } => {
             match (quoted(consumer.as_str()), next_seq) {

@@ -18,7 +18,7 @@ use tercet_replica::{
 use tokio::sync::{oneshot, watch};
 
 use super::NodeHandle;
-use super::handle::LEAST_TIME;
+use super::handle::{LEAST_TIME, wait_for};
 use crate::budget::Reservation;
 use crate::command::{Answered, Command, Memory, Progress, Submission, stopping};
 use crate::metrics::Stage;
@@ -113,6 +113,18 @@ pub(crate) fn hand_over(
     // If the driver has ended, the channel of the answer says so.
     let _ = node.commands.send(Command::SubmitHere { request, memory, handed_over, reply });
     InFlight(answer)
+}
+
+/// Does the same for a client of the API, and returns the wait for the answer.
+pub(crate) fn begin_here(
+    node: &NodeHandle,
+    request: Request,
+    deadline: Instant,
+) -> impl Future<Output = Result<Submitted, ApiError>> + use<> {
+    let request = Request { client: node.client.clone(), ..request };
+    let submit = |reply| Command::Submit { request, handed_over: Instant::now(), reply };
+    let answer = node.check_generation().and_then(|()| node.send(submit));
+    async move { wait_for(answer?, deadline).await?.result }
 }
 
 /// A request that the driver has got.

@@ -7,8 +7,8 @@ use tercet_replica::{
     ClientName, Command, ProducerEpoch, Request, TransactionRequest, TransactionStep,
 };
 
-use super::NodeHandle;
-use crate::command::{self, invalid, quoted};
+use super::{NodeHandle, submit};
+use crate::command::{invalid, quoted};
 
 impl NodeHandle {
     /// Aborts a transaction and fences its producer, if this node leads. The call can be repeated.
@@ -26,10 +26,7 @@ impl NodeHandle {
         let what = format!("abort the transaction of {}", quoted(&id));
         let step = TransactionStep::Cancel(client, ProducerEpoch::new(producer, epoch));
         let command = Command::Transaction(TransactionRequest { id: id.into(), step });
-        let request = Request { client: self.client.clone(), ..Request::new(command) };
-        let submit =
-            |reply| command::Command::Submit { request, handed_over: Instant::now(), reply };
-        let abort = async { self.ask(deadline, submit).await?.result };
+        let abort = async { submit::begin_here(self, Request::new(command), deadline).await };
         self.operate(what, abort).await.map(drop)
     }
 }

@@ -17,6 +17,7 @@
 mod compaction;
 mod consumers;
 mod extent;
+mod imports;
 mod producers;
 mod queries;
 mod queues;
@@ -36,6 +37,7 @@ pub(crate) use self::compaction::{Base, Compacted, Outcome, PassStep};
 use self::consumers::Consumers;
 pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
+pub(crate) use self::imports::ImportChange;
 pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers, Written};
 pub use self::queries::*;
 pub(crate) use self::queues::QueueChange;
@@ -291,6 +293,11 @@ impl Catalog {
                     self.check_encoding(&batch)?;
                     touched.note(&self.append(&batch.span, batch.size(), batch.greatest_ms)?);
                     batch.marker().map(|it| self.note_marker(&batch.span, it)).transpose()?;
+                    if let Some(seq) =
+                        batch.imported().and_then(|it| it.gap_seq(batch.span.first_seq))
+                    {
+                        self.note_gap(batch.span.stream, seq);
+                    }
                 }
             }
         }
@@ -329,16 +336,22 @@ impl Catalog {
         Ok(Edit::Stream(StreamEdit::Extent(span.stream, before)))
     }
 
-    /// Checks that only an extended catalog gets Kafka's encoding, only a base gets holes, and only an open
-    /// transaction gets records.
+    /// Checks that only an extended catalog gets Kafka's encoding, only a base or an import gets holes, and only
+    /// an open transaction gets records.
     fn check_encoding(&self, batch: &Batch<'_>) -> Checked {
+        let (stream, embedded) = (self.get(batch.span.stream), batch.embedded());
+        let is_imported = embedded.is_some_and(|it| it.is_imported);
+        require(
+            stream.is_some_and(Stream::is_importing) == is_imported,
+            "it mixes imported records with others",
+        )?;
         if let Some(part) = batch.transaction().filter(|_| batch.marker().is_none()) {
             let is_open = self.transactions.is_open_in(batch.span.stream, part.first_seq);
             require(is_open, "its transaction is not open")?;
         }
-        let Some(embedded) = batch.embedded() else { return Ok(()) };
+        let Some(embedded) = embedded else { return Ok(()) };
         self.version().check(Feature::KafkaBatches)?;
-        let is_internal = self.get(batch.span.stream).is_some_and(|it| it.name.is_internal());
+        let is_internal = stream.is_some_and(|it| it.name.is_internal());
         require(
             embedded.records_before.is_some() == is_internal,
             "its batch does not suit its stream",

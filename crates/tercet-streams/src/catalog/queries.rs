@@ -9,7 +9,7 @@ use tercet_wal::Entry;
 
 use super::consumers::{Offset, Row};
 use super::{Catalog, Stream, Written, shared};
-use crate::format::{Body, Span, has_new_records};
+use crate::format::{Batch, Body, has_new_records};
 use crate::{ConsumerName, GroupKind, Name, Position, Retention, StreamInfo};
 
 /// A stream with its further partitions.
@@ -198,12 +198,13 @@ impl Catalog {
             first_seq: self.seqs_of(stream).start,
             next_seq: stream.extent.next_seq,
             stable_seq: self.stable_seq(id, stream),
-            aborted_seq: stream.aborted_seq,
+            aborted_seq: stream.holes_seq(),
             greatest_ms: stream.extent.greatest_ms,
             bytes: self.bytes_of(stream),
             retention: stream.extent.retention,
             consumers: Vec::new(),
             compaction: self.compaction_info(stream),
+            import: stream.import.clone(),
         }
     }
 
@@ -340,10 +341,11 @@ impl Catalog {
             return Vec::new();
         };
         let created = body.created();
-        let named = |span: Span| {
+        let named = |batch: Batch<'_>| {
+            let (span, count) = (batch.span, batch.imported().map(|it| it.count.cast_unsigned()));
             let name = created.get(&span.stream).or_else(|| Some(&self.get(span.stream)?.name))?;
-            (!name.is_internal()).then(|| (name.to_string(), span.count.into()))
+            (!name.is_internal()).then(|| (name.to_string(), count.unwrap_or(span.count).into()))
         };
-        body.batches().filter_map(|batch| named(batch.span)).collect()
+        body.batches().filter_map(named).collect()
     }
 }

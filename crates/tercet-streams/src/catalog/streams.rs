@@ -12,7 +12,7 @@ use crate::format::{
     get_client, get_name, get_number, get_retention, get_settings, put_retention, put_settings,
     put_text,
 };
-use crate::{ClientName, ConsumerName, DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
+use crate::{ClientName, ConsumerName, DEFAULT_ID, DEFAULT_STREAM, ImportInfo, Name, Retention};
 
 const EXISTS: &str = "an edit is for a stream that exists";
 
@@ -24,6 +24,7 @@ pub(crate) struct Stream {
     pub(crate) compacted: Option<Box<Compacted>>,
     /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a transaction adds it.
     pub(crate) aborted_seq: u64,
+    pub(crate) import: Option<Box<ImportInfo>>,
     /// The offsets of its consumers, in the order of their names.
     pub(crate) offsets: Vec<(ConsumerName, Offset)>,
     /// The client in whose share it counts.
@@ -40,6 +41,7 @@ impl Stream {
             extent,
             compacted: None,
             aborted_seq: 0,
+            import: None,
             offsets: Vec::new(),
             owner,
             settings: BTreeMap::new(),
@@ -65,7 +67,8 @@ impl Stream {
         let settings = self.settings.iter().map(|(name, value)| 1 + name.len() + 2 + value.len());
         let compacted = self.compacted.as_ref().map_or(0, |_| Compacted::BYTES);
         let parts = settings.sum::<usize>() + compacted + if self.aborted_seq > 0 { 16 } else { 0 };
-        self.common_bytes() + 1 + self.owner.as_str().len() + 1 + parts
+        let import = self.import.as_ref().map_or(0, |import| import.bytes());
+        self.common_bytes() + 1 + self.owner.as_str().len() + 1 + parts + import
     }
 
     /// Appends the fields that every version has.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::compaction::{CompactionTable, SetCompacted};
 use super::consumers::{ConsumerEdit, ConsumerTable};
+use super::imports::{ImportTable, SetImport};
 use super::producers::{ProducerEdit, ProducerTable};
 use super::queues::{QueueEdit, QueueTable};
 use super::streams::{StreamEdit, StreamTable};
@@ -20,13 +21,14 @@ use crate::leader::sweep::Sweep;
 
 /// All tables, in the order in which they are swept, checked, and forget a stream. Transactions come first, because
 /// their pending offsets keep a group. Consumers follow the streams, which hold their offsets.
-pub(crate) const TABLES: [&dyn CatalogTable; 6] = [
+pub(crate) const TABLES: [&dyn CatalogTable; 7] = [
     &TransactionTable,
     &StreamTable,
     &CompactionTable,
     &ConsumerTable,
     &ProducerTable,
     &QueueTable,
+    &ImportTable,
 ];
 
 /// One kind of state in the catalog. Each method gets the whole catalog, because rows refer to streams.
@@ -80,6 +82,7 @@ pub(crate) enum Edit {
     Producer(Box<ProducerEdit>),
     Transaction(TransactionEdit),
     Queue(Box<QueueEdit>),
+    Import(SetImport),
     /// Sets the log time since which the catalog has version 4.
     Extend(Option<u64>),
     /// Sets whether it has version 5.
@@ -110,6 +113,7 @@ impl Catalog {
             Change::Producer(key, change) => self.edit_for_producer(key, change)?,
             Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
             Change::Queue(name, change) => self.edit_for_queue((id, stream?), &name, change)?,
+            Change::Import(change) => Self::edit_for_import(id, stream?, change)?,
             Change::Upgrade => Edit::Upgrade(true),
             Change::Extend(log_ms) => Edit::Extend(Some(log_ms)),
         };
@@ -141,6 +145,7 @@ impl Catalog {
             Edit::Producer(edit) => Edit::Producer(Box::new(ProducerTable::edit(self, *edit))),
             Edit::Transaction(edit) => Edit::Transaction(TransactionTable::edit(self, edit)),
             Edit::Queue(edit) => Edit::Queue(Box::new(QueueTable::edit(self, *edit))),
+            Edit::Import(edit) => Edit::Import(ImportTable::edit(self, edit)),
             Edit::Upgrade(new) => Edit::Upgrade(std::mem::replace(&mut self.has_sections, new)),
             Edit::Extend(since_ms) => Edit::Extend(self.set_extended(since_ms)),
             Edit::All(edits) => {

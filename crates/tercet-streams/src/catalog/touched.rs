@@ -34,6 +34,7 @@ impl Touched {
             | Edit::Compaction(_)
             | Edit::Consumer(_)
             | Edit::Producer(_)
+            | Edit::Import(_)
             | Edit::Upgrade(_)
             | Edit::Extend(_) => {}
         }

@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use super::kafka::{self, Head, RecordBatch};
+use super::kafka::{self, Head, ImportedBatch, RecordBatch};
 use super::list::{get_bytes, length, put_record};
 use super::records::{Encoding, Records};
 use super::{Marker, TransactionPart, get_number};
@@ -26,9 +26,11 @@ pub(crate) const OVERHEAD_BYTES: u64 = 256;
 /// No batch is shorter: it has its length, its span, two times and a record.
 pub(crate) const BATCH_BYTES_MIN: u64 = 4 + Span::BYTES as u64 + 2 * 8 + 1;
 
-/// The first byte of records in Kafka's encoding: those of a producer, and survivors. No list begins so.
+/// The first byte of records in Kafka's encoding: those of a producer, survivors, and those of an import. No list
+/// begins so.
 const SENT: u8 = 0x40;
 const SURVIVORS: u8 = 0x41;
+const IMPORTED: u8 = 0x44;
 /// The first byte of records that belong to a transaction, and of a marker.
 const TRANSACTIONAL: u8 = 0x42;
 const MARKER: u8 = 0x43;
@@ -40,7 +42,7 @@ const PLAIN_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct Span {
     pub(crate) stream: u64,
     pub(crate) first_seq: u64,
-    /// How many sequence numbers it covers. Only a batch of survivors holds fewer records.
+    /// How many sequence numbers it covers. Only survivors and imported batches may be fewer records.
     pub(crate) count: u32,
     /// The log time of the request.
     pub(crate) log_ms: u64,
@@ -96,6 +98,8 @@ pub(crate) enum Content<'a> {
     /// The batch of a producer, and whether its records get the leader's time.
     Sent(&'a RecordBatch, bool),
     Survivors(Survivors),
+    /// An imported batch, and the first number of the gap before it.
+    Imported(Cow<'a, ImportedBatch>, u64),
     Transactional(TransactionPart, Box<Self>),
     Marker(Marker),
 }
@@ -130,6 +134,7 @@ impl Content<'_> {
             Self::List(records) => records.len() as u64,
             Self::Sent(batch, _) => batch.count() as u64,
             Self::Survivors(survivors) => survivors.seqs.end - survivors.seqs.start,
+            Self::Imported(batch, first_seq) => batch.seqs().end - first_seq,
             Self::Transactional(_, records) => records.count().into(),
             Self::Marker(_) => 1,
         };
@@ -145,6 +150,7 @@ impl Content<'_> {
             Self::Sent(_, true) => time_of_day_ms,
             Self::Sent(batch, false) => batch.times_ms.1.cast_unsigned(),
             Self::Survivors(survivors) => survivors.greatest_ms,
+            Self::Imported(batch, _) => batch.head.greatest_ms.cast_unsigned(),
             Self::Transactional(_, records) => records.greatest_ms(time_of_day_ms),
             Self::Marker(_) => 0,
         }
@@ -159,6 +165,7 @@ impl Content<'_> {
             }
             Self::Sent(batch, _) => 1 + 4 + batch.bytes(),
             Self::Survivors(survivors) => 1 + 4 + 8 + survivors.bytes.len(),
+            Self::Imported(batch, _) => 1 + 4 + batch.bytes(),
             Self::Transactional(_, records) => 1 + TransactionPart::BYTES + records.length(),
             Self::Marker(_) => 1 + TransactionPart::BYTES + 8,
         }
@@ -179,6 +186,11 @@ impl Content<'_> {
                 out.put_slice(&length(*plain_bytes));
                 out.put_u64_le(*records_before);
                 out.put_slice(bytes);
+            }
+            Self::Imported(batch, _) => {
+                out.put_u8(IMPORTED);
+                out.put_slice(&length(batch.plain_bytes));
+                batch.put(out);
             }
             Self::Transactional(part, records) => {
                 out.put_u8(TRANSACTIONAL);
@@ -216,6 +228,8 @@ pub(crate) struct Embedded<'a> {
     pub(crate) plain_bytes: usize,
     /// If it has survivors: the number of records in the earlier batches of their base.
     pub(crate) records_before: Option<u64>,
+    /// Whether it was imported. It may then begin later than its span.
+    pub(crate) is_imported: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -290,10 +304,23 @@ impl<'a> Batch<'a> {
     #[inline]
     pub(crate) fn embedded(&self) -> Option<Embedded<'a>> {
         let mut rest = self.record_bytes()?;
-        let tag = rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS))?;
+        let tag =
+            rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS | IMPORTED))?;
         let plain_bytes = rest.try_get_u32_le().ok()? as usize;
-        let records_before = if tag == SENT { None } else { Some(get_number(&mut rest)?) };
-        Some(Embedded { head: Head::of(rest)?, bytes: rest, plain_bytes, records_before })
+        let records_before = if tag == SURVIVORS { Some(get_number(&mut rest)?) } else { None };
+        let (head, is_imported) = (Head::of(rest)?, tag == IMPORTED);
+        Some(Embedded { head, bytes: rest, plain_bytes, records_before, is_imported })
+    }
+
+    /// Returns the head of its record batch, if that was imported.
+    pub(crate) fn imported(&self) -> Option<Head> {
+        self.embedded().filter(|it| it.is_imported).map(|it| it.head)
+    }
+
+    /// Returns how many records it counts for in the answer to its request.
+    pub(crate) fn new_records(&self) -> u32 {
+        let others = || if self.marker().is_some() { 0 } else { self.span.count };
+        self.imported().map_or_else(others, |head| head.count.cast_unsigned())
     }
 
     /// Returns the length of the records without compression, if they have one.
@@ -358,6 +385,7 @@ impl<'a> Batch<'a> {
                 && self.record_bytes().is_some_and(<[u8]>::is_empty)
         };
         self.transaction().is_some_and(|part| part.fits(&self.span))
+            && self.imported().is_none()
             && (*tag == TRANSACTIONAL || self.marker().is_some_and(fits))
     }
 
@@ -374,12 +402,13 @@ impl<'a> Batch<'a> {
 
 impl Embedded<'_> {
     fn fits(&self, span: &Span) -> bool {
-        let Self { head, bytes, plain_bytes, records_before } = *self;
-        let least = if records_before.is_some() { 0 } else { span.count };
+        let Self { head, bytes, plain_bytes, records_before, is_imported } = *self;
+        let least = if records_before.is_some() || is_imported { 0 } else { span.count };
+        let follows_gap = is_imported && head.has_offsets() && head.first_seq() > span.first_seq;
         span.stream != DEFAULT_ID
             && head.bytes == bytes.len()
-            && (head.first_offset, head.next_seq())
-                == (span.first_seq.cast_signed() - 1, span.next_seq())
+            && (head.first_seq() == span.first_seq || follows_gap)
+            && head.next_seq() == span.next_seq()
             && u32::try_from(head.count).is_ok_and(|count| (least..=span.count).contains(&count))
             && plain_bytes <= PLAIN_BYTES_MAX
             && (head.is_compressed() || plain_bytes == bytes.len() - kafka::HEAD_BYTES)

@@ -18,8 +18,8 @@ use super::{
     put_settings, put_text,
 };
 use crate::catalog::{
-    Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey, QueueChange, TransactionChange,
-    TransactionKey,
+    Consumer, Cut, ImportChange, Offset, PassStep, ProducerChange, ProducerKey, QueueChange,
+    TransactionChange, TransactionKey,
 };
 use crate::{Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, Name, Retention};
 
@@ -76,6 +76,7 @@ pub(crate) enum Change {
     Pass(PassStep),
     /// A change of a queue's state in the stream.
     Queue(ConsumerName, QueueChange),
+    Import(ImportChange),
 }
 
 const CREATE: u8 = 1;
@@ -98,6 +99,7 @@ const TRANSACTION: u8 = 16;
 /// The tags from here on need cluster version 5.
 const UPGRADE: u8 = 17;
 const QUEUE: u8 = 18;
+const IMPORT: u8 = 19;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -158,6 +160,10 @@ impl Change {
                 put_long_text(out, name.as_str());
                 change.encode(out);
             }
+            Self::Import(change) => {
+                out.put_u8(IMPORT);
+                change.encode(out);
+            }
             Self::Upgrade => out.put_u8(UPGRADE),
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
@@ -185,6 +191,7 @@ impl Change {
             EXTEND => Self::Extend(get_number(rest)?),
             UPGRADE => Self::Upgrade,
             QUEUE => Self::Queue(any(rest)?, QueueChange::decode(rest)?),
+            IMPORT => Self::Import(ImportChange::decode(rest)?),
             OWNER => Self::Owner(get_client(rest)?),
             SETTINGS => Self::Settings(get_settings(rest)?),
             PASS if id != DEFAULT_ID => Self::Pass(PassStep::decode(rest)?),
@@ -353,7 +360,7 @@ pub fn without_limits(catalog: &Catalog) -> (Vec<u8>, usize) {
             settings.remove(Compaction::POLICY);
             Change::Settings(settings).encode(id, &mut changes);
         }
-        count += usize::from(is_limited || catalog.compaction_of(stream).is_some());
+        count += usize::from(is_limited || catalog.policy_of(stream).is_some());
     }
     (Body::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0), count)
 }

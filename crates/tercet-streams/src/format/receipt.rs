@@ -78,8 +78,8 @@ impl<'a> Receipt<'a> {
         let (client, label) = (ClientName::decode(&mut rest)?, get_label(&mut rest)?);
         let digest = rest.try_get_u32_le().ok()?;
         let (results, []) = rest.as_chunks() else { return None };
-        let with_records = body.batches().filter(|batch| batch.marker().is_none());
-        let record_count = with_records.fold(0_u32, |sum, it| sum.saturating_add(it.span.count));
+        let record_count =
+            body.batches().fold(0_u32, |sum, it| sum.saturating_add(it.new_records()));
         let is_valid = label[0] != OPEN_SESSION
             && results.len() <= usize::from(u16::MAX)
             && results.iter().all(|result| get_number(&mut &result[..]).is_some());
@@ -157,6 +157,8 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 small.put_slice(queue.as_str().as_bytes());
                 (16, [None; 3])
             }
+            // No step of an import has a name: each is safe to repeat.
+            Action::Import(_) => (17, [None; 3]),
             Action::Compact => (13, [None; 3]),
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),

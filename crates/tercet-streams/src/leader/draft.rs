@@ -22,12 +22,13 @@ use std::sync::Arc;
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
 use super::{Lead, NewEntry, Refusal};
-use crate::catalog::{Catalog, Cut, Edit, Extent, Feature, Stream, Version};
+use crate::catalog::{Catalog, Cut, Edit, Extent, Feature, ImportChange, Stream, Version};
 use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
-    Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OPERATIONS_MAX,
-    Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, QueueRefusal, Retention, StreamRefusal, TrimTo,
+    Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Name,
+    OPERATIONS_MAX, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, QueueRefusal, Retention,
+    StreamRefusal, TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
@@ -248,6 +249,7 @@ impl<'a> Draft<'a> {
                     })?;
                     continue;
                 }
+                (Some((id, _)), Action::Import(step)) => self.step_import((id, stream), step),
                 (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
                 (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
                     self.position(id, consumer, next_seq.map(|seq| (seq, &**note)), *expect_seq)
@@ -261,7 +263,7 @@ impl<'a> Draft<'a> {
                     if self.may_be_aborted(id, *count) =>
                 {
                     Err(StreamRefusal::Invalid(
-                        "its last numbers may belong to aborted transactions: read its last records and trim before the first, as tercet trim --keep does",
+                        "its last numbers may belong to aborted transactions, or to gaps of an import: read its last records and trim before the first, as tercet trim --keep does",
                     ))
                 }
                 (Some((id, _)), Action::Trim(to)) => {
@@ -369,7 +371,11 @@ impl<'a> Draft<'a> {
         let (present, retention) =
             (self.catalog().partitions(stream).len(), self.catalog().extent(id).retention);
         for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
-            self.create(&name, retention)?;
+            let new = self.create(&name, retention)?;
+            if self.stream(id).is_importing() {
+                self.change(new, Change::Import(ImportChange::Begin("".into())));
+                self.check_room_of(new)?;
+            }
         }
         Ok(id)
     }
@@ -395,7 +401,7 @@ impl<'a> Draft<'a> {
         let named = |it: Compaction| (it.tombstone_retention, it.min_lag);
         let (stream, wanted) = (self.stream(id), Compaction::of(&settings.collect()).map(named));
         let is_same = merged(Retention::default(), limits) == stream.extent.retention
-            && self.catalog().compaction_of(stream).map(named) == wanted;
+            && self.catalog().policy_of(stream).map(named) == wanted;
         if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
     }
 
@@ -449,7 +455,9 @@ pub(crate) fn changed_settings(
 
 /// Checks what does not depend on the catalog. `earlier` are the operations before this one.
 fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static str> {
-    let appends = |other: &Operation| other.stream == operation.stream && other.record_count() > 0;
+    let appends = |other: &Operation| other.stream == operation.stream && other.appends();
+    let is_of_topic =
+        matches!(operation.import(), Some(ImportAction::Begin(_) | ImportAction::Finish(_)));
     Err(match &operation.action {
         _ if earlier.len() >= OPERATIONS_MAX => "the request has too many parts: split it",
         Action::Append { records, .. } if records.is_empty() => "an append has one record at least",
@@ -465,9 +473,15 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
         // A follower applies the changes first, and would find a cursor beyond the end of its stream.
         Action::Queue(_, step)
-            if step.moves_cursors() && earlier.iter().any(|it| it.record_count() > 0) =>
+            if step.moves_cursors() && earlier.iter().any(Operation::appends) =>
         {
             "a step that moves a queue's cursor must come before the appends"
+        }
+        Action::Import(_) if is_of_topic && earlier.iter().any(Operation::appends) => {
+            "an import must begin or finish before the appends"
+        }
+        Action::Import(_) if is_of_topic && operation.stream.split().1 > 0 => {
+            "it is a partition: an import begins and finishes for the whole topic"
         }
         Action::CreateWith(..) | Action::Compact if operation.stream.is_default() => {
             "it cannot be compacted: use a named stream"
@@ -504,6 +518,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::RequireIdle { .. }
         | Action::GroupSettings(..)
         | Action::Queue(..)
+        | Action::Import(_)
         | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)

@@ -64,6 +64,10 @@ impl<F: DiskFile> Expiry<F> {
         let of_default = Retention { bytes, ..node.retention };
         let mut streams = catalog.by_id(self.next_id);
         let searches = streams.by_ref().take(SCANNED_MAX).filter_map(|(id, stream)| {
+            // An import follows the trims of its source instead.
+            if stream.is_importing() {
+                return None;
+            }
             let (retention, base) = (stream.extent.retention, stream.base());
             let limits = if id == DEFAULT_ID { of_default } else { retention };
             // The base goes first. The next round sees whether a part of the tail must follow.

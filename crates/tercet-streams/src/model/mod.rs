@@ -13,6 +13,7 @@ mod client;
 mod compaction;
 mod consumer;
 mod ends;
+mod import;
 mod name;
 mod operation;
 mod queue;
@@ -27,6 +28,9 @@ pub use self::consumer::{
     CONSUMER_BYTES_MAX, ConsumerName, GroupChange, GroupKind, offset_of_seq, seq_of_offset,
 };
 pub use self::ends::Ends;
+pub use self::import::{
+    IMPORTED_PART_SEQS_MAX, ImportAction, ImportInfo, ImportedPart, SOURCE_BYTES_MAX,
+};
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX, PARTITIONS_MAX_V4};
 pub use self::operation::{

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CompactionInfo, ConsumerName, Name, NewRecord, QueueAction};
-use crate::format::kafka::RecordBatch;
+use super::{CompactionInfo, ConsumerName, ImportAction, ImportInfo, Name, NewRecord, QueueAction};
+use crate::format::kafka::{ImportedBatch, RecordBatch};
 
 /// The maximum length of the note of a position, in bytes.
 pub const NOTE_BYTES_MAX: usize = 255;
@@ -106,6 +106,8 @@ pub enum Action {
     GroupSettings(ConsumerName, SettingChanges),
     /// A step of the queue with this name. It needs cluster version 5.
     Queue(ConsumerName, Box<QueueAction>),
+    /// A step of the topic's import.
+    Import(Box<ImportAction>),
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
     /// Adds partitions with the limits of the stream. The result is its id. Right after a `Configure` of the
@@ -167,7 +169,22 @@ impl Operation {
         if let Action::Produce { batch, .. } = &self.action {
             return batch.count();
         }
-        self.records().len()
+        self.records().len() + self.imported().iter().map(ImportedBatch::count).sum::<usize>()
+    }
+
+    /// Returns the batches of an [`ImportAction::Append`].
+    pub fn imported(&self) -> &[ImportedBatch] {
+        if let Some(ImportAction::Append(part)) = self.import() { &part.batches } else { &[] }
+    }
+
+    /// Returns the step of an [`Action::Import`].
+    pub fn import(&self) -> Option<&ImportAction> {
+        if let Action::Import(step) = &self.action { Some(step) } else { None }
+    }
+
+    /// Returns whether it may move the end of its stream. An import can do that without records.
+    pub(crate) fn appends(&self) -> bool {
+        self.record_count() > 0 || matches!(self.import(), Some(ImportAction::Append(_)))
     }
 }
 
@@ -207,8 +224,8 @@ pub struct StreamInfo {
     pub next_seq: u64,
     /// The first number of the oldest open transaction, or else `next_seq`. Readers of committed records end here.
     pub stable_seq: u64,
-    /// The number after the marker of the last aborted transaction; at most 1 if there is none. The counts of
-    /// records include what was aborted.
+    /// The number after the marker of the last aborted transaction, or after the last gap of an import; at most 1
+    /// if there is none. The counts of records include these holes.
     pub aborted_seq: u64,
     /// The latest time of any record that it has had. It is 0 for `default` until the log has streams.
     pub greatest_ms: u64,
@@ -220,6 +237,8 @@ pub struct StreamInfo {
     pub consumers: Vec<(ConsumerName, Position)>,
     /// Its compaction, if it is compacted or was.
     pub compaction: Option<CompactionInfo>,
+    /// Its import, if it is imported or was.
+    pub import: Option<Box<ImportInfo>>,
 }
 
 impl StreamInfo {

@@ -111,6 +111,9 @@ pub enum StreamRefusal {
     /// A record for a compacted stream has no key.
     #[error("it is compacted, and keeps the latest record of each key: give every record a key")]
     KeyMissing,
+    /// The topic takes records only from its import.
+    #[error("it is being imported, and takes no other records until tercet import finish opens it")]
+    Importing,
     /// The group has another generation than a commit names, or has members where it must have none.
     #[error("the group has other members by now")]
     OtherGeneration,
@@ -172,6 +175,7 @@ impl StreamRefusal {
                 | Self::TooLarge { .. }
                 | Self::BatchTooLarge { .. }
                 | Self::KeyMissing
+                | Self::Importing
                 | Self::Invalid(_)
                 | Self::Transaction(_)
         )

@@ -6,7 +6,7 @@ use tercet_wal::Entry;
 
 use super::Replay;
 use crate::TransactionPhase;
-use crate::catalog::{PassStep, QueueChange, TransactionChange};
+use crate::catalog::{ImportChange, PassStep, QueueChange, TransactionChange};
 use crate::format::{Body, Change, Receipt, has_new_records};
 
 /// The effects of one entry on the streams.
@@ -75,7 +75,11 @@ impl Replay {
             Change::Queue(queue, _) => {
                 all.then(|| format!("changes jobs of the queue {queue} in {}", name(id)))
             }
+            Change::Import(ImportChange::Finish) => {
+                all.then(|| format!("finishes the import of {}", name(id)))
+            }
             Change::Pass(_)
+            | Change::Import(_)
             | Change::Transaction(..)
             | Change::Producer(..)
             | Change::Consumer(..)

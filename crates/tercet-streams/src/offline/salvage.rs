@@ -101,6 +101,7 @@ impl Salvage {
                 | Change::Producer(..)
                 | Change::Transaction(..)
                 | Change::Queue(..)
+                | Change::Import(_)
                 | Change::Upgrade
                 | Change::Extend(_)
                 | Change::Consumer(_, None) => None,
@@ -189,6 +190,7 @@ impl Salvage {
         for (_, offset) in stream.offsets.iter_mut().filter(|it| it.1.is_position()) {
             offset.next_seq = offset.next_seq.min(kept.end);
         }
+        stream.import.iter_mut().for_each(|import| import.gap_seq = import.gap_seq.min(kept.end));
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
         let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });
         let undecided = self.undecided.settle(later, id, &mut stream);

@@ -1,4 +1,4 @@
-//! Finds the start of a read of the last so many records, where aborts have left holes.
+//! Finds the start of a read of the last so many records, where aborts or an import have left holes.
 //!
 //! Nothing counts the committed records of a tail. So the read counts them itself, in windows that go back from
 //! the end and double in size. In the window that has enough, it skips those that are too many:
@@ -15,6 +15,7 @@ use super::aborts::Aborts;
 use super::reading::Goal;
 use crate::Isolation;
 use crate::catalog::Base;
+use crate::format::Batch;
 
 /// The numbers in which a read counts records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +39,8 @@ impl Reading {
         let tail_seq = self.base.map_or(held.start, |base| base.horizon);
         let first_seq = end.saturating_sub(size).max(tail_seq);
         (self.goal, self.aborts) = (None, Aborts::new());
-        let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq;
+        let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq
+            || first_seq < self.gap_seq;
         if has_holes && first_seq < end {
             let window = Window { first_seq, next_seq: end, needed: count, counted: 0 };
             self.goal = Some(Goal::Count(window));
@@ -71,13 +73,28 @@ impl Reading {
         seq
     }
 
-    /// Counts the committed records with these numbers, if the read counts. Returns whether it does.
-    pub(super) fn count(&mut self, seqs: &Range<u64>) -> bool {
+    /// Counts the records of a committed batch without decoding them, if the read counts. Returns whether it has.
+    pub(super) fn count(&mut self, batch: &Batch<'_>) -> bool {
         let (Some(Goal::Count(window)), Some(seq)) = (&mut self.goal, self.next_seq) else {
             return false;
         };
-        window.counted += seqs.end.min(window.next_seq).saturating_sub(seq);
+        let (imported, seqs) = (batch.imported(), batch.span.seqs());
+        let (from, to) =
+            (imported.map_or(seq, |it| seq.max(it.first_seq())), seqs.end.min(window.next_seq));
+        window.counted += match imported.filter(|head| !head.is_dense()) {
+            _ if !self.queue.is_empty() => return false,
+            None => to.saturating_sub(from),
+            Some(head) if (from, to) == (head.first_seq(), seqs.end) => batch.new_records().into(),
+            Some(_) => return false,
+        };
         self.next_seq = Some(seqs.end);
         true
+    }
+}
+
+impl Window {
+    /// Counts a record that was decoded.
+    pub(super) fn count(&mut self, seq: u64) {
+        self.counted += u64::from(seq < self.next_seq);
     }
 }

@@ -287,7 +287,8 @@ impl<F: DiskFile> Streams<F> {
         reading.stream_id = Some(id);
         let stream = self.catalog.get(id).expect("the stream was looked up");
         let may_go_on = reading.follow_base(stream.base(), stream.compacted().outcome.purged_seq);
-        (reading.aborted_seq, reading.ends) = (stream.aborted_seq, Some(ends));
+        (reading.aborted_seq, reading.gap_seq) = (stream.aborted_seq, stream.gap_seq());
+        reading.ends = Some(ends);
         let end_seq = ends.visible(reading.isolation).end;
         // A head may have trimmed more of `default` than this node has applied.
         Ok((self.catalog.seqs_of(stream).start..end_seq, may_go_on))

@@ -75,7 +75,7 @@ pub struct RecordPage {
     pub next_seq: u64,
     /// [`Ends::next_seq`].
     pub appended_seq: u64,
-    /// Only numbers before this one belong to aborted transactions.
+    /// Only numbers before this one belong to aborted transactions, or to the gaps of an import.
     pub aborted_seq: u64,
     /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start was.
     pub resume_seq: u64,
@@ -108,7 +108,7 @@ pub struct RecordPage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredBatch {
     pub(crate) bytes: Bytes,
-    /// Whether it is a marker, or has records that were aborted. Only compaction gets such batches.
+    /// Whether it is a marker or a gap, or has records that were aborted. Only compaction gets such batches.
     pub(crate) is_aborted: bool,
     seqs: Range<u64>,
     /// The length of [`Self::sent`], with which `bytes` end.

@@ -61,6 +61,8 @@ pub struct Reading {
     pub(super) aborts: Aborts,
     /// The number after the stream's last marker.
     pub(super) aborted_seq: u64,
+    /// The number after the last gap of its import.
+    pub(super) gap_seq: u64,
     /// `None` until the stream is looked up.
     pub(super) ends: Option<Ends>,
     /// The size of the aborted batches that were skipped since the start was found.
@@ -160,6 +162,7 @@ impl Reading {
             isolation: Isolation::Committed,
             aborts: Aborts::new(),
             aborted_seq: 0,
+            gap_seq: 0,
             ends: None,
             skipped_bytes: 0,
             goal: None,
@@ -354,7 +357,7 @@ impl Reading {
             first_seq: ends.first_seq(),
             next_seq: ends.visible(self.isolation).end,
             appended_seq: ends.next_seq(),
-            aborted_seq: self.aborted_seq,
+            aborted_seq: self.aborted_seq.max(self.gap_seq),
             resume_seq,
             first_log_ms: self.records.first().map(|_| self.first_log_ms),
             records: self.records,

@@ -10,6 +10,7 @@ use tercet_wal::{Entry, KIND_RECORDS};
 
 use super::reading::Goal;
 use super::{ReadError, Reading, StoredBatch, Undecoded};
+use crate::format::kafka::Head;
 use crate::format::plain::Plain;
 use crate::format::{Batch, Body, OwnedRecords, RecordRef, Records, check_kind};
 use crate::{DEFAULT_ID, RecordsError, StreamRecord};
@@ -162,12 +163,13 @@ impl Reading {
                 self.bisect(batch.span.seqs(), batch.greatest_ms, records);
                 continue;
             }
-            let is_aborted = self.aborts.hides(&batch);
+            let is_aborted =
+                self.aborts.hides(&batch) || batch.imported().is_some_and(|it| it.count == 0);
             if is_aborted && self.queue.is_empty() && !self.leaves_all() {
                 self.skip(&batch);
                 continue;
             }
-            if self.count(&batch.span.seqs()) {
+            if self.count(&batch) {
                 continue;
             }
             let (bytes, error) = (entry.frame.slice_ref(batch.bytes), RecordsError::of(entry));
@@ -232,7 +234,7 @@ impl Reading {
         }
     }
 
-    /// Moves past an aborted batch or a marker.
+    /// Moves past an aborted batch, a marker or a gap.
     fn skip(&mut self, batch: &Batch<'_>) {
         self.next_seq = Some(batch.span.next_seq());
         self.skipped_bytes += if self.goal.is_none() { batch.bytes.len() } else { 0 };
@@ -247,11 +249,14 @@ impl Reading {
         if !self.undecoded.is_for_kafka() {
             return self.leaves_all();
         }
-        // The wanted part of a batch is decoded, so that no trimmed record leaves the node.
-        let is_whole = self.goal.is_none()
-            && batch.span.first_seq >= self.wanted().0
-            && batch.span.next_seq() <= self.end_seq;
-        let sent = batch.embedded().filter(|it| is_whole && it.records_before.is_none());
+        // The wanted part of a batch is decoded, so that no trimmed record leaves the node. So is one with holes.
+        let is_whole = |head: &Head| {
+            self.goal.is_none()
+                && head.is_dense()
+                && head.first_seq() >= self.wanted().0
+                && batch.span.next_seq() <= self.end_seq
+        };
+        let sent = batch.embedded().filter(|it| it.records_before.is_none() && is_whole(&it.head));
         sent.is_some_and(|it| self.undecoded == Undecoded::Sent || !it.head.is_compressed())
     }
 
@@ -345,7 +350,10 @@ impl Reading {
             self.goal.take_if(|goal| match *goal {
                 Goal::Time(time_ms) => record.time_ms >= time_ms,
                 Goal::Rank(rank) => self.rank.is_none_or(|own| own >= rank),
-                Goal::Count(_) => unreachable!("a count decodes no records"),
+                Goal::Count(ref mut window) => {
+                    window.count(record.seq);
+                    false
+                }
                 Goal::Skip(count) => {
                     *goal = Goal::Skip(count.saturating_sub(1));
                     count == 0

@@ -589,7 +589,10 @@ impl State {
                     return Err(StreamRefusal::Exists);
                 }
             }
-            Action::RequireIdle { .. } | Action::GroupSettings(..) | Action::Queue(..) => {}
+            Action::RequireIdle { .. }
+            | Action::GroupSettings(..)
+            | Action::Queue(..)
+            | Action::Import(_) => {}
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
             Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),
@@ -632,6 +635,7 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
         Action::Partition { .. }
         | Action::RequireIdle { .. }
         | Action::GroupSettings(..)
+        | Action::Import(_)
         | Action::Queue(..) => false,
     }
 }

@@ -15,7 +15,7 @@ impl Draft<'_> {
     pub(crate) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), Refusal> {
         for id in self.catalog().partitions(name) {
             let (catalog, stream) = (self.catalog(), self.stream(id));
-            let settings = catalog.compaction_of(stream);
+            let settings = catalog.policy_of(stream);
             let lag = settings
                 .ok_or(StreamRefusal::Invalid(NOT_COMPACTED))
                 .map_err(Refusal::of(name))?
@@ -24,8 +24,10 @@ impl Draft<'_> {
                 true => stream.extent.next_seq,
                 false => find_cut(catalog, id, TrimTo::OlderThan(lag))?.first_seq,
             };
-            if wanted_seq > stream.compacted().wanted_seq.max(stream.extent.cut.first_seq) {
-                let is_first = stream.compacted.is_none();
+            let is_first = stream.compacted.is_none();
+            if wanted_seq > stream.compacted().wanted_seq.max(stream.extent.cut.first_seq)
+                || is_first && stream.is_importing()
+            {
                 self.change(id, Change::Pass(PassStep::Want(wanted_seq)));
                 if is_first {
                     self.check_room_of(id).map_err(Refusal::of(name))?;
@@ -39,7 +41,7 @@ impl Draft<'_> {
     pub(crate) fn check_limits(&self, name: &Name) -> Result<(), StreamRefusal> {
         let limited =
             self.catalog().find(name.as_str()).filter(|it| it.1.extent.retention.records.is_some());
-        match limited.and_then(|(_, stream)| self.catalog().compaction_of(stream)) {
+        match limited.and_then(|(_, stream)| self.catalog().policy_of(stream)) {
             Some(_) => Err(StreamRefusal::Invalid(LIMIT_OF_RECORDS)),
             None => Ok(()),
         }

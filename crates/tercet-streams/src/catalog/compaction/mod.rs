@@ -174,20 +174,29 @@ impl Catalog {
         stream.extent.live_bytes().saturating_add(of_base)
     }
 
+    /// Returns partition 0 of a stream's topic, if that can be compacted.
+    fn topic_of<'a>(&'a self, stream: &'a Stream) -> Option<&'a Stream> {
+        match stream.name.split() {
+            _ if !self.version().has(Feature::Compaction) || stream.name.is_default() => None,
+            (_, 0) => Some(stream),
+            (topic, _) => Some(self.find(topic)?.1),
+        }
+    }
+
     /// Returns the compaction that the settings of a stream's topic ask for.
+    pub(crate) fn policy_of(&self, stream: &Stream) -> Option<Compaction> {
+        Compaction::of(&self.topic_of(stream)?.settings)
+    }
+
+    /// Returns that compaction if it runs. An importing topic keeps all records, so that they can be compared with the
+    /// source, until a client asks for its first pass.
     pub(crate) fn compaction_of(&self, stream: &Stream) -> Option<Compaction> {
-        let topic = match stream.name.split() {
-            _ if !self.version().has(Feature::Compaction) || stream.name.is_default() => {
-                return None;
-            }
-            (_, 0) => stream,
-            (topic, _) => self.find(topic)?.1,
-        };
-        Compaction::of(&topic.settings)
+        let topic = self.topic_of(stream).filter(|it| !it.is_importing() || it.compacted.is_some());
+        Compaction::of(&topic?.settings)
     }
 
     pub(super) fn compaction_info(&self, stream: &Stream) -> Option<CompactionInfo> {
-        let (settings, base) = (self.compaction_of(stream), stream.base());
+        let (settings, base) = (self.policy_of(stream), stream.base());
         let Compacted { wanted_seq, outcome, .. } = stream.compacted();
         (settings.is_some() || base.is_some()).then(|| CompactionInfo {
             settings,

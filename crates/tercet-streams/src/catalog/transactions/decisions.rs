@@ -498,6 +498,6 @@ impl Draft<'_> {
         let stream = self.stream(id);
         let cut_seq = stream.extent.next_seq.saturating_sub(count);
         let is_open = || self.catalog().transactions.open_in(id).next().is_some();
-        count > 0 && cut_seq > 1 && (stream.aborted_seq > cut_seq || is_open())
+        count > 0 && cut_seq > 1 && (stream.holes_seq() > cut_seq || is_open())
     }
 }

@@ -43,6 +43,7 @@ pub(crate) enum Feature {
     /// A topic may have more than [`PARTITIONS_MAX_V4`] partitions.
     ManyPartitions,
     Queues,
+    Imports,
 }
 
 impl Version {
@@ -58,7 +59,8 @@ impl Version {
             Feature::GroupKinds
             | Feature::TransactionEpochs
             | Feature::ManyPartitions
-            | Feature::Queues => Self::Five,
+            | Feature::Queues
+            | Feature::Imports => Self::Five,
         }
     }
 
@@ -95,6 +97,7 @@ impl Version {
             }
             Change::Transaction(..) => Feature::Transactions,
             Change::Queue(..) => Feature::Queues,
+            Change::Import(_) => Feature::Imports,
             Change::Upgrade => {
                 return require(self == Self::Four, "it upgrades a catalog of another version");
             }

@@ -9,10 +9,11 @@
 //! The numbers in a record are zigzag varints. Bytes have such a length before them, which is -1 for null.
 //!
 //! Such a batch *covers* a range of offsets, and may hold only some of them. So it serves for what a producer
-//! has sent (`sent.rs`), and for the records that survive a compaction.
+//! has sent (`sent.rs`), for what an import has fetched (`imported.rs`), and for the records that survive a compaction.
 
 #[cfg(not(target_family = "wasm"))]
 mod compression;
+mod imported;
 mod join;
 #[cfg(not(target_family = "wasm"))]
 mod lz4;
@@ -21,9 +22,12 @@ mod write;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
+pub(crate) use self::imported::IMPORTED_SEQS_MAX;
+pub use self::imported::{IMPORTED_OFFSET_MAX, ImportError, ImportLimits, ImportedBatch};
 pub use self::join::join_batches;
 pub use self::sent::{BatchError, RecordBatch};
 pub use self::write::BatchWriter;
+use crate::Header;
 
 /// The size of a batch without its records.
 pub const HEAD_BYTES: usize = 61;
@@ -45,6 +49,10 @@ const GZIP: i16 = 1;
 /// The first bytes that the length and the checksum cover.
 const AFTER_LENGTH: usize = 12;
 const AFTER_CHECKSUM: usize = 21;
+/// Most records take less than so many times their compressed size.
+const RATIO_LIKELY: usize = 12;
+/// About the most that a codec adds to a small batch. It adds less than an eighth to a large one.
+const FRAME_BYTES: usize = 64;
 
 /// The fields of a batch before its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,6 +97,11 @@ impl Head {
     /// Returns whether the records are compressed.
     pub const fn is_compressed(&self) -> bool {
         self.attributes & CODEC != 0
+    }
+
+    /// Returns the first sequence number that the batch covers.
+    pub const fn first_seq(&self) -> u64 {
+        self.first_offset.wrapping_add(1).cast_unsigned()
     }
 
     /// Returns the sequence number after those that the batch covers.
@@ -150,6 +163,18 @@ impl Head {
         }
     }
 
+    /// Does the same for a batch from outside. The second result says whether it may be stored as it is.
+    fn unpack(&self, batch: &Bytes, bytes_max: usize) -> Result<(Bytes, bool), BatchError> {
+        let (plain, is_portable) = self.records(batch, (RATIO_LIKELY * batch.len(), bytes_max))?;
+        let sent_bytes = batch.len() - HEAD_BYTES;
+        if is_padded(sent_bytes, plain.len()) {
+            return Err(BatchError::Padded);
+        }
+        // Otherwise each read would pay for the empty blocks again.
+        let is_dense = sent_bytes <= plain.len() + plain.len() / 8 + FRAME_BYTES;
+        Ok((plain, is_portable && is_dense))
+    }
+
     /// Returns the records of a batch in the log, which take `plain_bytes` without their compression.
     pub(crate) fn stored_records(&self, batch: &Bytes, plain_bytes: usize) -> Option<Bytes> {
         let records = self.records(batch, (plain_bytes, plain_bytes));
@@ -179,7 +204,8 @@ pub struct Record<'a> {
     delta_ms: i64,
     /// Its offset, less the first one of its batch.
     pub offset_delta: i32,
-    pub(super) key: Option<&'a [u8]>,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
     header_count: usize,
     /// The encoded headers, which are not checked yet.
@@ -195,6 +221,18 @@ impl<'a> Record<'a> {
         let (offset_delta, key, value) = (get_varint(rest)?, get_bytes(rest)?, get_bytes(rest)?);
         let header_count = usize::try_from(get_varint(rest)?).ok()?;
         Some(Self { delta_ms, offset_delta, key, value, header_count, headers: rest })
+    }
+
+    /// Checks its headers, and returns its size as [`NewRecord::bytes`](crate::NewRecord::bytes) counts it.
+    #[inline]
+    fn content_bytes(&self) -> Option<usize> {
+        let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let (mut bytes, mut headers) = (size(self.key) + size(self.value), self.headers);
+        for _ in 0..self.header_count {
+            let (name, value) = get_header(&mut headers)?;
+            bytes += Header::FRAMING_BYTES + name.len() + size(value);
+        }
+        headers.is_empty().then_some(bytes)
     }
 }
 

@@ -4,17 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{
-    APPEND_TIME, BatchWriter, CODEC, GZIP, HEAD_BYTES, Head, Record, TRANSACTIONAL, get_header,
-    is_padded,
-};
+use super::{APPEND_TIME, BatchWriter, CODEC, GZIP, HEAD_BYTES, Head, Record, TRANSACTIONAL};
 use crate::format::records::HeaderBytes;
-use crate::{Header, NewRecord, ProducerEpoch};
+use crate::{NewRecord, ProducerEpoch};
 
-/// Most records take less than so many times their compressed size.
-const RATIO_LIKELY: usize = 12;
-/// About the most that a codec adds to a small batch. It adds less than an eighth to a large one.
-const FRAME_BYTES: usize = 64;
 /// The most records that a refusal names.
 const KEYLESS_MAX: usize = 1_000;
 
@@ -27,7 +20,7 @@ pub enum BatchError {
     /// The compressed bytes are corrupt.
     #[error("the records cannot be decompressed")]
     Corrupt,
-    /// The compressed bytes are [far longer](is_padded) than the records.
+    /// The compressed bytes are [far longer](super::is_padded) than the records.
     #[error(
         "the compressed records are over 32 times as long as their content: leave out the empty blocks or frames"
     )]
@@ -87,14 +80,7 @@ impl RecordBatch {
         if head.last_delta != head.count - 1 {
             return Err(BatchError::Malformed);
         }
-        let (plain, is_portable) =
-            head.records(&bytes, (RATIO_LIKELY * bytes.len(), plain_bytes_max))?;
-        let sent_bytes = bytes.len() - HEAD_BYTES;
-        if is_padded(sent_bytes, plain.len()) {
-            return Err(BatchError::Padded);
-        }
-        // Otherwise each read would pay for the empty blocks again.
-        let is_dense = sent_bytes <= plain.len() + plain.len() / 8 + FRAME_BYTES;
+        let (plain, may_stay) = head.unpack(&bytes, plain_bytes_max)?;
         let mut batch = Self {
             bytes,
             head,
@@ -126,7 +112,7 @@ impl RecordBatch {
             let keyless = records.clone().filter(|(_, record)| record.key.is_none());
             batch.keyless = keyless.take(KEYLESS_MAX).map(|(at, _)| at).collect();
         }
-        let stays_compressed = may_stay_compressed && is_portable && is_dense && batch.has_times();
+        let stays_compressed = may_stay_compressed && may_stay && batch.has_times();
         if !is_numbered {
             let mut bytes = Vec::with_capacity(HEAD_BYTES + plain.len());
             let mut writer = BatchWriter::begin(&mut bytes, 1);
@@ -156,17 +142,12 @@ impl RecordBatch {
     fn note(&mut self, record: Record<'_>) -> Option<()> {
         let time_ms = self.head.first_ms.checked_add(record.delta_ms)?;
         self.times_ms = (self.times_ms.0.min(time_ms), self.times_ms.1.max(time_ms));
-        let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let (mut bytes, mut headers) = (size(record.key) + size(record.value), record.headers);
-        for _ in 0..record.header_count {
-            let (name, value) = get_header(&mut headers)?;
-            bytes += Header::FRAMING_BYTES + name.len() + size(value);
-        }
+        let bytes = record.content_bytes()?;
         self.content_bytes += bytes;
         self.largest_bytes = self.largest_bytes.max(bytes);
         self.header_count += record.header_count;
         self.has_keys &= record.key.is_some();
-        headers.is_empty().then_some(())
+        Some(())
     }
 
     /// Returns the batch that a producer would send for these records, of which there is at least one.

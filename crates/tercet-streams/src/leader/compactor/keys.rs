@@ -120,14 +120,15 @@ impl<F: DiskFile> Keys<F> {
         Digest((a << 64 | b).to_le_bytes())
     }
 
-    /// Returns whether a batch with these numbers fits, even if all its keys are new. The first one always does.
+    /// Returns whether a batch with these numbers and so many records fits, even if all its keys are new. The first one
+    /// always does.
     pub(super) fn make_room_for<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
-        seqs: &Range<u64>,
+        (seqs, count): (&Range<u64>, u32),
     ) -> io::Result<bool> {
         let records = seqs.end.saturating_sub(self.first_seq);
-        let fits = self.last.len() as u64 + (seqs.end - seqs.start) <= self.keys_max as u64;
+        let fits = self.last.len() as u64 + u64::from(count) <= self.keys_max as u64;
         if seqs.start <= self.first_seq || !self.has_spilled() && fits && records <= RECORDS_MAX {
             return Ok(true);
         }

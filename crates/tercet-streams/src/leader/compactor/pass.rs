@@ -307,7 +307,7 @@ impl<F: DiskFile> Pass<F> {
         let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
         if is_mapping
             && !self.left.is_empty()
-            && !self.keys.make_room_for(disk, &batch.span.seqs()).ok()?
+            && !self.keys.make_room_for(disk, (&batch.span.seqs(), batch.new_records())).ok()?
         {
             self.left.end = self.left.start;
         }

@@ -101,17 +101,18 @@ impl BaseWriter {
             return;
         }
         let (embedded, span) = (source.embedded(), source.span);
+        let first_seq = embedded.map_or(span.first_seq, |it| it.head.first_seq());
         let unchanged = embedded.filter(|it| {
             let is_small = it.bytes.len() <= self.bytes_max / SMALL_PARTS.0
                 && it.plain_bytes <= self.bytes_max / SMALL_PARTS.1;
-            let is_whole = it.head.count == count && span.first_seq >= self.next_seq;
+            let is_whole = it.head.count == count && first_seq >= self.next_seq;
             is_whole && !is_small && it.bytes.len() <= SPLIT_BYTES
         });
         if let Some(copy) = unchanged {
             // The offsets of its records count from its first number, so another batch covers the hole before it.
-            self.close(Some(span.first_seq));
+            self.close(Some(first_seq));
             self.log_ms = self.log_ms.max(span.log_ms);
-            self.cover_up_to(span.first_seq, 0);
+            self.cover_up_to(first_seq, 0);
             let kind = Kind::Copied { head: copy.head, plain_bytes: copy.plain_bytes };
             self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq, source_bytes });
             return;

@@ -1,7 +1,10 @@
 //! The part of a draft that appends records.
 
+use std::borrow::Cow;
+
 use super::Draft;
 use crate::catalog::{Extent, Feature};
+use crate::format::kafka::ImportedBatch;
 use crate::format::{Batch, Content, Marker, OVERHEAD_BYTES, Span};
 use crate::{Appended, DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
 
@@ -31,7 +34,7 @@ impl<'a> Draft<'a> {
                 "a record exceeds max.decompressed.message.bytes: send a smaller one, or raise it",
             ));
         }
-        self.check_keys(id, || batch.has_keys)?;
+        self.check_taken(id, || batch.has_keys)?;
         // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch whatever its size.
         let is_kept = catalog.setting(stream, "retention.bytes").is_some();
         let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
@@ -69,7 +72,7 @@ impl<'a> Draft<'a> {
         if expect_next.is_some_and(|expected| expected != next_seq) {
             return Err(StreamRefusal::Conflict { next_seq });
         }
-        self.check_keys(id, || records.iter().all(|record| record.key.is_some()))?;
+        self.check_taken(id, || records.iter().all(|record| record.key.is_some()))?;
         self.append(id, Content::List(records.into()), retention.bytes)
     }
 
@@ -80,8 +83,19 @@ impl<'a> Draft<'a> {
         self.tip.undo.push(self.tip.catalog.note_marker(span, marker).expect("it follows"));
     }
 
-    /// Checks that the records for a compacted stream have keys.
-    fn check_keys(&self, id: u64, have_keys: impl FnOnce() -> bool) -> Result<(), StreamRefusal> {
+    /// Appends an imported batch with the gap before it.
+    pub(crate) fn append_imported(&mut self, id: u64, batch: Cow<'a, ImportedBatch>) {
+        let first_seq = self.catalog().extent(id).next_seq;
+        let gap_seq = batch.head.gap_seq(first_seq);
+        self.append(id, Content::Imported(batch, first_seq), None).expect("it has no limit");
+        self.tip.undo.extend(gap_seq.map(|seq| self.tip.catalog.note_gap(id, seq)));
+    }
+
+    /// Checks that a stream takes the records of a client. A compacted one needs their keys.
+    fn check_taken(&self, id: u64, have_keys: impl FnOnce() -> bool) -> Result<(), StreamRefusal> {
+        if self.stream(id).is_importing() {
+            return Err(StreamRefusal::Importing);
+        }
         let is_compacted =
             id != DEFAULT_ID && self.catalog().compaction_of(self.stream(id)).is_some();
         if is_compacted && !have_keys() { Err(StreamRefusal::KeyMissing) } else { Ok(()) }

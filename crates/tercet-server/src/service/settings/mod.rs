@@ -10,18 +10,19 @@
 //! streams have no limits.
 
 mod broker;
-pub(super) mod group;
+pub(crate) mod group;
 mod known;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tercet_client::v1;
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::{BATCH_HEAD_BYTES, Code, RECORD_BYTES_MIN, Refusal};
 use tercet_raft::quorum;
 use tercet_replica::{Action, Retention};
 
-pub(super) use self::broker::Node;
+pub(crate) use self::broker::Node;
 use self::known::{
     COMPRESSION, Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS,
     TIME_BOUNDS, items,
@@ -37,30 +38,30 @@ const NEEDS_UPGRADE: &str = "this needs cluster version 4: run tercet upgrade, o
 const NO_LIST: &str = "this is no list: set or delete it";
 
 /// The settings that are stored with a topic, by name.
-pub(super) type Stored = BTreeMap<String, String>;
+pub(crate) type Stored = BTreeMap<String, String>;
 
 /// The facts about the cluster that the values of settings depend on.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
-    pub(super) voters: usize,
+pub(crate) struct Facts {
+    pub(crate) voters: usize,
     /// The node's limit for a record.
-    pub(super) record_bytes_max: usize,
+    pub(crate) record_bytes_max: usize,
     /// Whether the version of the cluster can store settings.
-    pub(super) stores: bool,
+    pub(crate) stores: bool,
 }
 
 /// A checked change of a topic's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// The limits for `Action::Configure`, in which 0 removes one.
-    pub(super) limits: Retention,
+    pub(crate) limits: Retention,
     /// The texts to store or remove.
     texts: BTreeMap<String, Option<String>>,
 }
 
 impl Plan {
     /// Returns the plan for a topic that is created with these limits. `stores` is as in [`Facts`].
-    pub(super) fn of_limits(limits: Retention, stores: bool) -> Self {
+    pub(crate) fn of_limits(limits: Retention, stores: bool) -> Self {
         // Without this text, the streams would refuse a batch that exceeds their limit.
         let text = limits
             .bytes
@@ -70,12 +71,12 @@ impl Plan {
     }
 
     /// Returns the action that stores the texts, unless there is nothing to do.
-    pub(super) fn store(&self) -> Option<Action> {
+    pub(crate) fn store(&self) -> Option<Action> {
         (!self.texts.is_empty()).then(|| Action::Settings(self.texts.clone().into_iter().collect()))
     }
 
     /// Returns the limits and the texts of a topic that is created by this plan.
-    pub(super) fn outcome(&self) -> (Retention, Stored) {
+    pub(crate) fn outcome(&self) -> (Retention, Stored) {
         let Retention { age, bytes, records } = self.limits;
         let limits = Retention {
             age: age.filter(|it| !it.is_zero()),
@@ -87,6 +88,22 @@ impl Plan {
             self.texts.clone().into_iter().filter_map(|(name, text)| Some((name, text?))).collect(),
         )
     }
+}
+
+/// Returns the plan that gives an imported topic these settings and no others, and the reasons for those it leaves out.
+pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> (Plan, Vec<String>) {
+    // Only defaults depend on the two numbers.
+    let facts = Facts { voters: 1, record_bytes_max: 0, stores: true };
+    let plan = |edits: &[Edit]| facts.plan(edits, Retention::default(), &Stored::new(), true);
+    let (mut edits, mut refused) = (Vec::new(), Vec::new());
+    for v1::ImportSetting { name, value } in settings {
+        let edit = Edit { name, operation: Edit::SET, value: Some(value) };
+        match plan(std::slice::from_ref(&edit)) {
+            Ok(_) => edits.push(edit),
+            Err(why) => refused.push(why.message),
+        }
+    }
+    (plan(&edits).expect("each edit was accepted"), refused)
 }
 
 /// Returns the limit of a stream for a value of `retention.ms` or `retention.bytes`. A stream has no limit
@@ -112,7 +129,7 @@ fn deletes(policy: Option<&String>) -> bool {
 }
 
 /// Returns whether a topic's policy is `compact` alone, as clients see it.
-pub(super) fn only_compacts(limits: Retention, stored: &Stored) -> bool {
+pub(crate) fn only_compacts(limits: Retention, stored: &Stored) -> bool {
     !deletes(with_true_policy(limits, stored).get(POLICY).filter(|policy| !policy.is_empty()))
 }
 
@@ -143,7 +160,7 @@ impl Facts {
 
     /// Checks changes of a topic with these limits and stored settings. With `replaces`, all others get their
     /// defaults.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         &self,
         edits: &[Edit],
         limits: Retention,
@@ -217,7 +234,7 @@ impl Facts {
 
     /// Returns a warning for each value that asks for more than the cluster has. Programs bring such values from a
     /// larger one. `ceiling` is the most that a record can have.
-    pub(super) fn warnings(&self, plan: &Plan, ceiling: usize) -> impl Iterator<Item = String> {
+    pub(crate) fn warnings(&self, plan: &Plan, ceiling: usize) -> impl Iterator<Item = String> {
         plan.texts.iter().filter_map(move |(name, text)| {
             match (name.as_str(), text.as_ref()?.parse::<usize>().ok()?) {
                 (MIN_REPLICAS, count) if count > self.voters => {
@@ -259,7 +276,7 @@ impl Facts {
     }
 
     /// Returns all settings of a topic with these limits and stored settings.
-    pub(super) fn of_topic(&self, limits: Retention, stored: &Stored) -> Vec<Setting> {
+    pub(crate) fn of_topic(&self, limits: Retention, stored: &Stored) -> Vec<Setting> {
         let stored = with_true_policy(limits, stored);
         let describe = |setting: &Known| {
             let Known { name, of_broker, values, .. } = *setting;

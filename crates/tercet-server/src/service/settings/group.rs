@@ -18,7 +18,7 @@ use super::{NO_LIST, Stored, refuse};
 use crate::command::steps::millis;
 
 /// The setting that says whether the members of a share group may renew their leases.
-pub(in crate::kafka) const RENEWALS: &str = "share.renew.acknowledge.enable";
+pub(crate) const RENEWALS: &str = "share.renew.acknowledge.enable";
 /// The longest session timeout, and the longest lease.
 const TIMEOUT_MS_MAX: i32 = 1_800_000;
 const LEASE_MS_MAX: i32 = 43_200_000;
@@ -43,7 +43,7 @@ pub(super) const ALL: [Known; 14] = [
 ];
 
 /// Checks changes of a group. With `replaces`, its other settings get their defaults.
-pub(in crate::kafka) fn plan(edits: &[Edit], replaces: bool) -> Result<SettingChanges, Refusal> {
+pub(crate) fn plan(edits: &[Edit], replaces: bool) -> Result<SettingChanges, Refusal> {
     let mut texts: BTreeMap<_, _> =
         ALL.iter().filter(|_| replaces).map(|it| (it.name.to_owned(), None)).collect();
     for edit in edits {
@@ -65,7 +65,7 @@ fn value_after(edit: &Edit) -> Result<Option<String>, String> {
     }
 }
 
-pub(in crate::kafka) fn describe(stored: &Stored) -> Vec<Setting> {
+pub(crate) fn describe(stored: &Stored) -> Vec<Setting> {
     let settings = ALL.map(|Known { name, values, default, of_broker }| {
         let own = stored.get(name).map(|value| (name, value.clone(), Source::Group));
         let inherited = (
@@ -88,7 +88,7 @@ pub(in crate::kafka) fn describe(stored: &Stored) -> Vec<Setting> {
 }
 
 /// Returns where a share group with these settings begins in a partition that it has never read.
-pub(in crate::kafka) fn start_of(stored: &Stored) -> v1::QueueStart {
+pub(crate) fn start_of(stored: &Stored) -> v1::QueueStart {
     let text = stored.get(Queue::START).map_or("latest", String::as_str);
     let before = |age: Duration| {
         millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age))

@@ -19,11 +19,11 @@ use crate::config::KafkaOptions;
 
 /// The node that describes itself.
 #[derive(Debug)]
-pub(in crate::kafka) struct Node<'a> {
-    pub(in crate::kafka) id: u8,
-    pub(in crate::kafka) options: &'a KafkaOptions,
+pub(crate) struct Node<'a> {
+    pub(crate) id: u8,
+    pub(crate) options: &'a KafkaOptions,
     /// The client's listener, as `NAME://HOST:PORT`.
-    pub(in crate::kafka) listener: String,
+    pub(crate) listener: String,
 }
 
 /// Returns the name under which a setting is stored for one broker, or for all.
@@ -51,7 +51,7 @@ fn tuning(broker: Option<u8>, stored: &Stored) -> impl Iterator<Item = Setting> 
 
 impl Facts {
     /// Checks changes of one broker, or of all. With `replaces`, its other stored settings are removed.
-    pub(in crate::kafka) fn plan_of_broker(
+    pub(crate) fn plan_of_broker(
         &self,
         broker: Option<u8>,
         edits: &[Edit],
@@ -90,11 +90,11 @@ impl Facts {
     }
 
     /// Returns the settings that clients have stored for all brokers.
-    pub(in crate::kafka) fn of_all_brokers(stored: &Stored) -> Vec<Setting> {
+    pub(crate) fn of_all_brokers(stored: &Stored) -> Vec<Setting> {
         tuning(None, stored).filter(|it| it.source == Source::AllBrokers).collect()
     }
 
-    pub(in crate::kafka) fn of_broker(&self, node: Node<'_>, stored: &Stored) -> Vec<Setting> {
+    pub(crate) fn of_broker(&self, node: Node<'_>, stored: &Stored) -> Vec<Setting> {
         let Node { id, options, listener } = node;
         let setting = |name, value_type, value: String, source| Setting {
             name,

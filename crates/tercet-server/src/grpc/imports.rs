@@ -1,0 +1,50 @@
+//! The gRPC service `tercet.v1.Imports`.
+
+use axum::Router;
+use tercet_client::{ApiError, Reason, count_fields, v1};
+
+use super::calls::{Call, Reply, answer, method};
+use crate::service::Context;
+use crate::service::imports::{ITEMS_MAX, memory_of_batches};
+
+pub(super) fn routes(context: &Context) -> Router {
+    Router::new()
+        .route("/tercet.v1.Imports/PrepareImport", method(context, prepare))
+        .route("/tercet.v1.Imports/ImportBatches", method(context, batches))
+        .route("/tercet.v1.Imports/ImportOffsets", method(context, offsets))
+        .route("/tercet.v1.Imports/FinishImport", method(context, finish))
+}
+
+/// Returns the memory of a message whose field with this number is a list.
+fn weigh(message: &[u8], list: u32) -> Result<usize, ApiError> {
+    let count = count_fields(message, list);
+    if count > ITEMS_MAX {
+        let why = format!("{count} items in one request; {ITEMS_MAX} are allowed");
+        return Err(ApiError::new(Reason::TooLarge, why));
+    }
+    Ok(memory_of_batches(message.len(), count))
+}
+
+async fn prepare(mut call: Call) -> Reply {
+    let (request, _taken) = call.reserved(|_, message| weigh(message, 4)).await?;
+    answer(call.context.prepare_import(request, call.deadline()).await?)
+}
+
+async fn batches(mut call: Call) -> Reply {
+    let (request, taken) = call.reserved(|_, message| weigh(message, 1)).await?;
+    let results = call.context.import_batches(request, taken, call.deadline()).await?;
+    answer(v1::ImportBatchesResponse { results })
+}
+
+async fn offsets(mut call: Call) -> Reply {
+    let (request, _taken) = call.reserved(|_, message| weigh(message, 2)).await?;
+    call.context.import_offsets(request, call.deadline()).await?;
+    answer(v1::ImportOffsetsResponse {})
+}
+
+async fn finish(mut call: Call) -> Reply {
+    // Each byte may become a number of eight.
+    let (request, _taken) = call.reserved(|_, message| Ok(8 * message.len())).await?;
+    call.context.finish_import(request, call.deadline()).await?;
+    answer(v1::FinishImportResponse {})
+}

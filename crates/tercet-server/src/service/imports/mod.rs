@@ -1,0 +1,184 @@
+//! The node's side of `tercet import`: it prepares a topic, stores offsets of groups, and opens the topic.
+//! `batches.rs` takes the records. No node dials the source, and none forwards these requests.
+
+mod batches;
+
+use std::time::Instant;
+
+use tercet_client::{ApiError, Reason, v1};
+use tercet_replica::{
+    Action, Catalog, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX, Request,
+    StreamInfo, StreamRefusal, Table, VERSION_KAFKA_4,
+};
+
+pub(crate) use self::batches::memory_of_batches;
+use super::settings::{Plan, of_import};
+use super::{Context, submit};
+use crate::command::steps::{group_name, name_of};
+use crate::command::{invalid, of_stream, quoted};
+use crate::security::Right;
+
+/// The most parts, offsets or settings in a request.
+pub(crate) const ITEMS_MAX: usize = 1000;
+
+fn step(stream: &Name, stream_id: Option<u64>, action: ImportAction) -> Operation {
+    Operation { stream: stream.clone(), stream_id, action: Action::Import(Box::new(action)) }
+}
+
+fn partition_message(stream: &StreamInfo) -> Option<v1::ImportedPartition> {
+    let import = stream.import.as_ref()?;
+    Some(v1::ImportedPartition {
+        stream_id: stream.id,
+        first_offset: stream.first_seq - 1,
+        next_offset: stream.next_seq - 1,
+        bytes: stream.bytes,
+        caught_up_ms: import.caught_up_ms,
+        final_offset: import.final_seq.map(|seq| seq - 1),
+        compacted_offset: stream.compaction.map_or(0, |it| it.compacted_seq.saturating_sub(1)),
+    })
+}
+
+/// Returns the operations that give a topic these partitions and settings, as an import from a source.
+fn preparation(
+    catalog: &Catalog,
+    (name, source): (&Name, &str),
+    count: u32,
+    plan: &Plan,
+) -> Result<Vec<Operation>, ApiError> {
+    let of_topic = |action| Operation::new(name.clone(), action);
+    let begin = step(name, None, ImportAction::Begin(source.to_owned()));
+    let Some(topic) = catalog.topic(name.as_str()) else {
+        let create = Action::Partition { count, create: Some(plan.limits) };
+        return Ok([create].into_iter().chain(plan.store()).map(of_topic).chain([begin]).collect());
+    };
+    let taken = |why: &str| Err(of_stream(name, ApiError::new(Reason::Exists, why)));
+    match catalog.import_of(name) {
+        _ if name.is_default() => taken("every cluster has it already, so it cannot be imported"),
+        None => taken("it exists here, and an import needs a new topic: see tercet stream delete"),
+        Some(import) if *import.source != *source => taken(
+            "it is the copy of another topic: the source is another cluster, or its topic was deleted and \
+             created again, or restored. For a new copy, delete this one (tercet stream delete)",
+        ),
+        Some(import) if import.final_seq.is_some() => Ok(Vec::new()),
+        Some(_) => {
+            let is_same = plan.outcome() == (topic.retention, topic.settings);
+            let settings = [Action::Configure(plan.limits)].into_iter().chain(plan.store());
+            let grows = count as usize > topic.partitions.len();
+            let actions = (settings.filter(|_| !is_same))
+                .chain(grows.then_some(Action::Partition { count, create: None }));
+            let changes = Vec::from_iter(actions.map(of_topic));
+            // The first operation fails if the import is finished meanwhile.
+            Ok(if changes.is_empty() { changes } else { [vec![begin], changes].concat() })
+        }
+    }
+}
+
+impl Context {
+    pub(crate) async fn prepare_import(
+        &self,
+        request: v1::PrepareImportRequest,
+        deadline: Instant,
+    ) -> Result<v1::PrepareImportResponse, ApiError> {
+        let v1::PrepareImportRequest { topic, source, partitions, settings, dry_run } = request;
+        let name = name_of("topic", &topic)?;
+        self.allow(Right::Operate, &name)?;
+        if name.split().1 > 0 || !(1..=PARTITIONS_MAX).contains(&partitions) {
+            let why =
+                format!("a topic has no colon in its name, and 1 to {PARTITIONS_MAX} partitions");
+            return Err(of_stream(&name, invalid(why)));
+        }
+        let (plan, refused_settings) = of_import(settings);
+        let decide = |catalog: &Catalog| preparation(catalog, (&name, &source), partitions, &plan);
+        let operations = self.node.inspect(true, deadline, decide).await??;
+        if self.node.condition.borrow().version < VERSION_KAFKA_4 {
+            let why = "an import needs cluster version 5: install this program on all nodes, and run \
+                       tercet upgrade";
+            return Err(ApiError::new(Reason::UpgradeNeeded, why));
+        }
+        let changes = !dry_run && !operations.is_empty();
+        if changes {
+            let what = format!("import the topic {name} from {}", quoted(&source));
+            self.node.operate(what, self.carry_out_here(operations, deadline)).await?;
+        }
+        let describe = |catalog: &Catalog| {
+            let (streams, room) = (catalog.partitions_of(&topic), catalog.room(Table::Streams));
+            v1::PrepareImportResponse {
+                partitions: streams.iter().map_while(partition_message).collect(),
+                refused_settings,
+                retention_bytes: plan.outcome().0.bytes,
+                record_bytes_max: self.intake.limits.record_bytes_ceiling() as u64,
+                catalog_free_bytes: room.limit.saturating_sub(room.used) as u64,
+            }
+        };
+        self.node.inspect(changes, deadline, describe).await
+    }
+
+    pub(crate) async fn import_offsets(
+        &self,
+        request: v1::ImportOffsetsRequest,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let v1::ImportOffsetsRequest { group, offsets, replace } = request;
+        let group = group_name(&group)?;
+        let commit = |catalog: &Catalog, new: v1::ImportOffset| {
+            let (name, next_seq) = (name_of("stream", &new.stream)?, new.offset.saturating_add(1));
+            self.allow(Right::Operate, &name)?;
+            let Some(stream_id) = catalog.importing_id(&name, next_seq) else {
+                let why = format!("it is not being imported, or ends before offset {}", new.offset);
+                return Err(of_stream(&name, invalid(why)));
+            };
+            let old = catalog.consumer(group.as_str()).and_then(|it| it.position(name.as_str()));
+            if let Some(old) = old.filter(|old| old.next_seq != next_seq && !replace) {
+                let (group, old) =
+                    (quoted(group.as_str()), tercet_replica::offset_of_seq(old.next_seq));
+                let why = format!(
+                    "the group {group} has the offset {old} here, and {} on the source",
+                    new.offset
+                );
+                return Err(of_stream(&name, ApiError::new(Reason::Exists, why)));
+            }
+            let action = Action::Commit {
+                group: group.clone(),
+                generation: None,
+                next_seq: Some(next_seq),
+                note: new.metadata,
+                leader_epoch: None,
+            };
+            Ok(Operation { stream: name, stream_id: Some(stream_id), action })
+        };
+        let all = |catalog: &Catalog| offsets.into_iter().map(|it| commit(catalog, it)).collect();
+        let commits: Result<Vec<_>, _> = self.node.inspect(true, deadline, all).await?;
+        let (commits, what) =
+            (commits?, format!("import offsets of the group {}", quoted(group.as_str())));
+        let store = async {
+            for part in commits.chunks(OPERATIONS_MAX) {
+                self.carry_out_here(part.to_vec(), deadline).await.map_err(|mut error| {
+                    if error.reason == Reason::Conflict {
+                        error.message = StreamRefusal::HasMembers.to_string();
+                    }
+                    error
+                })?;
+            }
+            Ok(())
+        };
+        self.node.operate(what, store).await
+    }
+
+    pub(crate) async fn finish_import(
+        &self,
+        request: v1::FinishImportRequest,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let v1::FinishImportRequest { topic, stream_id, mut next_offsets } = request;
+        let name = name_of("topic", &topic)?;
+        self.allow(Right::Operate, &name)?;
+        next_offsets.iter_mut().for_each(|offset| *offset = offset.saturating_add(1));
+        let finish = vec![step(&name, Some(stream_id), ImportAction::Finish(next_offsets))];
+        let what = format!("finish the import of the topic {name}");
+        self.node.operate(what, self.carry_out_here(finish, deadline)).await
+    }
+
+    async fn carry_out_here(&self, all: Vec<Operation>, deadline: Instant) -> Result<(), ApiError> {
+        submit::begin_here(&self.node, Request::of(all), deadline).await.map(drop)
+    }
+}

@@ -1,0 +1,231 @@
+//! A batch that was fetched from another cluster. Its records keep their offsets, which may have gaps:
+//!
+//! ```text
+//!  offsets   7  8 │ 9  10  11  12 │       the stream has ended at 7
+//!            ·  · │ ·  a   b   ·  │       the batch covers 9 to 12, and compaction has left two records
+//!            ├───── one span ─────┤
+//! ```
+//! The span in the log includes the gap before the batch. So the spans of a stream stay contiguous, and the index,
+//! cleaning and repair need not know of gaps.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::{
+    APPEND_TIME, BatchError, BatchWriter, CODEC, CONTROL, Head, Record, VERSION, VERSION_AT,
+    has_checksum,
+};
+use crate::StreamRecord;
+use crate::format::records::{Encoding, HeaderBytes, Records};
+
+/// No imported offset reaches this. Each 2³¹ missing offsets take one empty batch.
+pub const IMPORTED_OFFSET_MAX: u64 = 1 << 48;
+/// The most numbers of a span that has records. A compaction needs a bit for each.
+pub(crate) const IMPORTED_SEQS_MAX: u64 = 1 << 26;
+
+/// What an [`ImportedBatch`] may hold.
+#[derive(Clone, Copy, Debug)]
+pub struct ImportLimits {
+    /// The size of a record, as [`NewRecord::bytes`](crate::NewRecord::bytes) counts it.
+    pub record_bytes_max: usize,
+    /// The length of all records without compression.
+    pub plain_bytes_max: usize,
+    /// Whether a record without a time gets the time 0. Otherwise it is refused.
+    pub zeroes_missing_times: bool,
+}
+
+/// The reason why a batch cannot be imported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ImportError {
+    /// Its version is not [`VERSION`].
+    #[error(
+        "the batch has a format from before Kafka 0.11: let it expire on the source, delete it there \
+         (kafka-delete-records), or copy this topic with MirrorMaker, which changes the offsets"
+    )]
+    OldFormat,
+    /// It is cut short, does not match its checksum, or has offsets out of order.
+    #[error(
+        "the batch is corrupt: elect another leader for the partition on the source, or delete it there \
+         (kafka-delete-records)"
+    )]
+    Corrupt,
+    /// It exceeds [`ImportLimits::plain_bytes_max`].
+    #[error("without compression, the batch is too large: raise limits.request on all nodes")]
+    BatchTooLarge,
+    /// The record at an offset has this size.
+    #[error("the record has {1} bytes: raise limits.value and limits.request on all nodes")]
+    RecordTooLarge(u64, usize),
+    /// The record at an offset has no time, or one before 1970.
+    #[error(
+        "the record has no time, or one before 1970: give such records the time 0 (--accept missing-times)"
+    )]
+    NoTime(u64),
+}
+
+impl ImportError {
+    /// Returns the offset of the record, unless the whole batch is at fault.
+    pub const fn offset(self) -> Option<u64> {
+        match self {
+            Self::RecordTooLarge(offset, _) | Self::NoTime(offset) => Some(offset),
+            Self::OldFormat | Self::Corrupt | Self::BatchTooLarge => None,
+        }
+    }
+}
+
+/// A record batch whose records are all well-formed, and have rising offsets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ImportedBatch {
+    bytes: Bytes,
+    /// The head as it is stored: without a producer, and with only the attributes that describe the records.
+    pub(crate) head: Head,
+    /// The length of the records without compression.
+    pub plain_bytes: usize,
+}
+
+impl ImportedBatch {
+    /// Checks a batch, and keeps the records from the offset `from` on. Returns `None` if there are none. Of a very
+    /// wide batch, the result has only the beginning.
+    ///
+    /// # Errors
+    /// Returns the reason why a record cannot be kept.
+    pub fn check(
+        bytes: Bytes,
+        from: u64,
+        limits: &ImportLimits,
+    ) -> Result<Option<Self>, ImportError> {
+        let head = head_of(&bytes)?;
+        let (plain, may_stay) = head.unpack(&bytes, limits.plain_bytes_max).map_err(|why| {
+            if why == BatchError::TooLarge {
+                ImportError::BatchTooLarge
+            } else {
+                ImportError::Corrupt
+            }
+        })?;
+        let (mut rest, mut next_delta, mut times_ms) = (&plain[..], 0, (i64::MAX, 0));
+        for _ in 0..head.count {
+            let is_next =
+                |it: &Record<'_>| (next_delta..=head.last_delta).contains(&it.offset_delta);
+            let record = Record::decode(&mut rest).filter(is_next).ok_or(ImportError::Corrupt)?;
+            let size = record.content_bytes().ok_or(ImportError::Corrupt)?;
+            let (offset, time_ms) = (head.offset_of(&record), head.time_of(&record));
+            if offset >= from && size > limits.record_bytes_max {
+                return Err(ImportError::RecordTooLarge(offset, size));
+            }
+            if offset >= from && time_ms < 0 && !limits.zeroes_missing_times {
+                return Err(ImportError::NoTime(offset));
+            }
+            next_delta = record.offset_delta + 1;
+            times_ms = (times_ms.0.min(time_ms), times_ms.1.max(time_ms));
+        }
+        if !rest.is_empty() {
+            return Err(ImportError::Corrupt);
+        }
+        let attributes = head.attributes & (CODEC | APPEND_TIME);
+        let head = Head { attributes, greatest_ms: times_ms.1, producer: (-1, -1, -1), ..head };
+        let is_whole =
+            head.first_seq() > from && head.next_seq() - head.first_seq() <= IMPORTED_SEQS_MAX;
+        Ok(match is_whole && may_stay && times_ms.0 >= 0 {
+            true => (head.count > 0).then_some(Self { bytes, head, plain_bytes: plain.len() }),
+            false => Self::encode(head, &plain, from),
+        })
+    }
+
+    /// Encodes the checked records of a batch again, from an offset on.
+    fn encode(head: Head, mut plain: &[u8], from: u64) -> Option<Self> {
+        let all = std::iter::from_fn(|| Record::decode(&mut plain));
+        let mut records = all.skip_while(|record| head.offset_of(record) < from).peekable();
+        let first_seq = head.offset_of(records.peek()?) + 1;
+        let (mut bytes, next_seq) =
+            (Vec::new(), head.next_seq().min(first_seq + IMPORTED_SEQS_MAX));
+        let mut writer = BatchWriter::begin(&mut bytes, first_seq);
+        for record in records.take_while(|record| head.offset_of(record) + 1 < next_seq) {
+            let place = (head.offset_of(&record) + 1, head.time_of(&record).max(0));
+            let headers = HeaderBytes::Kafka(record.headers);
+            writer.push(&mut bytes, place, [record.key, record.value], headers);
+        }
+        let plain_bytes = writer.end(&mut bytes, next_seq, head.attributes);
+        Some(Self::of_encoded(bytes, plain_bytes))
+    }
+
+    /// Returns a batch without records that covers these numbers.
+    pub(crate) fn gap(seqs: &Range<u64>) -> Self {
+        let mut bytes = Vec::new();
+        BatchWriter::begin(&mut bytes, seqs.start).end(&mut bytes, seqs.end, 0);
+        Self::of_encoded(bytes, 0)
+    }
+
+    fn of_encoded(bytes: Vec<u8>, plain_bytes: usize) -> Self {
+        let head = Head::of(&bytes).expect("it was just encoded");
+        Self { bytes: bytes.into_boxed_slice().into(), head, plain_bytes }
+    }
+
+    /// Returns the sequence numbers that it covers.
+    pub const fn seqs(&self) -> Range<u64> {
+        self.head.first_seq()..self.head.next_seq()
+    }
+
+    /// Returns the number of records.
+    pub const fn count(&self) -> usize {
+        self.head.count.cast_unsigned() as usize
+    }
+
+    /// Returns the length of the batch.
+    pub const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Decodes the records, and gives each to `take`.
+    pub fn for_each(&self, take: &mut dyn FnMut(StreamRecord)) {
+        let plain = self.head.stored_records(&self.bytes, self.plain_bytes);
+        let plain = plain.expect("the batch was checked");
+        let (count, encoding) = (self.head.count.cast_unsigned(), Encoding::Kafka(self.head));
+        let records = Records { rest: &plain, count, seqs: self.seqs(), encoding };
+        records.for_each(|record| take(record.into_record(&plain)));
+    }
+
+    /// Appends the batch to `out`, as it is stored.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend_from_slice(&self.bytes);
+        self.head.seal(&mut out[start..]);
+    }
+}
+
+/// Checks all of a batch but its records.
+fn head_of(batch: &[u8]) -> Result<Head, ImportError> {
+    if batch.get(VERSION_AT).is_some_and(|version| *version < VERSION) {
+        return Err(ImportError::OldFormat);
+    }
+    let is_sound = |head: &Head| {
+        head.bytes == batch.len()
+            && head.has_offsets()
+            && head.attributes & CONTROL == 0
+            && has_checksum(batch)
+    };
+    Head::of(batch).filter(is_sound).ok_or(ImportError::Corrupt)
+}
+
+impl Head {
+    /// Returns whether it covers offsets that can be imported, and has room for its records in them.
+    pub fn has_offsets(&self) -> bool {
+        (0..i32::MAX).contains(&self.last_delta)
+            && (0..=self.last_delta + 1).contains(&self.count)
+            && self.first_offset.cast_unsigned() < IMPORTED_OFFSET_MAX
+    }
+
+    /// Returns whether it has a record for each offset that it covers.
+    pub(crate) const fn is_dense(&self) -> bool {
+        self.count.wrapping_sub(1) == self.last_delta
+    }
+
+    /// Returns a number after the last gap in its span, which begins at `first_seq`, if there is a gap.
+    pub(crate) fn gap_seq(&self, first_seq: u64) -> Option<u64> {
+        let seq = if self.is_dense() { self.first_seq() } else { self.next_seq() };
+        (seq > first_seq).then_some(seq)
+    }
+
+    const fn offset_of(&self, record: &Record<'_>) -> u64 {
+        (self.first_offset + record.offset_delta as i64).cast_unsigned()
+    }
+}
