@@ -32,7 +32,7 @@ pub(crate) struct SubmitArgs {
     /// Values to append; `-` reads one value from each line of standard input, as the lines come.
     /// Options may come before or after the values; a value that begins with a hyphen and is not a number must come
     /// after `--`
-    #[arg(required_unless_present = "tombstone", allow_negative_numbers = true)]
+    #[arg(required_unless_present_any = ["tombstone", "from_json"], allow_negative_numbers = true)]
     pub(crate) values: Vec<String>,
     /// Name of the stream, which the first submit creates [default: default]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
@@ -62,6 +62,10 @@ pub(crate) struct SubmitArgs {
     /// The values are escaped as `read --escaped` prints them: \n is a line break, \\ a backslash
     #[arg(long)]
     pub(crate) escaped: bool,
+    /// Each line of standard input is a record as `read --json` prints it, and keeps its key, headers,
+    /// time and partition. Only `value` is required; `seq` is not kept
+    #[arg(long, conflicts_with_all = ["escaped", "tombstone", "record_key", "headers"])]
+    pub(crate) from_json: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }

@@ -68,6 +68,7 @@ export TERCET_NODES=10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101 TERCET_LAB_TOKEN=o
         after_help = "Examples:\n  tercet submit 1\n  tercet submit a b c          (all or none, next to each other)\n  \
 seq 1000 | tercet submit -   (one value per line)\n  tercet submit paid --key order-4711\n  \
 tercet submit paid --stream orders --record-key 4711 --header by=card\n  \
+tercet read orders --json | tercet submit --stream copy --from-json\n  \
 tercet submit -- -x --y      (values that begin with a hyphen)"
     )]
     Submit(SubmitArgs),
@@ -76,8 +77,8 @@ tercet submit -- -x --y      (values that begin with a hyphen)"
 tercet read orders --since 15m   (all partitions)\n  tercet read orders --partition 3 --offset 149593 --limit 1 --value-as protobuf\n  \
 tercet read --stream orders --consumer billing   (what is new since its last run)\n  \
 tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)\n\n\
-With --json, each line is an object with `seq` and `value`, with --stream also `time_ms`, `key` and `headers`, \
-and for a topic also `partition` and Kafka's `offset`. \
+With --json, each line is an object with `seq`, `value`, `time_ms`, `key` and `headers`, \
+and for a topic also `partition` and Kafka's `offset`; `tercet submit --from-json` appends such lines. \
 A value that is not UTF-8 is an object \
 with `base64` and `escaped`.")]
     Read(ReadArgs),

@@ -16,6 +16,7 @@ use tercet_server::Security;
 use tercet_text::show_time;
 
 use super::queues::{lost_jobs, warn_of_lost_jobs};
+use super::submit_lines::{self, Syntax};
 use super::topics::note_partitions;
 use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure};
@@ -115,7 +116,7 @@ impl Target {
         self.stream().append_with(values.into_iter().map(record), options).await
     }
 
-    fn stream(&self) -> StreamHandle {
+    pub(super) fn stream(&self) -> StreamHandle {
         self.client.stream(self.stream.as_deref().unwrap_or_default())
     }
 }
@@ -130,6 +131,14 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
         wait_all: args.wait == "all",
         timeout: args.timeout,
     };
+    if args.from_json {
+        if !args.values.is_empty() && args.values != ["-"] {
+            let why =
+                "--from-json takes no values, and reads standard input: use a pipe, or `< FILE`";
+            return Err(Failure::new(2, why).into());
+        }
+        return submit_lines::run(&target, options, Syntax::Json, json).await;
+    }
     let stream = target.stream();
     let advice =
         format!("name another as {}:1, or let a Kafka client choose by the key", stream.name());
@@ -156,7 +165,8 @@ async fn send(
             )
             .into());
         }
-        return super::submit_lines::run(target, options, is_escaped, json).await;
+        let syntax = if is_escaped { Syntax::Escaped } else { Syntax::Raw };
+        return submit_lines::run(target, options, syntax, json).await;
     }
     // Word processors turn the two hyphens of a flag into a dash.
     let is_flag = |rest: &str| rest.starts_with(|letter: char| letter.is_ascii_lowercase());

@@ -1,72 +1,117 @@
-//! `tercet submit -`: appends the lines of standard input as they arrive.
+//! `tercet submit -` and `--from-json`: appends the lines of standard input as they arrive.
 //!
 //! One request is in flight at a time, with all lines that are there by then. So the acknowledged lines
-//! are always the first ones, and every way out can say how many they are.
+//! are always the first ones, and every way out can say how many they are. That holds across the
+//! partitions of a topic, too, because a request is atomic.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader, Read};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use tercet_client::{Outcome, Reason, SubmitOptions};
-use tercet_text::{BOM, LineError, Lines};
+use tercet_client::{ApiError, Outcome, Reason, SubmitOptions, v1};
+use tercet_text::{BOM, LineError, Lines, suspect_millis};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use super::client::{Target, value_of};
+use super::read::parse_record;
+use super::topics::note_partitions;
 use crate::output::{self, Failure, api_failure};
 
 /// The most values, and the most bytes, in one request.
 const BATCH: (usize, usize) = (1000, 1 << 20);
+/// The most streams that a node takes in one request.
+const STREAMS_MAX: usize = 100;
 /// How long a line waits for more. A pipe holds only 64 KiB, and its writer needs a moment to fill it.
 const LINGER: Duration = Duration::from_millis(2);
 /// The longest value in bytes. No node can be set to take a longer one.
 const VALUE_BYTES_MAX: usize = 16 << 20;
 
+/// What a line stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Syntax {
+    /// Its bytes are the value.
+    Raw,
+    /// It is a value as `read --escaped` prints it.
+    Escaped,
+    /// It is a record as `read --json` prints it, or blank.
+    Json,
+}
+
 /// Runs the command, and returns the exit code.
 pub(super) async fn run(
     target: &Target,
     options: SubmitOptions,
-    is_escaped: bool,
+    syntax: Syntax,
     json: bool,
 ) -> anyhow::Result<u8> {
     if options.key.is_some() || options.expect_next.is_some() {
         let why = "--key and --expect are for one request, not for lines of input";
         return Err(Failure::new(2, why).into());
     }
-    let mut sender = Sender { target, options, count: 0, first_seq: None, last_seq: 0 };
-    let result = sender.send_all(Input::new(is_escaped)).await;
-    let Sender { count, first_seq, last_seq, .. } = sender;
+    let mut sender =
+        Sender { target, options, syntax, count: 0, last_line: 0, seqs: BTreeMap::new() };
+    let result = sender.send_all(Input::new(syntax)).await;
+    let Sender { count, last_line, seqs, .. } = sender;
+    // Each partition has its own numbers.
+    let spread = (seqs.len() > 1).then(|| format!("in {} partitions", seqs.len()));
+    let (first_seq, last_seq) = seqs.values().next().map_or((None, 0), |it| (Some(it.0), it.1));
     if json {
-        let summary = json!({"count": count, "first_seq": first_seq, "last_seq": last_seq});
-        output::receipt(&summary.to_string())?;
+        let (first, last) =
+            if spread.is_some() { (None, None) } else { (first_seq, Some(last_seq)) };
+        output::receipt(
+            &json!({"count": count, "first_seq": first, "last_seq": last}).to_string(),
+        )?;
     } else if result.is_ok() {
-        output::receipt(&format!("ok: {count} values, {} to {last_seq}", first_seq.unwrap_or(0)))?;
+        let numbers = format!("{} to {last_seq}", first_seq.unwrap_or(0));
+        output::receipt(&format!("ok: {count} values, {}", spread.as_ref().unwrap_or(&numbers)))?;
     }
     let Err(Failure { code, message }) = result else { return Ok(0) };
-    let so_far = match (count, first_seq) {
-        (1, _) => format!("1 line was acknowledged (record {last_seq})"),
-        (_, Some(first)) => {
+    let so_far = match (count, first_seq, spread) {
+        (.., Some(spread)) => format!("{count} lines were acknowledged ({spread})"),
+        (1, ..) => format!("1 line was acknowledged (record {last_seq})"),
+        (_, Some(first), _) => {
             format!("{count} lines were acknowledged (records {first} to {last_seq})")
         }
-        (_, None) => "0 lines were acknowledged".to_owned(),
+        (_, None, _) => "0 lines were acknowledged".to_owned(),
     };
     let next = match code {
         1 | 2 => "when the cause is gone, go on",
         4 => "read the log before you go on",
         _ => "go on",
     };
-    Err(Failure::new(code, format!("{message}\n{so_far}: {next} with line {}", count + 1)).into())
+    Err(Failure::new(code, format!("{message}\n{so_far}: {next} with line {}", last_line + 1))
+        .into())
+}
+
+/// A line of the input, as a record.
+struct Line {
+    /// Its number, from 1.
+    number: usize,
+    record: v1::NewRecord,
+    partition: Option<u32>,
+}
+
+impl Line {
+    /// A record keeps its partition, because the hash that its writer chose is unknown. But a partition
+    /// that the user has named takes all.
+    fn partition_in(&self, stream: &str) -> u32 {
+        self.partition.filter(|_| !stream.contains(':')).unwrap_or(0)
+    }
 }
 
 /// The lines that were acknowledged.
 struct Sender<'a> {
     target: &'a Target,
     options: SubmitOptions,
+    syntax: Syntax,
     count: usize,
-    first_seq: Option<u64>,
-    last_seq: u64,
+    /// The number of the last of them, or 0. It exceeds `count` after blank lines of JSON.
+    last_line: usize,
+    /// Their first and last sequence number in each stream.
+    seqs: BTreeMap<String, (u64, u64)>,
 }
 
 impl Sender<'_> {
@@ -80,18 +125,24 @@ impl Sender<'_> {
                 _ = terminate.recv() => Failure::new(143, "stopped by SIGTERM"),
             }
         };
+        let mut may_lack_partition = self.syntax == Syntax::Json;
         loop {
             // The runtime would wait at its end for a task that still reads.
             let (done, read) = oneshot::channel();
             std::thread::spawn(move || drop(done.send((input.next_batch(), input))));
-            let (values, end);
-            ((values, end), input) = tokio::select! {
+            let (batch, end);
+            ((batch, end), input) = tokio::select! {
                 biased;
                 stopped = stop() => return Err(stopped),
                 read = read => read.expect("the thread answers"),
             };
-            let lines = self.next_lines(values.len());
-            let mut sent = std::pin::pin!(self.send(&values));
+            if may_lack_partition && batch.iter().any(|line| line.partition.is_none()) {
+                may_lack_partition = false;
+                note_partitions(&self.target.stream(), "a line without `partition` goes there")
+                    .await;
+            }
+            let lines = self.name_of(&batch);
+            let mut sent = std::pin::pin!(self.send(&batch));
             let stopped = tokio::select! {
                 sent = &mut sent => match (sent?, end) {
                     ((), Some(end)) => return end,
@@ -111,93 +162,169 @@ impl Sender<'_> {
         }
     }
 
-    /// Names so many lines after the acknowledged ones.
-    fn next_lines(&self, count: usize) -> String {
-        let (from, to) = (self.count + 1, self.count + count);
-        if to <= from { format!("line {from}") } else { format!("lines {from} to {to}") }
+    /// Names lines that follow the acknowledged ones.
+    fn name_of(&self, lines: &[Line]) -> String {
+        match lines {
+            [] => format!("line {}", self.last_line + 1),
+            [only] => format!("line {}", only.number),
+            [first, .., last] => format!("lines {} to {}", first.number, last.number),
+        }
     }
 
-    /// Submits values in order. A request that is too large for the node is halved, until the line that
-    /// is to blame stands alone.
-    async fn send(&mut self, mut values: &[Bytes]) -> Result<(), Failure> {
-        let mut most = values.len();
-        while !values.is_empty() {
-            let (now, later) = values.split_at(most.min(values.len()));
-            match self.target.submit(now.to_vec(), self.options.clone()).await {
-                Ok(done) => {
+    /// Submits lines in order. A request that the node refuses for one of its lines is halved, until the
+    /// line that is to blame stands alone.
+    async fn send(&mut self, mut lines: &[Line]) -> Result<(), Failure> {
+        let mut most = lines.len();
+        while !lines.is_empty() {
+            let most_now = most.min(lines.len());
+            let count =
+                if self.syntax == Syntax::Json { fitting(&lines[..most_now]) } else { most_now };
+            let (now, later) = lines.split_at(count);
+            match self.submit(now).await {
+                Ok(appended) => {
+                    for v1::AppendedRecords { stream, first_seq, last_seq } in appended {
+                        self.seqs.entry(stream).or_insert((first_seq, last_seq)).1 = last_seq;
+                    }
                     self.count += now.len();
-                    self.first_seq.get_or_insert(done.first_seq);
-                    (self.last_seq, values) = (done.last_seq, later);
+                    (self.last_line, lines) = (now[now.len() - 1].number, later);
                 }
-                Err(error)
-                    if (error.reason, error.outcome)
-                        == (Reason::TooLarge, Outcome::NotAppended)
-                        && now.len() > 1 =>
-                {
-                    most = now.len() / 2;
+                Err(error) if self.may_blame_a_line(&error) && now.len() > 1 => {
+                    most = now.len() / 2
                 }
-                Err(error) => {
-                    let lines = self.next_lines(now.len());
-                    let code =
-                        api_failure(&error).downcast().map_or(1, |Failure { code, .. }| code);
-                    return Err(Failure::new(code, format!("{lines}: {error}")));
-                }
+                Err(error) => return Err(self.failure(now, &error)),
             }
         }
         Ok(())
     }
+
+    /// Appends lines in one request.
+    async fn submit(&self, lines: &[Line]) -> Result<Vec<v1::AppendedRecords>, ApiError> {
+        let topic = self.target.stream();
+        if self.syntax != Syntax::Json {
+            let values = lines.iter().filter_map(|line| line.record.value.clone()).collect();
+            let done = self.target.submit(values, self.options.clone()).await?;
+            let (stream, first_seq, last_seq) =
+                (topic.name().to_owned(), done.first_seq, done.last_seq);
+            return Ok(vec![v1::AppendedRecords { stream, first_seq, last_seq }]);
+        }
+        let mut records = BTreeMap::<u32, Vec<_>>::new();
+        for line in lines {
+            records.entry(line.partition_in(topic.name())).or_default().push(line.record.clone());
+        }
+        let (client, name) = (topic.client(), topic.name());
+        let mut request = client.atomic().timeout(self.options.timeout);
+        if self.options.wait_all {
+            request = request.wait_all();
+        }
+        for (number, records) in records {
+            let name = if number == 0 { name.to_owned() } else { format!("{name}:{number}") };
+            request = request.append(&client.stream(name), records);
+        }
+        Ok(request.send().await?.appends)
+    }
+
+    fn may_blame_a_line(&self, error: &ApiError) -> bool {
+        // Only records differ in more than size: one may lack its key, or its partition.
+        let is_for_record = matches!(error.reason, Reason::Invalid | Reason::NotFound);
+        error.outcome == Outcome::NotAppended
+            && (error.reason == Reason::TooLarge || is_for_record && self.syntax == Syntax::Json)
+    }
+
+    fn failure(&self, lines: &[Line], error: &ApiError) -> Failure {
+        let code = api_failure(error).downcast().map_or(1, |Failure { code, .. }| code);
+        let mut why = format!("{}: {error}", self.name_of(lines));
+        let topic = self.target.stream();
+        if error.reason == Reason::NotFound && lines[0].partition_in(topic.name()) > 0 {
+            why += &format!(
+                "\na record keeps its partition: give {} as many partitions as the source has (`tercet \
+                 stream create` or `set`, with --partitions), or merge them with `jq -c 'del(.partition)'`",
+                topic.name()
+            );
+        }
+        Failure::new(code, why)
+    }
 }
 
-/// Standard input as values.
+/// Standard input as records.
 struct Input {
     lines: Lines<BufReader<TimedStdin>>,
-    is_escaped: bool,
+    syntax: Syntax,
     /// The warnings that were printed.
     warned: Vec<&'static str>,
+    has_warned_of_time: bool,
 }
 
 impl Input {
-    fn new(is_escaped: bool) -> Self {
+    fn new(syntax: Syntax) -> Self {
         let stdin = BufReader::with_capacity(BATCH.1, TimedStdin { deadline: None });
-        // An escaped byte takes up to four.
-        let bytes_max = VALUE_BYTES_MAX * if is_escaped { 4 } else { 1 };
-        Self { lines: Lines::new(stdin, bytes_max), is_escaped, warned: Vec::new() }
+        // The most bytes that stand for one. JSON has a binary value twice.
+        let growth = match syntax {
+            Syntax::Raw => 1,
+            Syntax::Escaped => 4,
+            Syntax::Json => 8,
+        };
+        let lines = Lines::new(stdin, VALUE_BYTES_MAX * growth);
+        Self { lines, syntax, warned: Vec::new(), has_warned_of_time: false }
     }
 
     /// Waits for a line, and returns it with those that follow at once. If no more can follow, it also
     /// returns why.
-    fn next_batch(&mut self) -> (Vec<Bytes>, Option<Result<(), Failure>>) {
-        let (mut values, mut bytes) = (Vec::new(), 0);
+    fn next_batch(&mut self) -> (Vec<Line>, Option<Result<(), Failure>>) {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
         self.lines.input().get_mut().deadline = None;
-        while values.len() < BATCH.0 && bytes < BATCH.1 {
-            let value = match self.next_line() {
-                Ok(Some(line)) => value_of(line, self.is_escaped)
-                    .map_err(|why| format!("line {}: {why}", self.lines.count())),
-                Ok(None) => return (values, Some(Ok(()))),
+        while batch.len() < BATCH.0 && bytes < BATCH.1 {
+            let line = match self.next_line() {
+                Ok(Some(text)) => {
+                    self.parse(text).map_err(|why| format!("line {}: {why}", self.lines.count()))
+                }
+                Ok(None) => return (batch, Some(Ok(()))),
                 Err(LineError::Io(error)) if error.kind() == io::ErrorKind::TimedOut => break,
                 Err(why) => Err(why.to_string()),
             };
-            match value {
-                Ok(value) => {
-                    bytes += value.len();
-                    values.push(value);
+            match line {
+                Ok(Some(line)) => {
+                    bytes += size_of_record(&line.record);
+                    batch.push(line);
                 }
+                Ok(None) => continue,
                 Err(why) => {
-                    return (values, Some(Err(Failure::new(2, format!("standard input: {why}")))));
+                    return (batch, Some(Err(Failure::new(2, format!("standard input: {why}")))));
                 }
             }
-            if values.len() == 1 {
+            if batch.len() == 1 {
                 self.lines.input().get_mut().deadline = Some(Instant::now() + LINGER);
             }
         }
-        (values, None)
+        (batch, None)
+    }
+
+    /// Returns the record of the last line, unless that is a blank line of JSON.
+    fn parse(&mut self, text: Vec<u8>) -> anyhow::Result<Option<Line>> {
+        let number = self.lines.count();
+        if self.syntax != Syntax::Json {
+            let record = value_of(text, self.syntax == Syntax::Escaped)?.into();
+            return Ok(Some(Line { number, record, partition: None }));
+        }
+        if text.trim_ascii().is_empty() {
+            return Ok(None);
+        }
+        let (record, partition) =
+            parse_record(str::from_utf8(&text)?).map_err(anyhow::Error::msg)?;
+        if !self.has_warned_of_time
+            && let Some(why) = record.time_ms.and_then(suspect_millis)
+        {
+            self.has_warned_of_time = true;
+            output::note(&format!("warning: line {number}: `time_ms` {why}"));
+        }
+        Ok(Some(Line { number, record, partition }))
     }
 
     fn next_line(&mut self) -> Result<Option<Vec<u8>>, LineError> {
-        let line = if self.is_escaped {
-            self.lines.next_text()?.map(String::into_bytes)
-        } else {
-            self.lines.next_bytes()?
+        let line = match self.syntax {
+            Syntax::Raw => self.lines.next_bytes()?,
+            Syntax::Escaped => self.lines.next_text()?.map(String::into_bytes),
+            // The marks of an editor cannot be part of a value here.
+            Syntax::Json => return Ok(self.lines.next_text()?.map(String::into_bytes)),
         };
         let Some(line) = line else { return Ok(None) };
         if line.last() == Some(&b'\r') {
@@ -218,6 +345,12 @@ impl Input {
         if self.lines.count() == 1 && is_wide() {
             self.warn("may be text in UTF-16, and is appended as bytes. If so, save it as UTF-8");
         }
+        if self.lines.count() == 1
+            && line.starts_with(br#"{"seq":"#)
+            && str::from_utf8(&line).is_ok_and(|line| parse_record(line).is_ok())
+        {
+            self.warn("looks like a record of `read --json`, and is appended as a value. --from-json restores the record");
+        }
         Ok(Some(line))
     }
 
@@ -228,6 +361,25 @@ impl Input {
             output::note(&format!("warning: line {} {what}", self.lines.count()));
         }
     }
+}
+
+/// Returns how many of the first lines go to few enough streams for one request.
+fn fitting(lines: &[Line]) -> usize {
+    let mut partitions = BTreeSet::new();
+    let fits = |line: &&Line| {
+        partitions.insert(line.partition.unwrap_or(0));
+        partitions.len() <= STREAMS_MAX
+    };
+    lines.iter().take_while(fits).count()
+}
+
+/// Returns the bytes of a record, as `limits.value` counts them.
+fn size_of_record(record: &v1::NewRecord) -> usize {
+    let mut bytes = record.value().len() + record.key().len();
+    for header in &record.headers {
+        bytes += 8 + header.name.len() + header.value().len();
+    }
+    bytes
 }
 
 /// Standard input without a buffer, whose reads can time out.

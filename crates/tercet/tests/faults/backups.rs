@@ -73,7 +73,10 @@ fn a_restore_keeps_numbers_keys_and_revocations() {
         ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
         let revoked = ("tercet --json status", "[..]\"revoked\":[\"leaked\"][..]\n");
         let after = [
-            ("tercet --json read", "{\"seq\":5,\"value\":\"paid\"}\n{\"seq\":6,\"value\":\"6\"}\n"),
+            (
+                "tercet --json read",
+                "{\"seq\":5,\"value\":\"paid\",[..]}\n{\"seq\":6,\"value\":\"6\",[..]}\n",
+            ),
             (
                 "tercet read --from 4",
                 "error: record 4 was trimmed: the log begins with 5\n[exit 1]",
@@ -205,7 +208,7 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
         cluster.wipe(1)?;
         cluster.start(1)?;
         cluster.await_healed()?;
-        expect_of(cluster, &[("tercet --json read", "{\"seq\":3,\"value\":\"3\"}\n")])
+        expect_of(cluster, &[("tercet --json read", "{\"seq\":3,\"value\":\"3\",[..]}\n")])
     });
 }
 

@@ -287,7 +287,7 @@ fn only_a_terminal_gets_further_escapes() {
             cluster,
             &[
                 (&shown("read"), &format!("{text}\r\n")),
-                (&shown("read --json"), &format!("{{\"seq\":1,\"value\":\"{json}\"}}\r\n")),
+                (&shown("read --json"), &format!("{{\"seq\":1,\"value\":\"{json}\",[..]}}\r\n")),
                 (
                     &shown("tail --stream default --json"),
                     &format!("{{\"seq\":1,[..],\"value\":\"{json}\"}}\r\n"),
@@ -297,7 +297,7 @@ fn only_a_terminal_gets_further_escapes() {
                     &shown("streams default --json"),
                     &format!("{{[..],\"note\":\"{json}\"}}],[..]}}\r\n"),
                 ),
-                ("tercet read --json", &format!("{{\"seq\":1,\"value\":\"{raw}\"}}\n")),
+                ("tercet read --json", &format!("{{\"seq\":1,\"value\":\"{raw}\",[..]}}\n")),
             ],
         )
     });

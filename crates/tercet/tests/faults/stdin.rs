@@ -100,3 +100,70 @@ fn a_line_beyond_the_limit_is_named() {
         )
     });
 }
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn what_read_prints_as_json_is_appended_again() {
+    const RECORDS: &str = r#"{"seq":1,"time_ms":0,"key":"","headers":[],"value":""}
+{"seq":2,"time_ms":1798135200000,"key":"k","headers":[{"name":"h","value":null},{"name":"h","value":""}],"value":null}
+{"seq":3,"time_ms":7,"key":{"base64":"/w==","escaped":"\\xff"},"headers":[{"name":"","value":{"base64":"/g==","escaped":"\\xfe"}}],"value":{"base64":"gAo=","escaped":"\\x80\\n"}}
+{"seq":4,"time_ms":8,"key":null,"headers":[],"value":"a\r\nü"}
+"#;
+    on_three("what_read_prints_as_json_is_appended_again", 1, |cluster, _| {
+        std::fs::write(cluster.dir().join("records"), RECORDS)?;
+        // More partitions than one request takes. The times rise, so a read has the same order.
+        let line = |at: u32| {
+            format!("{{\"partition\":{},\"time_ms\":{at},\"value\":\"{at}\"}}\n", at % 120)
+        };
+        std::fs::write(cluster.dir().join("spread"), (0..600).map(line).collect::<String>())?;
+        let copy = |from: &str, to: &str| {
+            format!("tercet read {from} --json | tercet submit --stream {to} --from-json")
+        };
+        let typed = |lines: &str, to: &str| {
+            format!("printf '{lines}' | tercet submit --stream {to} --from-json -")
+        };
+        let (four, spread) = ("ok: 4 values, 1 to 4\n", "ok: 600 values, in 120 partitions\n");
+        expect_of(
+            cluster,
+            &[
+                ("tercet submit --from-json <records", four),
+                (&copy("", "a"), four),
+                (&copy("--stream a --key-as hex --value-as json", "b"), four),
+                ("tercet read --stream b --json", RECORDS),
+                (&copy("--value-as hex", "c"), four),
+                ("tercet read --stream c --json", RECORDS),
+                ("for it in t u; do tercet stream create $it --partitions 120; done", "[...]"),
+                ("tercet submit --stream t --from-json <spread", spread),
+                (&copy("t", "u"), spread),
+                ("tercet read t --json >t.json; tercet read u --json | cmp - t.json", ""),
+                ("tercet read --stream u:119", "119\n239\n359\n479\n599\n"),
+                (&copy("t --limit 3", "u:7"), "ok: 3 values, 6 to 8\n"),
+                (
+                    &typed(r#"{"value":"x"}"#, "u"),
+                    "note: [..]120 partitions: a line without `partition` goes there\nok: 1 value[..] 6 to 6\n",
+                ),
+                (
+                    &copy("t --limit 3", "one"),
+                    "error: line 2: [..]\na record keeps its partition[..]\n1 line was acknowledged[..]\n[exit 1]",
+                ),
+                (
+                    &typed(
+                        r#"\357\273\277{"value":"x"}\r\n\r\n{"value":"y"}\n{"vaule":"z"}\n{"value":"z"}"#,
+                        "d",
+                    ),
+                    "error: standard input: line 4: unknown field `vaule`[..]\n\
+                     2 lines were acknowledged (records 1 to 2): [..] go on with line 4\n[exit 2]",
+                ),
+                ("tercet read --stream d", "x\ny\n"),
+                (
+                    "tercet stream create table --compact >created; tercet submit --stream table --from-json <records",
+                    "error: line 4: [..]key[..]\n3 lines were acknowledged[..]\n[exit 1]",
+                ),
+                (
+                    "tercet submit --stream e - <records",
+                    &format!("warning: line 1 looks like a record[..]--from-json[..]\n{four}"),
+                ),
+            ],
+        )
+    });
+}

@@ -30,7 +30,10 @@ fn streams_on_the_command_line() {
                 ("seq 4 20 | tercet submit --stream s -", "ok: 17 values, 4 to 20\n"),
                 ("tercet read", "plain\n"),
                 ("tercet read --stream default", "plain\n"),
-                ("tercet read --json --last 1", "{\"seq\":1,\"value\":\"plain\"}\n"),
+                (
+                    "tercet read --json --last 1",
+                    "{\"seq\":1,\"value\":\"plain\",\"time_ms\":[..],\"key\":null,\"headers\":[]}\n",
+                ),
                 ("tercet read --stream s --from 3 --limit 1 --json", &(whole + "\n")),
                 (
                     "tercet read --stream s --limit 1 --json",

@@ -14,9 +14,12 @@ use crate::output::{self, shown};
 /// The fields that a record has in JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fields {
-    /// The sequence number and the value.
+    /// The sequence number and the value, which is all that a node without streams tells.
     Value,
-    /// Also the time, the key and the headers.
+    /// These two as above, and then the time, the key and the headers. An absent value is empty there, so
+    /// `tombstone` marks it.
+    ValueFirst,
+    /// The sequence number, the time, the key, the headers and the value, which may be null.
     All,
     /// Also this partition of a topic, and Kafka's offset.
     OfPartition(u32),
@@ -51,6 +54,14 @@ impl Format {
         Self { kind, forms }
     }
 
+    pub(super) fn is_json(self) -> bool {
+        self.kind == Kind::Json
+    }
+
+    const fn has_forms(self) -> bool {
+        self.forms.key_as.is_some() || self.forms.value_as.is_some()
+    }
+
     /// Prints lines of this format. A terminal gets further escapes, which stand for the same values.
     pub(super) fn print(self, lines: &[u8]) -> std::io::Result<()> {
         if !output::goes_to_a_terminal() {
@@ -69,7 +80,7 @@ impl Format {
         fields: Fields,
         lines: &mut Vec<u8>,
     ) {
-        let has_forms = self.forms.key_as.or(self.forms.value_as).is_some();
+        let has_forms = self.has_forms();
         let is_whole = self.kind == Kind::Json && (fields != Fields::Value || has_forms);
         for record in records {
             if is_whole {
@@ -107,19 +118,31 @@ impl Format {
             decoded += &format!(r#","{name}_decoded":{}"#, json!(text));
             decoded.extend(schema_id.map(|id| format!(r#","{name}_schema_id":{id}"#)));
         }
-        let or_null =
-            |bytes: &Option<Bytes>| bytes.as_deref().map(value_to_json).unwrap_or_default();
-        let header = |it: &v1::Header| json!({ "name": it.name, "value": or_null(&it.value) });
-        let headers = serde_json::Value::Array(headers.iter().map(header).collect());
-        let (key, value) = (or_null(key), or_null(value));
-        let place = match fields {
-            Fields::OfPartition(number) => format!(r#""partition":{number},"offset":{},"#, seq - 1),
-            Fields::Value | Fields::All => String::new(),
+        // Each `serde_json::Value` is slow, because this crate is not optimised.
+        let or_null = |bytes: &Option<Bytes>| match bytes {
+            Some(bytes) => value_to_json(bytes).to_string(),
+            None => "null".to_owned(),
         };
-        let fields = format!(r#"{place}"time_ms":{time_ms},"key":{key},"headers":{headers}"#);
-        lines.extend_from_slice(
-            format!("{{\"seq\":{seq},{fields},\"value\":{value}{decoded}}}\n").as_bytes(),
-        );
+        let mut list = String::new();
+        for v1::Header { name, value } in headers {
+            let comma = if list.is_empty() { "" } else { "," };
+            list += &format!(r#"{comma}{{"name":{},"value":{}}}"#, json!(name), or_null(value));
+        }
+        let (key, value) = (or_null(key), or_null(value));
+        let parts = format!(r#""time_ms":{time_ms},"key":{key},"headers":[{list}]"#);
+        let fields = match fields {
+            Fields::OfPartition(number) => {
+                format!(r#""partition":{number},"offset":{},{parts},"value":{value}"#, seq - 1)
+            }
+            Fields::ValueFirst if !self.has_forms() && record.value.is_none() => {
+                format!(r#""value":"",{parts},"tombstone":true"#)
+            }
+            Fields::ValueFirst if !self.has_forms() => format!(r#""value":{value},{parts}"#),
+            Fields::Value | Fields::ValueFirst | Fields::All => {
+                format!(r#"{parts},"value":{value}"#)
+            }
+        };
+        lines.extend_from_slice(format!("{{\"seq\":{seq},{fields}{decoded}}}\n").as_bytes());
     }
 
     fn add_value(self, seq: u64, value: &[u8], lines: &mut Vec<u8>) {

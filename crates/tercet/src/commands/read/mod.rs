@@ -15,6 +15,7 @@
 
 mod format;
 mod forms;
+mod parse;
 mod search;
 mod topic;
 
@@ -30,6 +31,7 @@ use crate::args::{Forms, ReadArgs, TailArgs};
 use crate::output::{self, Failure, api_failure, change_failure, read_failure};
 
 pub(crate) use self::format::value_to_json;
+pub(crate) use self::parse::parse_record;
 pub(crate) use self::search::{get, search};
 
 pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
@@ -90,7 +92,7 @@ const fn start_at(from: u64) -> Start {
 /// The records to print.
 #[derive(Clone)]
 struct Selection {
-    /// The name of the stream, if the user gave one. Only then does JSON show more than the value.
+    /// The name of the stream, if the user gave one.
     stream: Option<String>,
     /// The number of that stream in its topic, if the user has named a topic.
     partition: Option<u32>,
@@ -111,7 +113,8 @@ impl Selection {
         match (self.partition, &self.stream) {
             (Some(number), _) => Fields::OfPartition(number),
             (None, Some(_)) => Fields::All,
-            (None, None) => Fields::Value,
+            (None, None) if self.options.values_only => Fields::Value,
+            (None, None) => Fields::ValueFirst,
         }
     }
 
@@ -228,8 +231,17 @@ impl Printer {
             }
             (stream, what.start) = (stream.with_id(info.id), found.start());
         }
-        what.options.values_only = what.is_plain() && what.forms.key_as.is_none();
-        let reader = stream.read_with(what.start, what.options).await;
+        let can_do_with_values = what.is_plain() && what.forms.key_as.is_none();
+        what.options.values_only = can_do_with_values && !format.is_json();
+        let mut reader = stream.read_with(what.start, what.options).await;
+        // A node without streams has only values.
+        if can_do_with_values
+            && format.is_json()
+            && reader.as_ref().is_err_and(|error| error.reason == Reason::UpgradeNeeded)
+        {
+            what.options.values_only = true;
+            reader = stream.read_with(what.start, what.options).await;
+        }
         let reader = reader.map_err(|error| what.start_failure(&error))?;
         Ok(Self { what, reader, offset, printed: None, format, is_waiting: false })
     }
