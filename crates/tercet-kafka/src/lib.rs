@@ -45,4 +45,4 @@ pub use tercet_streams::format::kafka::{
     HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN, is_padded,
 };
 pub use topic_id::TopicIds;
-pub use wire::{ELEMENTS_MAX, PIECE_BYTES_MIN, Topic, TopicId, Topics};
+pub use wire::{ELEMENTS_MAX, PIECE_BYTES_MIN, Reader, Topic, TopicId, Topics, Writer};

@@ -1,7 +1,9 @@
 //! The primitive types: big-endian integers, strings, bytes and arrays.
 //!
 //! From some version on, each message has the flexible encoding (KIP-482). There a length is a varint of the
-//! length plus one, and each structure ends with tagged fields. Those of a request are skipped.
+//! length plus one, and each structure ends with tagged fields. Those that arrive are skipped.
+//!
+//! What is public here also serves `tercet-import`, which writes requests and reads responses.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
@@ -48,41 +50,48 @@ impl From<&str> for Topic {
     }
 }
 
-/// Takes values from a request. Each method returns `None` if the bytes are not such a value.
+/// Takes values from a message. Each method returns `None` if the bytes are not such a value.
 #[derive(Debug)]
-pub(crate) struct Reader {
-    pub(crate) version: i16,
+pub struct Reader {
+    /// The version of the message.
+    pub version: i16,
     pub(crate) is_flexible: bool,
     rest: Bytes,
     elements_left: usize,
 }
 
+#[allow(missing_docs, reason = "a method is named after its type in Kafka's protocol")]
 impl Reader {
     pub(crate) const fn new(rest: Bytes) -> Self {
         Self { version: 0, is_flexible: false, rest, elements_left: ELEMENTS_MAX }
     }
 
-    pub(crate) fn i8(&mut self) -> Option<i8> {
+    /// Reads a response whose arrays may have so many elements in all.
+    pub const fn response(rest: Bytes, version: i16, is_flexible: bool, elements: usize) -> Self {
+        Self { version, is_flexible, rest, elements_left: elements }
+    }
+
+    pub fn i8(&mut self) -> Option<i8> {
         self.rest.try_get_i8().ok()
     }
 
-    pub(crate) fn bool(&mut self) -> Option<bool> {
+    pub fn bool(&mut self) -> Option<bool> {
         self.i8().map(|byte| byte != 0)
     }
 
-    pub(crate) fn i16(&mut self) -> Option<i16> {
+    pub fn i16(&mut self) -> Option<i16> {
         self.rest.try_get_i16().ok()
     }
 
-    pub(crate) fn i32(&mut self) -> Option<i32> {
+    pub fn i32(&mut self) -> Option<i32> {
         self.rest.try_get_i32().ok()
     }
 
-    pub(crate) fn i64(&mut self) -> Option<i64> {
+    pub fn i64(&mut self) -> Option<i64> {
         self.rest.try_get_i64().ok()
     }
 
-    pub(crate) fn topic_id(&mut self) -> Option<TopicId> {
+    pub fn topic_id(&mut self) -> Option<TopicId> {
         self.rest.try_get_u128().ok().map(TopicId)
     }
 
@@ -108,7 +117,7 @@ impl Reader {
     }
 
     /// Skips the tagged fields at the end of a structure.
-    pub(crate) fn tags(&mut self) -> Option<()> {
+    pub fn tags(&mut self) -> Option<()> {
         for _ in 0..if self.is_flexible { self.varint()? } else { 0 } {
             let (_tag, size) = (self.varint()?, self.varint()?);
             self.take(size)?;
@@ -117,7 +126,7 @@ impl Reader {
     }
 
     /// Takes a field that exists from a version on. Before, it has its default value.
-    pub(crate) fn since<T: Default>(
+    pub fn since<T: Default>(
         &mut self,
         version: i16,
         take: impl FnOnce(&mut Self) -> Option<T>,
@@ -125,25 +134,30 @@ impl Reader {
         if self.version >= version { take(self) } else { Some(T::default()) }
     }
 
-    fn take(&mut self, length: usize) -> Option<Bytes> {
+    pub fn take(&mut self, length: usize) -> Option<Bytes> {
         (length <= self.rest.len()).then(|| self.rest.split_to(length))
     }
 
-    /// Takes bytes, which share the memory of the request. Null counts as empty.
-    pub(crate) fn bytes(&mut self) -> Option<Bytes> {
+    /// Takes bytes, which share the memory of the message. Null counts as empty.
+    pub fn bytes(&mut self) -> Option<Bytes> {
         let length = self.length(Self::i32)?;
         self.take(length.unwrap_or(0))
     }
 
-    pub(crate) fn nullable_string(&mut self) -> Option<Option<String>> {
+    pub fn nullable_string(&mut self) -> Option<Option<String>> {
         let Some(length) = self.length(|r| r.i16().map(i32::from))? else { return Some(None) };
         let bytes = self.take(length).filter(|_| length <= STRING_BYTES_MAX)?;
         std::str::from_utf8(&bytes).ok().map(|text| Some(text.to_owned()))
     }
 
     /// Takes a string. Null counts as empty.
-    pub(crate) fn string(&mut self) -> Option<String> {
+    pub fn string(&mut self) -> Option<String> {
         self.nullable_string().map(Option::unwrap_or_default)
+    }
+
+    /// Takes the length of an array, but not its elements. Null counts as empty.
+    pub fn array_length(&mut self) -> Option<usize> {
+        Some(self.length(Self::i32)?.unwrap_or(0)).filter(|count| *count <= self.rest.len())
     }
 
     /// Counts elements towards [`ELEMENTS_MAX`].
@@ -166,10 +180,7 @@ impl Reader {
     }
 
     /// Takes an array of primitive values. Null counts as empty.
-    pub(crate) fn array<T>(
-        &mut self,
-        element: impl FnMut(&mut Self) -> Option<T>,
-    ) -> Option<Vec<T>> {
+    pub fn array<T>(&mut self, element: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         self.nullable_array(element).map(Option::unwrap_or_default)
     }
 
@@ -181,22 +192,16 @@ impl Reader {
     }
 
     /// Takes an array of structures. Null counts as empty.
-    pub(crate) fn structs<T>(
-        &mut self,
-        fields: impl FnMut(&mut Self) -> Option<T>,
-    ) -> Option<Vec<T>> {
+    pub fn structs<T>(&mut self, fields: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         self.nullable_structs(fields).map(Option::unwrap_or_default)
     }
 
     /// Takes a structure for each partition. `fields` takes what follows its number.
-    pub(crate) fn partitions<T>(
-        &mut self,
-        fields: fn(&mut Self) -> Option<T>,
-    ) -> Option<Vec<(i32, T)>> {
+    pub fn partitions<T>(&mut self, fields: fn(&mut Self) -> Option<T>) -> Option<Vec<(i32, T)>> {
         self.structs(|r| Some((r.i32()?, fields(r)?)))
     }
 
-    pub(crate) fn topics<T>(&mut self, fields: fn(&mut Self) -> Option<T>) -> Option<Topics<T>> {
+    pub fn topics<T>(&mut self, fields: fn(&mut Self) -> Option<T>) -> Option<Topics<T>> {
         self.structs(|r| Some((r.string()?, r.partitions(fields)?)))
     }
 
@@ -209,7 +214,7 @@ impl Reader {
         }
     }
 
-    pub(crate) fn topics_or_ids<T>(
+    pub fn topics_or_ids<T>(
         &mut self,
         id_since: i16,
         fields: fn(&mut Self) -> Option<T>,
@@ -223,11 +228,13 @@ impl Reader {
     }
 }
 
-/// Appends values to a response.
+/// Appends values to a message.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub struct Writer {
+    /// It chooses the codes of a response. A request has none.
     pub(crate) api: Api,
-    pub(crate) version: i16,
+    /// The version of the message.
+    pub version: i16,
     pub(crate) is_flexible: bool,
     pub(crate) out: Vec<u8>,
     /// The parts that are not copied, each with its place in `out`.
@@ -236,6 +243,7 @@ pub(crate) struct Writer {
     pub(crate) message_bytes: usize,
 }
 
+#[allow(missing_docs, reason = "a method is named after its type in Kafka's protocol")]
 impl Writer {
     pub(crate) fn new(api: Api, version: i16, is_flexible: bool) -> Self {
         Self {
@@ -248,37 +256,46 @@ impl Writer {
         }
     }
 
-    pub(crate) fn i8(&mut self, value: i8) -> &mut Self {
+    /// Begins the frame of a request, with its header.
+    pub fn request(key: i16, version: i16, is_flexible: bool, number: i32, client: &str) -> Self {
+        let mut w = Self::new(Api::ApiVersions, version, false);
+        // The name of the client keeps the older encoding.
+        w.i32(0).i16(key).i16(version).i32(number).string(client).is_flexible = is_flexible;
+        w.tags();
+        w
+    }
+
+    pub fn i8(&mut self, value: i8) -> &mut Self {
         self.out.put_i8(value);
         self
     }
 
-    pub(crate) fn bool(&mut self, value: bool) -> &mut Self {
+    pub fn bool(&mut self, value: bool) -> &mut Self {
         self.i8(value.into())
     }
 
-    pub(crate) fn i16(&mut self, value: i16) -> &mut Self {
+    pub fn i16(&mut self, value: i16) -> &mut Self {
         self.out.put_i16(value);
         self
     }
 
-    pub(crate) fn i32(&mut self, value: i32) -> &mut Self {
+    pub fn i32(&mut self, value: i32) -> &mut Self {
         self.out.put_i32(value);
         self
     }
 
-    pub(crate) fn i64(&mut self, value: i64) -> &mut Self {
+    pub fn i64(&mut self, value: i64) -> &mut Self {
         self.out.put_i64(value);
         self
     }
 
-    pub(crate) fn topic_id(&mut self, id: TopicId) -> &mut Self {
+    pub fn topic_id(&mut self, id: TopicId) -> &mut Self {
         self.out.put_u128(id.0);
         self
     }
 
     /// Appends the length of bytes or of an array. `None` stands for null.
-    pub(crate) fn length(&mut self, count: Option<usize>) -> &mut Self {
+    pub fn length(&mut self, count: Option<usize>) -> &mut Self {
         if !self.is_flexible {
             return self.i32(count.map_or(-1, length));
         }
@@ -295,7 +312,7 @@ impl Writer {
     }
 
     /// Ends a structure.
-    pub(crate) fn tags(&mut self) -> &mut Self {
+    pub fn tags(&mut self) -> &mut Self {
         if self.is_flexible { self.i8(0) } else { self }
     }
 
@@ -333,11 +350,7 @@ impl Writer {
     }
 
     /// Appends fields that exist from a version on.
-    pub(crate) fn since(
-        &mut self,
-        version: i16,
-        put: impl FnOnce(&mut Self) -> &mut Self,
-    ) -> &mut Self {
+    pub fn since(&mut self, version: i16, put: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {
         if self.version >= version { put(self) } else { self }
     }
 
@@ -373,11 +386,11 @@ impl Writer {
         self.nullable_string(message)
     }
 
-    pub(crate) fn string(&mut self, text: &str) -> &mut Self {
+    pub fn string(&mut self, text: &str) -> &mut Self {
         self.nullable_string(Some(text))
     }
 
-    pub(crate) fn nullable_string(&mut self, text: Option<&str>) -> &mut Self {
+    pub fn nullable_string(&mut self, text: Option<&str>) -> &mut Self {
         let text = text.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
         if self.is_flexible {
             self.length(text.map(str::len));
@@ -393,7 +406,7 @@ impl Writer {
         self.nullable_string(text.or_else(|| (self.version < version).then_some("")))
     }
 
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+    pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.length(Some(bytes.len())).out.put_slice(bytes);
         self
     }
@@ -412,7 +425,7 @@ impl Writer {
     }
 
     /// Returns the pieces of the frame, whose first four bytes get the length of the rest.
-    pub(crate) fn finish(self) -> Vec<Bytes> {
+    pub fn finish(self) -> Vec<Bytes> {
         let Self { mut out, shared, .. } = self;
         let size = out.len() - 4 + shared.iter().map(|(_, part)| part.len()).sum::<usize>();
         out[..4].copy_from_slice(&length(size).to_be_bytes());
@@ -425,7 +438,7 @@ impl Writer {
     }
 
     /// Appends an array of primitive values.
-    pub(crate) fn array<T>(
+    pub fn array<T>(
         &mut self,
         elements: &[T],
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
@@ -433,12 +446,12 @@ impl Writer {
         elements.iter().fold(self.length(Some(elements.len())), put)
     }
 
-    pub(crate) fn empty_array(&mut self) -> &mut Self {
+    pub fn empty_array(&mut self) -> &mut Self {
         self.length(Some(0))
     }
 
     /// Appends an array of structures.
-    pub(crate) fn structs<T>(
+    pub fn structs<T>(
         &mut self,
         elements: &[T],
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
@@ -447,7 +460,7 @@ impl Writer {
     }
 
     /// Appends a structure for each partition. `put` appends what follows its number.
-    pub(crate) fn partitions<T>(
+    pub fn partitions<T>(
         &mut self,
         partitions: &[(i32, T)],
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
@@ -455,7 +468,7 @@ impl Writer {
         self.structs(partitions, |w, (number, value)| put(w.i32(*number), value))
     }
 
-    pub(crate) fn topics<T>(
+    pub fn topics<T>(
         &mut self,
         topics: &Topics<T>,
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
@@ -464,7 +477,7 @@ impl Writer {
     }
 
     /// Does the same for topics that are named as in the request.
-    pub(crate) fn topics_or_ids<T>(
+    pub fn topics_or_ids<T>(
         &mut self,
         topics: &[(Topic, Vec<(i32, T)>)],
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
