@@ -1,0 +1,242 @@
+//! The properties of TLS. Certificates and keys must be PEM, and an error says how to convert others.
+//!
+//! librdkafka's names come before Java's. So a converted file is added under the former, and Java's
+//! client can go on using the same properties.
+
+use std::io::Read as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+use tercet_client::tls_provider;
+
+use super::{FILE_BYTES_MAX, Table, Value};
+
+const AUTHORITIES: &[&str] =
+    &["ssl.ca.location", "ssl.ca.pem", "ssl.truststore.certificates", "ssl.truststore.location"];
+const CHAIN: &[&str] = &[
+    "ssl.certificate.location",
+    "ssl.certificate.pem",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.location",
+];
+const KEY: &[&str] =
+    &["ssl.key.location", "ssl.key.pem", "ssl.keystore.key", "ssl.keystore.location"];
+
+/// Verifies a broker's certificate as Kafka's clients do.
+#[derive(Debug)]
+struct Verifier {
+    standard: Arc<WebPkiServerVerifier>,
+    authorities: Vec<CertificateDer<'static>>,
+    checks_name: bool,
+}
+
+pub(super) fn config(table: &Table) -> Result<ClientConfig, String> {
+    table.refuse_classes(&["ssl.engine.factory.class"], "name PEM files")?;
+    table.choice(
+        "enable.ssl.certificate.verification",
+        &["true", "t", "1"],
+        ": a broker is always verified, so name its authority as ssl.ca.location",
+    )?;
+    let builder = ClientConfig::builder_with_provider(tls_provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider knows TLS 1.2 and 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier(table)?));
+    let (chain, key) = match (table.first(CHAIN)?, table.first(KEY)?) {
+        (None, None) => return Ok(builder.with_no_client_auth()),
+        (Some(chain), Some(key)) => (chain, key),
+        (Some(chain), None) => return Err(chain.error("needs its key: set ssl.key.location")),
+        (None, Some(key)) => {
+            return Err(key.error("needs its certificate: set ssl.certificate.location"));
+        }
+    };
+    let private: PrivateKeyDer<'_> = objects(table, &key, "key")?.swap_remove(0);
+    builder.with_client_auth_cert(objects(table, &chain, "certificate")?, private).map_err(|why| {
+        let why = tercet_client::tls_advice(&why);
+        chain.error(&format!("cannot be used with the key of line {}: {why}", key.line))
+    })
+}
+
+fn verifier(table: &Table) -> Result<Verifier, String> {
+    // librdkafka's word for the system's authorities is `probe`.
+    let named = table.first(AUTHORITIES)?.filter(|value| value.text != "probe");
+    let authorities = match &named {
+        Some(value) => objects(table, value, "certificate")?,
+        None if table.may_open_files => rustls_native_certs::load_native_certs().certs,
+        None => Vec::new(),
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities.iter().cloned());
+    let standard = WebPkiServerVerifier::builder_with_provider(roots.into(), tls_provider());
+    let standard = standard.build().map_err(|_| match named {
+        Some(value) => value.error("has no valid certificate: export it again"),
+        None => "this system trusts no authority: name the broker's as ssl.ca.location".to_owned(),
+    })?;
+    // For Java's client, an empty value turns the check off.
+    let name = "ssl.endpoint.identification.algorithm";
+    let checks_name = table.choice(name, &["https", "none"], ", or empty")? == Some("https")
+        || !table.entries.contains_key(name);
+    Ok(Verifier { standard, authorities, checks_name })
+}
+
+/// Returns the objects of one kind in a value, or in the file or directory that it names. There is at
+/// least one.
+fn objects<T: PemObject>(table: &Table, value: &Value, what: &str) -> Result<Vec<T>, String> {
+    let path = value.name.ends_with(".location").then(|| Path::new(&value.text));
+    let text = match path {
+        Some(path) if table.may_open_files => read(path).map_err(|why| value.error(&why))?,
+        _ => value.text.clone(),
+    };
+    let pem = with_line_breaks(&text);
+    let found: Vec<T> = T::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect();
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    let path = path.filter(|path| table.may_open_files && path.is_file());
+    let file = path.map_or("FILE".to_owned(), quoted);
+    if what == "key" && text.contains("ENCRYPTED") {
+        return Err(value.error(&format!(
+            "has an encrypted key: run `openssl pkey -in {file} -out key.pem`, and set \
+             ssl.key.location=key.pem"
+        )));
+    }
+    let mut head = Vec::new();
+    if let Some(file) = path.and_then(|path| std::fs::File::open(path).ok()) {
+        // A file that cannot be read again gets the general advice.
+        let _ = file.take(8).read_to_end(&mut head);
+    }
+    Err(value.error(&conversion(value.name, &file, &head).unwrap_or_else(|| match path {
+        Some(_) => format!("names {file}, which has no {what} in the PEM format"),
+        None if value.name.ends_with(".location") => format!("has no {what} in the PEM format"),
+        None => format!("has no whole {what} as PEM: end each line but the last with a backslash"),
+    })))
+}
+
+/// Says how to make PEM of a file with these first bytes.
+fn conversion(name: &str, file: &str, head: &[u8]) -> Option<String> {
+    let format = match head {
+        [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => "JKS",
+        [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x83, _, _, _, 2, 1, 3] => "PKCS12",
+        [0x30, 0x80, 2, 1, 3, ..] => "PKCS12",
+        [0x30, 0x81..=0x82, ..] | [0x30, _, 2, 1, ..] => "DER",
+        _ => return None,
+    };
+    let to_pem = |file| format!("openssl pkcs12 -in {file} -nodes -out client.pem");
+    let both = "ssl.certificate.location=client.pem and ssl.key.location=client.pem";
+    let (command, settings) = match (format, AUTHORITIES.contains(&name)) {
+        ("DER", true) => {
+            (format!("openssl x509 -inform der -in {file} -out ca.pem"), "ssl.ca.location=ca.pem")
+        }
+        (_, true) => {
+            (format!("keytool -list -rfc -keystore {file} > ca.pem"), "ssl.ca.location=ca.pem")
+        }
+        ("DER", false) if KEY.contains(&name) => (
+            format!("openssl pkey -inform der -in {file} -out key.pem"),
+            "ssl.key.location=key.pem",
+        ),
+        ("DER", false) => (
+            format!("openssl x509 -inform der -in {file} -out client.pem"),
+            "ssl.certificate.location=client.pem",
+        ),
+        ("JKS", false) => {
+            let to = "-destkeystore client.p12 -deststoretype PKCS12";
+            let first = format!("keytool -importkeystore -srckeystore {file} {to}");
+            (format!("{first} && {}", to_pem("client.p12")), both)
+        }
+        (_, false) => (to_pem(file), both),
+    };
+    Some(format!("names a {format} file, and PEM is needed: run `{command}`, and set {settings}"))
+}
+
+/// Reads a file, or all files of a directory. An error lacks the path, which may be a misplaced secret.
+fn read(path: &Path) -> Result<String, String> {
+    let file = |path: &Path| tercet_text::read_file_lossy(path, FILE_BYTES_MAX);
+    let Ok(directory) = path.read_dir() else {
+        return file(path).map_err(|why| {
+            let why = why.strip_prefix(&format!("{}: ", path.display()));
+            format!("names a file that {}", why.unwrap_or("cannot be read"))
+        });
+    };
+    let files = directory.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
+    Ok(files.filter_map(|path| file(&path).ok()).collect())
+}
+
+/// Writes each whole object of PEM in three lines. In a property, its lines are joined or end with spaces.
+fn with_line_breaks(text: &str) -> String {
+    let object = |text: &str| {
+        let (label, rest) = text.split_once("-----")?;
+        let body: String = rest.split_once("-----END ")?.0.split_whitespace().collect();
+        Some(format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n"))
+    };
+    text.split("-----BEGIN ").skip(1).filter_map(object).collect()
+}
+
+/// Returns a path as a word for a shell.
+fn quoted(path: &Path) -> String {
+    let path = tercet_text::visible(&path.to_string_lossy()).into_owned();
+    if path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        return path;
+    }
+    format!("'{}'", path.replace('\'', r"'\''"))
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        broker: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let result = match self.standard.verify_server_cert(broker, others, name, ocsp, now) {
+            // `openssl req -x509` marks a self-signed certificate as an authority. rustls has no variant
+            // for this error, which comes after the check of the dates.
+            Err(Error::InvalidCertificate(CertificateError::Other(why)))
+                if why.to_string() == "CaUsedAsEndEntity" =>
+            {
+                if !self.authorities.contains(broker) {
+                    return Err(CertificateError::UnknownIssuer.into());
+                }
+                rustls::client::verify_server_name(&broker.try_into()?, name)
+            }
+            result => result.map(drop),
+        };
+        match result {
+            // The name is checked last.
+            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }))
+                if !self.checks_name => {}
+            result => result?,
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.standard.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.standard.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.standard.supported_verify_schemes()
+    }
+}
