@@ -2265,9 +2265,9 @@ pub struct PrepareImportResponse {
     /// The partitions, in order. After a dry run there may be fewer than were asked for, or none.
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<ImportedPartition>,
-    /// The settings that are left out, each with the reason.
-    #[prost(string, repeated, tag = "2")]
-    pub refused_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The settings that are left out.
+    #[prost(message, repeated, tag = "2")]
+    pub refused_settings: ::prost::alloc::vec::Vec<RefusedSetting>,
     /// The size that each partition keeps with these settings, once the import is finished.
     #[prost(uint64, optional, tag = "3")]
     pub retention_bytes: ::core::option::Option<u64>,
@@ -2277,6 +2277,17 @@ pub struct PrepareImportResponse {
     /// The bytes that are left in the cluster's table of streams.
     #[prost(uint64, tag = "5")]
     pub catalog_free_bytes: u64,
+    /// The size of the largest ImportBatchesRequest, and of the largest batch without its compression.
+    #[prost(uint64, tag = "6")]
+    pub request_bytes_max: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusedSetting {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The setting with its value, and the reason.
+    #[prost(string, tag = "2")]
+    pub why: ::prost::alloc::string::String,
 }
 /// A partition that is imported, or was. Its numbers are Kafka's offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

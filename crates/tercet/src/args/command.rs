@@ -7,10 +7,10 @@ use clap_complete::Shell;
 
 use super::{
     BackupArgs, BenchArgs, ClientsArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs,
-    DoArgs, GetArgs, GroupCommand, GroupsArgs, InitArgs, LabCommand, MemberCommand, MembersArgs,
-    NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, QueueCommand, QueuesArgs, ReadArgs,
-    RestoreArgs, SearchArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs,
-    SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs, TrimArgs,
+    DoArgs, GetArgs, GroupCommand, GroupsArgs, ImportCommand, InitArgs, LabCommand, MemberCommand,
+    MembersArgs, NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, QueueCommand, QueuesArgs,
+    ReadArgs, RestoreArgs, SearchArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs,
+    SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs, TrimArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -166,6 +166,16 @@ tercet verify /backups/demo\n\n\
 The exit code is 5 if a trim deleted records before they were copied; the rest is in the backup."
     )]
     Backup(BackupArgs),
+    /// Copy topics from a running Kafka, or another Tercet; every record keeps its offset
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  tercet import plan --from kafka.properties orders payments\n  \
+tercet import copy --follow --from kafka.properties orders payments\n  \
+tercet import verify --from kafka.properties orders payments\n  \
+tercet import finish --from kafka.properties orders payments\n\n\
+It never writes to the source: docs/operate/importing.md."
+    )]
+    Import(ImportCommand),
     /// Free the space of deleted records now, and remove them from the files of all nodes
     #[command(
         after_help = "It copies all records that are kept, while clients go on: docs/operate/retention.md.\n\

@@ -26,6 +26,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "trim",
             "clean",
             "backup",
+            "import",
             "upgrade",
             "transactions",
         ],

@@ -13,6 +13,7 @@ mod diagnostics;
 mod groups;
 mod habits;
 mod help;
+mod import;
 mod lab;
 mod operator;
 mod queues;
@@ -40,6 +41,7 @@ pub(crate) use diagnostics::{
 pub(crate) use groups::{
     DeleteGroupsArgs, GroupCommand, GroupOrder, GroupsArgs, ResetArgs, SkipArgs,
 };
+pub(crate) use import::{Difference, ImportArgs, ImportCommand};
 pub(crate) use lab::{
     DevArgs, DoArgs, LabCommand, LabRunArgs, NodeArgs, PageArgs, Real, ShArgs, SimArgs, SwarmArgs,
 };

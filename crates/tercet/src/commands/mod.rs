@@ -10,6 +10,7 @@ mod compaction;
 mod config_check;
 mod doctor;
 mod groups;
+mod import;
 mod init;
 mod inspect;
 mod inspect_backup;
@@ -108,6 +109,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Member(change) => block_on(members::change(change, json)),
         Command::Trim(trim) => block_on(client::trim(trim, json)),
         Command::Backup(args) => block_on(backup::backup(args, json)),
+        Command::Import(command) => block_on(import::run(command, json)),
         Command::Transactions(args) => block_on(transactions::run(args, json)),
         Command::Clean(args) => block_on(clean::run(args, json)),
         Command::Upgrade(args) => block_on(upgrade::run(args, json)),

@@ -48,8 +48,16 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
             "\nA transaction is open from record {seq} on, and readers wait there: see tercet transactions"
         ))?;
     }
+    if info.import_finished == Some(false) {
+        output::text(
+            "\nIt is being imported, and takes no other records until tercet import finish.",
+        )?;
+    }
     if info.aborted_seq.is_some() {
-        output::text("\nThe counts include aborted transactions, which readers skip.")?;
+        let holes = info
+            .import_finished
+            .map_or("aborted transactions", |_| "the gaps of its import and of aborts");
+        output::text(format!("\nThe counts include {holes}, which readers skip."))?;
     }
     if !info.consumers.is_empty() {
         output::text(format!("\n{}", consumers_table(&info)))?;

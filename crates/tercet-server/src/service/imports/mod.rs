@@ -107,6 +107,7 @@ impl Context {
                 refused_settings,
                 retention_bytes: plan.outcome().0.bytes,
                 record_bytes_max: self.intake.limits.record_bytes_ceiling() as u64,
+                request_bytes_max: self.intake.limits.message_bytes_max() as u64,
                 catalog_free_bytes: room.limit.saturating_sub(room.used) as u64,
             }
         };

@@ -91,7 +91,7 @@ impl Plan {
 }
 
 /// Returns the plan that gives an imported topic these settings and no others, and the reasons for those it leaves out.
-pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> (Plan, Vec<String>) {
+pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> (Plan, Vec<v1::RefusedSetting>) {
     // Only defaults depend on the two numbers.
     let facts = Facts { voters: 1, record_bytes_max: 0, stores: true };
     let plan = |edits: &[Edit]| facts.plan(edits, Retention::default(), &Stored::new(), true);
@@ -100,7 +100,7 @@ pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> (Plan, Vec<String>)
         let edit = Edit { name, operation: Edit::SET, value: Some(value) };
         match plan(std::slice::from_ref(&edit)) {
             Ok(_) => edits.push(edit),
-            Err(why) => refused.push(why.message),
+            Err(why) => refused.push(v1::RefusedSetting { name: edit.name, why: why.message }),
         }
     }
     (plan(&edits).expect("each edit was accepted"), refused)

@@ -1,0 +1,181 @@
+//! Says what an import would copy, and what would not fit. It changes nothing.
+
+use futures_util::{StreamExt as _, stream};
+use serde::Serialize;
+use tercet_streams::ImportLimits;
+use tercet_text::show_size;
+
+use super::compare::SourceRecords;
+use super::groups::PlannedGroup;
+use super::survey::{Partition, Survey, Topic};
+use super::{CONCURRENCY, Failure, Import};
+
+/// About the most that a partition takes in the table of streams without its name, and what a topic adds.
+const PARTITION_BYTES: usize = 160;
+const TOPIC_BYTES: usize = 512;
+
+/// The result of [`Import::plan`].
+#[derive(Clone, Default, Debug, Serialize)]
+pub struct Plan {
+    /// The topics that can be imported.
+    pub topics: Vec<PlannedTopic>,
+    /// The groups with offsets in them.
+    pub groups: Vec<PlannedGroup>,
+    /// What the user should know.
+    pub warnings: Vec<String>,
+    /// What would stop the import.
+    pub problems: Vec<String>,
+}
+
+/// A topic in a [`Plan`].
+#[derive(Clone, Debug, Serialize)]
+pub struct PlannedTopic {
+    /// Its name.
+    pub name: String,
+    /// The number of its partitions.
+    pub partitions: usize,
+    /// Its size on the source, unless the user may not know.
+    pub bytes: Option<u64>,
+    /// The offsets that are still to be copied.
+    pub lag: u64,
+    /// `new`, `importing` or `finished`.
+    pub state: &'static str,
+}
+
+impl Import<'_> {
+    /// Looks at both clusters.
+    ///
+    /// # Errors
+    /// Returns the reason why one of them cannot be asked.
+    pub async fn plan(&self) -> Result<Plan, Failure> {
+        let survey = self.first_survey().await?;
+        let names = Vec::from_iter(survey.topics.iter().map(|topic| topic.name.clone()));
+        let sizes = self.source.sizes(&names).await.unwrap_or_default();
+        let mut plan = Plan { groups: self.groups(&survey).await?, ..Plan::default() };
+        plan.problems.extend(survey.failures.iter().map(|failure| failure.message.clone()));
+        let mut needed = 0;
+        for partitions in survey.partitions.chunk_by(|a, b| a.topic.name == b.topic.name) {
+            let topic = &partitions[0].topic;
+            let size = |it: &Partition| sizes.get(&(topic.name.clone(), it.number)).copied();
+            let bytes = partitions
+                .iter()
+                .map(size)
+                .try_fold(0_u64, |sum, size| Some(sum.saturating_add(size?)));
+            let (state, lag) = match topic.own.partitions.is_empty() {
+                _ if topic.is_finished() => ("finished", 0),
+                is_new => (
+                    if is_new { "new" } else { "importing" },
+                    partitions.iter().map(Partition::lag).sum(),
+                ),
+            };
+            if !topic.is_finished() {
+                let copied: u64 = partitions.iter().map(|it| it.own.bytes).sum();
+                needed = bytes.unwrap_or(0).saturating_sub(copied).saturating_add(needed);
+                plan.warnings.extend(warnings(
+                    topic,
+                    bytes,
+                    partitions.iter().filter_map(size).max(),
+                ));
+            }
+            plan.topics.push(PlannedTopic {
+                name: topic.name.clone(),
+                partitions: topic.count,
+                bytes,
+                lag,
+                state,
+            });
+        }
+        plan.problems.extend(plan.groups.iter().filter_map(|group| self.check_whole(group)));
+        plan.problems.extend(check_catalog(&survey));
+        let samples = stream::iter(&survey.partitions)
+            .map(|it| self.check_next_batch(it))
+            .buffered(CONCURRENCY);
+        plan.problems.extend(samples.filter_map(std::future::ready).collect::<Vec<_>>().await);
+        self.check_disks(needed, &mut plan).await;
+        Ok(plan)
+    }
+
+    /// Returns why the next records of a partition cannot be kept. Old formats and missing times show at once.
+    async fn check_next_batch(&self, partition: &Partition) -> Option<String> {
+        let (offset, own) = (partition.own.next_offset.max(partition.first), &partition.topic.own);
+        let mut records = SourceRecords::new(self, partition, offset, 1);
+        records.limits = ImportLimits {
+            record_bytes_max: own.record_bytes_max.try_into().ok()?,
+            plain_bytes_max: own.request_bytes_max.try_into().ok()?,
+            zeroes_missing_times: self.options.accepted.missing_times,
+        };
+        let end = if partition.topic.is_finished() { 0 } else { partition.stable.min(offset + 1) };
+        records.next(end).await.err().filter(|failure| !failure.is_temporary).map(|it| it.message)
+    }
+
+    async fn check_disks(&self, needed: u64, plan: &mut Plan) {
+        let statuses = self
+            .client
+            .statuses_of_members()
+            .await
+            .into_iter()
+            .filter_map(|(_, status)| status.ok());
+        let spare = statuses.filter_map(|it| {
+            Some((
+                it.free_bytes?.saturating_sub(it.space.map_or(0, |it| it.reserved_bytes)),
+                it.node,
+            ))
+        });
+        let Some((free, node)) = spare.min() else { return };
+        let facts = format!(
+            "n{node} has {} free, and the topics need {} or more",
+            show_size(free),
+            show_size(needed)
+        );
+        if free < needed {
+            plan.problems.push(format!("{facts}: make space, or import fewer topics"));
+        } else if free / 2 < needed {
+            plan.warnings.push(format!(
+                "{facts}: retention counts from the import, so they may grow to twice that"
+            ));
+        }
+    }
+}
+
+/// Returns the warnings for a topic of this size, whose largest partition has `largest` bytes.
+fn warnings(topic: &Topic, bytes: Option<u64>, largest: Option<u64>) -> Vec<String> {
+    let Topic { name, own, .. } = topic;
+    let left_out =
+        own.refused_settings.iter().map(|it| format!("{name} does not get the setting {}", it.why));
+    let mut all = Vec::from_iter(left_out);
+    if bytes.is_none() {
+        all.push(format!(
+            "the size of {name} is unknown: allow this user Describe on the source's cluster"
+        ));
+    }
+    let allowed = topic.setting("max.message.bytes").and_then(|it| it.parse::<u64>().ok());
+    // That setting counts about a hundred bytes of framing.
+    if let Some(allowed) = allowed.filter(|allowed| *allowed > own.record_bytes_max + 100) {
+        all.push(format!(
+            "{name} allows records of {}, and one above {} would stop its partition: raise limits.value and limits.request",
+            show_size(allowed),
+            show_size(own.record_bytes_max)
+        ));
+    }
+    if own.retention_bytes.zip(largest).is_some_and(|(limit, largest)| largest > limit / 2) {
+        all.push(format!("{name} is near its retention.bytes, and Tercet counts more: finish may ask for a higher limit"));
+    }
+    all
+}
+
+fn check_catalog(survey: &Survey) -> Option<String> {
+    let bytes = |topic: &Topic| {
+        let new = topic.count.saturating_sub(topic.own.partitions.len());
+        new * (PARTITION_BYTES + topic.name.len())
+            + if new == topic.count { TOPIC_BYTES } else { 0 }
+    };
+    let needed = survey.topics.iter().map(|topic| bytes(topic) as u64).sum::<u64>();
+    let free = survey.topics.first()?.own.catalog_free_bytes;
+    (needed > free).then(|| {
+        format!(
+            "the partitions need {} in the table of streams, which has {} left: import fewer, or delete streams",
+            show_size(needed),
+            show_size(free)
+        )
+    })
+}
