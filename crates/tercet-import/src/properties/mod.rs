@@ -265,7 +265,7 @@ impl Table {
     ) -> Result<Option<&'static str>, String> {
         let Some(value) = self.get(name)? else { return Ok(None) };
         let word = words.iter().find(|word| word.eq_ignore_ascii_case(&value.text));
-        let wrong = || value.error(&format!("must be one of {}{more}", words.join(", ")));
+        let wrong = || value.error(&format!("must be just one of {}{more}", words.join(", ")));
         word.map(|word| Some(*word)).ok_or_else(wrong)
     }
 

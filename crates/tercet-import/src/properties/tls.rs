@@ -69,7 +69,7 @@ fn verifier(table: &Table) -> Result<Verifier, String> {
     let named = table.first(AUTHORITIES)?.filter(|value| value.text != "probe");
     let authorities = match &named {
         Some(value) => objects(table, value, "certificate")?,
-        None if table.may_open_files => rustls_native_certs::load_native_certs().certs,
+        None if table.may_open_files => system_authorities(),
         None => Vec::new(),
     };
     let mut roots = RootCertStore::empty();
@@ -86,6 +86,15 @@ fn verifier(table: &Table) -> Result<Verifier, String> {
     Ok(Verifier { standard, authorities, checks_name })
 }
 
+/// Reads the files that OpenSSL would. The keychain of macOS would need Apple's SDK for the build.
+fn system_authorities() -> Vec<CertificateDer<'static>> {
+    let found = openssl_probe::probe();
+    // The library does not know the file of macOS.
+    let others = [found.cert_dir, vec!["/etc/ssl/cert.pem".into()]].concat();
+    let paths = found.cert_file.map_or(others, |file| vec![file]);
+    from_pem(&paths.iter().filter_map(|path| read(path).ok()).collect::<String>())
+}
+
 /// Returns the objects of one kind in a value, or in the file or directory that it names. There is at
 /// least one.
 fn objects<T: PemObject>(table: &Table, value: &Value, what: &str) -> Result<Vec<T>, String> {
@@ -94,8 +103,7 @@ fn objects<T: PemObject>(table: &Table, value: &Value, what: &str) -> Result<Vec
         Some(path) if table.may_open_files => read(path).map_err(|why| value.error(&why))?,
         _ => value.text.clone(),
     };
-    let pem = with_line_breaks(&text);
-    let found: Vec<T> = T::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect();
+    let found = from_pem(&text);
     if !found.is_empty() {
         return Ok(found);
     }
@@ -168,12 +176,13 @@ fn read(path: &Path) -> Result<String, String> {
     Ok(files.filter_map(|path| file(&path).ok()).collect())
 }
 
-/// Writes each whole object of PEM in three lines. In a property, its lines are joined or end with spaces.
-fn with_line_breaks(text: &str) -> String {
+/// Returns the whole objects of one kind. In a property, their lines are joined or end with spaces.
+fn from_pem<T: PemObject>(text: &str) -> Vec<T> {
     let object = |text: &str| {
         let (label, rest) = text.split_once("-----")?;
         let body: String = rest.split_once("-----END ")?.0.split_whitespace().collect();
-        Some(format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n"))
+        let pem = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
+        T::from_pem_slice(pem.as_bytes()).ok()
     };
     text.split("-----BEGIN ").skip(1).filter_map(object).collect()
 }
