@@ -13,12 +13,12 @@ pub(crate) mod sasl;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_kafka::{Reader, TopicId};
+use tercet_kafka::Reader;
 
 use self::connection::Connection;
 pub use self::error::{Cause, Code, Error};
@@ -183,7 +183,8 @@ impl Source {
         Self { properties: properties.clone(), known }
     }
 
-    /// Describes these topics or all, and learns the addresses of the brokers.
+    /// Describes these topics or all, and learns the addresses of the brokers. Do not name an internal
+    /// topic: an older broker would create it.
     ///
     /// # Errors
     /// No broker answers. The error is that of the first one.
@@ -269,7 +270,7 @@ impl Source {
     /// # Errors
     /// A broker fails. Before Kafka 3.2, a user without Describe on the cluster gets no sizes instead.
     pub async fn sizes(&self, topics: &[String]) -> Result<BTreeMap<(String, i32), u64>, Error> {
-        let topics: std::collections::BTreeSet<_> = topics.iter().collect();
+        let topics: BTreeSet<_> = topics.iter().collect();
         let mut sizes = BTreeMap::new();
         for (_, link) in self.brokers().await? {
             for (topic, replicas) in self.ask(&link, &requests::describe_log_dirs()).await? {
@@ -285,13 +286,19 @@ impl Source {
     /// Returns the groups of all brokers, by name. Kafka hides those that the user may not describe.
     ///
     /// # Errors
-    /// A broker fails, or is still loading its groups.
+    /// A broker fails, or some groups have no coordinator at the moment.
     pub async fn groups(&self) -> Result<Vec<Group>, Error> {
-        let mut groups = BTreeMap::new();
-        for (id, link) in self.brokers().await? {
+        let before = self.coordinators().await?;
+        let (brokers, mut groups) = (self.known().brokers.clone(), BTreeMap::new());
+        for (id, link) in brokers {
             for group in self.ask(&link, &requests::list_groups(id)).await? {
                 groups.entry(group.name.clone()).or_insert(group);
             }
+        }
+        // No broker lists a group that has no coordinator, or that moves while they are asked.
+        if before.iter().any(|it| it.leader.is_none()) || self.coordinators().await? != before {
+            let cause = Cause::Refused("ListGroups", Code::COORDINATOR_NOT_AVAILABLE);
+            return Err(self.informant().await?.error(cause));
         }
         Ok(groups.into_values().collect())
     }
@@ -335,6 +342,14 @@ impl Source {
     async fn brokers(&self) -> Result<BTreeMap<i32, Arc<Link>>, Error> {
         self.metadata(Some(&[])).await?;
         Ok(self.known().brokers.clone())
+    }
+
+    /// Returns partitions whose leaders coordinate the groups. In Tercet, those of any topic do.
+    async fn coordinators(&self) -> Result<Vec<Partition>, Error> {
+        // Older brokers create an internal topic when it is named, whatever the request allows.
+        let topics = self.metadata(None).await?.topics;
+        let topic = topics.into_iter().min_by_key(|topic| topic.name != "__consumer_offsets");
+        Ok(topic.map_or_else(Vec::new, |topic| topic.partitions))
     }
 
     /// Returns a link to a broker that has just answered.
@@ -403,8 +418,4 @@ impl Link {
             return response;
         }
     }
-}
-
-const fn id_of(bytes: [u8; 16]) -> TopicId {
-    TopicId(u128::from_be_bytes(bytes))
 }

@@ -11,7 +11,7 @@ use tercet_kafka::{Reader, Topic as Named, TopicId, Topics, Writer};
 
 use super::{
     Cause, Code, FetchLimits, Fetched, Group, GroupOffset, Metadata, Partition, Position, Setting,
-    Topic, Want, id_of,
+    Topic, Want,
 };
 
 /// The largest response without records. It holds the metadata of a million partitions.
@@ -49,8 +49,10 @@ pub(crate) struct Call<'a> {
 
 pub(crate) struct Request<'a, T> {
     pub(crate) call: Call<'a>,
-    pub(crate) take: Box<dyn Fn(&mut Reader) -> Taken<T> + Send + Sync + 'a>,
+    pub(crate) take: Take<'a, T>,
 }
+
+type Take<'a, T> = Box<dyn Fn(&mut Reader) -> Taken<T> + Send + Sync + 'a>;
 
 /// A response, the code of its refusal, or `None` if it is malformed.
 type Taken<T> = Option<Result<T, Code>>;
@@ -220,7 +222,7 @@ pub(crate) fn fetch(
     /// The first version that names topics by their ids.
     const BY_ID: i16 = 13;
     let named = |want: &Want, version| match version {
-        BY_ID.. => Named::Id(id_of(want.topic_id)),
+        BY_ID.. => Named::Id(TopicId(u128::from_be_bytes(want.topic_id))),
         _ => Named::Name(want.topic.clone()),
     };
     let capped = |number: u128| i32::try_from(number).unwrap_or(i32::MAX);
