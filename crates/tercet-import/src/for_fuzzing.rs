@@ -1,12 +1,14 @@
 //! The readers of foreign bytes, without files and sockets.
 
 use bytes::Bytes;
-use tercet_kafka::Reader;
 
 use crate::properties::Properties;
 use crate::source::requests::{self, Request};
 use crate::source::sasl::{SHA_256, Scram};
 use crate::source::{FetchLimits, Position};
+
+/// The number of readers that [`response`] chooses from.
+pub const KINDS: u8 = 15;
 
 /// Reads properties, and returns all that a user would be shown. It opens no file that they name.
 pub fn properties(text: &str) -> String {
@@ -23,12 +25,11 @@ pub fn response(input: &[u8]) -> bool {
         let api = &request.call.api;
         let versions: Vec<i16> = api.versions.clone().collect();
         let version = versions[usize::from(version) % versions.len()];
-        let mut r: Reader = api.reader(Bytes::copy_from_slice(body), version);
-        (request.take)(&mut r).is_some()
+        (request.take)(&mut api.reader(Bytes::copy_from_slice(body), version)).is_some()
     }
     let [kind, version, body @ ..] = input else { return false };
     let limits = FetchLimits { bytes: 0, partition_bytes: 0, wait: std::time::Duration::ZERO };
-    match kind % 15 {
+    match kind % KINDS {
         0 => read(&requests::api_versions(), *version, body),
         1 => read(&requests::sasl_handshake(""), *version, body),
         2 => read(&requests::sasl_authenticate(b""), *version, body),
