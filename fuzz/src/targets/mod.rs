@@ -7,6 +7,7 @@ mod directory;
 mod entries;
 mod groups;
 mod identity;
+mod import;
 mod kafka;
 mod lab;
 mod peers;
@@ -25,6 +26,8 @@ pub const TARGETS: &[Target] = &[
     clients::XML_RPC,
     kafka::REQUEST,
     groups::SNAPSHOT,
+    import::RESPONSE,
+    import::PROPERTIES,
     peers::HANDSHAKE,
     peers::FRAMES,
     peers::MESSAGES,
