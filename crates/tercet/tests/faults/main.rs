@@ -32,6 +32,7 @@ mod documents;
 mod erasure;
 mod exactly_once;
 mod foreign;
+mod importing;
 mod inconsistent;
 mod inputs;
 mod installations;
