@@ -20,7 +20,7 @@ use crate::{
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 26] = [
+const PROCESSES: [(&str, &str); 27] = [
     ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),
     ("a_submitter_keeps_its_order_through_leaders", "kill -9 under a submitter"),
     ("kill_under_a_backup", "kill -9 under a backup, then a restore"),
@@ -40,6 +40,7 @@ const PROCESSES: [(&str, &str); 26] = [
         "idempotent_producers_lose_and_double_nothing",
         "kills, wipes and cuts under Kafka's producers",
     ),
+    ("topics_move_to_another_cluster", "kill -9 of an importer and of both leaders"),
     ("change_members_and_kill", "kill -9 while members change"),
     ("a_long_life_within_limits", "many times what the log may hold"),
     ("cut_all_but_a_bridge", "bridge partition"),

@@ -20,6 +20,7 @@ from typing import Callable
 import confluent_kafka
 import flink
 import groups
+import imports
 from clusters import (
     TIMEOUT,
     Cluster,
@@ -110,6 +111,7 @@ SCENARIOS = {
     "group-join": Scenario("a member joins a group of 50", groups.join, WITH_KAFKA, repeats=True),
     "group-faults": Scenario("a group through transfers and kills", groups.faults),
     "flink": Scenario("Flink is killed and restored", flink.restore, WITH_KAFKA),
+    "import": Scenario("an import from Kafka", imports.measure),
 }
 # Scenarios come first, because the row `kill` must be last.
 NAMES = [*SCENARIOS, *ROWS]

@@ -184,7 +184,7 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
             pair.import(step, 1, "partition 0 of large stops at offset 3: the record has 200")?;
         }
         pair.check_same("large:1")?;
-        pair.there("stream delete large --yes")?;
+        pair.there("stream delete large")?;
         pair.there("submit --stream large 1")?;
         pair.import("copy large", 1, "it is the copy of another topic")?;
 
