@@ -234,6 +234,24 @@ impl Draw {
         }
     }
 
+    /// Draws a step for a stream that ends at `next_seq`.
+    fn import_step(&mut self, next_seq: u64) -> ImportAction {
+        let first_seq = self.rarely(Self::number).unwrap_or(next_seq);
+        let start = next_seq + self.number() % IMPORTED_PART_SEQS_MAX;
+        let seqs = start..start + 1 + self.number() % i32::MAX as u64;
+        let batch = imports::batch(seqs.clone(), &[start], self.number().cast_signed());
+        match self.0.below(20) {
+            0 => ImportAction::Begin(self.text()),
+            1 => ImportAction::Finish(vec![first_seq]),
+            _ => ImportAction::Append(ImportedPart {
+                first_seq,
+                batches: Vec::from_iter(batch.filter(|_| self.0.chance(80))),
+                next_seq: seqs.end.saturating_add(self.number()),
+                caught_up_ms: self.maybe(Self::number),
+            }),
+        }
+    }
+
     fn request(&mut self) -> Request {
         let sequence = Sequence { producer: self.number(), epoch: self.epoch(), first: self.u32() };
         match self.0.below(24) {
@@ -318,6 +336,27 @@ fn extreme_steps_of_a_queue_make_entries_that_every_node_applies() {
                     Request::Operations(vec![draw.operation(Draw::action), step(draw.queue_step())])
                 }
                 _ => Request::Operations(vec![step(draw.queue_step())]),
+            };
+            assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
+            pair.check();
+        }
+    }
+}
+
+#[test]
+fn extreme_steps_of_an_import_make_entries_that_every_node_applies() {
+    let step = |action: ImportAction| on("s", Action::Import(action.into()));
+    for seed in 0..256 {
+        let (mut draw, mut pair) = (Draw(Random::new(seed)), Pair::extended());
+        let create = on("s", Action::Create(Retention::default()));
+        pair.decide(&[create, step(ImportAction::Begin("t".into()))]).unwrap();
+        for at in 0..30 {
+            let own = step(draw.import_step(pair.follower.next_seq_of(1).unwrap_or(1)));
+            let request = match draw.0.below(6) {
+                0 => draw.request(),
+                1 => Request::Operations(vec![draw.operation(Draw::action), own]),
+                2 => Request::Operations(vec![own, draw.operation(Draw::action)]),
+                _ => Request::Operations(vec![own]),
             };
             assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
             pair.check();

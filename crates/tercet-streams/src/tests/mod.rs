@@ -5,6 +5,7 @@ mod consistency;
 mod decisions;
 mod extremes;
 mod groups;
+mod imports;
 mod index;
 mod offsets;
 mod producers;
