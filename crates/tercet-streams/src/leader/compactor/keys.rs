@@ -18,6 +18,8 @@ use super::spill::{ITEM_BYTES, Spill};
 pub const KEYS_MAX: usize = 1_800_000;
 /// The most records of a tail in one pass. Their bits take 16 MiB.
 const RECORDS_MAX: u64 = 1 << 27;
+/// A wider gap between two batches counts as so many records. Its row in `Keys::runs` takes as many bits.
+const GAP_RECORDS: u64 = 128;
 /// A file takes so many times the keys of the map, from the tail and again from the base.
 const SPILL_TIMES: u64 = 75;
 /// A run of the file has this part of the keys of the map.
@@ -74,10 +76,14 @@ impl Bits {
 #[derive(Debug)]
 pub(super) struct Keys<F> {
     secrets: [RandomState; 2],
-    /// The numbers are counted from `first_seq`.
+    /// The records of the tail go by their places: see `runs`.
     last: HashMap<Digest, u32, BuildHasherDefault<Unchanged>>,
     replaced: Bits,
     first_seq: u64,
+    /// The first number and the first place of each run of numbers. Between two runs, an import has left a wide gap.
+    runs: Vec<(u64, u64)>,
+    /// The number after the last batch with records.
+    next_seq: u64,
     keys_max: usize,
     spill: Option<Spill<F>>,
     /// The most records of the tail that the file may take.
@@ -96,6 +102,8 @@ impl<F: DiskFile> Keys<F> {
             last,
             replaced,
             first_seq: seqs.start,
+            runs: vec![(seqs.start, 0)],
+            next_seq: seqs.start,
             keys_max: keys_max.min(records),
             spill: None,
             spill_max: 0,
@@ -121,15 +129,24 @@ impl<F: DiskFile> Keys<F> {
     }
 
     /// Returns whether a batch with these numbers and so many records fits, even if all its keys are new. The first one
-    /// always does.
+    /// with records always does.
     pub(super) fn make_room_for<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
         (seqs, count): (&Range<u64>, u32),
     ) -> io::Result<bool> {
-        let records = seqs.end.saturating_sub(self.first_seq);
+        if count == 0 {
+            return Ok(true);
+        }
+        let is_first = self.next_seq == self.first_seq;
+        let end = self.place_of(self.next_seq).expect("it is in the last run");
+        if seqs.start > self.next_seq + GAP_RECORDS {
+            self.runs.push((seqs.start, end + GAP_RECORDS));
+        }
+        self.next_seq = self.next_seq.max(seqs.end);
+        let records = self.place_of(self.next_seq).expect("it is in the last run");
         let fits = self.last.len() as u64 + u64::from(count) <= self.keys_max as u64;
-        if seqs.start <= self.first_seq || !self.has_spilled() && fits && records <= RECORDS_MAX {
+        if is_first || !self.has_spilled() && fits && records <= RECORDS_MAX {
             return Ok(true);
         }
         if !self.has_spilled() && records <= self.spill_max {
@@ -142,9 +159,18 @@ impl<F: DiskFile> Keys<F> {
         Ok(records <= self.spill_max)
     }
 
+    /// Returns the place of a number, unless that is before the tail or deep in a gap.
+    fn place_of(&self, seq: u64) -> Option<u64> {
+        let after = self.runs.partition_point(|(first_seq, _)| *first_seq <= seq);
+        let (first_seq, first) = self.runs[after.checked_sub(1)?];
+        let end = self.runs.get(after).map_or(u64::MAX, |(_, place)| *place);
+        Some(first + (seq - first_seq)).filter(|place| *place < end)
+    }
+
     /// Records the latest record of a key so far.
     pub(super) fn insert(&mut self, key: &[u8], seq: u64) -> io::Result<()> {
-        let offset = u32::try_from(seq - self.first_seq).expect("its batch has room");
+        let offset = self.place_of(seq).and_then(|it| u32::try_from(it).ok());
+        let offset = offset.expect("its batch has room");
         let digest = self.digest(key);
         if let Some(spill) = &mut self.spill {
             return spill.push(offset, digest.0);
@@ -202,6 +228,6 @@ impl<F: DiskFile> Keys<F> {
 
     /// Returns whether this is a record of the tail, and its key has a later one.
     pub(super) fn is_replaced(&self, seq: u64) -> bool {
-        seq.checked_sub(self.first_seq).is_some_and(|offset| self.replaced.has(offset))
+        self.place_of(seq).is_some_and(|place| self.replaced.has(place))
     }
 }

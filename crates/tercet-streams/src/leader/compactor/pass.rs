@@ -305,9 +305,10 @@ impl<F: DiskFile> Pass<F> {
     /// Maps or copies the next batch. Returns `None` if its records are malformed, or the file of keys fails.
     fn take<D: Disk<File = F>>(&mut self, disk: &mut D, stored: &StoredBatch) -> Option<()> {
         let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
+        let seqs = batch.imported().map_or(batch.span.seqs(), |it| it.first_seq()..it.next_seq());
         if is_mapping
             && !self.left.is_empty()
-            && !self.keys.make_room_for(disk, (&batch.span.seqs(), batch.new_records())).ok()?
+            && !self.keys.make_room_for(disk, (&seqs, batch.new_records())).ok()?
         {
             self.left.end = self.left.start;
         }
