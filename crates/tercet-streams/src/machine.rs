@@ -372,7 +372,7 @@ impl<F: DiskFile> Streams<F> {
         Ok(found.map_err(|_| ReadError::Repairing)?.map_or(seqs.end, |span| span.first_seq))
     }
 
-    /// Returns the shortest limit of age among the streams that hold records, the tombstones that wait to be
+    /// Returns the shortest limit of age among the streams whose records expire, the tombstones that wait to be
     /// removed, and the idle groups. The timeout of an open transaction counts as one, too.
     pub fn shortest_age(
         &self,
@@ -383,8 +383,8 @@ impl<F: DiskFile> Streams<F> {
         let named = self.catalog.by_id(DEFAULT_ID + 1).flat_map(|(_, stream)| {
             let waiting = stream.compacted().outcome.tombstones;
             let of_tombstones = waiting.and_then(|_| self.catalog.compaction_of(stream));
-            let own =
-                stream.extent.retention.age.filter(|_| !self.catalog.seqs_of(stream).is_empty());
+            let expires = || !self.catalog.seqs_of(stream).is_empty() && !stream.is_importing();
+            let own = stream.extent.retention.age.filter(|_| expires());
             own.into_iter().chain(of_tombstones.map(|it| it.tombstone_retention))
         });
         let of_default = of_default.filter(|_| !self.default_seqs().is_empty());
