@@ -76,6 +76,8 @@ enum Part {
     Flink,
     /// Kafka's command line tools
     Tools,
+    /// The manual's recipe that moves topics and groups to Apache Kafka, with MirrorMaker
+    MovingOut,
     /// The same requests to Apache Kafka and to Tercet, whose answers must agree
     Differential,
     /// The same with Kafka on both sides, which checks the test itself
@@ -98,7 +100,9 @@ impl Part {
             Self::Librdkafka | Self::LibrdkafkaConsumer => {
                 &["python3", "ip", "apt-get", "make", "c++"]
             }
-            Self::Differential | Self::DifferentialControl => &["python3", "ip", "java", "mvn"],
+            Self::MovingOut | Self::Differential | Self::DifferentialControl => {
+                &["python3", "ip", "java", "mvn"]
+            }
             Self::Java
             | Self::JavaShares
             | Self::Streams

@@ -169,6 +169,12 @@ def debezium():
     postgresql()
 
 
+def moving_out():
+    apache_kafka()
+    jars("mirror")
+    jars("tools")
+
+
 @installs(f"librdkafka-{LIBRDKAFKA}")
 def librdkafka(directory):
     """The crate rdkafka-sys carries the library's whole tree."""

@@ -42,8 +42,8 @@ JAVA = ["java", "-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
 
 @contextlib.contextmanager
-def apache_kafka(port, logs):
-    """Takes the port and the next one."""
+def apache_kafka(port, logs, changes=None):
+    """Takes the port and the next one. `changes` replace or add to the settings."""
     java = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
     java += ["-cp", f"{install.apache_kafka()}/*"]
     logs.mkdir(parents=True, exist_ok=True)
@@ -54,6 +54,7 @@ def apache_kafka(port, logs):
             "controller.quorum.voters": f"1@127.0.0.1:{port + 1}",
             "log.dirs": f"{data}/log",
         }
+        settings |= changes or {}
         file = Path(data, "server.properties")
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         storage = [

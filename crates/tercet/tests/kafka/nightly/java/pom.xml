@@ -6,6 +6,7 @@
   <version>1</version>
   <properties>
     <flink>2.2.0</flink>
+    <mirror>4.3.2</mirror>
   </properties>
   <dependencies>
     <dependency>
@@ -42,6 +43,16 @@
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka-tools</artifactId>
           <version>${kafka}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>mirror</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId>
+          <artifactId>connect-mirror</artifactId>
+          <version>${mirror}</version>
         </dependency>
       </dependencies>
     </profile>
