@@ -140,6 +140,9 @@ impl Code {
             }
             Self::GROUP_AUTHORIZATION_FAILED => "allow this user Describe on the group",
             Self::CLUSTER_AUTHORIZATION_FAILED => "allow this user Describe on the cluster",
+            Self::UNKNOWN_TOPIC_OR_PARTITION | Self::UNKNOWN_TOPIC_ID => {
+                "if the topic was deleted there, leave it out"
+            }
             _ if self.is_retriable() => "try again",
             _ => "read the broker's log",
         }

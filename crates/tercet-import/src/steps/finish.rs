@@ -61,7 +61,7 @@ impl Import<'_> {
             return Ok(Finished::default());
         }
         check_still(&before, &before)?;
-        self.idle_groups(&before).await?;
+        let earlier = self.idle_groups(&before).await?;
         let copied = self.copy_in_rounds(false).await?;
         Failure::check(copied.failures.into_iter().map(Failure::lasting).collect())?;
         tokio::time::sleep_until((begun + quiet).into()).await;
@@ -70,6 +70,13 @@ impl Import<'_> {
         check_still(&before, &survey)?;
         self.check_sizes(&survey)?;
         let groups = self.idle_groups(&survey).await?;
+        // A consumer that assigns its partitions itself is no member.
+        if let Some(PlannedGroup { name, .. }) = groups.iter().find(|it| !earlier.contains(it)) {
+            return Err(Failure::lasting(format!(
+                "the group {} still commits offsets on the source: stop its consumers, or leave it out (--skip-group)",
+                visible(name)
+            )));
+        }
         let stores = stream::iter(&groups).map(|group| self.store_offsets(group, &survey));
         stores.buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
 
@@ -152,11 +159,11 @@ impl Import<'_> {
             };
             let store = async || {
                 self.client.import_offsets(request.clone()).await.map_err(|mut error| {
-                    error.message = match error.reason {
-                        Reason::Exists => {
+                    error.message = match error.reason == Reason::Exists {
+                        true => {
                             format!("{}: replace it with --accept replaced-offsets", error.message)
                         }
-                        _ => format!("group {name} on Tercet: {}", error.message),
+                        false => format!("group {name} on Tercet: {}", error.message),
                     };
                     error.into()
                 })

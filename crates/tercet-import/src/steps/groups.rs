@@ -74,6 +74,7 @@ impl Import<'_> {
         let (mut offsets, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| topic(&it.topic).is_some());
         offsets.retain(|it| topic(&it.topic).is_some_and(|topic| !topic.is_finished()));
+        offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         if offsets.is_empty() {
             return Ok(None);
         }

@@ -5,9 +5,11 @@
 
 mod compare;
 mod copy;
+mod cursor;
 mod finish;
 mod groups;
 mod plan;
+mod round;
 mod send;
 mod survey;
 
@@ -117,6 +119,10 @@ impl<'a> Import<'a> {
         }
     }
 
+    fn note_retry(&self, failure: &Failure) {
+        self.note(&format!("trying again: {failure}"));
+    }
+
     /// Repeats some work while it fails for a temporary reason, up to the timeout.
     async fn retry<T>(
         &self,
@@ -150,7 +156,7 @@ impl Backoff {
             return Err(failure);
         }
         if self.pause == BACKOFF.1 || self.since.elapsed() > 3 * BACKOFF.1 {
-            import.note(&format!("trying again: {failure}"));
+            import.note_retry(&failure);
         }
         tokio::time::sleep(self.pause).await;
         self.pause = (2 * self.pause).min(BACKOFF.1);

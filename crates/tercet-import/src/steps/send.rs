@@ -36,7 +36,7 @@ impl Import<'_> {
                 }
                 match beginning(part, &mut room) {
                     Some(sent) => {
-                        places.push((at, sent == *part));
+                        places.push((at, sent.batches.len() == part.batches.len()));
                         request.parts.push(sent);
                     }
                     None if places.is_empty() => results[at] = Some(too_large(part)),
@@ -60,16 +60,11 @@ impl Import<'_> {
                     skip_to(part, offset);
                 }
             }
-            match has_progress {
-                true => backoff = Backoff::new(Some(TIMEOUT)),
-                false => {
-                    backoff
-                        .wait(
-                            self,
-                            Failure::temporary("Tercet takes no records: see tercet explain"),
-                        )
-                        .await?
-                }
+            if has_progress {
+                backoff = Backoff::new(Some(TIMEOUT));
+            } else {
+                let failure = Failure::temporary("Tercet takes no records: see tercet explain");
+                backoff.wait(self, failure).await?;
             }
         }
     }

@@ -34,8 +34,8 @@ pub(crate) async fn run(command: ImportCommand, json: bool) -> anyhow::Result<u8
     let client = operator_client(args.cluster.config.as_deref(), &args.cluster.nodes)?;
     let client = leader_first(&client, &client.statuses_of_members().await)?;
     let verb = if matches!(command, ImportCommand::Verify(_)) { "compared" } else { "copied" };
-    let (bar, shown_at) = (output::progress(0, ""), Cell::new(Instant::now()));
-    let report = |event: Event<'_>| show(event, verb, &bar, &shown_at);
+    let (bar, shown) = (output::progress(0, ""), Cell::new((Instant::now(), (0, 0))));
+    let report = |event: Event<'_>| show(event, verb, &bar, &shown);
     let import = Import::new(Source::new(&properties), client, options_of(args), &report);
     let outcome = match command {
         ImportCommand::Plan(_) => import.plan().await.map(planned),
@@ -72,7 +72,8 @@ fn options_of(args: &ImportArgs) -> Options {
     }
 }
 
-fn show(event: Event<'_>, verb: &str, bar: &ProgressBar, shown_at: &Cell<Instant>) {
+/// `shown` has the time and the figures of the last line of progress.
+fn show(event: Event<'_>, verb: &str, bar: &ProgressBar, shown: &Cell<(Instant, (u64, u64))>) {
     match event {
         Event::Note(text) => bar.suspend(|| output::note(text)),
         Event::Progress(done, left) if !bar.is_hidden() => {
@@ -80,8 +81,10 @@ fn show(event: Event<'_>, verb: &str, bar: &ProgressBar, shown_at: &Cell<Instant
             bar.set_length(done.saturating_add(left));
             bar.set_position(done);
         }
-        Event::Progress(done, left) if shown_at.get().elapsed() >= LINE_INTERVAL => {
-            shown_at.set(Instant::now());
+        Event::Progress(done, left)
+            if shown.get().0.elapsed() >= LINE_INTERVAL && shown.get().1 != (done, left) =>
+        {
+            shown.set((Instant::now(), (done, left)));
             output::note(&format!("{verb} {done} offsets, {left} left"));
         }
         Event::Progress(..) => {}

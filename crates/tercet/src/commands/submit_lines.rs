@@ -189,7 +189,7 @@ impl Sender<'_> {
                     (self.last_line, lines) = (now[now.len() - 1].number, later);
                 }
                 Err(error) if self.may_blame_a_line(&error) && now.len() > 1 => {
-                    most = now.len() / 2
+                    most = now.len() / 2;
                 }
                 Err(error) => return Err(self.failure(now, &error)),
             }

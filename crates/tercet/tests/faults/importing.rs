@@ -60,7 +60,7 @@ impl Pair {
         bytes: usize,
     ) -> anyhow::Result<()> {
         let record = |number: u64| v1::NewRecord {
-            value: (number % 7 > 0).then(|| format!("{number:bytes$}").into()),
+            value: (!number.is_multiple_of(7)).then(|| format!("{number:bytes$}").into()),
             key: Some(format!("k{}", number % 5).into()),
             headers: vec![v1::Header { name: "h".to_owned(), value: None }; (number % 3) as usize],
             time_ms: Some(1_700_000_000_000 + number),

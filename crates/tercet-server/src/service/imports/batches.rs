@@ -140,9 +140,9 @@ impl Parts {
             }));
             part.result.next_offset = next_seq - 1;
             if goes_on {
-                self.waiting.push_front(part)
+                self.waiting.push_front(part);
             } else {
-                self.done.push(part)
+                self.done.push(part);
             }
             if self.plain_bytes_left == 0 {
                 self.done.extend(self.waiting.drain(..));

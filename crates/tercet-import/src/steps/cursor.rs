@@ -1,0 +1,165 @@
+//! The state of one partition during a copy. It turns each answer of the source into a part for Tercet.
+
+use std::time::SystemTime;
+
+use tercet_client::v1;
+use tercet_kafka::import::Committed;
+
+use super::survey::Partition;
+use super::{Failure, Import};
+use crate::source::Fetched;
+
+const MISSED_TOMBSTONE: &str = "the copy has lagged for longer than delete.retention.ms, so it may miss a tombstone, \
+                                and keep a deleted key. Raise that setting on the source, delete the topic here, and \
+                                copy it again; or go on with --accept missed-tombstones";
+
+/// What outlasts a round.
+#[derive(Clone, Default)]
+pub(super) struct Track {
+    /// The stable end at the first survey. A copy that does not follow ends there.
+    goal: u64,
+    /// Whether an answer was taken. Even one without records shows that the copy is complete at that time.
+    has_answer: bool,
+    /// The leader and the epoch under which the last copied record was compared with the source.
+    pub(super) compared: Option<(i32, i32)>,
+    /// The time at which the copy began, or was last complete.
+    caught_up_ms: u64,
+    pub(super) failure: Option<Failure>,
+}
+
+pub(super) struct Cursor {
+    pub(super) partition: Partition,
+    pub(super) track: Track,
+    /// The offset of the next fetch. The records before it are stored, or on their way.
+    pub(super) offset: u64,
+    /// The state on Tercet and [`Track::caught_up_ms`], once the last part is stored.
+    expected: (v1::ImportedPartition, u64),
+    /// The number of the last fetch that brought records. The source fills its answer in the order asked.
+    pub(super) served: u64,
+    /// Whether it needs a new survey.
+    pub(super) is_outdated: bool,
+}
+
+pub(super) fn now_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis().try_into().unwrap_or(0))
+}
+
+impl Cursor {
+    pub(super) fn new(track: Option<&Track>, partition: Partition) -> Self {
+        let Partition { stable, own, .. } = partition;
+        let mut track =
+            track.cloned().unwrap_or_else(|| Track { goal: stable, ..Track::default() });
+        track.caught_up_ms = track.caught_up_ms.max(own.caught_up_ms);
+        let (offset, expected) = (own.next_offset, (own, track.caught_up_ms));
+        Self { partition, track, offset, expected, served: 0, is_outdated: false }
+    }
+
+    pub(super) fn has_work(&self, follows: bool) -> bool {
+        let (Partition { first, own, .. }, Track { goal, has_answer, .. }) =
+            (&self.partition, &self.track);
+        let lacks_trim = own.first_offset < *first.min(goal);
+        self.track.failure.is_none()
+            && (follows || self.offset < *goal || lacks_trim || !has_answer)
+    }
+
+    /// Returns the offset to ask the source for.
+    pub(super) fn wanted(&self) -> u64 {
+        self.offset.max(self.partition.first)
+    }
+
+    /// Stops it for good, or until the next survey. Returns a temporary failure.
+    pub(super) fn fail(&mut self, failure: Failure) -> Option<Failure> {
+        self.is_outdated = true;
+        if failure.is_temporary {
+            return Some(failure);
+        }
+        self.track.failure = Some(failure);
+        None
+    }
+
+    /// Returns how long the source keeps a tombstone at least, if it compacts.
+    fn tombstone_ms(&self) -> Option<u64> {
+        let topic = &self.partition.topic;
+        topic.setting("delete.retention.ms").filter(|_| topic.is_compacted())?.parse().ok()
+    }
+
+    /// Moves past the answer to a fetch that began at `asked_ms`. Returns the part for Tercet, if anything is new.
+    /// All earlier parts are stored.
+    pub(super) fn take(
+        &mut self,
+        fetched: Fetched,
+        asked_ms: u64,
+        import: &Import<'_>,
+    ) -> Result<Option<v1::ImportPart>, Failure> {
+        let (Partition { first, own, .. }, offset, from) =
+            (&self.partition, self.offset, self.wanted());
+        let stable = fetched.stable_offset.cast_unsigned();
+        let Committed { batches, next_offset, has_holes, obstacle } =
+            Committed::of(fetched.records, from, stable, &fetched.aborted);
+        if let Some((offset, why)) = obstacle.filter(|_| next_offset == from) {
+            return Err(self.partition.stops(offset, why));
+        }
+        if from > offset && own.caught_up_ms > 0 {
+            let (partition, last) = (&self.partition, from - 1);
+            import.note(&format!("{partition}: the source has deleted the offsets {offset} to {last} before they were copied"));
+        }
+        // Only a record that was copied can outlive its tombstone.
+        let begins = self.track.caught_up_ms == 0 || offset <= *first;
+        let is_overdue = |limit_ms| now_ms().saturating_sub(self.track.caught_up_ms) > limit_ms;
+        let is_risky = !begins && has_holes && self.tombstone_ms().is_some_and(is_overdue);
+        if is_risky && !import.options.accepted.missed_tombstones {
+            return Err(self.partition.stops(from, MISSED_TOMBSTONE));
+        }
+        let caught_up_ms =
+            if begins || next_offset >= stable { asked_ms } else { self.track.caught_up_ms };
+        let is_old = |limit_ms: u64| {
+            caught_up_ms.saturating_sub(own.caught_up_ms) > (limit_ms / 4).max(1000)
+        };
+        let is_due = own.caught_up_ms == 0 || self.tombstone_ms().is_some_and(is_old);
+        let after = v1::ImportedPartition {
+            first_offset: fetched
+                .first_offset
+                .cast_unsigned()
+                .min(next_offset)
+                .max(own.first_offset),
+            next_offset,
+            caught_up_ms: if is_due { caught_up_ms } else { own.caught_up_ms },
+            ..*own
+        };
+        let part = (after != *own).then(|| v1::ImportPart {
+            stream: self.partition.stream(),
+            stream_id: own.stream_id,
+            offset,
+            batches,
+            next_offset,
+            first_offset: if after.first_offset > own.first_offset {
+                after.first_offset
+            } else {
+                0
+            },
+            caught_up_ms: is_due.then_some(caught_up_ms),
+        });
+        (self.offset, self.expected, self.track.has_answer) =
+            (next_offset, (after, caught_up_ms), true);
+        if part.is_none() {
+            self.track.caught_up_ms = caught_up_ms;
+        }
+        Ok(part)
+    }
+
+    /// Takes Tercet's answer to the last part.
+    pub(super) fn note_stored(&mut self, result: v1::ImportResult) {
+        self.partition.own.next_offset = result.next_offset;
+        if result.complete {
+            (self.partition.own, self.track.caught_up_ms) = self.expected;
+        } else if !result.refusal.is_empty() {
+            self.fail(self.partition.stops(result.refused_offset, result.refusal));
+        }
+    }
+
+    /// Returns whether a fetch from [`Self::offset`] is still of use. It is not if another importer is ahead.
+    pub(super) fn follows_on(&mut self) -> bool {
+        let stored = self.partition.own.next_offset;
+        std::mem::replace(&mut self.offset, stored) == stored && !self.is_outdated
+    }
+}
