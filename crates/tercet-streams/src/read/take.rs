@@ -208,8 +208,10 @@ impl Reading {
     fn needs(&self, batch: &Batch<'_>) -> bool {
         let (wanted, count) = self.wanted();
         let next = self.queue.last().map_or(wanted, |(last, _)| last.seqs().end);
+        // Among the gaps of an import, numbers do not count the records. But a batch has one at least.
+        let queued = if wanted < self.gap_seq { self.queue.len() as u64 } else { next - wanted };
         let has_room = self.queue.is_empty()
-            || next - wanted < count
+            || queued < count
                 && (self.queued_bytes as u64) < self.bytes_left().min(QUEUED_BYTES_MAX);
         batch.span.stream == self.id_at(next)
             && batch.span.seqs().contains(&next)
