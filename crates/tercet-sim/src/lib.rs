@@ -20,6 +20,8 @@ mod flight;
 pub mod history;
 mod network;
 #[cfg(not(target_family = "wasm"))]
+pub mod source;
+#[cfg(not(target_family = "wasm"))]
 pub mod swarm;
 #[cfg(not(target_family = "wasm"))]
 pub mod tables;

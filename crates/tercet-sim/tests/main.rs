@@ -24,6 +24,7 @@ mod scrub;
 mod second_log;
 mod seeded;
 mod slow_disks;
+mod sources;
 mod streams;
 mod support;
 mod swarm;
