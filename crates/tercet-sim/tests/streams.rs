@@ -5,6 +5,7 @@ mod behind;
 mod compaction;
 mod corrupt;
 mod full;
+mod gaps;
 mod large;
 mod outages;
 mod reads;
@@ -218,6 +219,7 @@ fn every_invariant_holds_with_streams() {
             .iter()
             .chain(sometimes::RARE_WITH_COMPACTION)
             .chain(sometimes::RARE_WITH_QUEUES)
+            .chain(sometimes::RARE_WITH_IMPORTS)
             .filter(|it| !met.contains_key(*it));
         assert_eq!(Vec::from_iter(missing), [&""; 0], "{met:#?}");
     }

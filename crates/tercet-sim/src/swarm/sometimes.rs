@@ -193,11 +193,33 @@ pub const RARE_WITH_QUEUES: &[&str] = &[
     "a job accepted after its record was gone",
 ];
 
+/// The same for imports.
+pub const RARE_WITH_IMPORTS: &[&str] = &[
+    "a part imported",
+    "a part of an import refused as repeated or early",
+    "a trim of a source followed",
+    "an append refused during an import",
+    "an import finished",
+    "an append after an import",
+    "an importing stream kept beyond its limits",
+    "a read across a gap",
+    "a read of the last records across a gap",
+    "an imported batch fetched as it is stored",
+    "a pass across a gap",
+    "a cursor passed a gap",
+];
+
 /// Returns the faults and states that never occurred in a large swarm with streams.
 pub fn missing_with_streams(met: &Met) -> Vec<&'static str> {
     let faults = Fault::all().filter(|fault| !Fault::BREAKING.contains(fault)).map(Fault::name);
-    let states =
-        [RARE_WITH_STREAMS, RARE_WITH_GROUPS, RARE_WITH_COMPACTION, RARE_WITH_QUEUES].concat();
+    let states = [
+        RARE_WITH_STREAMS,
+        RARE_WITH_GROUPS,
+        RARE_WITH_COMPACTION,
+        RARE_WITH_QUEUES,
+        RARE_WITH_IMPORTS,
+    ]
+    .concat();
     faults.chain(states).filter(|name| !met.contains_key(name)).collect()
 }
 

@@ -14,6 +14,7 @@ use tercet_wal::{Disk as _, MemFile};
 use super::StreamOptions;
 use super::extended::Extension;
 use super::groups::Groups;
+use super::imports::Imports;
 use super::oracle::{Label, Moment, Oracle, Query, Seen};
 use super::producers::Producers;
 use super::queues::Queues;
@@ -73,6 +74,7 @@ pub(in crate::swarm) struct Clients {
     transactions: Transactions,
     pub(super) groups: Option<Groups>,
     pub(super) queues: Option<Queues>,
+    imports: Option<Imports>,
     readers: Vec<(Time, Option<Read>)>,
     /// The page after the last one that each node has served. It may find a bookmark.
     next_pages: BTreeMap<NodeId, Query>,
@@ -105,6 +107,7 @@ impl Clients {
             producers: Producers::new(options.seed, now.after(own.plain_for)),
             transactions: Transactions::new(options.seed, now.after(own.plain_for)),
             groups: Groups::new(options.seed, now.after(own.plain_for)),
+            imports: Imports::new(options.seed, now.after(own.plain_for)),
             readers: (0..options.clients.min(2)).map(|_| (now, None)).collect(),
             next_pages: BTreeMap::new(),
             attempts: BTreeMap::new(),
@@ -126,6 +129,7 @@ impl Clients {
     pub(in crate::swarm) fn close(&mut self, now: Time) {
         self.is_closed = true;
         self.transactions.close();
+        self.imports = None;
         self.groups.iter_mut().for_each(|groups| groups.close(now));
     }
 
@@ -149,6 +153,7 @@ impl Clients {
         let times = times
             .chain(self.groups.as_ref().map(Groups::next_at))
             .chain(self.queues.as_ref().map(Queues::next_at))
+            .chain(self.imports.as_ref().map(|it| it.next_at))
             .chain(self.transactions.next_at());
         times.chain(self.producers.next_at(self.may_produce())).min()
     }
@@ -205,6 +210,9 @@ impl Clients {
         }
         if let Some(queues) = &mut self.queues {
             queues.act(world, &mut self.oracle, watch)?;
+        }
+        if let Some(imports) = &mut self.imports {
+            imports.act(world, &mut self.oracle, watch)?;
         }
         self.transactions.act(world, &mut self.oracle, watch);
         self.transactions.listen(world, &mut self.oracle, watch)?;
@@ -495,6 +503,7 @@ const fn rare_refusal(why: &SubmitError) -> Option<&'static str> {
         StreamRefusal::UpgradeNeeded => Some("a setting or a name refused before the upgrade"),
         StreamRefusal::BatchTooLarge { .. } => Some("a batch refused for its size"),
         StreamRefusal::KeyMissing => Some("a record without a key refused"),
+        StreamRefusal::Importing => Some("an append refused during an import"),
         _ => None,
     }
 }

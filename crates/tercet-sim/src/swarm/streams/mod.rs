@@ -11,6 +11,7 @@ mod clients;
 mod delivery;
 mod extended;
 mod groups;
+mod imports;
 mod model;
 mod oracle;
 mod passes;

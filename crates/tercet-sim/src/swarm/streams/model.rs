@@ -7,6 +7,7 @@
 
 pub(super) mod compaction;
 mod groups;
+mod imports;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_replica::{
-    Action, Command, ConsumerName, NOTE_BYTES_MAX, Name, NewRecord, Operation, Position,
-    ProducerEpoch, Request, RequestName, Retention, Sequence, StreamError, StreamRecord,
+    Action, Command, ConsumerName, ImportInfo, NOTE_BYTES_MAX, Name, NewRecord, Operation,
+    Position, ProducerEpoch, Request, RequestName, Retention, Sequence, StreamError, StreamRecord,
     StreamRefusal, TrimTo,
 };
 
@@ -154,6 +155,7 @@ pub(super) struct Stream {
     /// The number up to which a client has asked for passes.
     pub(super) wanted_seq: u64,
     pub(super) parts: Parts,
+    pub(super) import: Option<ImportInfo>,
 }
 
 impl Stream {
@@ -171,6 +173,7 @@ impl Stream {
             open_pass,
             wanted_seq,
             parts,
+            import: None,
         }
     }
 
@@ -180,6 +183,9 @@ impl Stream {
         (records, size): (&[NewRecord], u64),
         limit: Option<u64>,
     ) -> Result<u64, StreamRefusal> {
+        if self.is_importing() {
+            return Err(StreamRefusal::Importing);
+        }
         if self.is_compacted() && records.iter().any(|record| record.key.is_none()) {
             return Err(StreamRefusal::KeyMissing);
         }
@@ -284,6 +290,8 @@ pub(super) enum Outcome {
     Stamped(usize, u64),
     /// The batch is in its stream already, from this number on.
     Repeated(u64),
+    /// The part of an import goes to this list, which then ends at this number.
+    Imported(usize, u64),
     /// The first record is within these bounds.
     Trimmed(u64, u64),
     /// The id of the stream with this list.
@@ -589,10 +597,9 @@ impl State {
                     return Err(StreamRefusal::Exists);
                 }
             }
-            Action::RequireIdle { .. }
-            | Action::GroupSettings(..)
-            | Action::Queue(..)
-            | Action::Import(_) => {}
+            Action::RequireIdle { .. } | Action::GroupSettings(..) | Action::Queue(..) => {}
+            Action::Import(_) if !self.is_upgraded => return Err(StreamRefusal::UpgradeNeeded),
+            Action::Import(step) => return stream.step_import(step),
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
             Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),

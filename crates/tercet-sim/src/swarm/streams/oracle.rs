@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
-    Action, ClientName, Command, ConsumerName, GroupChange, Isolation, Name, Operation, ReadError,
-    RecordPage, Replica, Request, RequestId, Retention, Start, StreamError, StreamInfo,
-    StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo, Unlisted, VERSION_GROUPS,
-    VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
+    Action, ClientName, Command, ConsumerName, GroupChange, ImportAction, Isolation, Name,
+    Operation, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start, StreamError,
+    StreamInfo, StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo, Unlisted,
+    VERSION_GROUPS, VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
 };
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
@@ -366,9 +366,19 @@ impl Oracle {
                     {
                         watch.count("a batch stored with its compression");
                     }
+                    if state.streams.get(&operation.stream).is_some_and(|it| it.import.is_some()) {
+                        watch.count("an append after an import");
+                    }
                     if is_stamped {
                         watch.count("a batch with the leader's time");
                     }
+                }
+                Outcome::Imported(list, _) => {
+                    let Some(ImportAction::Append(part)) = operation.import() else {
+                        unreachable!("only a part is imported")
+                    };
+                    self.lists[*list].push_imported(part, log_ms);
+                    watch.count("a part imported");
                 }
                 Outcome::Repeated(_) => watch.count("a repeated batch recognised"),
                 Outcome::Trimmed(..) | Outcome::Id(_) | Outcome::Marker(_) | Outcome::Holds(_) => {}
@@ -402,7 +412,12 @@ impl Oracle {
         } else if own.trims {
             watch.count("a trim by retention");
             for stream in state.streams.values_mut() {
-                stream.first.1 = stream.first.1.max(self.kept(stream, log_ms).1);
+                let (least, most) = self.kept(stream, log_ms);
+                if !stream.is_importing() {
+                    stream.first.1 = stream.first.1.max(most);
+                } else if least > stream.first.1 {
+                    watch.count("an importing stream kept beyond its limits");
+                }
             }
         }
         Ok(())
@@ -495,7 +510,8 @@ impl Oracle {
             ensure(!info.compaction.is_some_and(|it| it.is_pending), Invariant::Liveness, || {
                 format!("a pass must run: {info:?}")
             })?;
-            ensure(info.first_seq >= least && !is_too_large, Invariant::Liveness, || {
+            let is_expired = info.first_seq >= least && !is_too_large;
+            ensure(is_expired || stream.is_importing(), Invariant::Liveness, || {
                 format!("retention must delete all before {least}: {info:?}")
             })
         })
@@ -550,6 +566,7 @@ impl Oracle {
         for (info, stream) in infos.iter().zip(state.streams.values()) {
             let consumers = info.consumers.iter().map(|(name, position)| (name, position));
             let is_same = (info.next_seq, info.retention) == (stream.next, stream.limits)
+                && info.import.as_deref() == stream.import.as_ref()
                 && info.stable_seq == stream.stable(info.first_seq)
                 && consumers.eq(stream
                     .consumers
@@ -628,6 +645,7 @@ impl Oracle {
                 Outcome::Appended(_, first) | Outcome::Repeated(first) => {
                     is_right &= *result == first;
                 }
+                Outcome::Imported(_, next) => is_right &= *result == next,
                 Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
                 Outcome::Id(list) => self.check_id(list, *result)?,
                 Outcome::Holds(it) => {

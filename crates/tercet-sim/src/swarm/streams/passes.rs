@@ -42,7 +42,12 @@ pub(super) fn apply(
                     (pass.entries > 1, "a pass of several entries"),
                     (horizon < stream.next, "a pass ended before the tail"),
                     (
-                        (stream.horizon()..horizon).any(|seq| stream.is_aborted(seq)),
+                        (stream.horizon() + 1..=horizon).contains(&stream.gap_seq()),
+                        "a pass across a gap",
+                    ),
+                    (
+                        (stream.horizon().max(stream.gap_seq())..horizon)
+                            .any(|seq| stream.is_aborted(seq)),
                         "a pass across an abort",
                     ),
                     (pass.first < stream.first.0, "a trim during a pass"),

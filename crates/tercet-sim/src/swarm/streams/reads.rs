@@ -196,6 +196,10 @@ impl Oracle {
         let [before, after] = moments.map(view);
         let is_in_hole =
             matches!(query.start, Start::Seq(seq) if after.is_some_and(|it| !it.holds(seq)));
+        let hole = page.records.first().zip(after).and_then(|(first, stream)| {
+            (first.seq..page.resume_seq).rfind(|seq| stream.is_aborted(*seq))
+        });
+        let is_gap = hole.is_some_and(|seq| after.is_some_and(|it| seq < it.gap_seq()));
         let states = [
             (is_in_hole, "a read that begins in a hole"),
             (
@@ -203,11 +207,11 @@ impl Oracle {
                 "a read across a switch",
             ),
             (page.next_seq < page.appended_seq, "a read held back by a transaction"),
+            (hole.is_some() && !is_gap, "a read across an abort"),
+            (is_gap, "a read across a gap"),
             (
-                page.records.first().zip(after).is_some_and(|(first, stream)| {
-                    (first.seq..page.resume_seq).any(|seq| stream.is_aborted(seq))
-                }),
-                "a read across an abort",
+                is_gap && matches!(query.start, Start::Last(_)),
+                "a read of the last records across a gap",
             ),
             (is_whole(query, moments) && page.compacted_seq > 0, "a table read whole"),
         ];

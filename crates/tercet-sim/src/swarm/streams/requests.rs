@@ -127,7 +127,7 @@ impl Requests {
     }
 
     /// Draws the settings of a compaction. Passes are frequent, and tombstones go soon.
-    fn compaction(&mut self) -> Vec<(String, Option<String>)> {
+    pub(super) fn compaction(&mut self) -> Vec<(String, Option<String>)> {
         let policy = self.random.chance(92).then_some(COMPACT);
         let settings = [
             (POLICY, policy),

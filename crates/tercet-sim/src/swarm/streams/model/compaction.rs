@@ -148,6 +148,7 @@ impl Stream {
     ) -> Result<(), &'static str> {
         let check = |holds: bool, rule| holds.then_some(()).ok_or(rule);
         check(self.is_compacted(), "compaction is off")?;
+        check(!self.is_importing() || self.wanted_seq > 0, "nobody has asked during the import")?;
         check((self.horizon()..=self.next).contains(&horizon), "the horizon is outside the tail")?;
         check(horizon <= self.stable(self.first.1), "the horizon is within an open transaction")?;
         let newest = list.batches(self.horizon(), horizon).last();

@@ -46,6 +46,11 @@ impl Parts {
         self.open.get(id).is_some_and(|seqs| !seqs.contains(&seq))
     }
 
+    /// Records that these numbers have no records.
+    pub(super) fn hide(&mut self, gaps: Vec<u64>) {
+        Rc::make_mut(&mut self.markers).extend(gaps);
+    }
+
     pub(super) fn has_pending(&self, group: &ConsumerName) -> bool {
         self.pending.get(group).is_some_and(|sent| !sent.is_empty())
     }
@@ -66,7 +71,7 @@ impl Stream {
         oldest.map_or(self.next, |seq| first.max(*seq))
     }
 
-    /// Returns whether a number is that of a marker, or of an aborted record.
+    /// Returns whether a number is that of a marker, of an aborted record, or of a gap.
     pub(crate) fn is_aborted(&self, seq: u64) -> bool {
         self.parts.aborted.contains(&seq) || self.parts.markers.contains(&seq)
     }
@@ -75,7 +80,8 @@ impl Stream {
     pub(super) fn may_keep_fewer(&self, count: u64) -> bool {
         let kept = self.next.saturating_sub(count)..self.next;
         let is_open = self.parts.open.values().any(|seqs| !seqs.is_empty());
-        count > 0 && kept.start > 1 && (is_open || kept.into_iter().any(|seq| self.is_aborted(seq)))
+        let has_holes = self.gap_seq() > kept.start || kept.clone().any(|seq| self.is_aborted(seq));
+        count > 0 && kept.start > 1 && (is_open || has_holes)
     }
 
     /// Returns the stream as a reader sees it, if it begins at `first`.

@@ -273,6 +273,9 @@ impl History {
                     Violation::new(Invariant::ExactlyOnce, facts)
                 })?;
                 rare.into_iter().for_each(|name| watch.count(name));
+                if seq >= before.cursor && seq < stream.gap_seq() && stream.is_aborted(seq) {
+                    watch.count("a cursor passed a gap");
+                }
             }
         }
         Ok(())
