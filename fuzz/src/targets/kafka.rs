@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use tercet_kafka::embedded::{assigned, owned};
+use tercet_kafka::import::Committed;
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
-use tercet_replica::{Header, NewRecord, StreamRecord};
+use tercet_replica::{Header, ImportLimits, ImportedBatch, NewRecord, StreamRecord};
 use tercet_streams::format::kafka::{Head, Record};
 
 use super::{KIB, MIB, no_words};
@@ -46,6 +47,7 @@ fn records_of(batch: &[u8]) -> Option<Vec<NewRecord>> {
     batch[8..12].copy_from_slice(&length.to_be_bytes());
     batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
     let batch = Bytes::from(batch);
+    import(&batch);
     let check =
         |may_stay_compressed| RawBatch::new(&batch, LIMITS).ok()?.check(may_stay_compressed).ok();
     let (stored, unpacked) = (check(true)?.records, check(false).expect("the same check").records);
@@ -58,6 +60,20 @@ fn records_of(batch: &[u8]) -> Option<Vec<NewRecord>> {
     let offsets = std::iter::from_fn(|| Record::decode(&mut rest)).map(|it| it.offset_delta);
     assert!(offsets.eq(0..head.count) != stored.is_rewritten || head.is_compressed());
     Some(records)
+}
+
+/// Takes a batch as an import does. Any reader must find the records that it states.
+fn import(batch: &Bytes) {
+    let limits = ImportLimits {
+        record_bytes_max: KIB,
+        plain_bytes_max: 64 * KIB,
+        zeroes_missing_times: true,
+    };
+    let kept = Committed::of(batch.clone(), 1, u64::MAX, &[(0, 0)]).batches;
+    let Ok(Some(checked)) = ImportedBatch::check(kept, 1, &limits) else { return };
+    let mut count = 0;
+    checked.for_each(&mut |record| count += usize::from(record.seq > 1));
+    assert_eq!(count, checked.count());
 }
 
 fn batch_of(records: &[NewRecord]) -> Vec<u8> {
