@@ -209,7 +209,8 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether a leader that refuses records takes this request.
     pub(super) fn may_use_reserve(&mut self, request: &Request) -> bool {
-        if request.record_count() > 0 || !self.streams.has_catalog() || self.space.is_unwritable() {
+        let appends = request.operations().iter().any(crate::Operation::appends);
+        if appends || !self.streams.has_catalog() || self.space.is_unwritable() {
             return false;
         }
         if self.streams.takes_small_entries(&self.wal, self.derived.requests.table().bytes()) {

@@ -183,8 +183,9 @@ impl Operation {
     }
 
     /// Returns whether it may move the end of its stream. An import can do that without records.
-    pub(crate) fn appends(&self) -> bool {
-        self.record_count() > 0 || matches!(self.import(), Some(ImportAction::Append(_)))
+    pub fn appends(&self) -> bool {
+        self.record_count() > 0
+            || matches!(self.import(), Some(ImportAction::Append(it)) if it.next_seq != it.first_seq)
     }
 }
 

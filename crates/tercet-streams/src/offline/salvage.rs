@@ -190,7 +190,10 @@ impl Salvage {
         for (_, offset) in stream.offsets.iter_mut().filter(|it| it.1.is_position()) {
             offset.next_seq = offset.next_seq.min(kept.end);
         }
-        stream.import.iter_mut().for_each(|import| import.gap_seq = import.gap_seq.min(kept.end));
+        if let Some(import) = stream.import.as_mut().filter(|_| kept.end < had.end) {
+            // Nobody knows when the copy was as short as it is now, so it counts as lagging.
+            (import.gap_seq, import.caught_up_ms) = (import.gap_seq.min(kept.end), 1);
+        }
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
         let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });
         let undecided = self.undecided.settle(later, id, &mut stream);

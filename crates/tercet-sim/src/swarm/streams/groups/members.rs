@@ -51,7 +51,7 @@ pub(super) struct Member {
     busy_until: Option<Time>,
     /// A part of its subscription.
     user_data: u8,
-    reader: Reader,
+    pub(super) reader: Reader,
     state: State,
     /// The node that it takes for the coordinator, and how often that had been started.
     coordinator: Option<(NodeId, u64)>,

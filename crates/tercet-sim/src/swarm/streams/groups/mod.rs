@@ -42,6 +42,8 @@ pub(super) const GROUPS: [&str; 3] = ["billing", "audit log", MIXED];
 const MIXED: &str = "mixed";
 /// How long the groups must stay as they are to count as stable. A store may still be in flight.
 const STABLE_FOR: Duration = Duration::from_millis(500);
+/// The longest delay of a call.
+const DELAY_MAX_MS: u64 = 1_500;
 
 /// One call of one member. Its connection is closed when the member makes the next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,7 +155,7 @@ impl Groups {
         }
         for (at, member) in self.members.iter_mut().enumerate() {
             let Some((to, serial, call)) = member.act(world, &mut self.random) else { continue };
-            let delay_ms = if self.random.chance(self.mishap_percent) { 1_500 } else { 20 };
+            let delay_ms = if self.random.chance(self.mishap_percent) { DELAY_MAX_MS } else { 20 };
             let due = now.after(Duration::from_millis(self.random.below(delay_ms)));
             self.envelopes.push(Envelope { due, to, from: Caller { member: at, serial }, call });
         }
@@ -199,6 +201,11 @@ impl SimulationRun<'_> {
         }
         // Each disk has written since the faults ended, so none is going to fail at an upgrade.
         self.world.node_ids().into_iter().for_each(|id| self.watch.expect_no_stop(id));
+        // A delayed heartbeat may have brought an old pattern back, as in Kafka. Its member would correct that only
+        // at the next leader.
+        self.pass_for(Duration::from_millis(DELAY_MAX_MS))?;
+        self.groups().members.iter_mut().for_each(|member| member.reader.repeats_all = true);
+        self.pass_for(SESSION_TIMEOUTS.1)?;
         let mut before = self.await_stable_groups()?;
         // No client asks the next leader for this group, so it must find the dead members by itself.
         if self.groups().random.chance(30) && std::mem::take(&mut before[1]) > 0 {
@@ -208,10 +215,7 @@ impl SimulationRun<'_> {
             self.watch.count("an abandoned group emptied");
         }
         self.change_leader()?;
-        let end = self.world.now().after(SESSION_TIMEOUTS.1);
-        while self.world.now() < end {
-            self.pass_with_groups()?;
-        }
+        self.pass_for(SESSION_TIMEOUTS.1)?;
         let after = self.await_stable_groups()?;
         ensure(before == after, Invariant::Liveness, || {
             format!("a change of the leader has changed the generations {before:?} to {after:?}")
@@ -222,6 +226,14 @@ impl SimulationRun<'_> {
         let groups = self.clients().groups.take().expect("the run has groups");
         groups.processes.into_values().for_each(|process| process.broker.end(&mut self.world));
         self.agree()
+    }
+
+    fn pass_for(&mut self, time: Duration) -> Found {
+        let end = self.world.now().after(time);
+        while self.world.now() < end {
+            self.pass_with_groups()?;
+        }
+        Ok(())
     }
 
     fn pass_with_groups(&mut self) -> Found {

@@ -26,6 +26,8 @@ pub(super) struct Reader {
     pub(super) old_epoch: Option<i32>,
     /// Whether the last heartbeat has succeeded, so that the next one needs only what has changed.
     pub(super) is_known: bool,
+    /// Whether its next heartbeat has everything, even then.
+    pub(super) repeats_all: bool,
 }
 
 impl Reader {
@@ -43,7 +45,7 @@ impl Reader {
         if let Some(assigned) = self.assigned.take_if(|_| random.chance(70)) {
             (self.owned, request.owned) = (assigned.clone(), Some(assigned));
         }
-        if !std::mem::take(&mut self.is_known) {
+        if !std::mem::take(&mut self.is_known) | std::mem::take(&mut self.repeats_all) {
             request = ConsumerHeartbeat {
                 rebalance_timeout: Some(REBALANCE_TIMEOUT),
                 topics: Some(vec![DEFAULT_STREAM.to_owned()]),
