@@ -76,6 +76,8 @@ enum Part {
     Flink,
     /// Kafka's command line tools
     Tools,
+    /// `tercet import` from three brokers under load, through kills, with a move of Kafka Streams
+    Importing,
     /// The manual's recipe that moves topics and groups to Apache Kafka, with MirrorMaker
     MovingOut,
     /// The same requests to Apache Kafka and to Tercet, whose answers must agree
@@ -109,6 +111,7 @@ impl Part {
             | Self::StreamsUpgrade
             | Self::Flink
             | Self::Tools => &["python3", "ip", "javac", "mvn"],
+            Self::Importing => &["python3", "ip", "javac", "mvn", "openssl"],
             Self::Debezium => &["python3", "ip", "java", "mvn", "apt-get"],
             Self::KafkaPython | Self::Quix | Self::QuixOnce | Self::QuixState | Self::Faust => {
                 &["python3", "ip"]

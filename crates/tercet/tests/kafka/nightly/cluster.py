@@ -8,8 +8,11 @@ import os
 import shutil
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 NODES = (1, 2, 3)
@@ -24,6 +27,24 @@ def until(what, condition):
             raise TimeoutError(f"not within {TIMEOUT} s: {what}")
         time.sleep(0.25)
     return result
+
+
+@contextlib.contextmanager
+def repeating(step: Callable[[], None]) -> Iterator[None]:
+    """Repeats the step on another thread."""
+    stop = threading.Event()
+
+    def repeat() -> None:
+        while not stop.is_set():
+            step()
+
+    with ThreadPoolExecutor(1) as pool:
+        result = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            stop.set()
+        result.result()
 
 
 class Cluster:

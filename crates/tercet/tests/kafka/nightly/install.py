@@ -169,6 +169,11 @@ def debezium():
     postgresql()
 
 
+def importing():
+    apache_kafka()
+    java_program("streams", "StreamsCount")
+
+
 def moving_out():
     apache_kafka()
     jars("mirror")

@@ -12,16 +12,14 @@ import re
 import shlex
 import subprocess
 import sys
-import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import install
-from cluster import TIMEOUT, Cluster, until
+from cluster import TIMEOUT, Cluster, repeating, until
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # type: ignore[attr-defined]
 from differential.apache import apache_kafka
@@ -325,24 +323,6 @@ def fill(cluster: Cluster, shop: Shop) -> None:
         shop.write(500)
     for stream in ["orders", "orders:1", "orders:2"]:
         cluster.command("trim", f"--stream={stream}", f"--before={TRIMMED + 1}")
-
-
-@contextlib.contextmanager
-def repeating(step: Callable[[], None]) -> Iterator[None]:
-    """Repeats the step on another thread."""
-    stop = threading.Event()
-
-    def repeat() -> None:
-        while not stop.is_set():
-            step()
-
-    with ThreadPoolExecutor(1) as pool:
-        result = pool.submit(repeat)
-        try:
-            yield
-        finally:
-            stop.set()
-        result.result()
 
 
 def copy(cluster: Cluster, kafka: str, recipe: Recipe, shop: Shop) -> None:

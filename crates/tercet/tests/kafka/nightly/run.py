@@ -46,6 +46,7 @@ JAVA_PROGRAMS = {
     "debezium": (install.debezium, "debezium.py"),
     "flink": (partial(install.java_program, "flink", "FlinkCount"), "flink.py"),
     "tools": (partial(install.jars, "tools"), "tools.py"),
+    "importing": (install.importing, "importing.py"),
     "moving-out": (install.moving_out, "moving_out.py"),
 }
 PROGRAMS |= JAVA_PROGRAMS
