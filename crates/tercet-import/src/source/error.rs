@@ -30,7 +30,9 @@ pub enum Cause {
     #[error("refuses {0} with {1}: {advice}", advice = .1.advice())]
     Refused(&'static str, Code),
     /// It has no version of this request that is spoken here.
-    #[error("lacks a known version of the request {0}: the source needs Kafka 2.1 or later")]
+    #[error(
+        "lacks a known version of the request {0}: name a broker of Kafka 2.1 or later, and no controller"
+    )]
     Unsupported(&'static str),
     /// Its response to this request breaks the protocol.
     #[error("has sent a malformed response to {0}: check that the address is a Kafka listener")]
@@ -142,6 +144,9 @@ impl Code {
             Self::CLUSTER_AUTHORIZATION_FAILED => "allow this user Describe on the cluster",
             Self::UNKNOWN_TOPIC_OR_PARTITION | Self::UNKNOWN_TOPIC_ID => {
                 "if the topic was deleted there, leave it out"
+            }
+            Self::INVALID_TOPIC_EXCEPTION => {
+                "no topic has such a name. Separate names by spaces, and put a * only at the end"
             }
             _ if self.is_retriable() => "try again",
             _ => "read the broker's log",

@@ -36,7 +36,7 @@ pub struct Verified {
     pub removed_here: u64,
     /// The offsets that are not copied yet.
     pub lag: u64,
-    /// The first difference of each partition that has one.
+    /// The first difference of each partition that has one, and the reasons why others cannot go on.
     pub differences: Vec<String>,
 }
 
@@ -199,6 +199,7 @@ impl Import<'_> {
             )));
         }
         let mut verified = Verified { partitions: survey.partitions.len(), ..Verified::default() };
+        verified.differences = self.obstacles(&survey).await;
         let mut walks = BTreeMap::new();
         for partition @ Partition { first, end, own, .. } in &survey.partitions {
             let copied = own.final_offset.unwrap_or(own.next_offset);

@@ -71,11 +71,7 @@ impl Import<'_> {
             if !topic.is_finished() {
                 let copied: u64 = partitions.iter().map(|it| it.own.bytes).sum();
                 needed = bytes.unwrap_or(0).saturating_sub(copied).saturating_add(needed);
-                plan.warnings.extend(warnings(
-                    topic,
-                    bytes,
-                    partitions.iter().filter_map(size).max(),
-                ));
+                plan.warnings.extend(warnings(topic, partitions.iter().filter_map(size).max()));
             }
             plan.topics.push(PlannedTopic {
                 name: topic.name.clone(),
@@ -85,17 +81,23 @@ impl Import<'_> {
                 state,
             });
         }
+        if plan.topics.iter().any(|topic| topic.bytes.is_none()) {
+            let why = "sizes are unknown, so the disks are not checked: allow this user Describe on the source's cluster";
+            plan.warnings.insert(0, why.to_owned());
+        }
         plan.problems.extend(plan.groups.iter().filter_map(|group| self.check_whole(group)));
         plan.problems.extend(check_catalog(&survey));
-        let samples = stream::iter(&survey.partitions)
-            .map(|it| self.check_next_batch(it))
-            .buffered(CONCURRENCY);
-        plan.problems.extend(samples.filter_map(std::future::ready).collect::<Vec<_>>().await);
+        plan.problems.extend(self.obstacles(&survey).await);
         self.check_disks(needed, &mut plan).await;
         Ok(plan)
     }
 
-    /// Returns why the next records of a partition cannot be kept. Old formats and missing times show at once.
+    /// Returns why the next batches of partitions cannot be kept. Old formats and missing times show at once.
+    pub(super) async fn obstacles(&self, survey: &Survey) -> Vec<String> {
+        let all = stream::iter(&survey.partitions).map(|it| self.check_next_batch(it));
+        all.buffered(CONCURRENCY).filter_map(std::future::ready).collect().await
+    }
+
     async fn check_next_batch(&self, partition: &Partition) -> Option<String> {
         let (offset, own) = (partition.own.next_offset.max(partition.first), &partition.topic.own);
         let mut records = SourceRecords::new(self, partition, offset, 1);
@@ -137,22 +139,17 @@ impl Import<'_> {
     }
 }
 
-/// Returns the warnings for a topic of this size, whose largest partition has `largest` bytes.
-fn warnings(topic: &Topic, bytes: Option<u64>, largest: Option<u64>) -> Vec<String> {
+/// Returns the warnings for a topic whose largest partition has `largest` bytes.
+fn warnings(topic: &Topic, largest: Option<u64>) -> Vec<String> {
     let Topic { name, own, .. } = topic;
     let left_out =
         own.refused_settings.iter().map(|it| format!("{name} does not get the setting {}", it.why));
     let mut all = Vec::from_iter(left_out);
-    if bytes.is_none() {
-        all.push(format!(
-            "the size of {name} is unknown: allow this user Describe on the source's cluster"
-        ));
-    }
     let allowed = topic.setting("max.message.bytes").and_then(|it| it.parse::<u64>().ok());
     // That setting counts about a hundred bytes of framing.
     if let Some(allowed) = allowed.filter(|allowed| *allowed > own.record_bytes_max + 100) {
         all.push(format!(
-            "{name} allows records of {}, and one above {} would stop its partition: raise limits.value and limits.request",
+            "{name} allows records of {}, and one above {} would stop its partition: see limits.request, which may be 15MiB",
             show_size(allowed),
             show_size(own.record_bytes_max)
         ));

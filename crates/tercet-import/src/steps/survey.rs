@@ -7,6 +7,7 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::v1;
+use tercet_streams::DEFAULT_STREAM;
 use tercet_text::{show_hex, visible};
 
 use super::{CONCURRENCY, Failure, Import};
@@ -185,6 +186,12 @@ impl Import<'_> {
             metadata
                 .topics
                 .extend(self.source.metadata(None).await?.topics.into_iter().filter(is_wanted));
+        }
+        if !names.iter().any(|name| name == DEFAULT_STREAM)
+            && let Some(at) = metadata.topics.iter().position(|it| it.name == DEFAULT_STREAM)
+        {
+            metadata.topics.remove(at);
+            self.note("the topic default is left out, because every cluster has it already");
         }
         metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
         metadata.topics.dedup_by(|a, b| a.name == b.name);

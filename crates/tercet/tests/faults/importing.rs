@@ -172,6 +172,7 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         pair.there("submit --stream taken 1")?;
         pair.here("submit --stream taken 2", 0, "")?;
         pair.import("plan taken", 1, "it exists here")?;
+        pair.import("plan *", 1, "the topic default is left out")?;
 
         pair.there("stream create large --partitions 2")?;
         pair.append("large", 1..4, 1)?;
@@ -180,7 +181,7 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         pair.import("copy large", 0, "nothing is left")?;
         pair.append("large", 4..5, 20_000)?;
         pair.append("large:1", 4..5, 1)?;
-        for step in ["plan large", "copy large", "finish large --still-for 0s"] {
+        for step in ["plan large", "copy large", "verify large", "finish large --still-for 0s"] {
             pair.import(step, 1, "partition 0 of large stops at offset 3: the record has 200")?;
         }
         pair.check_same("large:1")?;

@@ -26,7 +26,7 @@ use crate::service::{Context, submit};
 /// An entry takes no further batch at this size, or this many batches.
 const ENTRY_BYTES: usize = 1 << 20;
 const ENTRY_BATCHES: usize = 2048;
-/// A request takes no further batch when its records have so many times `limits.request` without compression.
+/// A request takes no further batch when its records have so many times the size of a message without compression.
 const DECODED_FACTOR: usize = 4;
 /// The most entries with batches that a request makes.
 const ENTRIES_MAX: usize = 16;
@@ -109,14 +109,17 @@ impl Parts {
             while goes_on && !part.rest.batches.is_empty() && !is_full(bytes, count) {
                 let (offset, covers_seq, batch) = split_batch(&mut part.rest.batches);
                 (bytes, count) = (bytes + batch.len(), count + 1);
-                match part.check(batch, next_seq - 1, &self.limits) {
-                    Ok(None) => {}
+                let checked = part.check(batch, next_seq - 1, &self.limits);
+                // A batch that is not kept may have cost the most that one can.
+                let kept = checked.as_ref().ok().and_then(Option::as_ref);
+                let work = kept.map_or(self.limits.plain_bytes_max, |it| it.plain_bytes);
+                self.plain_bytes_left = self.plain_bytes_left.saturating_sub(work);
+                match checked {
+                    Ok(None) => goes_on = self.plain_bytes_left > 0,
                     Ok(Some(batch)) if batch.seqs().end > seq_max => {
                         (next_seq, goes_on) = (batch.seqs().start.min(seq_max), false);
                     }
                     Ok(Some(batch)) => {
-                        self.plain_bytes_left =
-                            self.plain_bytes_left.saturating_sub(batch.plain_bytes);
                         next_seq = batch.seqs().end;
                         goes_on = next_seq == covers_seq && self.plain_bytes_left > 0;
                         batches.push(batch);
@@ -172,7 +175,7 @@ impl Context {
             plain_bytes_max: of_node.message_bytes_max(),
             zeroes_missing_times: request.zero_missing_times,
         };
-        let plain_bytes_left = DECODED_FACTOR * of_node.request_bytes_max;
+        let plain_bytes_left = DECODED_FACTOR * limits.plain_bytes_max;
         let mut parts = Parts { waiting, done: Vec::new(), limits, plain_bytes_left };
         let submit = |operations| submit::begin_here(&self.node, Request::of(operations), deadline);
         let (mut answers, held) = (Vec::new(), taken.bytes());

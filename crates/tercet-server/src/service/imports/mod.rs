@@ -53,7 +53,9 @@ fn preparation(
     };
     let taken = |why: &str| Err(of_stream(name, ApiError::new(Reason::Exists, why)));
     match catalog.import_of(name) {
-        _ if name.is_default() => taken("every cluster has it already, so it cannot be imported"),
+        _ if name.is_default() => taken(
+            "every cluster has it already, so it cannot be imported: copy its records with tercet submit --from-json or MirrorMaker",
+        ),
         None => taken("it exists here, and an import needs a new topic: see tercet stream delete"),
         Some(import) if *import.source != *source => taken(
             "it is the copy of another topic: the source is another cluster, or its topic was deleted and \

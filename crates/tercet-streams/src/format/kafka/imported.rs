@@ -24,6 +24,9 @@ pub const IMPORTED_OFFSET_MAX: u64 = 1 << 48;
 /// The most numbers of a span that has records. A compaction needs a bit for each.
 pub(crate) const IMPORTED_SEQS_MAX: u64 = 1 << 26;
 
+const LARGE_REMEDY: &str = "raise limits.request on all nodes, up to 15MiB, and limits.value if that is set; or delete \
+                            it on the source (kafka-delete-records)";
+
 /// What an [`ImportedBatch`] may hold.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportLimits {
@@ -51,10 +54,10 @@ pub enum ImportError {
     )]
     Corrupt,
     /// It exceeds [`ImportLimits::plain_bytes_max`].
-    #[error("without compression, the batch is too large: raise limits.request on all nodes")]
+    #[error("the batch is too large when it is not compressed: {LARGE_REMEDY}")]
     BatchTooLarge,
     /// The record at an offset has this size.
-    #[error("the record has {1} bytes: raise limits.value and limits.request on all nodes")]
+    #[error("the record has {1} bytes: {LARGE_REMEDY}")]
     RecordTooLarge(u64, usize),
     /// The record at an offset has no time, or one before 1970.
     #[error(
