@@ -67,7 +67,8 @@ class Move:
         return name
 
     def produce(self, cluster: Cluster, topic: str, settings: list[str]) -> float:
-        settings = [*settings, "enable.idempotence=true", "linger.ms=100"]
+        # Idempotence would allow only five requests in flight, which slows small batches.
+        settings = [*settings, "acks=all", "linger.ms=100"]
         command = ["kcat", "-P", "-b", cluster.brokers, "-t", topic, "-l", str(self.lines)]
         return timed(command + [f"-X{setting}" for setting in settings])[0]
 
