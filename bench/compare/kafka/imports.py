@@ -91,7 +91,9 @@ class Move:
         self.produce(self.source, topic, ["sticky.partitioning.linger.ms=0"])
         group = Consumer({"bootstrap.servers": self.source.brokers, "group.id": topic})
         offsets = [TopicPartition(topic, number, 1) for number in range(WIDE_PARTITIONS)]
-        group.commit(offsets=offsets, asynchronous=False)
+        self.source.until(
+            "the group is stored", lambda: bool(group.commit(offsets=offsets, asynchronous=False))
+        )
         group.close()
         self.target.clear()
         self.step("copy", topic)

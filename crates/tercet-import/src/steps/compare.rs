@@ -32,7 +32,7 @@ pub struct Verified {
     pub equal: u64,
     /// The records that the source has compacted since they were copied.
     pub compacted_on_source: u64,
-    /// The records of the source that Tercet has compacted, or has deleted since the topic was opened.
+    /// The records of the source that Tercet has compacted, or has deleted.
     pub removed_here: u64,
     /// The offsets that are not copied yet.
     pub lag: u64,
@@ -165,8 +165,9 @@ impl Import<'_> {
     /// Checks that the source still has the end of what was copied. After an unclean election it may not.
     pub(super) async fn compare_end(&self, partition: &Partition) -> Result<(), Failure> {
         let lost = |offset| {
-            let why = "the source has lost records that were copied, as after an unclean election. For a copy of \
-                       what it has now, delete the topic here, and copy it again";
+            let why = "the source has lost records that were copied, up to here, as after an unclean election. The \
+                       copy may be all that is left of them: save it (tercet read --json), and tercet import verify \
+                       says where they begin. Then delete the topic here, and copy it again";
             Err(partition.stops(offset, why))
         };
         if partition.own.next_offset > partition.end {
@@ -200,20 +201,12 @@ impl Import<'_> {
         }
         let mut verified = Verified { partitions: survey.partitions.len(), ..Verified::default() };
         verified.differences = self.obstacles(&survey).await;
+        self.note_held_back(survey.partitions.iter());
         let mut walks = BTreeMap::new();
         for partition @ Partition { first, end, own, .. } in &survey.partitions {
             let copied = own.final_offset.unwrap_or(own.next_offset);
-            if copied > *end {
-                verified.differences.push(format!(
-                    "{partition} is copied up to offset {copied}, and the source ends at {end}"
-                ));
-            } else if !partition.topic.is_finished() {
+            if !partition.topic.is_finished() {
                 verified.lag += partition.lag();
-            } else if *end > copied {
-                verified.differences.push(format!(
-                    "{partition} was finished at offset {copied}, and has grown to {end} on the source: find the \
-                     producer that still writes there"
-                ));
             }
             walks.insert(
                 partition.stream(),
@@ -294,8 +287,8 @@ impl Import<'_> {
         let differs = |seq: u64, how: &str| {
             Failure::lasting(format!("{partition} differs at offset {}: {how}", seq - 1))
         };
-        let may_lack =
-            own.compacted_offset.max(if own.final_offset.is_some() { own.first_offset } else { 0 });
+        // The beginning was checked before.
+        let may_lack = own.compacted_offset.max(own.first_offset);
         let mut theirs = SourceRecords::new(self, partition, walk.offset, FETCH_BYTES);
         let mut ours =
             self.read_here(partition, Start::Seq(walk.offset.max(own.first_offset) + 1)).await?;

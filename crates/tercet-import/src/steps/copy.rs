@@ -25,6 +25,8 @@ pub struct Copied {
     pub bytes: u64,
     /// The offsets that the source had at the last survey, and that are not copied.
     pub lag: u64,
+    /// The offsets that the source has deleted before this run could copy them.
+    pub missed: u64,
     /// Whether all topics are open, so that nothing more can be copied.
     pub is_finished: bool,
     /// The reasons why partitions or topics have stopped.
@@ -73,7 +75,9 @@ impl Import<'_> {
             let failures =
                 Vec::from_iter(lasting.iter().chain(stopped).map(|it| it.message.clone()));
             if temporary.is_empty() && !cursors.iter().any(|it| it.has_work(follows)) {
+                self.note_held_back(cursors.iter().map(|it| &it.partition));
                 return Ok(Copied {
+                    missed: self.missed.borrow().iter().map(|((_, start), end)| end - start).sum(),
                     topics: topics.len(),
                     partitions: topics.iter().map(|topic| topic.count).sum(),
                     bytes: totals.bytes.get(),

@@ -100,6 +100,7 @@ impl Cursor {
             return Err(self.partition.stops(offset, why));
         }
         if from > offset && own.caught_up_ms > 0 {
+            import.missed.borrow_mut().insert((own.stream_id, offset), from);
             let (partition, last) = (&self.partition, from - 1);
             import.note(&format!("{partition}: the source has deleted the offsets {offset} to {last} before they were copied"));
         }

@@ -68,6 +68,7 @@ impl Import<'_> {
 
         let survey = self.retry(async || self.whole_survey().await).await?;
         check_still(&before, &survey)?;
+        running(&survey).try_for_each(|partition| self.check_beginning(partition))?;
         self.check_sizes(&survey)?;
         let groups = self.idle_groups(&survey).await?;
         // A consumer that assigns its partitions itself is no member.
@@ -124,10 +125,10 @@ impl Import<'_> {
             Some(partition) if !self.options.accepted.size_limits => {
                 Err(Failure::lasting(format!(
                     "{partition} takes {} here, so its retention.bytes would delete {} at once: finish this topic \
-                 with --set retention.bytes={}, or with --accept size-limits",
+                 with a higher limit, such as --set retention.bytes={}, or with --accept size-limits",
                     show_size(partition.own.bytes),
                     show_size(excess(&partition)),
-                    partition.own.bytes
+                    partition.own.bytes.saturating_mul(2)
                 )))
             }
             Some(_) | None => Ok(()),

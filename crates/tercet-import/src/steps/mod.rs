@@ -14,7 +14,7 @@ mod send;
 mod survey;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Client, Outcome};
@@ -61,6 +61,8 @@ pub struct Accepted {
     pub replaced_offsets: bool,
     /// A limit of size deletes records as soon as its topic is opened.
     pub size_limits: bool,
+    /// The copy was trimmed further than its source.
+    pub trims: bool,
 }
 
 /// What a step tells its user while it runs.
@@ -89,6 +91,8 @@ pub struct Import<'a> {
     options: Options,
     report: &'a dyn Fn(Event<'_>),
     noted: RefCell<BTreeSet<String>>,
+    /// The ranges of offsets that the source has deleted before they were copied: each end by its stream and start.
+    missed: RefCell<BTreeMap<(u64, u64), u64>>,
 }
 
 impl std::fmt::Debug for Import<'_> {
@@ -105,7 +109,14 @@ impl<'a> Import<'a> {
         options: Options,
         report: &'a dyn Fn(Event<'_>),
     ) -> Self {
-        Self { source, client, options, report, noted: RefCell::default() }
+        Self {
+            source,
+            client,
+            options,
+            report,
+            noted: RefCell::default(),
+            missed: RefCell::default(),
+        }
     }
 
     fn note(&self, text: &str) {
@@ -117,6 +128,11 @@ impl<'a> Import<'a> {
         if noted.insert(text.to_owned()) {
             (self.report)(Event::Note(text));
         }
+    }
+
+    /// Names the first of these partitions that has an open transaction. A busy topic has one in each.
+    fn note_held_back<'b>(&self, mut partitions: impl Iterator<Item = &'b survey::Partition>) {
+        partitions.find_map(survey::Partition::held_back).iter().for_each(|text| self.note(text));
     }
 
     fn note_retry(&self, failure: &Failure) {

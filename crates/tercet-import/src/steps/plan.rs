@@ -87,27 +87,55 @@ impl Import<'_> {
         }
         plan.problems.extend(plan.groups.iter().filter_map(|group| self.check_whole(group)));
         plan.problems.extend(check_catalog(&survey));
+        plan.warnings.extend(survey.partitions.iter().filter_map(Partition::held_back));
         plan.problems.extend(self.obstacles(&survey).await);
         self.check_disks(needed, &mut plan).await;
         Ok(plan)
     }
 
-    /// Returns why the next batches of partitions cannot be kept. Old formats and missing times show at once.
+    /// Returns why partitions cannot go on, or lack records of the source.
     pub(super) async fn obstacles(&self, survey: &Survey) -> Vec<String> {
-        let all = stream::iter(&survey.partitions).map(|it| self.check_next_batch(it));
-        all.buffered(CONCURRENCY).filter_map(std::future::ready).collect().await
+        let all = stream::iter(&survey.partitions).map(|it| self.check(it)).buffered(CONCURRENCY);
+        let lasting = |result: Result<(), Failure>| {
+            result.err().filter(|it| !it.is_temporary).map(|it| it.message)
+        };
+        all.filter_map(|result| std::future::ready(lasting(result))).collect().await
     }
 
-    async fn check_next_batch(&self, partition: &Partition) -> Option<String> {
-        let (offset, own) = (partition.own.next_offset.max(partition.first), &partition.topic.own);
+    async fn check(&self, partition: &Partition) -> Result<(), Failure> {
+        let Partition { topic, first, stable, end, own, .. } = partition;
+        if topic.is_finished() {
+            return match own.final_offset.unwrap_or(0) {
+                copied if copied < *end => Err(Failure::lasting(format!(
+                    "{partition} was finished at offset {copied}, and has grown to {end} on the source: find the \
+                     producer that still writes there, and send those records to Tercet"
+                ))),
+                _ => Ok(()),
+            };
+        }
+        self.check_beginning(partition)?;
+        self.compare_end(partition).await?;
+        // Old formats and missing times show in the next batch.
+        let offset = own.next_offset.max(*first);
         let mut records = SourceRecords::new(self, partition, offset, 1);
         records.limits = ImportLimits {
-            record_bytes_max: own.record_bytes_max.try_into().ok()?,
-            plain_bytes_max: own.request_bytes_max.try_into().ok()?,
+            record_bytes_max: topic.own.record_bytes_max.try_into().unwrap_or(usize::MAX),
+            plain_bytes_max: topic.own.request_bytes_max.try_into().unwrap_or(usize::MAX),
             zeroes_missing_times: self.options.accepted.missing_times,
         };
-        let end = if partition.topic.is_finished() { 0 } else { partition.stable.min(offset + 1) };
-        records.next(end).await.err().filter(|failure| !failure.is_temporary).map(|it| it.message)
+        records.next((offset + 1).min(*stable)).await.map(drop)
+    }
+
+    /// Checks that nobody has trimmed the copy further than its source.
+    pub(super) fn check_beginning(&self, partition: &Partition) -> Result<(), Failure> {
+        let (first, own) = (partition.first, partition.own.first_offset);
+        if own <= first || self.options.accepted.trims {
+            return Ok(());
+        }
+        Err(Failure::lasting(format!(
+            "{partition} was trimmed here before offset {own}, and the source begins at {first}: make a new copy, \
+             or go on with --accept trims"
+        )))
     }
 
     async fn check_disks(&self, needed: u64, plan: &mut Plan) {
@@ -125,7 +153,7 @@ impl Import<'_> {
         });
         let Some((free, node)) = spare.min() else { return };
         let facts = format!(
-            "n{node} has {} free, and the topics need {} or more",
+            "n{node} has {} free beyond its reserves, and the topics need {} or more",
             show_size(free),
             show_size(needed)
         );

@@ -98,6 +98,14 @@ impl Partition {
         self.stable.saturating_sub(self.own.next_offset.max(self.first))
     }
 
+    /// Returns a warning if an open transaction holds records back.
+    pub(super) fn held_back(&self) -> Option<String> {
+        let Self { stable, end, .. } = self;
+        (stable < end && !self.topic.is_finished()).then(|| {
+            format!("{self} has an open transaction from offset {stable} on, which holds back all before {end}")
+        })
+    }
+
     /// Returns a failure that needs a user.
     pub(super) fn stops(&self, offset: u64, why: impl fmt::Display) -> Failure {
         Failure::lasting(format!("{self} stops at offset {offset}: {why}"))
@@ -249,9 +257,9 @@ impl Import<'_> {
                 partitions[0]
             )))];
         }
-        // No offset falls, so they are in order if they are asked for in this one.
+        // No offset falls. So in this order, a stable offset below the end proves an open transaction.
         let mut offsets = Vec::new();
-        for position in [Position::First, Position::Stable, Position::End] {
+        for position in [Position::First, Position::End, Position::Stable] {
             match self.source.offsets(leader, &names, position).await {
                 Ok(found) => offsets.push(found),
                 Err(error) => return vec![Err(error.into())],
@@ -262,8 +270,9 @@ impl Import<'_> {
                 Ok(offset) => Ok(offset.cast_unsigned()),
                 Err(code) => Err(Failure::of_code(&partition.to_string(), code)),
             };
-            let (first, end) = (offset(0)?, offset(2)?);
-            Ok(Partition { first, stable: offset(1)?.max(first), end: end.max(first), ..partition })
+            let (first, end) = (offset(0)?, offset(1)?);
+            let stable = offset(2)?.max(first);
+            Ok(Partition { first, stable, end: end.max(stable), ..partition })
         };
         partitions.into_iter().enumerate().map(locate).collect()
     }

@@ -57,7 +57,7 @@ pub(crate) struct ImportArgs {
     /// Go on despite a difference from the source
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     pub(crate) accept: Vec<Difference>,
-    /// Give up after this time without progress, unless the copy follows
+    /// Give up after this time without progress, unless the copy follows; a request to a broker may take 30s
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_timeout)]
     pub(crate) timeout: Duration,
     #[command(flatten)]
@@ -76,6 +76,8 @@ pub(crate) enum Difference {
     ReplacedOffsets,
     /// retention.bytes deletes records as soon as the topic is opened
     SizeLimits,
+    /// The copy was trimmed further than its source
+    Trims,
 }
 
 fn parse_setting(text: &str) -> Result<(String, String), String> {

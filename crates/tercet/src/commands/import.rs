@@ -68,6 +68,7 @@ fn options_of(args: &ImportArgs) -> Options {
             partial_groups: accepts(Difference::PartialGroups),
             replaced_offsets: accepts(Difference::ReplacedOffsets),
             size_limits: accepts(Difference::SizeLimits),
+            trims: accepts(Difference::Trims),
         },
     }
 }

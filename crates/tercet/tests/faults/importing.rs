@@ -174,6 +174,22 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         pair.import("plan taken", 1, "it exists here")?;
         pair.import("plan *", 1, "the topic default is left out")?;
 
+        says(&format!("import copy taken {} {}", pair.from, pair.there), 1, "this cluster itself")?;
+
+        for topic in ["race-1", "race-2", "race-3"] {
+            pair.append(topic, 0..10, 1)?;
+            let mut other =
+                Running::start(&format!("{TERCET} {}", pair.line(&format!("copy {topic}"))))?;
+            pair.import(&format!("copy {topic}"), 0, "nothing is left")?;
+            ensure!(other.end()? == Some(0));
+            pair.check_same(topic)?;
+        }
+        pair.here("trim --stream race-1 --before 5", 0, "")?;
+        for step in ["plan", "verify", "finish --still-for 0s"] {
+            pair.import(&format!("{step} race-1"), 1, "was trimmed here before offset 4")?;
+        }
+        pair.import("finish race-1 --still-for 0s --accept trims", 0, "opened 1 topic")?;
+
         pair.there("stream create large --partitions 2")?;
         pair.append("large", 1..4, 1)?;
         pair.append("large:1", 1..4, 1)?;
@@ -194,11 +210,12 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         pair.import("copy a", 0, "nothing is left")?;
         pair.append("a", 10..20, 1)?;
         pair.there("trim --stream a --before 16")?;
-        pair.import(
-            "copy a",
+        let said = pair.import(
+            "copy a --json",
             0,
             "the source has deleted the offsets 10 to 14 before they were copied",
         )?;
+        ensure!(said.contains(r#""missed":5"#), "{said}");
         pair.check_same("a")?;
         pair.there("group reset g end --topic a")?;
         pair.there("group reset g end --topic taken")?;

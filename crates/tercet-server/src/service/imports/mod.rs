@@ -21,6 +21,9 @@ use crate::security::Right;
 /// The most parts, offsets or settings in a request.
 pub(crate) const ITEMS_MAX: usize = 1000;
 
+const SAME_CLUSTER: &str = "the source is this cluster itself, or was restored from the same backup: check the \
+                            properties, and --node or TERCET_URL";
+
 fn step(stream: &Name, stream_id: Option<u64>, action: ImportAction) -> Operation {
     Operation { stream: stream.clone(), stream_id, action: Action::Import(Box::new(action)) }
 }
@@ -90,7 +93,16 @@ impl Context {
             return Err(of_stream(&name, invalid(why)));
         }
         let (plan, refused_settings) = of_import(settings);
-        let decide = |catalog: &Catalog| preparation(catalog, (&name, &source), partitions, &plan);
+        let origin = self.node.condition.borrow().origin;
+        let is_own = origin.is_some_and(|origin| source.starts_with(&format!("{origin:032x}/")));
+        let decide = |catalog: &Catalog| {
+            preparation(catalog, (&name, &source), partitions, &plan).map_err(
+                |error| match is_own {
+                    true => invalid(SAME_CLUSTER),
+                    false => error,
+                },
+            )
+        };
         let operations = self.node.inspect(true, deadline, decide).await??;
         if self.node.condition.borrow().version < VERSION_KAFKA_4 {
             let why = "an import needs cluster version 5: install this program on all nodes, and run \
@@ -100,7 +112,18 @@ impl Context {
         let changes = !dry_run && !operations.is_empty();
         if changes {
             let what = format!("import the topic {name} from {}", quoted(&source));
-            self.node.operate(what, self.carry_out_here(operations, deadline)).await?;
+            let change = async {
+                let done = self.carry_out_here(operations, deadline).await;
+                // Another importer may have done the same meanwhile.
+                match done {
+                    Err(error) if matches!(error.reason, Reason::Exists | Reason::Invalid) => {
+                        let left = self.node.inspect(true, deadline, decide).await??;
+                        left.is_empty().then_some(()).ok_or(error)
+                    }
+                    done => done,
+                }
+            };
+            self.node.operate(what, change).await?;
         }
         let describe = |catalog: &Catalog| {
             let (streams, room) = (catalog.partitions_of(&topic), catalog.room(Table::Streams));
