@@ -233,7 +233,8 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         pair.there("stream create keys --compact --tombstone-retention 1ms")?;
         pair.append("keys", 0..10, 1)?;
         pair.import("copy keys", 0, "nothing is left")?;
-        pair.append("keys", 10..30, 1)?;
+        // None of the last five is a tombstone, which the source could remove at any moment.
+        pair.append("keys", 10..34, 1)?;
         pair.there("stream compact keys")?;
         pair.import("copy keys", 1, "may miss a tombstone")?;
         pair.import("copy keys --accept missed-tombstones", 0, "nothing is left")?;
