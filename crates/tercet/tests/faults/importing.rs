@@ -265,6 +265,7 @@ fn batch(first: u64, offsets: &[u64], next: u64, time_ms: i64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn every_reader_crosses_the_gaps_of_an_import() {
     let name = "every_reader_crosses_the_gaps_of_an_import";
     on_nodes(name, (1, 0), &[], |cluster, _| {
