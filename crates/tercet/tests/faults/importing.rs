@@ -11,6 +11,7 @@ use tercet_testkit::{Cluster, Options, StartOptions};
 
 use crate::kafka::{Target, has_clients};
 use crate::operator::{Running, on_nodes, says, soon};
+use crate::restarts::copy_files;
 use crate::{TERCET, dirs, eventually, on_three};
 
 /// The source of an import, and the options that name both clusters.
@@ -108,7 +109,7 @@ fn topics_move_to_another_cluster_while_the_importer_and_both_leaders_are_killed
                     cluster.kill(leader)?;
                     cluster.start(leader)?;
                 }
-                // The last records are still on their way when the importer is killed.
+                // The last records are still in flight when the importer is killed.
                 let end =
                     |cluster: &Cluster| cluster.run(cluster.client().stream("shop-prices").info());
                 eventually(|| {
@@ -244,6 +245,57 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
             "compacted on the source since they were copied: 10 records",
         )?;
         Ok(())
+    });
+}
+
+#[test]
+fn a_source_that_has_lost_copied_records_stops_the_import() {
+    on_nodes("a_source_that_has_lost_copied_records", (1, 0), &[], |target, _| {
+        let mut pair = Pair::start(target, 1)?;
+        let old = pair.source.data(1).with_extension("old");
+        pair.append("t", 0..10, 1)?;
+        pair.source.stop(1)?;
+        copy_files(&pair.source.data(1), &old)?;
+        pair.source.start(1)?;
+        pair.append("t", 10..20, 1)?;
+        pair.import("copy t", 0, "nothing is left")?;
+
+        // An old directory loses the end of the log, as an unclean election does in Kafka.
+        pair.source.stop(1)?;
+        pair.source.wipe(1)?;
+        std::fs::rename(&old, pair.source.data(1))?;
+        pair.source.start(1)?;
+        // First the source is shorter than the copy, and then it has other records at those offsets.
+        for numbers in [100..101, 101..120] {
+            pair.append("t", numbers, 1)?;
+            for step in ["plan t", "copy t", "finish t --still-for 0s"] {
+                pair.import(step, 1, "the source has lost records that were copied")?;
+            }
+            pair.import("verify t", 1, "differs at offset 10")?;
+        }
+        ensure!(target.run(target.client().stream("t").info())?.next_seq == 21);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_busy_producer_is_not_taken_for_an_open_transaction() {
+    on_nodes("a_busy_producer_is_not_taken", (1, 0), &[], |target, _| {
+        let pair = Pair::start(target, 1)?;
+        pair.append("t", 0..1, 1)?;
+        std::thread::scope(|scope| {
+            let plans = scope.spawn(|| {
+                (0..10).try_for_each(|_| {
+                    let said = pair.import("plan t", 0, "Nothing stands in the way")?;
+                    ensure!(!said.contains("transaction"), "{said}");
+                    Ok(())
+                })
+            });
+            while !plans.is_finished() {
+                pair.append("t", 0..1, 1)?;
+            }
+            plans.join().expect("it does not panic")
+        })
     });
 }
 
