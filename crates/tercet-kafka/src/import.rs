@@ -1,4 +1,4 @@
-//! What an import keeps of the answer to a `Fetch`. Kafka sends all batches up to the stable end, and leaves it to
+//! Finds the committed batches in a `Fetch` answer. Kafka sends all batches up to the stable end, and leaves it to
 //! the reader to drop those of aborted transactions:
 //!
 //! ```text

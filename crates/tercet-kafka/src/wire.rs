@@ -1,9 +1,9 @@
 //! The primitive types: big-endian integers, strings, bytes and arrays.
 //!
 //! From some version on, each message has the flexible encoding (KIP-482). There a length is a varint of the
-//! length plus one, and each structure ends with tagged fields. Those that arrive are skipped.
+//! length plus one, and each structure ends with tagged fields. A reader skips these fields.
 //!
-//! What is public here also serves `tercet-import`, which writes requests and reads responses.
+//! The public items also serve `tercet-import`, which writes requests and reads responses.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 

@@ -1,4 +1,4 @@
-//! What an import reads: the responses of the source, and the properties that say how to reach it.
+//! The input of an import: the responses of the source, and the properties that say how to reach it.
 
 use tercet_import::for_fuzzing::{KINDS, properties, response};
 

@@ -77,7 +77,7 @@ const IGNORED: &[&str] = &[
     "ssl.provider",
 ];
 
-/// How to reach a cluster of Kafka. Its debug output has no secret.
+/// The addresses and credentials for a cluster of Kafka. Its debug output has no secret.
 #[derive(Clone)]
 pub struct Properties {
     /// The bootstrap servers as `host:port`. There is at least one.

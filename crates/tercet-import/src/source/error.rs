@@ -10,11 +10,11 @@ use std::fmt;
 pub struct Error {
     /// The address of the broker, or its id if the address is unknown.
     pub broker: String,
-    /// What has happened, with the next step.
+    /// The cause, with the next step.
     pub cause: Cause,
 }
 
-/// What has gone wrong with a broker. Each text continues "the broker …".
+/// A fault of a broker. Each text continues "the broker …".
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Cause {
     /// It cannot be reached, or does not answer in time.

@@ -103,7 +103,7 @@ pub struct FetchLimits {
     pub wait: Duration,
 }
 
-/// What a fetch has found in a partition. No offset is negative.
+/// The answer to a fetch for one partition. No offset is negative.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetched {
     /// See [`Position::First`].

@@ -37,7 +37,7 @@ pub(crate) struct Api {
     pub(crate) first_flexible: i16,
 }
 
-/// What a connection must know of a request.
+/// The facts about a request that its connection needs.
 pub(crate) struct Call<'a> {
     pub(crate) api: Api,
     pub(crate) put: Box<dyn Fn(&mut Writer) + Send + Sync + 'a>,

@@ -360,7 +360,7 @@ impl Broker {
 async fn ask_all(version: i16) -> Vec<Vec<u8>> {
     let (broker, source) = Broker { version, ..newest() }.start(PLAIN).await;
     let names = ["a".to_owned(), "b".to_owned()];
-    // A broker has one highest version for all requests here. Those of the lowest need no metadata.
+    // A broker has one highest version for all requests here. The oldest versions need no metadata.
     if version < 4 {
         let error = source.metadata(None).await.unwrap_err();
         assert_eq!(error.cause, Cause::Unsupported("Metadata"));

@@ -77,7 +77,7 @@ impl Import<'_> {
             if temporary.is_empty() && !cursors.iter().any(|it| it.has_work(follows)) {
                 self.note_held_back(cursors.iter().map(|it| &it.partition));
                 return Ok(Copied {
-                    missed: self.missed.borrow().iter().map(|((_, start), end)| end - start).sum(),
+                    missed: tracks.values().map(|track| track.missed).sum(),
                     topics: topics.len(),
                     partitions: topics.iter().map(|topic| topic.count).sum(),
                     bytes: totals.bytes.get(),

@@ -13,7 +13,7 @@ const MISSED_TOMBSTONE: &str = "the copy has lagged for longer than delete.reten
                                 and keep a deleted key. Raise that setting on the source, delete the topic here, and \
                                 copy it again; or go on with --accept missed-tombstones";
 
-/// What outlasts a round.
+/// The state of a partition that outlasts a round.
 #[derive(Clone, Default)]
 pub(super) struct Track {
     /// The stable end at the first survey. A copy that does not follow ends there.
@@ -24,13 +24,17 @@ pub(super) struct Track {
     pub(super) compared: Option<(i32, i32)>,
     /// The time at which the copy began, or was last complete.
     caught_up_ms: u64,
+    /// The number of offsets that the source has deleted before they were copied.
+    pub(super) missed: u64,
+    /// The offset after the last of them. A part that is sent again must not count twice.
+    missed_end: u64,
     pub(super) failure: Option<Failure>,
 }
 
 pub(super) struct Cursor {
     pub(super) partition: Partition,
     pub(super) track: Track,
-    /// The offset of the next fetch. The records before it are stored, or on their way.
+    /// The offset of the next fetch. The records before it are stored, or in flight.
     pub(super) offset: u64,
     /// The state on Tercet and [`Track::caught_up_ms`], once the last part is stored.
     expected: (v1::ImportedPartition, u64),
@@ -100,7 +104,8 @@ impl Cursor {
             return Err(self.partition.stops(offset, why));
         }
         if from > offset && own.caught_up_ms > 0 {
-            import.missed.borrow_mut().insert((own.stream_id, offset), from);
+            self.track.missed += from.saturating_sub(offset.max(self.track.missed_end));
+            self.track.missed_end = from.max(self.track.missed_end);
             let (partition, last) = (&self.partition, from - 1);
             import.note(&format!("{partition}: the source has deleted the offsets {offset} to {last} before they were copied"));
         }

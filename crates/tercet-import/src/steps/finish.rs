@@ -1,4 +1,4 @@
-//! Ends an import: when the source stands still, it copies the rest and the offsets of groups, and opens the topics.
+//! Ends an import: when the source is idle, it copies the rest and the offsets of groups, and opens the topics.
 //! Nothing before the last step is seen by producers, so it can be repeated after any failure.
 
 use std::time::{Duration, Instant};

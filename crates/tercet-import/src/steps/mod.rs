@@ -14,7 +14,7 @@ mod send;
 mod survey;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Client, Outcome};
@@ -31,7 +31,7 @@ const CONCURRENCY: usize = 4;
 /// The first and the longest pause after a failure.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
-/// What to import, and how.
+/// The user's choices for an import.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The names of topics. One that ends in `*` stands for all that begin so.
@@ -65,7 +65,7 @@ pub struct Accepted {
     pub trims: bool,
 }
 
-/// What a step tells its user while it runs.
+/// A message from a running step to its user.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
     /// A sentence. None comes twice.
@@ -91,8 +91,6 @@ pub struct Import<'a> {
     options: Options,
     report: &'a dyn Fn(Event<'_>),
     noted: RefCell<BTreeSet<String>>,
-    /// The ranges of offsets that the source has deleted before they were copied: each end by its stream and start.
-    missed: RefCell<BTreeMap<(u64, u64), u64>>,
 }
 
 impl std::fmt::Debug for Import<'_> {
@@ -109,14 +107,7 @@ impl<'a> Import<'a> {
         options: Options,
         report: &'a dyn Fn(Event<'_>),
     ) -> Self {
-        Self {
-            source,
-            client,
-            options,
-            report,
-            noted: RefCell::default(),
-            missed: RefCell::default(),
-        }
+        Self { source, client, options, report, noted: RefCell::default() }
     }
 
     fn note(&self, text: &str) {
@@ -166,7 +157,7 @@ impl Backoff {
         Self { since: Instant::now(), pause: BACKOFF.0, timeout }
     }
 
-    /// Waits for the next attempt, or returns the failure if there is none. A new leader is not worth a note.
+    /// Waits for the next attempt, or returns the failure if it is not retried. A short outage gets no note.
     async fn wait(&mut self, import: &Import<'_>, failure: Failure) -> Result<(), Failure> {
         if !failure.is_temporary || self.timeout.is_some_and(|it| self.since.elapsed() >= it) {
             return Err(failure);

@@ -21,9 +21,9 @@ pub struct Plan {
     pub topics: Vec<PlannedTopic>,
     /// The groups with offsets in them.
     pub groups: Vec<PlannedGroup>,
-    /// What the user should know.
+    /// The differences and risks that do not stop the import.
     pub warnings: Vec<String>,
-    /// What would stop the import.
+    /// The reasons why the import would stop.
     pub problems: Vec<String>,
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Totals {
     fetch_at: Cell<Instant>,
 }
 
-/// What the tasks of a round share.
+/// The state that the tasks of a round share.
 pub(super) struct Round<'a> {
     import: &'a Import<'a>,
     follows: bool,

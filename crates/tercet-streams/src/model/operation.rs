@@ -226,7 +226,7 @@ pub struct StreamInfo {
     /// The first number of the oldest open transaction, or else `next_seq`. Readers of committed records end here.
     pub stable_seq: u64,
     /// The number after the marker of the last aborted transaction, or after the last gap of an import; at most 1
-    /// if there is none. The counts of records include these holes.
+    /// without either. The counts of records include these holes.
     pub aborted_seq: u64,
     /// The latest time of any record that it has had. It is 0 for `default` until the log has streams.
     pub greatest_ms: u64,

@@ -66,7 +66,7 @@ impl Pair {
         entry
     }
 
-    /// Checks that a request is refused and changes nothing. Of an `Invalid`, `wanted` has a part of the text.
+    /// Checks that a request is refused and changes nothing. For `Invalid`, a part of the text must match.
     #[track_caller]
     fn refuses(&mut self, operations: &[Operation], wanted: &StreamRefusal) {
         let before = self.tip.catalog.clone();

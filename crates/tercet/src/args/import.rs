@@ -31,7 +31,7 @@ pub(crate) enum ImportCommand {
     Finish {
         #[command(flatten)]
         import: ImportArgs,
-        /// How long the source must stand still
+        /// How long the source must get no records or commits
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
         still_for: Duration,
     },

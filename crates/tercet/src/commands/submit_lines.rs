@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_millis(2);
 /// The longest value in bytes. No node can be set to take a longer one.
 const VALUE_BYTES_MAX: usize = 16 << 20;
 
-/// What a line stands for.
+/// The format of the input's lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Syntax {
     /// Its bytes are the value.

@@ -1,7 +1,7 @@
 //! Checks the batches of an import, and appends them.
 //!
 //! A request has megabytes for many partitions. It becomes entries of the size that a producer makes, so that other
-//! clients wait no longer than beside a producer. Each entry is replicated while the next one is checked.
+//! clients wait no longer than a producer would make them. Each entry is replicated while the next one is checked.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;

@@ -27,7 +27,7 @@ pub(crate) const IMPORTED_SEQS_MAX: u64 = 1 << 26;
 const LARGE_REMEDY: &str = "raise limits.request on all nodes, up to 15MiB, and limits.value if that is set; or delete \
                             it on the source (kafka-delete-records)";
 
-/// What an [`ImportedBatch`] may hold.
+/// The limits on the records of an [`ImportedBatch`].
 #[derive(Clone, Copy, Debug)]
 pub struct ImportLimits {
     /// The size of a record, as [`NewRecord::bytes`](crate::NewRecord::bytes) counts it.
@@ -87,8 +87,8 @@ pub struct ImportedBatch {
 }
 
 impl ImportedBatch {
-    /// Checks a batch, and keeps the records from the offset `from` on. Returns `None` if there are none. Of a very
-    /// wide batch, the result has only the beginning.
+    /// Checks a batch, and keeps the records from the offset `from` on. Returns `None` if no record is left. The
+    /// result has only the beginning of a very wide batch.
     ///
     /// # Errors
     /// Returns the reason why a record cannot be kept.
