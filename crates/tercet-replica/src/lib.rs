@@ -108,7 +108,7 @@ pub use tercet_streams::{
     remove_files as remove_stream_caches, seq_of_offset,
 };
 pub use tercet_streams::{
-    IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction, ImportError, ImportInfo,
+    CaughtUp, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction, ImportError, ImportInfo,
     ImportLimits, ImportedBatch, ImportedPart,
 };
 pub use values::{escape_line, escape_value, lines_from, unescape_value};

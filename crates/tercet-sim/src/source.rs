@@ -194,6 +194,6 @@ impl Fetched {
         }
         batches.iter().for_each(|batch| batch.for_each(&mut |record| records.push(record)));
         let (first_seq, next_seq) = (offset + 1, next_offset + 1);
-        (ImportedPart { first_seq, batches, next_seq, caught_up_ms: None }, records)
+        (ImportedPart { first_seq, batches, next_seq, caught_up: None }, records)
     }
 }

@@ -2301,9 +2301,9 @@ pub struct ImportedPartition {
     /// The bytes that its records take in the log, with their overhead.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// The last `caught_up_ms` that was sent, or 0.
-    #[prost(uint64, tag = "5")]
-    pub caught_up_ms: u64,
+    /// The last `caught_up` that was sent, if any.
+    #[prost(message, optional, tag = "5")]
+    pub caught_up: ::core::option::Option<CaughtUp>,
     /// The offset at which the import has ended, once it is finished.
     #[prost(uint64, optional, tag = "6")]
     pub final_offset: ::core::option::Option<u64>,
@@ -2339,9 +2339,19 @@ pub struct ImportPart {
     /// If it is not 0, the stream is trimmed to begin here. It is not above `next_offset`.
     #[prost(uint64, tag = "6")]
     pub first_offset: u64,
-    /// A time of the importer, which is stored when the whole part is.
-    #[prost(uint64, optional, tag = "7")]
-    pub caught_up_ms: ::core::option::Option<u64>,
+    /// It is stored when the whole part is.
+    #[prost(message, optional, tag = "7")]
+    pub caught_up: ::core::option::Option<CaughtUp>,
+}
+/// The moment at which a copy began, or was last complete. A copy that lags for too long can miss a tombstone.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CaughtUp {
+    /// The importer's time of day.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// The shortest `delete.retention.ms` that the source has had since. Without compaction, it is 2^60.
+    #[prost(uint64, tag = "2")]
+    pub tombstone_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImportBatchesResponse {

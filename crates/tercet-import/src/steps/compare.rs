@@ -202,6 +202,12 @@ impl Import<'_> {
         let mut verified = Verified { partitions: survey.partitions.len(), ..Verified::default() };
         verified.differences = self.obstacles(&survey).await;
         self.note_held_back(survey.partitions.iter());
+        survey
+            .partitions
+            .iter()
+            .find_map(Partition::overdue)
+            .iter()
+            .for_each(|text| self.note(text));
         let mut walks = BTreeMap::new();
         for partition @ Partition { first, end, own, .. } in &survey.partitions {
             let copied = own.final_offset.unwrap_or(own.next_offset);

@@ -62,8 +62,9 @@ impl Import<'_> {
                     continue;
                 }
             };
-            let (mut temporary, lasting): (Vec<_>, Vec<_>) =
+            let (mut temporary, mut lasting): (Vec<_>, Vec<_>) =
                 failures.into_iter().partition(|it| it.is_temporary);
+            lasting.extend(partitions.iter().filter_map(|it| it.check_final().err()));
             let running = partitions.into_iter().filter(|it| !it.topic.is_finished());
             let mut cursors =
                 Vec::from_iter(running.map(|it| Cursor::new(tracks.get(&it.own.stream_id), it)));

@@ -9,9 +9,9 @@ use super::survey::Partition;
 use super::{Failure, Import};
 use crate::source::Fetched;
 
-const MISSED_TOMBSTONE: &str = "the copy has lagged for longer than delete.retention.ms, so it may miss a tombstone, \
-                                and keep a deleted key. Raise that setting on the source, delete the topic here, and \
-                                copy it again; or go on with --accept missed-tombstones";
+const MISSED_TOMBSTONE: &str = "the copy has lagged for longer than the source kept tombstones (delete.retention.ms), \
+                                so it may keep a deleted key. Delete the topic here, and copy it again with that \
+                                setting raised on the source; or go on with --accept missed-tombstones";
 
 /// The state of a partition that outlasts a round.
 #[derive(Clone, Default)]
@@ -22,8 +22,8 @@ pub(super) struct Track {
     has_answer: bool,
     /// The leader and the epoch under which the last copied record was compared with the source.
     pub(super) compared: Option<(i32, i32)>,
-    /// The time at which the copy began, or was last complete.
-    caught_up_ms: u64,
+    /// It may be newer than the stored one.
+    caught_up: Option<v1::CaughtUp>,
     /// The number of offsets that the source has deleted before they were copied.
     pub(super) missed: u64,
     /// The offset after the last of them. A part that is sent again must not count twice.
@@ -36,8 +36,8 @@ pub(super) struct Cursor {
     pub(super) track: Track,
     /// The offset of the next fetch. The records before it are stored, or in flight.
     pub(super) offset: u64,
-    /// The state on Tercet and [`Track::caught_up_ms`], once the last part is stored.
-    expected: (v1::ImportedPartition, u64),
+    /// The state on Tercet and [`Track::caught_up`], once the last part is stored.
+    expected: (v1::ImportedPartition, Option<v1::CaughtUp>),
     /// The number of the last fetch that brought records. The source fills its answer in the order asked.
     pub(super) served: u64,
     /// Whether it needs a new survey.
@@ -48,13 +48,19 @@ pub(super) fn now_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis().try_into().unwrap_or(0))
 }
 
+/// Returns whether the source may have removed a tombstone that was written after this moment.
+pub(super) fn is_overdue(caught_up: v1::CaughtUp) -> bool {
+    now_ms().saturating_sub(caught_up.time_ms) > caught_up.tombstone_ms
+}
+
 impl Cursor {
     pub(super) fn new(track: Option<&Track>, partition: Partition) -> Self {
         let Partition { stable, own, .. } = partition;
         let mut track =
             track.cloned().unwrap_or_else(|| Track { goal: stable, ..Track::default() });
-        track.caught_up_ms = track.caught_up_ms.max(own.caught_up_ms);
-        let (offset, expected) = (own.next_offset, (own, track.caught_up_ms));
+        let newest = own.caught_up.into_iter().chain(track.caught_up).max_by_key(|it| it.time_ms);
+        track.caught_up = newest.map(|it| partition.topic.with_tombstones(it));
+        let (offset, expected) = (own.next_offset, (own, track.caught_up));
         Self { partition, track, offset, expected, served: 0, is_outdated: false }
     }
 
@@ -81,12 +87,6 @@ impl Cursor {
         None
     }
 
-    /// Returns how long the source keeps a tombstone at least, if it compacts.
-    fn tombstone_ms(&self) -> Option<u64> {
-        let topic = &self.partition.topic;
-        topic.setting("delete.retention.ms").filter(|_| topic.is_compacted())?.parse().ok()
-    }
-
     /// Moves past the answer to a fetch that began at `asked_ms`. Returns the part for Tercet, if anything is new.
     /// All earlier parts are stored.
     pub(super) fn take(
@@ -95,7 +95,7 @@ impl Cursor {
         asked_ms: u64,
         import: &Import<'_>,
     ) -> Result<Option<v1::ImportPart>, Failure> {
-        let (Partition { first, own, .. }, offset, from) =
+        let (Partition { topic, first, own, .. }, offset, from) =
             (&self.partition, self.offset, self.wanted());
         let stable = fetched.stable_offset.cast_unsigned();
         let Committed { batches, next_offset, has_holes, obstacle } =
@@ -103,25 +103,27 @@ impl Cursor {
         if let Some((offset, why)) = obstacle.filter(|_| next_offset == from) {
             return Err(self.partition.stops(offset, why));
         }
-        if from > offset && own.caught_up_ms > 0 {
+        if from > offset && own.caught_up.is_some() {
             self.track.missed += from.saturating_sub(offset.max(self.track.missed_end));
             self.track.missed_end = from.max(self.track.missed_end);
             let (partition, last) = (&self.partition, from - 1);
             import.note(&format!("{partition}: the source has deleted the offsets {offset} to {last} before they were copied"));
         }
         // Only a record that was copied can outlive its tombstone.
-        let begins = self.track.caught_up_ms == 0 || offset <= *first;
-        let is_overdue = |limit_ms| now_ms().saturating_sub(self.track.caught_up_ms) > limit_ms;
-        let is_risky = !begins && has_holes && self.tombstone_ms().is_some_and(is_overdue);
-        if is_risky && !import.options.accepted.missed_tombstones {
+        let earlier = self.track.caught_up.filter(|_| offset > *first);
+        if has_holes
+            && earlier.is_some_and(is_overdue)
+            && !import.options.accepted.missed_tombstones
+        {
             return Err(self.partition.stops(from, MISSED_TOMBSTONE));
         }
-        let caught_up_ms =
-            if begins || next_offset >= stable { asked_ms } else { self.track.caught_up_ms };
-        let is_old = |limit_ms: u64| {
-            caught_up_ms.saturating_sub(own.caught_up_ms) > (limit_ms / 4).max(1000)
-        };
-        let is_due = own.caught_up_ms == 0 || self.tombstone_ms().is_some_and(is_old);
+        let now = v1::CaughtUp { time_ms: asked_ms, tombstone_ms: topic.tombstone_ms() };
+        let caught_up = earlier.filter(|_| next_offset < stable).unwrap_or(now);
+        let is_due = own.caught_up.is_none_or(|stored| {
+            let age_ms = caught_up.time_ms.saturating_sub(stored.time_ms);
+            stored.tombstone_ms != caught_up.tombstone_ms
+                || age_ms > (stored.tombstone_ms / 4).max(1000)
+        });
         let after = v1::ImportedPartition {
             first_offset: fetched
                 .first_offset
@@ -129,7 +131,7 @@ impl Cursor {
                 .min(next_offset)
                 .max(own.first_offset),
             next_offset,
-            caught_up_ms: if is_due { caught_up_ms } else { own.caught_up_ms },
+            caught_up: if is_due { Some(caught_up) } else { own.caught_up },
             ..*own
         };
         let part = (after != *own).then(|| v1::ImportPart {
@@ -143,12 +145,12 @@ impl Cursor {
             } else {
                 0
             },
-            caught_up_ms: is_due.then_some(caught_up_ms),
+            caught_up: is_due.then_some(caught_up),
         });
         (self.offset, self.expected, self.track.has_answer) =
-            (next_offset, (after, caught_up_ms), true);
+            (next_offset, (after, Some(caught_up)), true);
         if part.is_none() {
-            self.track.caught_up_ms = caught_up_ms;
+            self.track.caught_up = Some(caught_up);
         }
         Ok(part)
     }
@@ -157,7 +159,7 @@ impl Cursor {
     pub(super) fn note_stored(&mut self, result: v1::ImportResult) {
         self.partition.own.next_offset = result.next_offset;
         if result.complete {
-            (self.partition.own, self.track.caught_up_ms) = self.expected;
+            (self.partition.own, self.track.caught_up) = self.expected;
         } else if !result.refusal.is_empty() {
             self.fail(self.partition.stops(result.refused_offset, result.refusal));
         }

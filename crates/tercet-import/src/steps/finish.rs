@@ -8,7 +8,7 @@ use serde::Serialize;
 use tercet_client::{Reason, v1};
 use tercet_text::{show_size, visible};
 
-use super::groups::PlannedGroup;
+use super::groups::{PlannedGroup, UNLISTED_GROUPS};
 use super::survey::{Partition, Survey, stream_of};
 use super::{CONCURRENCY, Failure, Import};
 
@@ -30,6 +30,8 @@ fn running(survey: &Survey) -> impl Iterator<Item = &Partition> {
 
 /// Checks that no transaction is open, and that no partition has grown since an earlier survey.
 fn check_still(before: &Survey, now: &Survey) -> Result<(), Failure> {
+    // A run that was killed may have opened some topics, and the programs may have gone back to the source.
+    Failure::check(now.partitions.iter().filter_map(|it| it.check_final().err()).collect())?;
     let mut earlier = running(before);
     for partition @ Partition { stable, end, .. } in running(now) {
         if stable < end {
@@ -57,11 +59,16 @@ impl Import<'_> {
         let mut before = self.first_survey().await?;
         let begun = Instant::now();
         Failure::check(std::mem::take(&mut before.failures))?;
+        check_still(&before, &before)?;
+        let earlier = self.idle_groups(&before).await?;
         if running(&before).next().is_none() {
             return Ok(Finished::default());
         }
-        check_still(&before, &before)?;
-        let earlier = self.idle_groups(&before).await?;
+        // The right to see sizes is also the right to list all groups.
+        let first = [before.topics[0].name.clone()];
+        if self.source.sizes(&first).await.unwrap_or_default().is_empty() {
+            self.note(UNLISTED_GROUPS);
+        }
         let copied = self.copy_in_rounds(false).await?;
         Failure::check(copied.failures.into_iter().map(Failure::lasting).collect())?;
         tokio::time::sleep_until((begun + quiet).into()).await;
@@ -104,7 +111,7 @@ impl Import<'_> {
 
     /// Returns the groups that move, if none has members.
     async fn idle_groups(&self, survey: &Survey) -> Result<Vec<PlannedGroup>, Failure> {
-        let groups = self.groups(survey).await?;
+        let (groups, problems) = self.groups(survey).await?;
         let busy = groups.iter().filter(|group| group.members > 0).map(|group| {
             format!(
                 "the group {} has members on the source: stop them, or leave the group out (--skip-group). One \
@@ -112,7 +119,7 @@ impl Import<'_> {
                 visible(&group.name)
             )
         });
-        let reasons = busy.chain(groups.iter().filter_map(|group| self.check_whole(group)));
+        let reasons = busy.chain(problems);
         Failure::check(reasons.map(Failure::lasting).collect()).map(|()| groups)
     }
 
@@ -138,10 +145,9 @@ impl Import<'_> {
     async fn store_offsets(&self, group: &PlannedGroup, survey: &Survey) -> Result<(), Failure> {
         let (name, mut offsets) = (visible(&group.name), Vec::new());
         for stored in &group.offsets {
-            let key = (&stored.topic, stored.partition);
-            let found =
-                survey.partitions.binary_search_by(|it| (&it.topic.name, it.number).cmp(&key));
-            let Ok(partition) = found.map(|at| &survey.partitions[at]) else { continue };
+            let Some(partition) = survey.partition(&stored.topic, stored.partition) else {
+                continue;
+            };
             // A consumer with an offset beyond the end would jump to where its auto.offset.reset says.
             let offset = stored.offset.cast_unsigned().min(partition.end);
             if offset < stored.offset.cast_unsigned() {
@@ -162,7 +168,7 @@ impl Import<'_> {
                 self.client.import_offsets(request.clone()).await.map_err(|mut error| {
                     error.message = match error.reason == Reason::Exists {
                         true => {
-                            format!("{}: replace it with --accept replaced-offsets", error.message)
+                            format!("{}: replace it with --accept replaced-offsets, or keep it with --skip-group", error.message)
                         }
                         false => format!("group {name} on Tercet: {}", error.message),
                     };

@@ -7,9 +7,12 @@ use serde::Serialize;
 use tercet_client::Reason;
 use tercet_text::visible;
 
-use super::survey::Survey;
+use super::survey::{Survey, matches};
 use super::{CONCURRENCY, Failure, Import};
-use crate::source::{Group, GroupOffset};
+use crate::source::{Cause, Code, Error, Group, GroupOffset};
+
+pub(super) const UNLISTED_GROUPS: &str = "without Describe on the source's cluster, only the groups that this user may \
+                                          describe are listed, and move: check that none of yours is missing";
 
 /// A group that moves.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -25,16 +28,28 @@ pub struct PlannedGroup {
     pub(super) offsets: Vec<GroupOffset>,
 }
 
+/// The result of reading one group.
+enum Found {
+    /// The user may not describe it.
+    Hidden,
+    /// It has offsets to copy, or is behind the source in a topic that is open, or neither.
+    Read(Option<PlannedGroup>, Option<String>),
+}
+
 impl Import<'_> {
-    /// Returns the groups with offsets in topics that are not opened yet, in the order of their names.
-    pub(super) async fn groups(&self, survey: &Survey) -> Result<Vec<PlannedGroup>, Failure> {
+    /// Returns the groups with offsets in topics that are not opened yet, in the order of their names, and the reasons
+    /// why offsets would be lost.
+    pub(super) async fn groups(
+        &self,
+        survey: &Survey,
+    ) -> Result<(Vec<PlannedGroup>, Vec<String>), Failure> {
         let mut known = BTreeMap::new();
         // On a busy cluster, some group's offsets are always in an open transaction. So each is read only once.
         self.retry(async || {
             let mut groups = self.source.groups().await?;
-            groups.retain(|it| {
-                !known.contains_key(&it.name) && !self.options.skipped_groups.contains(&it.name)
-            });
+            let is_skipped =
+                |name: &str| self.options.skipped_groups.iter().any(|it| matches(it, name));
+            groups.retain(|it| !known.contains_key(&it.name) && !is_skipped(&it.name));
             let all = stream::iter(&groups).map(|group| self.describe(group, survey));
             let (found, mut failures): (Vec<_>, _) =
                 (all.buffered(CONCURRENCY).collect().await, Vec::new());
@@ -53,30 +68,56 @@ impl Import<'_> {
             Failure::check(failures)
         })
         .await?;
-        Ok(known.into_values().flatten().collect())
+        let (mut groups, mut hidden, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, found) in known {
+            match found {
+                Found::Hidden => hidden.push(name),
+                Found::Read(group, behind) => {
+                    problems.extend(
+                        behind
+                            .into_iter()
+                            .chain(group.as_ref().and_then(|it| self.check_whole(it))),
+                    );
+                    groups.extend(group);
+                }
+            }
+        }
+        if !hidden.is_empty() && !self.options.accepted.hidden_groups {
+            problems.push(format!(
+                "this user may not describe {} of the source's groups ({}), so their offsets cannot move: allow \
+                 Describe on those that read these topics, and leave the others with --accept hidden-groups",
+                hidden.len(),
+                first_few(&hidden)
+            ));
+        }
+        Ok((groups, problems))
     }
 
-    async fn describe(
-        &self,
-        group: &Group,
-        survey: &Survey,
-    ) -> Result<Option<PlannedGroup>, Failure> {
+    async fn describe(&self, group: &Group, survey: &Survey) -> Result<Found, Failure> {
         if group.kind == "share" {
             let name = visible(&group.name);
             self.note(&format!("the share group {name} does not move: if it reads these topics, let it finish its records"));
-            return Ok(None);
+            return Ok(Found::Read(None, None));
         }
         let topic = |name: &str| {
             let found = survey.topics.binary_search_by(|topic| (*topic.name).cmp(name));
             found.ok().map(|at| &survey.topics[at])
         };
-        let all = self.source.group_offsets(group).await?;
-        let (mut offsets, others): (Vec<_>, Vec<_>) =
+        let all = match self.source.group_offsets(group).await {
+            Err(Error { cause: Cause::Refused(_, Code::GROUP_AUTHORIZATION_FAILED), .. }) => {
+                return Ok(Found::Hidden);
+            }
+            all => all?,
+        };
+        let (offsets, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| topic(&it.topic).is_some());
-        offsets.retain(|it| topic(&it.topic).is_some_and(|topic| !topic.is_finished()));
+        let (opened, mut offsets): (Vec<_>, Vec<_>) = offsets
+            .into_iter()
+            .partition(|it| topic(&it.topic).is_some_and(|topic| topic.is_finished()));
+        let behind = self.behind(&group.name, &opened, survey).await?;
         offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         if offsets.is_empty() {
-            return Ok(None);
+            return Ok(Found::Read(None, behind));
         }
         let mut other_topics = BTreeSet::new();
         for name in BTreeSet::from_iter(others.into_iter().map(|it| it.topic)) {
@@ -88,14 +129,43 @@ impl Import<'_> {
                 Ok(_) | Err(_) => drop(other_topics.insert(name)),
             }
         }
-        let members = self.source.members(group).await?;
-        Ok(Some(PlannedGroup { name: group.name.clone(), members, other_topics, offsets }))
+        let (name, members) = (group.name.clone(), self.source.members(group).await?);
+        Ok(Found::Read(Some(PlannedGroup { name, members, other_topics, offsets }), behind))
+    }
+
+    /// Names the first of these offsets in open topics that the group lacks here. It has gone on at the source since
+    /// they were opened, or was hidden then.
+    async fn behind(
+        &self,
+        group: &str,
+        offsets: &[GroupOffset],
+        survey: &Survey,
+    ) -> Result<Option<String>, Failure> {
+        if offsets.is_empty() {
+            return Ok(None);
+        }
+        let own = match self.client.group(group).await {
+            Err(error) if error.reason == Reason::NotFound => Vec::new(),
+            info => info?.offsets,
+        };
+        let own = BTreeMap::from_iter(own.into_iter().map(|it| (it.stream, it.next_seq)));
+        Ok(offsets.iter().find_map(|stored| {
+            let partition = survey.partition(&stored.topic, stored.partition)?;
+            let offset = stored.offset.cast_unsigned().min(partition.own.final_offset?);
+            let next_seq = own.get(&partition.stream()).copied().flatten();
+            next_seq.is_none_or(|seq| seq <= offset).then(|| {
+                format!(
+                    "the group {} is behind the source in {partition}, which is open already: give it the offset \
+                     {offset} with tercet group reset, or leave it as it is (--skip-group)",
+                    visible(group)
+                )
+            })
+        }))
     }
 
     /// Returns why a group cannot move without its other topics, if it cannot.
-    pub(super) fn check_whole(&self, group: &PlannedGroup) -> Option<String> {
-        let others =
-            Vec::from_iter(group.other_topics.iter().take(5).map(|it| visible(it))).join(", ");
+    fn check_whole(&self, group: &PlannedGroup) -> Option<String> {
+        let others = first_few(&group.other_topics);
         (!others.is_empty() && !self.options.accepted.partial_groups).then(|| {
             format!(
                 "the group {} also has offsets in {others}: import those topics, too; leave the group out \
@@ -104,4 +174,8 @@ impl Import<'_> {
             )
         })
     }
+}
+
+fn first_few<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    Vec::from_iter(names.into_iter().take(5).map(|it| visible(it))).join(", ")
 }

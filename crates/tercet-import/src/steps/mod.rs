@@ -38,7 +38,7 @@ pub struct Options {
     pub topics: Vec<String>,
     /// Settings that replace those of the source.
     pub settings: Vec<(String, String)>,
-    /// The groups that stay on the source.
+    /// The groups that stay on the source. A name may end in `*`, too.
     pub skipped_groups: Vec<String>,
     /// The most bytes a second that are fetched.
     pub rate: Option<u64>,
@@ -57,6 +57,8 @@ pub struct Accepted {
     pub missed_tombstones: bool,
     /// A group may have offsets in topics that do not move.
     pub partial_groups: bool,
+    /// The groups that the user may not describe stay on the source.
+    pub hidden_groups: bool,
     /// The offsets that a group has on Tercet are replaced.
     pub replaced_offsets: bool,
     /// A limit of size deletes records as soon as its topic is opened.

@@ -6,12 +6,12 @@ use tercet_streams::ImportLimits;
 use tercet_text::show_size;
 
 use super::compare::SourceRecords;
-use super::groups::PlannedGroup;
+use super::groups::{PlannedGroup, UNLISTED_GROUPS};
 use super::survey::{Partition, Survey, Topic};
 use super::{CONCURRENCY, Failure, Import};
 
 /// About the most that a partition takes in the table of streams without its name, and what a topic adds.
-const PARTITION_BYTES: usize = 160;
+const PARTITION_BYTES: usize = 168;
 const TOPIC_BYTES: usize = 512;
 
 /// The result of [`Import::plan`].
@@ -51,7 +51,8 @@ impl Import<'_> {
         let survey = self.first_survey().await?;
         let names = Vec::from_iter(survey.topics.iter().map(|topic| topic.name.clone()));
         let sizes = self.source.sizes(&names).await.unwrap_or_default();
-        let mut plan = Plan { groups: self.groups(&survey).await?, ..Plan::default() };
+        let (groups, problems) = self.groups(&survey).await?;
+        let mut plan = Plan { groups, problems, ..Plan::default() };
         plan.problems.extend(survey.failures.iter().map(|failure| failure.message.clone()));
         let mut needed = 0;
         for partitions in survey.partitions.chunk_by(|a, b| a.topic.name == b.topic.name) {
@@ -83,11 +84,11 @@ impl Import<'_> {
         }
         if plan.topics.iter().any(|topic| topic.bytes.is_none()) {
             let why = "sizes are unknown, so the disks are not checked: allow this user Describe on the source's cluster";
-            plan.warnings.insert(0, why.to_owned());
+            plan.warnings.splice(..0, [why, UNLISTED_GROUPS].map(str::to_owned));
         }
-        plan.problems.extend(plan.groups.iter().filter_map(|group| self.check_whole(group)));
         plan.problems.extend(check_catalog(&survey));
         plan.warnings.extend(survey.partitions.iter().filter_map(Partition::held_back));
+        plan.warnings.extend(survey.partitions.iter().filter_map(Partition::overdue));
         plan.problems.extend(self.obstacles(&survey).await);
         self.check_disks(needed, &mut plan).await;
         Ok(plan)
@@ -103,15 +104,9 @@ impl Import<'_> {
     }
 
     async fn check(&self, partition: &Partition) -> Result<(), Failure> {
-        let Partition { topic, first, stable, end, own, .. } = partition;
+        let Partition { topic, first, stable, own, .. } = partition;
         if topic.is_finished() {
-            return match own.final_offset.unwrap_or(0) {
-                copied if copied < *end => Err(Failure::lasting(format!(
-                    "{partition} was finished at offset {copied}, and has grown to {end} on the source: find the \
-                     producer that still writes there, and send those records to Tercet"
-                ))),
-                _ => Ok(()),
-            };
+            return partition.check_final();
         }
         self.check_beginning(partition)?;
         self.compare_end(partition).await?;

@@ -39,7 +39,7 @@ impl Import<'_> {
                         places.push((at, sent.batches.len() == part.batches.len()));
                         request.parts.push(sent);
                     }
-                    None if places.is_empty() => results[at] = Some(too_large(part)),
+                    None if places.is_empty() => results[at] = Some(too_large(part, bytes_max)),
                     None => break,
                 }
             }
@@ -88,7 +88,7 @@ fn beginning(part: &v1::ImportPart, room: &mut usize) -> Option<v1::ImportPart> 
     *room = 0;
     let (batches, first_offset) =
         (part.batches.slice(..length), part.first_offset.min(next_offset));
-    Some(v1::ImportPart { batches, next_offset, first_offset, caught_up_ms: None, ..part.clone() })
+    Some(v1::ImportPart { batches, next_offset, first_offset, caught_up: None, ..part.clone() })
 }
 
 /// Drops the batches of a part that its stream has by now.
@@ -100,12 +100,13 @@ fn skip_to(part: &mut v1::ImportPart, offset: u64) {
     part.offset = offset;
 }
 
-fn too_large(part: &v1::ImportPart) -> v1::ImportResult {
+fn too_large(part: &v1::ImportPart, bytes_max: usize) -> v1::ImportResult {
+    let (refused_offset, next_seq, _) = split_batch(&mut Bytes::clone(&part.batches));
     v1::ImportResult {
         next_offset: part.offset,
         complete: false,
-        refusal: ImportError::BatchTooLarge.to_string(),
-        refused_offset: split_batch(&mut Bytes::clone(&part.batches)).0,
+        refusal: ImportError::BatchTooLarge(next_seq - 1, bytes_max).to_string(),
+        refused_offset,
     }
 }
 
@@ -124,15 +125,9 @@ mod tests {
             writer.end(&mut bytes, seq + 2, 0);
         }
         let (length, batches) = (bytes.len() / 3, bytes.into());
-        let (first_offset, next_offset, caught_up_ms) = (10, 40, Some(7));
+        let (first_offset, next_offset, caught_up) = (10, 40, Some(v1::CaughtUp::default()));
         (
-            v1::ImportPart {
-                batches,
-                first_offset,
-                next_offset,
-                caught_up_ms,
-                ..Default::default()
-            },
+            v1::ImportPart { batches, first_offset, next_offset, caught_up, ..Default::default() },
             length,
         )
     }
@@ -143,7 +138,7 @@ mod tests {
         let of = |bytes| beginning(&part, &mut (PART_BYTES + bytes));
         assert_eq!(of(3 * length), Some(part.clone()));
         let cut = of(3 * length - 1).unwrap();
-        assert_eq!((cut.batches.len(), cut.next_offset, cut.caught_up_ms), (2 * length, 22, None));
+        assert_eq!((cut.batches.len(), cut.next_offset, cut.caught_up), (2 * length, 22, None));
         assert_eq!(of(length - 1), None);
     }
 

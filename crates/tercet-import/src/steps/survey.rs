@@ -10,6 +10,7 @@ use tercet_client::v1;
 use tercet_streams::DEFAULT_STREAM;
 use tercet_text::{show_hex, visible};
 
+use super::cursor::is_overdue;
 use super::{CONCURRENCY, Failure, Import};
 use crate::source::{self, Code, Position, Setting, Want};
 
@@ -25,6 +26,9 @@ const OBEYED: [&str; 9] = [
     "retention.bytes",
     "retention.ms",
 ];
+
+/// Stands for a topic that never removes a tombstone.
+const FOREVER_MS: u64 = 1 << 60;
 
 /// The state of both clusters at about one moment.
 #[derive(Default)]
@@ -59,6 +63,15 @@ pub(super) struct Partition {
     pub(super) own: v1::ImportedPartition,
 }
 
+impl Survey {
+    pub(super) fn partition(&self, topic: &str, number: i32) -> Option<&Partition> {
+        let found = self
+            .partitions
+            .binary_search_by(|it| (&*it.topic.name, it.number).cmp(&(topic, number)));
+        found.ok().map(|at| &self.partitions[at])
+    }
+}
+
 impl Topic {
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         self.settings.iter().find(|it| it.name == name)?.value.as_deref()
@@ -66,6 +79,17 @@ impl Topic {
 
     pub(super) fn is_compacted(&self) -> bool {
         self.setting("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+    }
+
+    /// Returns how long the source keeps a tombstone at least.
+    pub(super) fn tombstone_ms(&self) -> u64 {
+        let setting = self.setting("delete.retention.ms").filter(|_| self.is_compacted());
+        setting.and_then(|it| it.parse().ok()).unwrap_or(FOREVER_MS).min(FOREVER_MS)
+    }
+
+    /// Applies the present retention of tombstones, if it is shorter. A longer one brings none back.
+    pub(super) fn with_tombstones(&self, caught_up: v1::CaughtUp) -> v1::CaughtUp {
+        v1::CaughtUp { tombstone_ms: caught_up.tombstone_ms.min(self.tombstone_ms()), ..caught_up }
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -104,6 +128,31 @@ impl Partition {
         (stable < end && !self.topic.is_finished()).then(|| {
             format!("{self} has an open transaction from offset {stable} on, which holds back all before {end}")
         })
+    }
+
+    /// Returns a warning if the copy has lagged for too long to see every tombstone.
+    pub(super) fn overdue(&self) -> Option<String> {
+        let has_begun = self.own.next_offset > self.first && !self.topic.is_finished();
+        let caught_up = self.own.caught_up.filter(|_| has_begun && self.lag() > 0)?;
+        is_overdue(self.topic.with_tombstones(caught_up)).then(|| {
+            format!(
+                "{self} has lagged for longer than the source kept tombstones: its copy stops if the source has \
+                 compacted meanwhile"
+            )
+        })
+    }
+
+    /// Checks that the source has not grown since the topic was opened here.
+    pub(super) fn check_final(&self) -> Result<(), Failure> {
+        let Some(copied) = self.own.final_offset.filter(|copied| *copied < self.end) else {
+            return Ok(());
+        };
+        Err(Failure::lasting(format!(
+            "{self} was finished at offset {copied}, and has grown to {} on the source: stop the producer there. If no \
+             program has used the topic here, delete it, and copy it again; otherwise send those records to Tercet, \
+             and leave the topic out",
+            self.end
+        )))
     }
 
     /// Returns a failure that needs a user.
@@ -283,6 +332,6 @@ fn source_name(cluster_id: &str, topic_id: &[u8; 16]) -> String {
     format!("{cluster_id}/{}", show_hex(topic_id))
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
+pub(super) fn matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
 }

@@ -60,7 +60,7 @@ impl Cluster {
             let own = first_seq + width..first_seq + width + count;
             let codec = if seqs.len() == 4 { GZIP } else { 0 };
             let batches = Vec::from_iter(batch(own.clone(), codec));
-            let part = ImportedPart { first_seq, batches, next_seq: own.end, caught_up_ms: None };
+            let part = ImportedPart { first_seq, batches, next_seq: own.end, caught_up: None };
             cluster.ask(vec![step(ImportAction::Append(part))]).unwrap();
             first_seq = own.end;
             seqs.extend(own);
@@ -255,7 +255,7 @@ fn a_page_reads_an_entry_once_however_far_apart_its_batches_are() {
     let mut cluster = Cluster::new(WorldConfig { tail_bytes: 0, ..config(1) });
     cluster.begin_import(Retention::default());
     let batches = (1..=100).filter_map(|at| batch(at << 20..(at << 20) + 1, GZIP)).collect();
-    let part = ImportedPart { first_seq: 1, batches, next_seq: 101 << 20, caught_up_ms: None };
+    let part = ImportedPart { first_seq: 1, batches, next_seq: 101 << 20, caught_up: None };
     cluster.ask(vec![step(ImportAction::Append(part))]).unwrap();
     cluster.settle();
     let replica = cluster.world.replica(node(1)).unwrap();

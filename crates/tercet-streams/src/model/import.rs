@@ -29,8 +29,17 @@ pub struct ImportedPart {
     pub batches: Vec<ImportedBatch>,
     /// The stream ends here afterwards.
     pub next_seq: u64,
-    /// If set, the new [`ImportInfo::caught_up_ms`].
-    pub caught_up_ms: Option<u64>,
+    /// If set, the new [`ImportInfo::caught_up`].
+    pub caught_up: Option<CaughtUp>,
+}
+
+/// The moment at which a copy began, or was last complete. A copy that lags for too long can miss a tombstone.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct CaughtUp {
+    /// The importer's time of day, or 0 before the first part.
+    pub time_ms: u64,
+    /// The shortest time for which the source has kept tombstones since.
+    pub tombstone_ms: u64,
 }
 
 /// The import of a partition.
@@ -40,9 +49,8 @@ pub struct ImportInfo {
     pub source: Box<str>,
     /// The number after the last gap, or 0. Only numbers before it were missing at the source.
     pub gap_seq: u64,
-    /// The importer's time of day at which the copy began, or was last complete; or 0. A copy that lags for too long
-    /// can miss a tombstone.
-    pub caught_up_ms: u64,
+    /// The importer's note, for its next run.
+    pub caught_up: CaughtUp,
     /// The next sequence number at the end of the import, once that is finished.
     pub final_seq: Option<u64>,
 }

@@ -29,7 +29,7 @@ pub use self::consumer::{
 };
 pub use self::ends::Ends;
 pub use self::import::{
-    IMPORTED_PART_SEQS_MAX, ImportAction, ImportInfo, ImportedPart, SOURCE_BYTES_MAX,
+    CaughtUp, IMPORTED_PART_SEQS_MAX, ImportAction, ImportInfo, ImportedPart, SOURCE_BYTES_MAX,
 };
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX, PARTITIONS_MAX_V4};

@@ -192,7 +192,7 @@ impl Salvage {
         }
         if let Some(import) = stream.import.as_mut().filter(|_| kept.end < had.end) {
             // Nobody knows when the copy was as short as it is now, so it counts as lagging.
-            (import.gap_seq, import.caught_up_ms) = (import.gap_seq.min(kept.end), 1);
+            (import.gap_seq, import.caught_up.time_ms) = (import.gap_seq.min(kept.end), 1);
         }
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
         let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });

@@ -247,7 +247,8 @@ impl Draw {
                 first_seq,
                 batches: Vec::from_iter(batch.filter(|_| self.0.chance(80))),
                 next_seq: seqs.end.saturating_add(self.number()),
-                caught_up_ms: self.maybe(Self::number),
+                caught_up: self
+                    .maybe(|it| CaughtUp { time_ms: it.number(), tombstone_ms: it.number() }),
             }),
         }
     }

@@ -9,6 +9,8 @@ use crate::StreamRefusal::{Conflict, Importing, Invalid, NotFound, UpgradeNeeded
 use crate::format::Body;
 use crate::format::kafka::{BatchWriter, IMPORTED_SEQS_MAX};
 
+const CAUGHT_UP: CaughtUp = CaughtUp { time_ms: 9, tombstone_ms: 8 };
+
 const LIMITS: ImportLimits =
     ImportLimits { record_bytes_max: 8, plain_bytes_max: 1 << 10, zeroes_missing_times: false };
 
@@ -31,8 +33,8 @@ pub(super) fn batch(seqs: Range<u64>, held: &[u64], time_ms: i64) -> Option<Impo
 /// Returns a part that covers `seqs`. Each batch reaches from its first record to its last.
 fn part(seqs: Range<u64>, batches: &[&[u64]]) -> ImportAction {
     let batch = |held: &&[u64]| batch(held[0]..held[held.len() - 1] + 1, held, 7).unwrap();
-    let (batches, caught_up_ms) = (batches.iter().map(batch).collect(), Some(9));
-    Append(ImportedPart { first_seq: seqs.start, batches, next_seq: seqs.end, caught_up_ms })
+    let (batches, caught_up) = (batches.iter().map(batch).collect(), Some(CAUGHT_UP));
+    Append(ImportedPart { first_seq: seqs.start, batches, next_seq: seqs.end, caught_up })
 }
 
 fn step(stream: &str, action: ImportAction) -> Operation {
@@ -159,7 +161,8 @@ fn the_spans_of_a_part_are_contiguous_and_the_catalog_knows_its_last_gap() {
         let batches = Body::of(&entry).unwrap().batches();
         let found = batches.map(|it| (u64::from(it.span.count), it.new_records()));
         assert_eq!(Vec::from_iter(found), spans);
-        let row = ImportInfo { source: "source".into(), gap_seq, caught_up_ms: 9, final_seq: None };
+        let row =
+            ImportInfo { source: "source".into(), gap_seq, caught_up: CAUGHT_UP, final_seq: None };
         assert_eq!(pair.import("t"), Some(&row));
     }
 }
@@ -239,7 +242,7 @@ fn a_follower_refuses_an_entry_that_mixes_imported_records_with_others() {
     importing.accepts(&[create("t", 1), begin("t")]);
     let mut others = [importing.follower.clone(), open.follower.clone()];
     let batches = vec![batch(1..2, &[1], 0).unwrap()];
-    let part = ImportedPart { first_seq: 1, batches, next_seq: 2, caught_up_ms: None };
+    let part = ImportedPart { first_seq: 1, batches, next_seq: 2, caught_up: None };
     let entries =
         [open.accepts(&[on("t", append(1, 1))]), importing.accepts(&[step("t", Append(part))])];
     for (catalog, entry) in others.iter_mut().zip(&entries) {
@@ -271,7 +274,7 @@ fn a_batch_is_refused_for_the_first_wanted_record_that_cannot_be_kept() {
         (three.clone(), 6, false, Ok(vec![])),
         (three.slice(..three.len() - 1), 6, false, Err(Corrupt)),
         (old.into(), 0, false, Err(OldFormat)),
-        (encoded(1..2, &[(1, 0, 2_000)], 1), 0, false, Err(BatchTooLarge)),
+        (encoded(1..2, &[(1, 0, 2_000)], 1), 0, false, Err(BatchTooLarge(1, 1024))),
         (encoded(1..3, &[(2, 0, 0), (1, 0, 0)], 0), 0, false, Err(Corrupt)),
         (encoded(1..3, &[(3, 0, 0)], 0), 0, false, Err(Corrupt)),
         (encoded(1..2, &[(1, 0, 0)], format::kafka::CONTROL), 0, false, Err(Corrupt)),

@@ -48,7 +48,7 @@ pub(crate) struct ImportArgs {
     /// Give the topics this setting instead of the source's, such as retention.ms=-1
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<(String, String)>,
-    /// Leave this group on the source
+    /// Leave this group on the source; the name may end in *
     #[arg(long, value_name = "NAME")]
     pub(crate) skip_group: Vec<String>,
     /// Copy at most so many bytes a second, such as 20MB
@@ -72,6 +72,8 @@ pub(crate) enum Difference {
     MissedTombstones,
     /// A group moves without its offsets in other topics
     PartialGroups,
+    /// The groups that this user may not describe stay on the source
+    HiddenGroups,
     /// The offsets that a group has on Tercet are replaced
     ReplacedOffsets,
     /// retention.bytes deletes records as soon as the topic is opened

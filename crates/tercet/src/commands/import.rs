@@ -66,6 +66,7 @@ fn options_of(args: &ImportArgs) -> Options {
             missing_times: accepts(Difference::MissingTimes),
             missed_tombstones: accepts(Difference::MissedTombstones),
             partial_groups: accepts(Difference::PartialGroups),
+            hidden_groups: accepts(Difference::HiddenGroups),
             replaced_offsets: accepts(Difference::ReplacedOffsets),
             size_limits: accepts(Difference::SizeLimits),
             trims: accepts(Difference::Trims),

@@ -237,7 +237,12 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         // None of the last five is a tombstone, which the source could remove at any moment.
         pair.append("keys", 10..34, 1)?;
         pair.there("stream compact keys")?;
-        pair.import("copy keys", 1, "may miss a tombstone")?;
+        // A longer retention brings no tombstone back.
+        for retention in ["1ms", "1d"] {
+            pair.there(&format!("stream set keys --tombstone-retention {retention}"))?;
+            pair.import("plan keys", 0, "has lagged for longer than the source kept tombstones")?;
+            pair.import("copy keys", 1, "may keep a deleted key")?;
+        }
         pair.import("copy keys --accept missed-tombstones", 0, "nothing is left")?;
         pair.import(
             "verify keys",
@@ -245,6 +250,39 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
             "compacted on the source since they were copied: 10 records",
         )?;
         Ok(())
+    });
+}
+
+#[test]
+fn a_second_finish_sees_what_has_moved_in_the_topics_of_the_first() {
+    on_nodes("a_second_finish_sees_what_has_moved", (1, 0), &[], |target, _| {
+        let pair = Pair::start(target, 1)?;
+        let commit = |group: &str, offset: u64| {
+            format!("group reset {group} --topic t1 --partition 0 --offset {offset}")
+        };
+        pair.append("t1", 0..10, 1)?;
+        pair.append("t2", 0..10, 1)?;
+        pair.there(&commit("g", 5))?;
+        pair.import("finish t1 --still-for 0s", 0, "with the offsets of 1 group")?;
+
+        pair.there(&commit("g", 6))?;
+        pair.there(&commit("new", 0))?;
+        for step in ["plan t*", "finish t* --still-for 0s", "finish t1"] {
+            let said =
+                pair.import(step, 1, "the group g is behind the source in partition 0 of t1")?;
+            ensure!(said.contains("the group new is behind"), "{said}");
+        }
+        pair.here(&commit("g", 6), 0, "")?;
+        pair.import("finish t1 --skip-group n*", 0, "finished already")?;
+
+        pair.append("t1", 10..11, 1)?;
+        for step in ["plan t*", "copy t*", "finish t* --still-for 0s", "finish t1"] {
+            pair.import(step, 1, "t1 was finished at offset 10, and has grown to 11")?;
+        }
+        pair.here("submit --stream t2 early", 1, "is being imported")?;
+        pair.here("stream delete t1", 0, "")?;
+        pair.import("finish t* --still-for 0s", 0, "opened 2 topics with the offsets of 2 groups")?;
+        pair.check_same("t1")
     });
 }
 

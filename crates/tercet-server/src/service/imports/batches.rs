@@ -10,8 +10,9 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_kafka::import::split_batch;
 use tercet_replica::{
-    Action, Catalog, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction, ImportError,
-    ImportLimits, ImportedBatch, ImportedPart, Name, OPERATIONS_MAX, Operation, Request, TrimTo,
+    Action, Catalog, CaughtUp, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction,
+    ImportError, ImportLimits, ImportedBatch, ImportedPart, Name, OPERATIONS_MAX, Operation,
+    Request, TrimTo,
 };
 
 use super::step;
@@ -87,7 +88,7 @@ impl Part {
         let trim = Action::Trim(TrimTo::Before(first_offset + 1));
         // The empty append fails if the import is finished.
         let guard =
-            ImportedPart { first_seq: next_seq, batches: Vec::new(), next_seq, caught_up_ms: None };
+            ImportedPart { first_seq: next_seq, batches: Vec::new(), next_seq, caught_up: None };
         (1..next_seq)
             .contains(&first_offset)
             .then(|| [Operation::new(self.stream.clone(), trim), self.append(guard)])
@@ -134,13 +135,12 @@ impl Parts {
                 next_seq = (part.rest.next_offset + 1).min(seq_max);
                 (part.result.complete, goes_on) = (next_seq > part.rest.next_offset, false);
             }
-            let caught_up_ms = part.rest.caught_up_ms.filter(|_| part.result.complete);
-            operations.push(part.append(ImportedPart {
-                first_seq,
-                batches,
-                next_seq,
-                caught_up_ms,
-            }));
+            let caught_up = part
+                .rest
+                .caught_up
+                .filter(|_| part.result.complete)
+                .map(|it| CaughtUp { time_ms: it.time_ms, tombstone_ms: it.tombstone_ms });
+            operations.push(part.append(ImportedPart { first_seq, batches, next_seq, caught_up }));
             part.result.next_offset = next_seq - 1;
             if goes_on {
                 self.waiting.push_front(part);

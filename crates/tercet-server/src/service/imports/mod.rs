@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, Catalog, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX, Request,
-    StreamInfo, StreamRefusal, Table, VERSION_KAFKA_4,
+    Action, Catalog, CaughtUp, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
+    Request, StreamInfo, StreamRefusal, Table, VERSION_KAFKA_4,
 };
 
 pub(crate) use self::batches::memory_of_batches;
@@ -30,12 +30,13 @@ fn step(stream: &Name, stream_id: Option<u64>, action: ImportAction) -> Operatio
 
 fn partition_message(stream: &StreamInfo) -> Option<v1::ImportedPartition> {
     let import = stream.import.as_ref()?;
+    let CaughtUp { time_ms, tombstone_ms } = import.caught_up;
     Some(v1::ImportedPartition {
         stream_id: stream.id,
         first_offset: stream.first_seq - 1,
         next_offset: stream.next_seq - 1,
         bytes: stream.bytes,
-        caught_up_ms: import.caught_up_ms,
+        caught_up: (time_ms > 0).then_some(v1::CaughtUp { time_ms, tombstone_ms }),
         final_offset: import.final_seq.map(|seq| seq - 1),
         compacted_offset: stream.compaction.map_or(0, |it| it.compacted_seq.saturating_sub(1)),
     })

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tercet_kafka::encode_page;
 use tercet_raft::{Invariant, Random, Time, Violation};
 use tercet_replica::{
-    Action, ImportAction, ImportedPart, Name, Operation, Reading, Request, Retention, Start,
-    StreamRefusal, SubmitError, TrimTo, Undecoded, VERSION_KAFKA_4,
+    Action, CaughtUp, ImportAction, ImportedPart, Name, Operation, Reading, Request, Retention,
+    Start, StreamRefusal, SubmitError, TrimTo, Undecoded, VERSION_KAFKA_4,
 };
 
 use super::model::Stream;
@@ -201,8 +201,9 @@ impl Job {
         ensure(records == right, Invariant::SameContent, || {
             format!("a fetch from {from} yields {records:?}, and not {right:?}")
         })?;
-        let caught_up_ms = (part.next_seq > kept.end).then_some(kept.end);
-        let part = ImportedPart { first_seq: offset + 1, caught_up_ms, ..part };
+        let caught_up = (part.next_seq > kept.end)
+            .then_some(CaughtUp { time_ms: kept.end, tombstone_ms: offset });
+        let part = ImportedPart { first_seq: offset + 1, caught_up, ..part };
         Ok(match random.below(20) {
             0 => vec![step(ImportAction::Begin(name.clone()))],
             1..4 if offset == source.end => vec![step(ImportAction::Finish(vec![offset + 1]))],

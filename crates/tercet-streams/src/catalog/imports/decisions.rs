@@ -8,8 +8,8 @@ use crate::format::Change;
 use crate::format::kafka::{BatchWriter, IMPORTED_OFFSET_MAX, IMPORTED_SEQS_MAX, ImportedBatch};
 use crate::leader::draft::Draft;
 use crate::{
-    DEFAULT_ID, IMPORTED_PART_SEQS_MAX, ImportAction, ImportedPart, Name, SOURCE_BYTES_MAX,
-    StreamRefusal,
+    CaughtUp, DEFAULT_ID, IMPORTED_PART_SEQS_MAX, ImportAction, ImportedPart, Name,
+    SOURCE_BYTES_MAX, StreamRefusal,
 };
 
 const IN_USE: StreamRefusal = StreamRefusal::Invalid(
@@ -53,7 +53,7 @@ impl<'a> Draft<'a> {
     }
 
     fn import(&mut self, id: u64, part: &'a ImportedPart) -> Result<u64, StreamRefusal> {
-        let ImportedPart { first_seq, ref batches, next_seq, caught_up_ms } = *part;
+        let ImportedPart { first_seq, ref batches, next_seq, caught_up } = *part;
         if !self.stream(id).is_importing() {
             return Err(NOT_IMPORTING);
         }
@@ -73,8 +73,12 @@ impl<'a> Draft<'a> {
             self.append_imported(id, Cow::Borrowed(batch));
         }
         self.cover_gap(id, next_seq);
-        if let Some(time_ms) = caught_up_ms {
-            self.change(id, Change::Import(ImportChange::CaughtUp(time_ms.min(u64::MAX / 4))));
+        if let Some(CaughtUp { time_ms, tombstone_ms }) = caught_up {
+            let [time_ms, tombstone_ms] = [time_ms, tombstone_ms].map(|it| it.min(u64::MAX / 4));
+            self.change(
+                id,
+                Change::Import(ImportChange::CaughtUp(CaughtUp { time_ms, tombstone_ms })),
+            );
         }
         Ok(next_seq)
     }

@@ -16,14 +16,14 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::{Catalog, CatalogTable, Checked, Edit, Feature, Stream, Usage, require};
 use crate::format::{get_number, get_text, put_text};
-use crate::{DEFAULT_ID, ImportInfo, Name};
+use crate::{CaughtUp, DEFAULT_ID, ImportInfo, Name};
 
 /// A change of a partition's import, as an entry states it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ImportChange {
     /// Makes it importing, with this [`ImportInfo::source`].
     Begin(Box<str>),
-    CaughtUp(u64),
+    CaughtUp(CaughtUp),
     Finish,
 }
 
@@ -34,9 +34,10 @@ impl ImportChange {
                 out.put_u8(1);
                 put_text(out, source);
             }
-            Self::CaughtUp(time_ms) => {
+            Self::CaughtUp(caught_up) => {
                 out.put_u8(2);
-                out.put_u64_le(*time_ms);
+                out.put_u64_le(caught_up.time_ms);
+                out.put_u64_le(caught_up.tombstone_ms);
             }
             Self::Finish => out.put_u8(3),
         }
@@ -45,17 +46,21 @@ impl ImportChange {
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
         Some(match rest.try_get_u8().ok()? {
             1 => Self::Begin(get_text(rest)?.into()),
-            2 => Self::CaughtUp(get_number(rest)?),
+            2 => Self::CaughtUp(get_caught_up(rest)?),
             3 => Self::Finish,
             _ => return None,
         })
     }
 }
 
+fn get_caught_up(rest: &mut &[u8]) -> Option<CaughtUp> {
+    Some(CaughtUp { time_ms: get_number(rest)?, tombstone_ms: get_number(rest)? })
+}
+
 impl ImportInfo {
     /// Returns its size in an encoded catalog, with the id of the stream.
     pub(super) fn bytes(&self) -> usize {
-        4 * 8 + 1 + self.source.len()
+        5 * 8 + 1 + self.source.len()
     }
 }
 
@@ -109,7 +114,7 @@ impl Catalog {
                 require(is_named && stream.is_unused(), "it imports into a stream that is in use")?;
                 ImportInfo { source, ..ImportInfo::default() }
             }
-            ImportChange::CaughtUp(caught_up_ms) => ImportInfo { caught_up_ms, ..old()? },
+            ImportChange::CaughtUp(caught_up) => ImportInfo { caught_up, ..old()? },
             ImportChange::Finish => {
                 ImportInfo { final_seq: Some(stream.extent.next_seq), ..old()? }
             }
@@ -152,8 +157,9 @@ impl CatalogTable for ImportTable {
     }
 
     fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
-        for (id, _, ImportInfo { source, gap_seq, caught_up_ms, final_seq }) in rows(catalog) {
-            for number in [id, *gap_seq, *caught_up_ms, final_seq.unwrap_or(0)] {
+        for (id, _, ImportInfo { source, gap_seq, caught_up, final_seq }) in rows(catalog) {
+            let CaughtUp { time_ms, tombstone_ms } = *caught_up;
+            for number in [id, *gap_seq, time_ms, tombstone_ms, final_seq.unwrap_or(0)] {
                 out.put_u64_le(number);
             }
             put_text(out, source);
@@ -164,10 +170,10 @@ impl CatalogTable for ImportTable {
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         while !rest.is_empty() {
             let id = get_number(rest).filter(|id| catalog.get(*id).is_some())?;
-            let (gap_seq, caught_up_ms) = (get_number(rest)?, get_number(rest)?);
+            let (gap_seq, caught_up) = (get_number(rest)?, get_caught_up(rest)?);
             let (final_seq, source) =
                 (Some(get_number(rest)?).filter(|seq| *seq > 0), get_text(rest)?);
-            let row = ImportInfo { source: source.into(), gap_seq, caught_up_ms, final_seq };
+            let row = ImportInfo { source: source.into(), gap_seq, caught_up, final_seq };
             Self::edit(catalog, SetImport(id, Some(Box::new(row))));
         }
         Some(())

@@ -24,8 +24,9 @@ pub const IMPORTED_OFFSET_MAX: u64 = 1 << 48;
 /// The most numbers of a span that has records. A compaction needs a bit for each.
 pub(crate) const IMPORTED_SEQS_MAX: u64 = 1 << 26;
 
-const LARGE_REMEDY: &str = "raise limits.request on all nodes, up to 15MiB, and limits.value if that is set; or delete \
-                            it on the source (kafka-delete-records)";
+const LARGE_REMEDY: &str = "raise limits.request on all nodes, and limits.value if that is set. Above 15MiB, only \
+                            giving up records helps";
+const DELETION: &str = "kafka-delete-records removes it with all earlier records, on both clusters";
 
 /// The limits on the records of an [`ImportedBatch`].
 #[derive(Clone, Copy, Debug)]
@@ -43,21 +44,22 @@ pub struct ImportLimits {
 pub enum ImportError {
     /// Its version is not [`VERSION`].
     #[error(
-        "the batch has a format from before Kafka 0.11: let it expire on the source, delete it there \
-         (kafka-delete-records), or copy this topic with MirrorMaker, which changes the offsets"
+        "the batch has a format from before Kafka 0.11: let it expire on the source, or copy this topic with \
+         MirrorMaker, which changes the offsets; or else {DELETION}"
     )]
     OldFormat,
     /// It is cut short, does not match its checksum, or has offsets out of order.
     #[error(
-        "the batch is corrupt: elect another leader for the partition on the source, or delete it there \
-         (kafka-delete-records)"
+        "the batch is corrupt: elect another leader for the partition on the source; or else {DELETION}"
     )]
     Corrupt,
-    /// It exceeds [`ImportLimits::plain_bytes_max`].
-    #[error("the batch is too large when it is not compressed: {LARGE_REMEDY}")]
-    BatchTooLarge,
+    /// The batch that ends before this offset exceeds a limit of so many bytes, with or without its compression.
+    #[error(
+        "the records of the batch, which ends before offset {0}, take more than {1} bytes: {LARGE_REMEDY}: {DELETION}"
+    )]
+    BatchTooLarge(u64, usize),
     /// The record at an offset has this size.
-    #[error("the record has {1} bytes: {LARGE_REMEDY}")]
+    #[error("the record has {1} bytes: {LARGE_REMEDY}: {DELETION}")]
     RecordTooLarge(u64, usize),
     /// The record at an offset has no time, or one before 1970.
     #[error(
@@ -71,7 +73,7 @@ impl ImportError {
     pub const fn offset(self) -> Option<u64> {
         match self {
             Self::RecordTooLarge(offset, _) | Self::NoTime(offset) => Some(offset),
-            Self::OldFormat | Self::Corrupt | Self::BatchTooLarge => None,
+            Self::OldFormat | Self::Corrupt | Self::BatchTooLarge(..) => None,
         }
     }
 }
@@ -100,7 +102,7 @@ impl ImportedBatch {
         let head = head_of(&bytes)?;
         let (plain, may_stay) = head.unpack(&bytes, limits.plain_bytes_max).map_err(|why| {
             if why == BatchError::TooLarge {
-                ImportError::BatchTooLarge
+                ImportError::BatchTooLarge(head.next_seq() - 1, limits.plain_bytes_max)
             } else {
                 ImportError::Corrupt
             }

@@ -608,6 +608,27 @@ class Move:
         self.importer.run("copy", refusal="copy of another topic")
         assert self.target.end(("replaced", 0)) == 1
 
+    def hide_a_group(self) -> None:
+        """With Describe on the cluster, Kafka lists a group whose offsets it then refuses."""
+        self.create(admin.NewTopic("guarded", 1), 1)
+        user, importer = "User:importer", self.importer
+        deny = "group", "billing", "literal", user, "*", "describe", "deny"
+        results(self.source.admin.create_acls([admin.AclBinding(*deny)]))
+        assert "none of yours is missing" in " ".join(importer.run("plan")["warnings"])
+        allow = admin.AclBinding(
+            "broker", "kafka-cluster", "literal", user, "*", "describe", "allow"
+        )
+        results(self.source.admin.create_acls([allow]))
+
+        def is_refused() -> bool:
+            done = subprocess.run(importer.command("plan"), capture_output=True, check=False)
+            return done.returncode == 1
+
+        until("the brokers have the new rights", is_refused)
+        importer.run("finish", refusal=r"may not describe 1 of the source's groups \(billing\)")
+        assert importer.run("plan", "--accept=hidden-groups")["problems"] == []
+        results(self.source.admin.delete_acls([admin.AclBindingFilter(*deny)]))
+
     def lose_records(self) -> None:
         """An unclean election takes a copied record from Kafka, and others get its offset."""
         place, importer = ("unclean", 0), self.importer
@@ -644,6 +665,7 @@ class Move:
         with pipeline:
             pipeline.start(streams(self.cluster, "-Xmx256m"))
             pipeline.check("on Tercet")
+        self.hide_a_group()
         self.replace_a_topic()
         self.lose_records()
         for log in self.cluster.logs.glob("*.log"):

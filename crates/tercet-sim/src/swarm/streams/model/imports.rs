@@ -74,7 +74,7 @@ impl Stream {
                     let around = part.batches.iter().find(|batch| batch.seqs().contains(last));
                     own.gap_seq = around.map_or(last + 1, |batch| batch.seqs().end);
                 }
-                own.caught_up_ms = part.caught_up_ms.unwrap_or(own.caught_up_ms);
+                own.caught_up = part.caught_up.unwrap_or(own.caught_up);
                 self.parts.hide(gaps);
                 self.next = part.next_seq;
                 return Ok(Outcome::Imported(self.list, part.next_seq));
