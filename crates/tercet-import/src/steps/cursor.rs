@@ -109,13 +109,26 @@ impl Cursor {
             let (partition, last) = (&self.partition, from - 1);
             import.note(&format!("{partition}: the source has deleted the offsets {offset} to {last} before they were copied"));
         }
+        let empty = v1::ImportPart {
+            stream: self.partition.stream(),
+            stream_id: own.stream_id,
+            offset,
+            next_offset: offset,
+            ..Default::default()
+        };
         // Only a record that was copied can outlive its tombstone.
         let earlier = self.track.caught_up.filter(|_| offset > *first);
         if has_holes
             && earlier.is_some_and(is_overdue)
             && !import.options.accepted.missed_tombstones
         {
-            return Err(self.partition.stops(from, MISSED_TOMBSTONE));
+            let tombstone_ms = |it: Option<v1::CaughtUp>| it.map(|it| it.tombstone_ms);
+            if tombstone_ms(own.caught_up) == tombstone_ms(earlier) {
+                return Err(self.partition.stops(from, MISSED_TOMBSTONE));
+            }
+            // A lowered retention is stored first, so that raising it again does not end the stop.
+            self.expected = (v1::ImportedPartition { caught_up: earlier, ..*own }, earlier);
+            return Ok(Some(v1::ImportPart { caught_up: earlier, ..empty }));
         }
         let now = v1::CaughtUp { time_ms: asked_ms, tombstone_ms: topic.tombstone_ms() };
         let caught_up = earlier.filter(|_| next_offset < stable).unwrap_or(now);
@@ -135,9 +148,6 @@ impl Cursor {
             ..*own
         };
         let part = (after != *own).then(|| v1::ImportPart {
-            stream: self.partition.stream(),
-            stream_id: own.stream_id,
-            offset,
             batches,
             next_offset,
             first_offset: if after.first_offset > own.first_offset {
@@ -146,6 +156,7 @@ impl Cursor {
                 0
             },
             caught_up: is_due.then_some(caught_up),
+            ..empty
         });
         (self.offset, self.expected, self.track.has_answer) =
             (next_offset, (after, Some(caught_up)), true);

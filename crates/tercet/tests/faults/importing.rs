@@ -231,7 +231,7 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
         finish(" --accept partial-groups,replaced-offsets", 0, "opened 1 topic")?;
         ensure!(target.run(target.client().stream("a").info())?.position("g") == Some(21));
 
-        pair.there("stream create keys --compact --tombstone-retention 1ms")?;
+        pair.there("stream create keys --compact --tombstone-retention 1d")?;
         pair.append("keys", 0..10, 1)?;
         pair.import("copy keys", 0, "nothing is left")?;
         // None of the last five is a tombstone, which the source could remove at any moment.
