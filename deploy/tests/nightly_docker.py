@@ -36,6 +36,9 @@ class Scraped(Composed):
         self.need("prometheus")
         machines = self.up()
         self.tercet("submit", "a")
+        # The panels of queues need one, with a job that waits.
+        self.tercet("submit", "--stream", "mails", "a")
+        self.tercet("queue", "create", "mailer", "--topic", "mails")
         shutil.copytree(FOLDER, self.dir, dirs_exist_ok=True)
         self.shell(documented("tercet ca "))
         self.shell(documented("tercet token --config tercet.toml --name prometheus "))
