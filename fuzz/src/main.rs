@@ -71,8 +71,9 @@ fn main() -> anyhow::Result<()> {
                     let byte = |byte: u8| format!("\\x{byte:02x}");
                     format!("\"{}\"\n", word.bytes().map(byte).collect::<String>())
                 };
-                let words: String = (target.words)().into_iter().map(quoted).collect();
-                // libFuzzer does not accept an empty dictionary.
+                // libFuzzer accepts neither an empty word nor an empty dictionary.
+                let words = (target.words)().into_iter().filter(|word| !word.is_empty());
+                let words: String = words.map(quoted).collect();
                 let words = format!("# The words of {}\n{words}", target.name);
                 std::fs::write(folder.join("words"), words)?;
             }
