@@ -131,6 +131,8 @@ fn copied(copied: Copied) -> Outcome {
     let end = match lag {
         _ if copied.is_finished => "the import is finished".to_owned(),
         0 if copied.failures.is_empty() => "nothing is left".to_owned(),
+        // The lag leaves out the partitions that could not be examined, and those that are open.
+        0 => "the copy is incomplete".to_owned(),
         _ => format!("{} left", counted(lag, "offset")),
     };
     let of = format!(

@@ -277,7 +277,8 @@ fn a_second_finish_sees_what_has_moved_in_the_topics_of_the_first() {
 
         pair.append("t1", 10..11, 1)?;
         for step in ["plan t*", "copy t*", "finish t* --still-for 0s", "finish t1"] {
-            pair.import(step, 1, "t1 was finished at offset 10, and has grown to 11")?;
+            let said = pair.import(step, 1, "t1 was finished at offset 10, and has grown to 11")?;
+            ensure!(!said.contains("0 offsets left"), "{said}");
         }
         pair.here("submit --stream t2 early", 1, "is being imported")?;
         pair.here("stream delete t1", 0, "")?;
