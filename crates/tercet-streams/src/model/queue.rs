@@ -115,7 +115,7 @@ pub enum Verdict {
 pub struct Acquisition {
     /// Who gets them. A lease that holds jobs already gets those again.
     pub holder: Holder,
-    /// The most jobs.
+    /// The most jobs. It is 0 if the window was read for the jobs that the lease holds already.
     pub limit: u32,
     /// The length of the lease, if not the queue's.
     pub lease: Option<Duration>,

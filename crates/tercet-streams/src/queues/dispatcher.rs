@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use super::{Window, WindowRead};
 use crate::{
-    Acquired, Acquisition, Catalog, ConsumerName, Holder, JobState, Name, Operation, PENDING_MAX,
-    QueueAction, QueueInfo, QueueSettings, StreamRecord,
+    Acquired, Acquisition, Catalog, ConsumerName, Holder, JobState, Name, Operation, QueueAction,
+    QueueInfo, QueueSettings, StreamRecord,
 };
 
 /// The fewest and the most records of a window. Between these, its size follows the demand.
@@ -292,7 +292,7 @@ impl<W, M> Dispatcher<W, M> {
         let (window, end_ms) = self.window.take()?;
         let WindowRead { stream, stream_id, .. } = &window.read;
         let (ticket, limit, due, cursor) = match self.retrying.take() {
-            Some(ticket) => (ticket, PENDING_MAX, 0..0, 0),
+            Some(ticket) => (ticket, 0, 0..0, 0),
             None => {
                 let next = self.next_in(view, *stream_id);
                 if next.as_ref().is_none_or(|next| next.start >= window.seqs.end) {
@@ -319,7 +319,6 @@ impl<W, M> Dispatcher<W, M> {
         };
         let waiter = self.waiting.remove(&ticket)?;
         let Want { holder, lease, .. } = waiter.want;
-        let limit = limit.min(waiter.want.limit);
         let present = Arc::clone(&window.present);
         let request = Acquisition { holder, limit, lease, window: window.seqs.clone(), present };
         let operation =

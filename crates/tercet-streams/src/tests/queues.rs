@@ -133,6 +133,20 @@ fn only_its_holder_acknowledges_a_job() {
 }
 
 #[test]
+fn a_repeated_acquisition_needs_a_window_for_its_jobs() {
+    Pair::with_queue(&[]).play(&[
+        (take(X, 0), Err(Outdated)),
+        (take(X, 4), Ok("1..5 X 1, 5")),
+        // A node that has not applied this yet guesses the window.
+        (acquire(X, 4, 1..3, &[]), Err(Outdated)),
+        (acquire(X, 4, 3..7, &[]), Err(Outdated)),
+        (acquire(X, 4, 1..5, &[]), Ok("1..5 X 1, 5")),
+        // No better window would follow one that was read for them.
+        (acquire(X, 0, 1..3, &[]), Ok("1..5 X 1, 5")),
+    ]);
+}
+
+#[test]
 fn leases_and_delays_end_in_log_time() {
     let mut pair = Pair::with_queue(&[(QueueSettings::RETRY_DELAY, "5000")]);
     pair.play(&[

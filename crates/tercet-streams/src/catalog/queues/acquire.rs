@@ -136,15 +136,20 @@ impl Draft<'_> {
             left: (*limit).min(PENDING_MAX).into(),
             jobs: Vec::new(),
         };
-        let mut runs = queue.partitions().flat_map(|(_, partition)| partition.runs());
-        if holder.is_lease() && runs.any(|run| run.state.holder() == Some(*holder)) {
-            choice.take_own(queue, id);
-        } else {
+        let runs = queue.partitions().flat_map(|(_, partition)| partition.runs());
+        let mut own =
+            runs.filter(|run| holder.is_lease() && run.state.holder() == Some(*holder)).peekable();
+        if own.peek().is_some() {
+            // A window that was read for new jobs may have only some of them. The others would wait for the lease to end.
+            if *limit == 0 || own.all(|run| is_inside(&run.seqs)) {
+                choice.take_own(queue, id);
+            }
+        } else if *limit > 0 {
             choice.take_due(queue, id, (&settings, self.log_ms));
             let room = u64::from(settings.pending_max).saturating_sub(partition.pending());
             choice.take_new(room.min(queue.room()));
         }
-        drop(runs);
+        drop(own);
         let Choice { steps, jobs, .. } = choice;
         if steps.updates.is_empty() && steps.cursor == partition.cursor() {
             return Err(QueueRefusal::Outdated.into());

@@ -190,7 +190,13 @@ impl Step<'_> {
         }
         let is_own_lease =
             |holder| matches!(self.action, Some(QueueAction::Acquire(it)) if it.holder == holder);
+        let is_guess = matches!(self.action, Some(QueueAction::Acquire(it)) if it.limit > 0);
         Ok(Some(match (before, now) {
+            (_, Job::Pending(_, JobState::Held(holder, _)))
+                if is_guess && holder.is_lease() && is_own_lease(holder) =>
+            {
+                return Err("a repeated acquisition leaves it out");
+            }
             _ if before == now => return Ok(None),
             (Job::New, Job::Done) if is_gone => "a cursor passed a hole",
             (Job::Pending(_, JobState::Waiting(_)), Job::Done) if is_gone => {
