@@ -223,8 +223,9 @@ fn delete_two_of_three() {
         cluster.await_healed()?;
         let keeper = run.random.node(cluster.count());
         let others: Vec<usize> = (1..=cluster.count()).filter(|id| *id != keeper).collect();
+        // Otherwise the first could be readmitted before the second is gone.
+        others.iter().try_for_each(|id| cluster.kill(*id))?;
         for id in &others {
-            cluster.kill(*id)?;
             cluster.wipe(*id)?;
             cluster.start(*id)?;
         }

@@ -176,6 +176,10 @@ fn without_a_leader_a_search_neither_denies_a_topic_nor_holds_up_another() {
             soon(|| says(&format!("get t k --local {own}"), 0, "kept"))?;
             cluster.kill(2)?;
             cluster.kill(3)?;
+            // As a leader, n1 would send its log to the empty nodes.
+            cluster.await_statuses("n1 does not lead", |statuses| {
+                statuses[0].as_ref().is_some_and(|status| status.role != "leader")
+            })?;
             for id in [2, 3] {
                 cluster.wipe(id)?;
                 cluster.start(id)?;
