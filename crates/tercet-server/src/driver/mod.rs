@@ -165,9 +165,11 @@ struct Driver<'a> {
     /// Reads entries from the disk for followers that lag far behind.
     reader: Worker<PendingRead<RealFile>, CompletedRead>,
     /// Reads records from the disk for clients.
-    record_readers: Worker<ReadJob, ReadJob>,
+    record_readers: Worker<Vec<ReadJob>, Vec<ReadJob>>,
+    /// The reads that go to `record_readers` together, at the end of the turn at the latest.
+    small_reads: RefCell<Vec<ReadJob>>,
     /// Decompresses records in memory, so that a live reader does not wait behind reads of the disk.
-    decoders: Worker<ReadJob, ReadJob>,
+    decoders: Worker<Vec<ReadJob>, Vec<ReadJob>>,
     replica: Replica<FileDisk>,
     links: Links,
     local: Rc<Local>,
@@ -274,9 +276,11 @@ pub(crate) async fn run(
         jobs: Worker::start("tercet-files", move |job: PendingJob<RealFile>| job.run(&mut disk))
             .map_err(failed)?,
         reader: Worker::start("tercet-read", PendingRead::read).map_err(failed)?,
-        record_readers: Worker::start_all("tercet-records", [ReadJob::run; READERS])
+        record_readers: Worker::start_all("tercet-records", [ReadJob::run_all; READERS])
             .map_err(failed)?,
-        decoders: Worker::start_all("tercet-decode", [ReadJob::run; DECODERS]).map_err(failed)?,
+        small_reads: RefCell::default(),
+        decoders: Worker::start_all("tercet-decode", [ReadJob::run_all; DECODERS])
+            .map_err(failed)?,
         replica,
         links,
         peers: BTreeMap::new(),
@@ -546,6 +550,7 @@ impl Driver<'_> {
         self.flush()?;
         self.begin_job();
         self.serve_partitions();
+        self.begin_small_reads();
         Ok(())
     }
 

@@ -22,6 +22,9 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 const YIELD_TIME: Duration = Duration::from_micros(250);
 /// After this time on threads, a read of many streams ends with the records that it has.
 const READ_TIME: Duration = Duration::from_millis(100);
+/// Up to so many reads of at most so much memory go to a thread together. Waking it takes longer than such a read.
+const BATCH_READS: usize = 32;
+const SMALL_READ_BYTES: usize = 16 << 10;
 
 /// A read that passes between the driver and the worker threads.
 #[derive(Debug)]
@@ -29,11 +32,26 @@ pub(super) struct ReadJob {
     plan: ReadPlan<RealFile>,
     reply: ReadReply,
     is_single: bool,
+    /// Whether it may share a thread's wake-up with other reads.
+    joins_batch: bool,
     took: Duration,
 }
 
 impl ReadJob {
-    pub(super) fn run(mut self) -> Self {
+    /// Runs a batch. Once that has been slow, its other reads return as they are, and each then goes to any thread.
+    pub(super) fn run_all(mut jobs: Vec<Self>) -> Vec<Self> {
+        let (begun, mut is_slow) = (Instant::now(), false);
+        for job in &mut jobs {
+            if !is_slow {
+                job.run();
+                is_slow = begun.elapsed() >= YIELD_TIME;
+            }
+            job.joins_batch &= !is_slow;
+        }
+        jobs
+    }
+
+    fn run(&mut self) {
         let begun = Instant::now();
         let mut yield_at = YIELD_TIME;
         while self.plan.step()
@@ -49,7 +67,6 @@ impl ReadJob {
         if self.took >= READ_TIME && !self.is_single {
             self.plan.hurry();
         }
-        self
     }
 }
 
@@ -188,6 +205,7 @@ impl Driver<'_> {
             plan,
             reply,
             is_single: bytes_max.is_none(),
+            joins_batch: bytes_max.is_none(),
             took: Duration::ZERO,
         });
     }
@@ -196,9 +214,9 @@ impl Driver<'_> {
     pub(super) fn collect_reads(&self) {
         for workers in [&self.decoders, &self.record_readers] {
             let mut begun = None;
-            while let Some(job) = workers.take() {
+            while let Some(jobs) = workers.take() {
                 let begun = begun.get_or_insert_with(Instant::now);
-                self.go_on_reading(job);
+                jobs.into_iter().for_each(|job| self.go_on_reading(job));
                 if begun.elapsed() >= TURN_TIME {
                     workers.ended().notify_one();
                     break;
@@ -209,7 +227,8 @@ impl Driver<'_> {
 
     /// Answers a read, or reserves the memory for its next steps and hands it to a worker thread.
     fn go_on_reading(&self, mut job: ReadJob) {
-        let workers = match job.plan.advance(|reading| self.replica.find(reading)) {
+        let needs = job.plan.advance(|reading| self.replica.find(reading));
+        let workers = match needs {
             Needs::Disk => &self.record_readers,
             Needs::Processor => &self.decoders,
             Needs::Nothing => {
@@ -221,10 +240,26 @@ impl Driver<'_> {
                 };
             }
         };
-        if !job.reply.is_closed()
-            && let Some(reply) = job.reply.reserve(job.plan.memory())
-        {
-            workers.begin(ReadJob { reply, ..job });
+        let memory = job.plan.memory();
+        if job.reply.is_closed() {
+            return;
+        }
+        let Some(reply) = job.reply.reserve(memory) else { return };
+        let job = ReadJob { reply, ..job };
+        if !(job.joins_batch && needs == Needs::Disk && memory <= SMALL_READ_BYTES) {
+            return workers.begin(vec![job]);
+        }
+        self.small_reads.borrow_mut().push(job);
+        if self.small_reads.borrow().len() == BATCH_READS {
+            self.begin_small_reads();
+        }
+    }
+
+    /// Hands the small reads of this turn to a worker thread.
+    pub(super) fn begin_small_reads(&self) {
+        let jobs = self.small_reads.take();
+        if !jobs.is_empty() {
+            self.record_readers.begin(jobs);
         }
     }
 }

@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tercet_client::{Client, v1};
 use tercet_testkit::{Cluster, Load, Options};
+use tokio::task::JoinSet;
 
 use crate::{PATIENCE, TERCET, await_logged, on_disk, on_three};
 
@@ -200,8 +201,36 @@ fn a_long_read_is_read_beside_the_owner() {
             }
         }
         run.note(format!("{beside} bytes read beside the owner"));
-        // The last page is a single record, which the driver thread reads itself.
         ensure!(beside >= 15 * MIB, "{beside} bytes of {} were read beside the owner", 16 * MIB);
         Ok(())
+    });
+}
+
+/// Small reads go to a worker thread in batches. Large ones in between go alone.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn simultaneous_reads_from_the_disk_get_their_own_records() {
+    on_three("simultaneous_reads_from_the_disk_get_their_own_records", 1, |cluster, _| {
+        let value = |seq: u64| format!("{seq} ").repeat(if seq % 10 == 5 { 20_000 } else { 1 });
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        for seq in 1..=200 {
+            cluster.run(cluster.client().submit([value(seq)]))?;
+        }
+        cluster.stop_all()?;
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        cluster.run(async {
+            let mut reads = JoinSet::new();
+            for seq in 1..=200 {
+                let client = cluster.client().clone();
+                reads.spawn(async move { (seq, client.read(seq, 1).await) });
+            }
+            for (seq, records) in reads.join_all().await {
+                let values: Vec<Bytes> = records?.into_iter().map(|record| record.value).collect();
+                ensure!(values == [value(seq)], "record {seq} differs");
+            }
+            Ok(())
+        })
     });
 }
