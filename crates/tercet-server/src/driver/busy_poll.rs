@@ -2,13 +2,16 @@
 //! next input is often already in flight, and waking a thread takes longer than polling.
 //!
 //! That holds only while a core is free. A thread that yields to a busy program waits for whole time
-//! slices, whereas a sleeping one is woken by its input. So a slow yield starts a backoff.
+//! slices, whereas a sleeping one is woken by its input. So slow yields start a backoff.
 
 use std::time::{Duration, Instant};
 
-/// A yield that takes this long has given the core to a busy thread.
+/// What a yield takes beyond this time counts as a delay.
 const SLOW_YIELD: Duration = Duration::from_millis(1);
-/// How long the driver does not poll after a slow yield.
+/// So much delay within so much time starts a backoff. The node's own load causes less, and gains from polling.
+const DELAY_MAX: Duration = Duration::from_millis(24);
+const WINDOW: Duration = Duration::from_millis(60);
+/// How long the driver then does not poll.
 const BACKOFF: Duration = Duration::from_secs(1);
 
 /// Decides whether the driver polls again or sleeps.
@@ -16,6 +19,8 @@ const BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct BusyPoll {
     time: Duration,
     looks: Looks,
+    /// The start of the current window, and the delay since then.
+    delay: Option<(Instant, Duration)>,
     backoff_end: Option<Instant>,
 }
 
@@ -33,7 +38,7 @@ enum Looks {
 impl BusyPoll {
     /// Creates a policy that polls for `time` after each arrival. With zero it never polls.
     pub(crate) const fn new(time: Duration) -> Self {
-        Self { time, looks: Looks::Rests, backoff_end: None }
+        Self { time, looks: Looks::Rests, delay: None, backoff_end: None }
     }
 
     /// Notes that an input has arrived from outside the driver.
@@ -43,7 +48,11 @@ impl BusyPoll {
 
     /// Notes that the thread has let others run from `begun` to `now`.
     pub(crate) fn note_yield(&mut self, begun: Instant, now: Instant) {
-        if now - begun >= SLOW_YIELD {
+        let Some(late) = (now - begun).checked_sub(SLOW_YIELD) else { return };
+        self.delay.take_if(|(start, _)| begun - *start >= WINDOW);
+        let (_, delay) = self.delay.get_or_insert((begun, Duration::ZERO));
+        *delay += late;
+        if *delay >= DELAY_MAX {
             self.backoff_end = Some(now + BACKOFF);
         }
     }
@@ -97,20 +106,22 @@ mod tests {
     }
 
     #[test]
-    fn it_backs_off_after_a_slow_yield() {
-        for (took, later, polls) in [
-            (MICRO, MICRO, true),
-            (SLOW_YIELD, BACKOFF - MICRO, false),
-            (SLOW_YIELD, BACKOFF, true),
+    fn it_backs_off_if_yields_cause_much_delay() {
+        let (slow, often) = (SLOW_YIELD + DELAY_MAX / 8, WINDOW / 10);
+        for (took, interval, later, polls) in [
+            (SLOW_YIELD, often, MICRO, true),
+            (slow, WINDOW / 7 + MICRO, MICRO, true),
+            (slow, often, BACKOFF - MICRO, false),
+            (slow, often, BACKOFF, true),
         ] {
-            let (begun, mut busy_poll) = (Instant::now(), BusyPoll::new(50 * MICRO));
-            busy_poll.note_yield(begun, begun + took);
+            let (mut now, mut busy_poll) = (Instant::now(), BusyPoll::new(50 * MICRO));
+            for _ in 0..8 {
+                now += interval;
+                busy_poll.note_yield(now, now + took);
+            }
             busy_poll.note_arrival();
-            assert_eq!(
-                busy_poll.looks_again(begun + took + later, None),
-                polls,
-                "{took:?} {later:?}"
-            );
+            let case = format!("{took:?} every {interval:?}, {later:?} later");
+            assert_eq!(busy_poll.looks_again(now + took + later, None), polls, "{case}");
         }
     }
 
