@@ -70,7 +70,8 @@ fn beside_lints(tests: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()
     let path = target().join("lint.log");
     let log = File::create(&path)?;
     println!("\n== the lints run in the background: {}", path.display());
-    let mut lints = at_lowest_priority(&std::env::current_exe()?);
+    // `cargo test` may have replaced this program, and Linux then appends " (deleted)" to its name.
+    let mut lints = at_lowest_priority(&std::env::current_exe()?.with_file_name("xtask"));
     lints.arg("lint");
     lints.env(skipped::VARIABLE, skipped::file()).stdout(log.try_clone()?).stderr(log);
     let mut lints = lints.spawn().context("the lints cannot be started")?;
