@@ -228,8 +228,8 @@ impl Axis {
     }
 }
 
-const X: Axis = Axis { values: (400.0, 150_000.0), pixels: (64.0, 696.0) };
-const Y: Axis = Axis { values: (0.2, 70.0), pixels: (404.0, 72.0) };
+const X: Axis = Axis { values: (400.0, 200_000.0), pixels: (64.0, 696.0) };
+const Y: Axis = Axis { values: (0.1, 70.0), pixels: (404.0, 72.0) };
 
 /// Each line's system and colour, and the offset of its label from its last point.
 const LINES: [(System, &str, (f64, f64)); 4] = [
