@@ -24,6 +24,10 @@ pub trait DiskFile: fmt::Debug {
         let mut buffer = vec![0; length];
         Ok(crate::entry_range::read_full(self, &mut buffer, offset)?.then_some(buffer))
     }
+    /// Returns so many bytes from `offset` on, if the page cache has them all. It does not wait for the disk.
+    fn read_cached(&self, _length: usize, _offset: u64) -> Option<Vec<u8>> {
+        None
+    }
     /// Writes all of `bytes` at `offset`. They are not durable before [`Self::sync`] returns.
     ///
     /// # Errors

@@ -85,12 +85,22 @@ impl<F: DiskFile> EntryRange<F> {
         }
     }
 
+    /// Does the same if the page cache has them. After `None`, [`Self::read`] shows whether anything is wrong.
+    pub fn read_cached(&self) -> Option<Vec<Entry>> {
+        let buffer = self.file.read_cached(to_usize(self.bytes()), self.range().start)?;
+        self.verify(&self.places, &buffer.into()).ok()
+    }
+
     fn read_places(&self, places: &[EntryLocation]) -> Result<Vec<Entry>, WalError> {
         let start = places[0].offset;
         let end = places[places.len() - 1].end();
         let mut buffer = vec![0; to_usize(end - u64::from(start))];
         fill(&*self.file, &self.path, &mut buffer, u64::from(start), self.first)?;
-        let buffer = Bytes::from(buffer);
+        self.verify(places, &buffer.into())
+    }
+
+    fn verify(&self, places: &[EntryLocation], buffer: &Bytes) -> Result<Vec<Entry>, WalError> {
+        let start = places[0].offset;
         let mut entries = Vec::with_capacity(places.len());
         for (place, index) in places.iter().zip(self.first..) {
             let from = (place.offset - start) as usize;

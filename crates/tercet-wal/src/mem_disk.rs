@@ -492,6 +492,11 @@ impl DiskFile for MemFile {
         Ok(n)
     }
 
+    /// Reads that begin in every other block succeed, so that tests get both answers.
+    fn read_cached(&self, length: usize, offset: u64) -> Option<Vec<u8>> {
+        (offset / BLOCK).is_multiple_of(2).then(|| self.read_vec(length, offset).ok()?)?
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.state();
         state.step()?;

@@ -394,6 +394,9 @@ fn disk_contract<D: Disk>(disk: &mut D) {
     assert_eq!(&buffer[..11], b"\0\0\0heworld\x09");
     assert_eq!(file.read_at(&mut buffer, 10).unwrap(), 0);
     assert_eq!(file.read_at(&mut buffer, 99).unwrap(), 0);
+    // Not every file system can read without waiting.
+    assert!(file.read_cached(5, 5).is_none_or(|bytes| bytes == b"world"));
+    assert_eq!(file.read_cached(6, 5), None);
     file.set_len(4).unwrap();
     file.set_len(6).unwrap();
     assert_eq!(file.read_at(&mut buffer, 0).unwrap(), 6);

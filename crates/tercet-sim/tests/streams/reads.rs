@@ -83,6 +83,24 @@ fn plans_of_any_size_find_all_records_of_a_cleaned_log() {
 }
 
 #[test]
+fn only_small_reads_from_the_page_cache_need_no_other_thread() {
+    for stream in ["default", "a"] {
+        let mut cluster = alone(65);
+        cluster.write(stream, 200, 300);
+        cluster.write(stream, 20, LARGE);
+        let needs_steps =
+            Vec::from_iter((1..).zip(&cluster.written[stream]).map(|(seq, value)| {
+                let (pages, steps) = cluster.plan(&[(stream, seq)], 1, usize::MAX);
+                assert!(pages[0].records.iter().flat_map(|it| &it.value).eq([value]));
+                steps > 0
+            }));
+        let (small, large) = (&needs_steps[..200], &needs_steps[200..215]);
+        assert!(small.contains(&false) && small.contains(&true), "{stream}: {small:?}");
+        assert!(!large.contains(&false), "{stream}: {large:?}");
+    }
+}
+
+#[test]
 fn a_stream_does_not_wait_for_the_older_backlog_of_another() {
     let mut cluster = alone(62);
     cluster.write("old", 100, 2_000);

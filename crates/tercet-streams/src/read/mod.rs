@@ -26,7 +26,7 @@ pub(crate) mod zones;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use tercet_wal::{Disk, DiskFile, EntryRange, SegmentFiles, StoredEntries, Wal, WalError};
+use tercet_wal::{Disk, DiskFile, Entry, EntryRange, SegmentFiles, StoredEntries, Wal, WalError};
 
 pub use self::page::{EncodedRecords, Encoder, RecordPage, Start, StoredBatch, Undecoded};
 pub use self::plan::{Needs, ReadPlan};
@@ -37,6 +37,8 @@ use crate::{RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
+/// The owner of the streams takes up to so many bytes from the page cache itself. Waking a thread would take longer.
+const CACHED_BYTES_MAX: u64 = 16 << 10;
 
 /// The reason why records cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -144,6 +146,33 @@ impl<F: DiskFile> PendingRecords<F> {
         let Self { mut reading, source } = self;
         source.read(&mut reading);
         *reading
+    }
+
+    /// Returns the next entries if they are small and intact, and the page cache has them.
+    fn cached_entries(&self) -> Option<Vec<Entry>> {
+        let Self { reading, source } = self;
+        let read = |range: &EntryRange<F>| {
+            (range.bytes() <= CACHED_BYTES_MAX).then(|| range.read_cached())?
+        };
+        match source {
+            Source::Range(range) => read(range),
+            Source::Sealed(files, indexes) => {
+                let (seq, count) = reading.wanted();
+                let limits = (count, reading.bytes_left().max(1));
+                read(&files.find_cached_record(seq, indexes, limits)?)
+            }
+            Source::Rows(files) => {
+                let places = || reading.places().map(|(place, _)| place);
+                let mut extent = files.extent(places().next()?);
+                let is_small = places()
+                    .all(|it| extent.extend(it) && extent.bytes() as u64 <= CACHED_BYTES_MAX);
+                let loaded = is_small.then(|| extent.read_cached())??;
+                let mut places = Vec::from_iter(places());
+                places.dedup();
+                places.into_iter().map(|place| loaded.entry(place)).collect()
+            }
+            Source::Index(_) | Source::MoreRows(_) | Source::Queue => None,
+        }
     }
 }
 

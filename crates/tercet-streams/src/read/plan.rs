@@ -122,7 +122,12 @@ impl<F: DiskFile> ReadPlan<F> {
             if size.1 >= memory_max && !reading.is_closed {
                 may_scan = false;
             } else {
-                let pending = match find(reading) {
+                let mut found = find(reading);
+                // Several reads share their system calls in a scan instead.
+                if self.pages.len() == 1 {
+                    found = found.and_then(|found| continue_from_cache(found, &find));
+                }
+                let pending = match found {
                     Ok(FoundRecords::OnDisk(pending)) => pending,
                     Ok(FoundRecords::All(page)) => {
                         let (bytes, memory) = (page.bytes, page.memory);
@@ -192,6 +197,17 @@ impl<F: DiskFile> ReadPlan<F> {
             .enumerate()
             .filter_map(|(position, page)| Some((position, page.take()?)))
     }
+}
+
+/// Continues a read once, if its next entries need no other thread.
+fn continue_from_cache<F: DiskFile>(
+    found: FoundRecords<F>,
+    find: impl Fn(Reading) -> Result<FoundRecords<F>, ReadError>,
+) -> Result<FoundRecords<F>, ReadError> {
+    let FoundRecords::OnDisk(mut pending) = found else { return Ok(found) };
+    let Some(entries) = pending.cached_entries() else { return Ok(FoundRecords::OnDisk(pending)) };
+    pending.reading.failed = pending.reading.take(&entries).err();
+    find(*pending.reading)
 }
 
 /// Lets the read with this position take at most `room` more bytes.

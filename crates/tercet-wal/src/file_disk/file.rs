@@ -154,6 +154,16 @@ impl DiskFile for RealFile {
         Ok(Some(buffer))
     }
 
+    /// It opens no descriptor, and does not wait for a thread that opens one.
+    #[cfg(target_os = "linux")]
+    fn read_cached(&self, length: usize, offset: u64) -> Option<Vec<u8>> {
+        let file = self.state.try_lock().ok()?.descriptor.upgrade()?;
+        let (mut buffer, flags) = (vec![0; length], rustix::io::ReadWriteFlags::NOWAIT);
+        let read =
+            rustix::io::preadv2(&*file, &mut [io::IoSliceMut::new(&mut buffer)], offset, flags);
+        (read == Ok(length)).then_some(buffer)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.pin()?.write_at(bytes, offset)
     }

@@ -45,34 +45,47 @@ impl<F: DiskFile> SegmentFiles<F> {
         indexes: &RangeInclusive<u64>,
         (count, bytes_max): (u64, u64),
     ) -> Option<EntryRange<F>> {
-        let bytes_max = bytes_max.min(STRETCH_BYTES_MAX);
-        let range_in = |contents: &SegmentContents, is_cached: bool| {
-            let at =
-                contents.places.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
-            let first = Some(contents.first + at as u64).filter(|it| indexes.contains(it))?;
-            let (places, is_short) =
-                fitting(&contents.places[at..], count.min(indexes.end() - first + 1), bytes_max);
-            // Only the next location shows that the record is not in a later entry.
-            if is_cached && (is_short || at + 1 == contents.places.len()) {
-                return None;
-            }
-            let (segment, _) = self.segment(first)?;
-            Some(EntryRange {
-                file: segment.file.upgrade()?,
-                path: segment.name.clone(),
-                first,
-                places: places.to_vec(),
-            })
-        };
-        let cached = self.searched.lock().ok()?.iter().find_map(|it| range_in(it, true));
-        cached.or_else(|| {
-            let contents = self.search(seq, indexes, (count, bytes_max))?;
-            let range = range_in(&contents, false);
+        let limits = (count, bytes_max.min(STRETCH_BYTES_MAX));
+        self.find_cached_record(seq, indexes, limits).or_else(|| {
+            let contents = self.search(seq, indexes, limits)?;
+            let range = self.range_in(&contents, false, seq, indexes, limits);
             let mut searched = self.searched.lock().ok()?;
             searched.truncate(BLOCKS_MAX - 1);
             searched.push_front(contents);
             range
         })
+    }
+
+    /// Does the same without the disk, if one of the last searches has read the locations.
+    pub fn find_cached_record(
+        &self,
+        seq: u64,
+        indexes: &RangeInclusive<u64>,
+        limits: (u64, u64),
+    ) -> Option<EntryRange<F>> {
+        let searched = self.searched.lock().ok()?;
+        searched.iter().find_map(|contents| self.range_in(contents, true, seq, indexes, limits))
+    }
+
+    fn range_in(
+        &self,
+        contents: &SegmentContents,
+        is_cached: bool,
+        seq: u64,
+        indexes: &RangeInclusive<u64>,
+        (count, bytes_max): (u64, u64),
+    ) -> Option<EntryRange<F>> {
+        let at = contents.places.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
+        let first = Some(contents.first + at as u64).filter(|it| indexes.contains(it))?;
+        let (places, is_short) =
+            fitting(&contents.places[at..], count.min(indexes.end() - first + 1), bytes_max);
+        // Only the next location shows that the record is not in a later entry.
+        if is_cached && (is_short || at + 1 == contents.places.len()) {
+            return None;
+        }
+        let (segment, _) = self.segment(first)?;
+        let (file, path) = (segment.file.upgrade()?, segment.name.clone());
+        Some(EntryRange { file, path, first, places: places.to_vec() })
     }
 
     /// Reads the locations that [`Self::find_record`] needs, from the descriptors.

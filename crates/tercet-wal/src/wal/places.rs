@@ -76,6 +76,13 @@ impl<F: DiskFile> Extent<F> {
             self.file.upgrade().and_then(|file| file.read_vec(self.bytes(), offset).ok()?);
         LoadedExtent { offset, buffer: buffer.unwrap_or_default().into() }
     }
+
+    /// Reads it if the page cache has it.
+    pub fn read_cached(&self) -> Option<LoadedExtent> {
+        let offset = self.bytes.start;
+        let buffer = self.file.upgrade()?.read_cached(self.bytes(), offset)?;
+        Some(LoadedExtent { offset, buffer: buffer.into() })
+    }
 }
 
 /// The bytes of an [`Extent`], which are not verified yet.
