@@ -1,0 +1,1 @@
+//! A success is true: what a command or a metric reports is what the cluster has.
