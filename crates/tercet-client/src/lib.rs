@@ -45,7 +45,7 @@ pub use compat::{
 pub use connection::connect_lazy;
 pub use error::{ApiError, Outcome, Reason};
 pub use operate::Entries;
-pub use pin::{CLUSTER_HEADER, GENERATION_HEADER};
+pub use pin::{CLUSTER_HEADER, GENERATION_HEADER, GENERATION_ID_HEADER};
 pub use pki::{Pki, host_name, tls_advice, tls_error};
 pub use queues::{Job, QueueHandle};
 pub use replicated::{Apply, ApplyRecord, Load, Replicated, Save, Snapshot};

@@ -21,6 +21,9 @@ use crate::error::{ApiError, Reason};
 pub const CLUSTER_HEADER: &str = "tercet-cluster";
 /// The header with the number of the generation.
 pub const GENERATION_HEADER: &str = "tercet-generation";
+/// The header with the random id of the generation, as 32 hex digits. Two restores of one backup have the
+/// same number, and different ids.
+pub const GENERATION_ID_HEADER: &str = "tercet-generation-id";
 
 /// How long the other nodes get to name their cluster after the first one has. A node that is paused
 /// or cut off must not hold up the client.
@@ -30,6 +33,8 @@ const GRACE: Duration = Duration::from_millis(100);
 pub(crate) struct Pin {
     cluster: OnceLock<AsciiMetadataValue>,
     generation: OnceLock<AsciiMetadataValue>,
+    /// Nodes before release 0.5.0 neither name nor check it.
+    generation_id: OnceLock<AsciiMetadataValue>,
     /// Whether a request has succeeded. A node of release 0.1.1 names no cluster even then.
     is_settled: AtomicBool,
 }
@@ -41,9 +46,12 @@ impl Pin {
 
     /// Records the headers of a successful answer.
     pub(crate) fn note(&self, answer: &MetadataMap) {
-        for (known, name) in
-            [(&self.cluster, CLUSTER_HEADER), (&self.generation, GENERATION_HEADER)]
-        {
+        let pins = [
+            (&self.cluster, CLUSTER_HEADER),
+            (&self.generation, GENERATION_HEADER),
+            (&self.generation_id, GENERATION_ID_HEADER),
+        ];
+        for (known, name) in pins {
             if let (None, Some(value)) = (known.get(), answer.get(name)) {
                 known.get_or_init(|| value.clone());
             }
@@ -56,8 +64,14 @@ impl Pin {
         if let Some(cluster) = self.cluster.get() {
             request.insert(CLUSTER_HEADER, cluster.clone());
         }
-        if let Some(generation) = self.generation.get().filter(|_| has_position) {
+        if !has_position {
+            return;
+        }
+        if let Some(generation) = self.generation.get() {
             request.insert(GENERATION_HEADER, generation.clone());
+        }
+        if let Some(id) = self.generation_id.get() {
+            request.insert(GENERATION_ID_HEADER, id.clone());
         }
     }
 

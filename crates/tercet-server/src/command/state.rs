@@ -107,6 +107,24 @@ impl Condition {
         }
     }
 
+    /// Checks that this node's generation has the id that a client has named, whole or in part.
+    pub(crate) fn check_generation_id(
+        &self,
+        is_expected: impl FnOnce(u128) -> bool,
+    ) -> Result<(), ApiError> {
+        let own = self.cluster_id.ok_or_else(|| self.without_log())?;
+        if is_expected(own) {
+            return Ok(());
+        }
+        let why = format!(
+            "the request is for another history of the cluster than this node's generation {}, which has \
+             the id {own:032x}. Each restore or recovery gives sequence numbers to other records: compare \
+             what you have read with the log, and begin anew",
+            self.generation
+        );
+        Err(ApiError::new(Reason::WrongCluster, why))
+    }
+
     fn without_log(&self) -> ApiError {
         match &self.fenced {
             Some(why) => ApiError::new(Reason::Quarantined, why),

@@ -159,6 +159,10 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
     let pins = [
         ("Tercet-Cluster", header("The id of the cluster: 32 hex digits.", "string")),
         ("Tercet-Generation", header("1, and one more after each recovery.", "integer")),
+        (
+            "Tercet-Generation-Id",
+            header("The random id of the generation: 32 hex digits.", "string"),
+        ),
     ];
     // An answer names the log, and a request that repeats this is refused by a node of another one.
     for (name, mut pin) in pins.into_iter().filter(|_| path.starts_with("/v1/")) {

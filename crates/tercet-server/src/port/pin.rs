@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
-use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER};
+use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER, GENERATION_ID_HEADER};
 
 use crate::net::{Generation, Problem, headers};
 use crate::service::NodeHandle;
@@ -25,21 +25,36 @@ pub(super) async fn check<F: Future<Output = Response>>(
     };
     let condition = node.condition.borrow();
     if let Some(origin) = condition.origin {
-        let origin = HeaderValue::try_from(format!("{origin:032x}")).expect("digits are ASCII");
-        response.headers_mut().insert(CLUSTER_HEADER, origin);
+        response.headers_mut().insert(CLUSTER_HEADER, id_value(origin));
         response.headers_mut().insert(GENERATION_HEADER, condition.generation.into());
+    }
+    if let Some(id) = condition.cluster_id {
+        response.headers_mut().insert(GENERATION_ID_HEADER, id_value(id));
     }
     response
 }
 
-/// Checks the headers, and returns the generation in them.
+fn id_value(id: u128) -> HeaderValue {
+    HeaderValue::try_from(format!("{id:032x}")).expect("digits are ASCII")
+}
+
+/// Checks the headers, and returns the number of the generation that they name.
 fn admit(node: &NodeHandle, request: &HeaderMap) -> Result<Option<u64>, ApiError> {
-    let (what, id) =
-        ("the id of a cluster: 32 hex digits", |text: &str| u128::from_str_radix(text, 16).ok());
-    if let Some(id) = headers::parsed(request, CLUSTER_HEADER, what, id)? {
-        node.condition.borrow().check_cluster(id)?;
+    let parse_id = |text: &str| u128::from_str_radix(text, 16).ok();
+    let what = "the id of a cluster: 32 hex digits";
+    let cluster = headers::parsed(request, CLUSTER_HEADER, what, parse_id)?;
+    let what = "the id of a generation: 32 hex digits";
+    let generation_id = headers::parsed(request, GENERATION_ID_HEADER, what, parse_id)?;
+    let number = headers::number(request, GENERATION_HEADER)?;
+
+    let condition = node.condition.borrow();
+    if let Some(cluster) = cluster {
+        condition.check_cluster(cluster)?;
     }
-    let Some(number) = headers::number(request, GENERATION_HEADER)? else { return Ok(None) };
-    node.condition.borrow().check_generation(number)?;
-    Ok(Some(number))
+    if let Some(number) = number {
+        condition.check_generation(number)?;
+    }
+    let Some(id) = generation_id else { return Ok(number) };
+    condition.check_generation_id(|own| own == id)?;
+    Ok(Some(condition.generation))
 }

@@ -22,7 +22,7 @@ def before_call(context, case, kwargs):
     # A random cluster or generation is refused before any handler sees the request.
     most = next(CALLS) % 10
     if most and case.headers:
-        for name in ("Tercet-Cluster", "Tercet-Generation"):
+        for name in ("Tercet-Cluster", "Tercet-Generation", "Tercet-Generation-Id"):
             case.headers.pop(name, None)
     path = case.path_parameters or {}
     if case.method.upper() == "DELETE":
