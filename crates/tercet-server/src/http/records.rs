@@ -140,7 +140,7 @@ pub(crate) async fn submit(
     let (key, count) = (record_key.map(Bytes::from), values.len() as u64);
     let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
     let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
-    let submission = submit(vec![Operation { stream, stream_id, action }])?;
+    let submission = submit(vec![Operation { stream_id, ..Operation::new(stream, action) }])?;
     let done = context.propose(submission, taken, begun).await?;
     let first_seq = done.appended().first_seq;
     Ok(Json(v1::SubmitResponse {
@@ -375,7 +375,7 @@ pub(crate) async fn trim(
     let Some((stream, StreamTrimParams { stream_id })) = named else {
         return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
     };
-    let trim = vec![Operation { stream, stream_id, action: Action::Trim(to) }];
+    let trim = vec![Operation { stream_id, ..Operation::new(stream, Action::Trim(to)) }];
     let submission = submission_of(&headers, trim, Wait::Quorum, deadline)?;
     Ok(Json(Trimmed { first_seq: context.change(submission, begun).await? }))
 }
