@@ -19,6 +19,7 @@ mod connection;
 mod diagnostics;
 mod error;
 pub mod explain;
+mod gaps;
 mod import;
 mod operate;
 mod pin;

@@ -151,9 +151,11 @@ impl Client {
         self.check_addresses(timeout).await?;
         let (mut pause, mut foreign) = (PAUSE.0, 0);
         let mut at = self.preferred.load(Ordering::Relaxed) % self.nodes.len();
+        let mut is_behind_transaction = false;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let attempt = wait + if self.nodes.len() > 1 { left.min(ATTEMPT) } else { left };
+            let has_all_time = self.nodes.len() == 1 || is_behind_transaction || left <= ATTEMPT;
+            let attempt = wait + if has_all_time { left } else { ATTEMPT };
             // The node reaches its time limit first and reports whether it appended anything. Only
             // a node that is paused or cut off does not answer at all.
             let patience = attempt + PATIENCE;
@@ -198,6 +200,14 @@ impl Client {
             *maybe_appended |=
                 error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
             let is_over = Instant::now() + pause + LEAST_TIME >= deadline;
+            // This node is alive, and each new attempt would also wait for the transactions that began since.
+            is_behind_transaction = error.is_behind_transaction();
+            if is_behind_transaction {
+                if has_all_time || is_over {
+                    return Err(error);
+                }
+                continue;
+            }
             // Another address may still lead to the right cluster, a newer program or a valid certificate.
             let is_foreign = is_untrusted
                 || matches!(error.reason, Reason::WrongCluster | Reason::UpgradeNeeded);

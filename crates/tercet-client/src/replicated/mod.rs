@@ -25,7 +25,7 @@ pub type Load<S> = fn(&[u8]) -> Result<S, Box<dyn std::error::Error + Send + Syn
 /// same function gets the same state.
 ///
 /// To change the state, submit a record. Reads are linearizable: they see every record that was
-/// acknowledged before they began, by any node and to any client, up to the oldest open transaction.
+/// acknowledged before they began, by any node and to any client.
 ///
 /// ```no_run
 /// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {
@@ -159,7 +159,7 @@ impl<S> Replicated<S> {
     ///
     /// # Errors
     /// [`ApiError::reason`] is the reason of the failure. The next read continues where this one
-    /// ended.
+    /// ended. It is [`Reason::Deadline`] if a transaction in the stream stays open for ten seconds.
     ///
     /// # Panics
     /// If `apply` panicked on a record. The state is then unknown.
@@ -240,7 +240,7 @@ impl<S> Replicated<S> {
         }
     }
 
-    /// Applies all that was acknowledged before the call, up to the oldest open transaction.
+    /// Applies all that was acknowledged before the call.
     async fn catch_up(&self, source: &StreamHandle) -> Result<(), ApiError> {
         self.load_snapshot(source, 0).await?;
         loop {
@@ -298,7 +298,7 @@ impl<S> Replicated<S> {
         Ok(())
     }
 
-    /// Does the same for a named stream. Returns `false` if the state has begun again meanwhile.
+    /// Does the same for a named stream. Returns `false` if a new read must go on.
     async fn apply_records(
         &self,
         source: &StreamHandle,
@@ -310,8 +310,13 @@ impl<S> Replicated<S> {
         };
         let mut reader = source.read(Start::Seq(from_seq)).await?;
         loop {
-            let (page, (compacted_seq, purged_seq)) =
-                (reader.next_page().await?, reader.compaction());
+            let page = match reader.next_page().await {
+                // Another read may have got the tombstone. The next one's first page shows that, below.
+                Err(error) if error.is_missed_tombstone() => return Ok(false),
+                page => page?,
+            };
+            let compacted_seq = reader.compacted_seq();
+            let purged_seq = reader.purged_seq();
             let mut applied = self.applied.write().expect(WHOLE);
             if applied.restarts != restarts {
                 return Ok(false);

@@ -12,11 +12,15 @@ use crate::v1;
 
 /// The pause before a consumer asks again for a stream, or for a cluster that is unavailable.
 const BACKOFF: Duration = Duration::from_millis(200);
+/// How often in a row a page comes again unasked. A program that gathers pages would otherwise never end.
+const REPETITIONS_MAX: u32 = 2;
 
 /// Follows a stream from the offset that is stored under a name. [`StreamHandle::consumer`] returns it.
 ///
 /// It waits while the stream does not exist yet, and while the cluster is unavailable; `tokio::time::timeout`
 /// limits that. After a commit that fails or is cancelled, it goes on at the stored offset.
+///
+/// A page that was not committed comes again, so a commit never covers a page whose work has failed.
 ///
 /// ```no_run
 /// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {
@@ -37,6 +41,10 @@ pub struct Consumer {
     page_size: usize,
     /// Whether it has seen an offset. If that is gone, to begin again would repeat all its work.
     has_offset: bool,
+    /// Whether records were returned since the last commit or rewind.
+    has_uncommitted: bool,
+    /// How often records have come again since then, without a call of `rewind`.
+    repetitions: u32,
     /// `None` while the stored offset must be fetched.
     reading: Option<(ConsumerOffset, Reader)>,
 }
@@ -66,6 +74,8 @@ impl StreamHandle {
             name,
             page_size: 1000,
             has_offset: false,
+            has_uncommitted: false,
+            repetitions: 0,
             reading: None,
         };
         match consumer.resume().await.map(drop) {
@@ -82,22 +92,52 @@ impl Consumer {
         Self { page_size: records.max(1), ..self }
     }
 
-    /// Waits for records, and returns at least one. The call can be cancelled, as in `select!`.
+    /// Waits for the records after the last commit, and returns at least one. The call can be cancelled, as in
+    /// `select!`.
     ///
     /// # Errors
     /// [`Reason::Trimmed`] if retention has overtaken the offset. [`Reason::NotFound`] or
     /// [`Reason::Recreated`] if the stream was deleted. [`Reason::NotFound`] also after a commit
-    /// that found the offset deleted.
+    /// that found the offset deleted. [`Reason::Invalid`] for each third repetition of a page in a row: call
+    /// [`Self::rewind`] or [`Self::read_ahead`].
     pub async fn next_page(&mut self) -> Result<Vec<v1::StreamRecord>, ApiError> {
+        if self.has_uncommitted {
+            self.has_uncommitted = false;
+            self.reading = None;
+            self.repetitions = self.repetitions % (REPETITIONS_MAX + 1) + 1;
+            if self.repetitions > REPETITIONS_MAX {
+                return Err(self.repeated("asks for page after page, and commits none"));
+            }
+        }
+        self.read_ahead().await
+    }
+
+    /// Waits for the records after those that were returned, to gather several pages for one commit.
+    ///
+    /// # Errors
+    /// As [`Self::next_page`].
+    pub async fn read_ahead(&mut self) -> Result<Vec<v1::StreamRecord>, ApiError> {
         let count = self.page_size;
         loop {
             match async { self.resume().await?.next_at_most(count).await }.await {
+                Ok(page) => {
+                    self.has_uncommitted = true;
+                    return Ok(page);
+                }
                 Err(error) if may_pass(&error) || self.awaits_stream(&error) => {
                     tokio::time::sleep(jittered(BACKOFF)).await;
                 }
-                result => return result,
+                Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Gives up the records that were returned since the last commit. They come again, and until then a commit
+    /// does nothing and returns `false`.
+    pub fn rewind(&mut self) {
+        self.has_uncommitted = false;
+        self.repetitions = 0;
+        self.reading = None;
     }
 
     /// Stores the offset after the records that were returned. Returns `false` if another process has moved
@@ -116,7 +156,15 @@ impl Consumer {
     /// # Errors
     /// The cluster refuses the request for good. If no record was returned since the last commit, nothing
     /// would keep a repetition from taking effect, so the errors are those of [`AtomicRequest::send`].
+    /// [`Reason::Invalid`] if a page has come again without [`Self::rewind`], because `results` may then have its
+    /// results twice. The consumer goes on at the last commit.
     pub async fn commit_with(&mut self, results: AtomicRequest<'_>) -> Result<bool, ApiError> {
+        if self.repetitions > 0 && !results.is_empty() {
+            self.rewind();
+            return Err(self.repeated("has got a page twice, so its results are not stored"));
+        }
+        self.has_uncommitted = false;
+        self.repetitions = 0;
         let Some((mut offset, reader)) = self.reading.take() else { return Ok(false) };
         let next_seq = reader.position();
         let may_repeat = offset.stored != Some(next_seq);
@@ -156,6 +204,16 @@ impl Consumer {
             self.reading = Some((offset, reader));
         }
         Ok(&mut self.reading.as_mut().expect("it was just set").1)
+    }
+
+    /// Returns the error for a program that may take a repeated page for the next one.
+    fn repeated(&self, what: &str) -> ApiError {
+        let why = format!(
+            "the consumer {} {what}. `next_page` begins at the last commit: call `rewind` to try a page again, or \
+             `read_ahead` to gather several for one commit",
+            self.name
+        );
+        ApiError::new(Reason::Invalid, why).with_stream(self.stream.name(), Some(&self.name))
     }
 
     fn awaits_stream(&self, error: &ApiError) -> bool {

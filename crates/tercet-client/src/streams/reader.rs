@@ -59,12 +59,15 @@ pub struct ReadOptions {
     pub limit: Option<u64>,
     /// Whether to wait for new records at the end of the stream.
     pub follow: bool,
-    /// Whether a node answers from its own state, which may be behind.
+    /// Whether a node answers from its own state, which may be behind. The read then ends at an open transaction.
     pub local: bool,
     /// Whether only sequence numbers and values are needed. Records may then lack their time, key and
     /// headers, and a missing value may be empty. In return, `default` is read faster, and also from
     /// nodes without streams, unless the start is a time.
     pub values_only: bool,
+    /// With [`Start::Seq`], if the read continues an earlier one: the [`Reader::purged_seq`] of that one. The read
+    /// then fails if compaction has removed a tombstone in between.
+    pub purged_seq: Option<u64>,
 }
 
 /// The records of a stream, in order, and with no holes but those of compaction and aborts. If its node fails or is
@@ -82,8 +85,11 @@ pub struct Reader {
     /// The sequence number before which the read ends, and the number of records that may still arrive.
     end_seq: u64,
     left: u64,
-    /// The numbers of the compaction in the last page.
+    /// The number before which the records were there when a follower began; `u64::MAX` for other readers.
+    backlog_seq: u64,
+    /// The `compacted_seq` of the last page.
     compacted_seq: u64,
+    /// The highest `purged_seq` of any page, and of the read that this one continues.
     purged_seq: u64,
     has_missed_tombstones: bool,
     call: Option<Call>,
@@ -126,11 +132,11 @@ fn page_of(page: v1::ReadResponse) -> v1::ReadRecordsResponse {
 
 impl StreamHandle {
     /// Begins a read that ends where the stream ends now. It sees every record that was acknowledged
-    /// before the call.
+    /// before the call, so it first waits for the transactions that are open.
     ///
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream. [`Reason::Trimmed`] or [`Reason::Future`] if
-    /// it does not have the start.
+    /// it does not have the start. [`Reason::Deadline`] if a transaction stays open for ten seconds.
     pub async fn read(&self, start: Start) -> Result<Reader, ApiError> {
         self.read_with(start, ReadOptions::default()).await
     }
@@ -139,7 +145,7 @@ impl StreamHandle {
     /// that record.
     ///
     /// # Errors
-    /// As [`Self::read`], except for [`Reason::Future`].
+    /// As [`Self::read`], except for [`Reason::Future`] and for transactions.
     pub async fn follow(&self, start: Start) -> Result<Reader, ApiError> {
         self.read_with(start, ReadOptions { follow: true, ..ReadOptions::default() }).await
     }
@@ -150,6 +156,9 @@ impl StreamHandle {
     /// As [`Self::read`].
     pub async fn read_with(&self, start: Start, options: ReadOptions) -> Result<Reader, ApiError> {
         let (call, page) = self.begin(start, options).await?;
+        if let (Start::Seq(seq), Some(known)) = (start, options.purged_seq) {
+            ApiError::check_tombstones(self.name(), seq, known, page.purged_seq)?;
+        }
         let first_seq = page.records.first().map_or(page.resume_seq, |record| record.seq);
         let mut reader = Reader {
             stream: self.with_id(page.stream_id),
@@ -158,8 +167,9 @@ impl StreamHandle {
             resume_seq: first_seq,
             end_seq: if options.follow { u64::MAX } else { page.next_seq },
             left: options.limit.unwrap_or(u64::MAX),
+            backlog_seq: if options.follow { page.next_seq } else { u64::MAX },
             compacted_seq: 0,
-            purged_seq: page.purged_seq,
+            purged_seq: page.purged_seq.max(options.purged_seq.unwrap_or_default()),
             has_missed_tombstones: false,
             call: Some(call),
             breaks: 0,
@@ -270,21 +280,27 @@ impl Reader {
         if by_limit < self.end_seq { by_limit } else { self.end_seq }
     }
 
-    /// Returns whether a compaction has removed tombstones ahead of this reader since it began. A table that is
-    /// built from its records may then have keys that were deleted.
+    /// Returns whether the reader has failed because compaction has removed tombstones ahead of it.
     pub const fn has_missed_tombstones(&self) -> bool {
         self.has_missed_tombstones
     }
 
-    /// Returns the numbers `compacted_seq` and `purged_seq` that came with the latest records.
-    pub(crate) const fn compaction(&self) -> (u64, u64) {
-        (self.compacted_seq, self.purged_seq)
+    /// Returns how far compaction had removed tombstones when the latest records arrived. Keep it with
+    /// [`Self::position`], and set [`ReadOptions::purged_seq`] to it when you go on there.
+    pub const fn purged_seq(&self) -> u64 {
+        self.purged_seq
+    }
+
+    /// Returns the `compacted_seq` that came with the latest records.
+    pub(crate) const fn compacted_seq(&self) -> u64 {
+        self.compacted_seq
     }
 
     /// Returns the next record, or `None` at the end of the read.
     ///
     /// # Errors
-    /// [`Reason::Trimmed`] if a trim has overtaken the reader. [`Reason::NotFound`] or
+    /// [`Reason::Trimmed`] if a trim has overtaken the reader, or if it has
+    /// [missed a tombstone](ApiError::is_missed_tombstone). [`Reason::NotFound`] or
     /// [`Reason::Recreated`] if the stream was deleted. If no node serves it for ten seconds, the error
     /// is that of the last attempt.
     pub async fn next(&mut self) -> Result<Option<v1::StreamRecord>, ApiError> {
@@ -301,6 +317,17 @@ impl Reader {
         Ok(Some(Vec::from(std::mem::take(&mut self.arrived))).filter(|page| !page.is_empty()))
     }
 
+    /// Does what [`Self::next_page`] does, but a follower gets `None` after the records that it could see when it
+    /// began. It can then go on with the new ones.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_backlog_page(&mut self) -> Result<Option<Vec<v1::StreamRecord>>, ApiError> {
+        self.fill_before(self.backlog_seq).await?;
+        let count = self.arrived.partition_point(|record| record.seq < self.backlog_seq);
+        Ok((count > 0).then(|| self.arrived.drain(..count).collect()))
+    }
+
     /// Returns up to so many of the records that have arrived together. A follower gets one at least.
     pub(super) async fn next_at_most(
         &mut self,
@@ -312,17 +339,27 @@ impl Reader {
 
     /// Waits until a record has arrived, or the read has ended.
     async fn fill(&mut self) -> Result<(), ApiError> {
-        while self.arrived.is_empty() && self.resume_seq < self.end() {
-            let Some(call) = &mut self.call else {
-                self.resume().await?;
-                continue;
-            };
-            match call.pages.next().await {
-                Ok(page) => self.take(page)?,
-                Err(status) => self.note_break(&status)?,
+        self.fill_before(u64::MAX).await
+    }
+
+    /// Does the same, but waits for no record from `end_seq` on.
+    async fn fill_before(&mut self, end_seq: u64) -> Result<(), ApiError> {
+        while self.arrived.is_empty() && self.resume_seq < self.end().min(end_seq) {
+            if let Err(error) = self.receive().await {
+                self.has_missed_tombstones |= error.is_missed_tombstone();
+                return Err(error);
             }
         }
         Ok(())
+    }
+
+    /// Takes the next page, or gives up a call that breaks.
+    async fn receive(&mut self) -> Result<(), ApiError> {
+        let Some(call) = &mut self.call else { return self.resume().await };
+        match call.pages.next().await {
+            Ok(page) => self.take(page),
+            Err(status) => self.note_break(&status),
+        }
     }
 
     async fn resume(&mut self) -> Result<(), ApiError> {
@@ -330,7 +367,7 @@ impl Reader {
             tokio::time::sleep(jittered(PAUSE.1)).await;
         }
         let limit = Some(self.end() - self.resume_seq).filter(|_| self.end() < u64::MAX);
-        let options = ReadOptions { limit, ..self.options };
+        let options = ReadOptions { limit, purged_seq: Some(self.purged_seq), ..self.options };
         let (call, page) = self.stream.begin(Start::Seq(self.resume_seq), options).await?;
         self.call = Some(call);
         self.take(page)
@@ -363,7 +400,17 @@ impl Reader {
             ..
         } = page;
         let holes_seq = compacted_seq.max(aborted_seq);
-        self.has_missed_tombstones |= purged_seq > self.purged_seq.max(self.resume_seq);
+        // Nodes before release 0.5.0 leave this check to the client.
+        let checked = ApiError::check_tombstones(
+            self.stream.name(),
+            self.resume_seq,
+            self.purged_seq,
+            purged_seq,
+        );
+        if checked.is_err() {
+            self.call = None;
+            return checked;
+        }
         // A record before the end may have given way to one that came after it.
         self.end_seq = self.end_seq.max(compacted_seq);
         let count = records.len();
@@ -385,7 +432,8 @@ impl Reader {
         let passed =
             if records.len() == count || self.left > 0 { resume_seq.min(holes_seq) } else { 0 };
         (self.resume_seq, self.arrived) = (next_seq.max(passed), records.into());
-        (self.compacted_seq, self.purged_seq) = (compacted_seq, purged_seq);
+        self.compacted_seq = compacted_seq;
+        self.purged_seq = self.purged_seq.max(purged_seq);
         if self.resume_seq >= self.end() {
             self.call = None;
         }

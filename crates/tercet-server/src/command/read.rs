@@ -60,6 +60,8 @@ pub(crate) struct Page {
     pub(crate) records: Vec<StreamRecord>,
     pub(crate) batches: Vec<StoredBatch>,
     pub(crate) stream_id: u64,
+    /// The id of the log's generation, in the pages of a [`Cursor`](crate::service::Cursor).
+    pub(crate) generation_id: Option<u128>,
     pub(crate) ends: Ends,
     pub(crate) isolation: Isolation,
     /// The sequence number after this page. It exceeds [`Self::end_seq`] if the read began beyond that.
@@ -78,6 +80,11 @@ impl Page {
     /// Returns the number at which the stream ends for this reader.
     pub(crate) const fn end_seq(&self) -> u64 {
         self.ends.visible(self.isolation).end
+    }
+
+    /// Returns the number before which the stream may have holes.
+    pub(crate) fn holes_seq(&self) -> u64 {
+        self.compacted_seq.max(self.aborted_seq)
     }
 
     /// Returns the number of the records and batches, and their size, as a [`Range`] counts them.
@@ -150,6 +157,7 @@ impl From<RecordPage> for Page {
             records: page.records,
             batches: page.batches,
             stream_id: page.stream_id,
+            generation_id: None,
             ends: page.ends,
             isolation: page.isolation,
             resume_seq: page.resume_seq,

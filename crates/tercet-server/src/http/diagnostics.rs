@@ -40,7 +40,8 @@ pub(crate) struct SearchParams {
     /// With `partition`: only the records before this sequence number.
     #[serde(default, deserialize_with = "params::number")]
     before: Option<u64>,
-    /// Looks only for the latest record, which is then the last match of the finished search.
+    /// Looks only for the latest record, which is then the last match of the finished search. A key's value in one
+    /// partition goes before its tombstone in another.
     #[serde(default, deserialize_with = "params::bare_flag")]
     #[cfg_attr(test, param(required = false))]
     latest: bool,
@@ -50,6 +51,11 @@ pub(crate) struct SearchParams {
     /// The `cursor` of the step before.
     #[serde(default, deserialize_with = "params::text")]
     cursor: Option<String>,
+    /// How long the step may wait for a leader, and for an open transaction; at most an hour. The default is
+    /// `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<std::time::Duration>,
     /// `local` searches what this node has applied, and needs no leader.
     #[serde(default)]
     #[cfg_attr(test, param(inline, required = false))]
@@ -71,7 +77,7 @@ pub(crate) struct SearchStep<'a> {
     searched: u64,
     /// These, and those that are left.
     total: u64,
-    /// The records that were not searched, because an open transaction holds readers back.
+    /// In a local search: the records that an open transaction hides. A linearizable one waits for it.
     held_back: u64,
 }
 
@@ -130,7 +136,7 @@ pub(crate) async fn search(
         cursor: params.cursor.unwrap_or_default(),
         consistency: v1::Consistency::from(params.consistency).into(),
     };
-    let Reserved(step, taken) = context.search(request, context.deadline(None)).await?;
+    let Reserved(step, taken) = context.search(request, context.deadline(params.timeout)).await?;
     let Step { matches, cursor, searched, total, held_back } = step;
     let (matches, finished) = (matches.iter().map(SearchMatch::of).collect(), cursor.is_none());
     let step = SearchStep { matches, finished, cursor, searched, total, held_back };

@@ -1,5 +1,5 @@
-//! Records as server-sent events. The id of an event is the sequence number, so that a browser resumes
-//! at the right record. Records are read when the client has received the previous ones.
+//! Records as server-sent events. The id of an event is an [`EventId`], so that a browser resumes
+//! at the right record, or fails. Records are read when the client has received the previous ones.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{ReadError, Start, StreamRecord};
 
+use super::event_id::{EventId, History};
 use super::json::{self, Fields};
 use crate::command::{Page, read_error};
 use crate::net::problem::{problem, status_of};
@@ -26,25 +27,23 @@ pub(crate) const COMMENT: &str = ":\n\n";
 /// How long the status of a new stream waits for a read barrier.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-const OF_VALUES: Format = Format { name: "value events", encode: |it| encode(&it, Fields::Values) };
-const OF_RECORDS: Format = Format { name: "record events", encode: |it| encode(&it, Fields::All) };
-
 /// Begins a stream at a cursor. Only an error that a reconnection
 /// would not cure is a status: a browser gives up on any other status than 200.
 ///
 /// # Errors
 /// `TRIMMED`, `WRONG_CLUSTER`, `NOT_FOUND` or `RECREATED` if the records from there on are gone, and
 /// `UPGRADE_NEEDED`.
-pub(crate) async fn follow(
+pub(super) async fn follow(
     context: Context,
     cursor: Cursor,
     fields: Fields,
     is_local: bool,
+    resumed: Option<History>,
 ) -> Result<Response, ApiError> {
-    let is_relative = matches!(cursor.start(), Start::Last(_) | Start::Since(_));
     let cursor = cursor.with_pages(PAGE_RECORDS, SHARED_BYTES);
-    let mut follower = Follower { context, cursor, fields, is_local, is_relative, is_open: false };
-    if let Err(error) = follower.context.node.check_reader()
+    let mut follower =
+        Follower { context, cursor, fields, is_local, resumed, first_id: None, is_open: false };
+    if let Err(error) = follower.check_generation()
         && error.reason == Reason::WrongCluster
     {
         return Err(error);
@@ -83,12 +82,21 @@ struct Follower {
     cursor: Cursor,
     fields: Fields,
     is_local: bool,
-    /// Whether the client would begin elsewhere if it connected again, because it has no id yet.
-    is_relative: bool,
+    /// The history in the id with which the client has reconnected.
+    resumed: Option<History>,
+    /// The id to send before any record, because a reconnection without one could skip some.
+    first_id: Option<EventId>,
     is_open: bool,
 }
 
 impl Follower {
+    /// Checks the generation that the request or its event's id names.
+    fn check_generation(&self) -> Result<(), ApiError> {
+        let node = &self.context.node;
+        node.check_reader()?;
+        self.resumed.map_or(Ok(()), |history| history.check_generation(node))
+    }
+
     /// Checks that `default` still has the first wanted record. That needs no leader.
     fn check_first(&self) -> Result<(), ApiError> {
         let node = &self.context.node;
@@ -101,7 +109,20 @@ impl Follower {
     }
 
     async fn open(&mut self, deadline: Instant) -> Result<(), ApiError> {
-        self.cursor.open(Mode::new(!self.is_local, deadline)).await?;
+        let start = self.cursor.start();
+        let bounds = self.cursor.open_page(Mode::new(!self.is_local, deadline)).await?;
+        // The node may have had no log when the request came.
+        self.check_generation()?;
+        let history = History::of(&bounds).filter(|_| History::is_sent_by(&self.context.node));
+        let needs_id = match start {
+            Start::Last(_) | Start::Since(_) => true,
+            Start::Seq(seq) => seq > 1 && history.is_some() && self.resumed.is_none(),
+            Start::First => false,
+        };
+        if let (true, Start::Seq(seq)) = (needs_id && self.cursor.is_at_end(), self.cursor.start())
+        {
+            self.first_id = Some(EventId { seq: seq - 1, history });
+        }
         self.cursor.follow(&self.context, self.is_local);
         self.is_open = true;
         Ok(())
@@ -112,24 +133,44 @@ impl Follower {
         if !self.is_open {
             self.open(self.context.deadline(None)).await?;
         }
-        if let (true, Start::Seq(seq)) =
-            (std::mem::take(&mut self.is_relative), self.cursor.start())
-        {
-            return Ok(format!("id: {}\n\n", seq - 1).into());
+        if let Some(id) = self.first_id.take() {
+            return Ok(format!("id: {id}\n\n").into());
         }
         let Ok(waited) = tokio::time::timeout(SILENCE_MAX, self.cursor.wait()).await else {
             return Ok(COMMENT.into());
         };
         waited?;
-        let format = if self.fields == Fields::All { OF_RECORDS } else { OF_VALUES };
+        let format = format_of(self.fields, History::is_sent_by(&self.context.node));
         let events = self.cursor.read_shared(Mode::local(), format).await?.body;
         Ok(if events.is_empty() { COMMENT.into() } else { events })
     }
 }
 
-fn encode(page: &Page, fields: Fields) -> Vec<u8> {
+fn format_of(fields: Fields, has_history: bool) -> Format {
+    match (fields, has_history) {
+        (Fields::Values, true) => Format {
+            name: "value events",
+            encode: |page| encode(&page, Fields::Values, History::of(&page)),
+        },
+        (Fields::All, true) => Format {
+            name: "record events",
+            encode: |page| encode(&page, Fields::All, History::of(&page)),
+        },
+        (Fields::Values, false) => Format {
+            name: "numbered value events",
+            encode: |page| encode(&page, Fields::Values, None),
+        },
+        (Fields::All, false) => Format {
+            name: "numbered record events",
+            encode: |page| encode(&page, Fields::All, None),
+        },
+    }
+}
+
+fn encode(page: &Page, fields: Fields, history: Option<History>) -> Vec<u8> {
     let event = |record: &StreamRecord| {
-        format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record, fields))
+        let id = EventId { seq: record.seq, history };
+        format!("id: {id}\ndata: {}\n\n", json::record_to_json(record, fields))
     };
     page.records.iter().map(event).collect::<String>().into_bytes()
 }

@@ -53,7 +53,8 @@ pub(crate) struct StreamPage<'a> {
     /// If compaction has left holes: the number before which they are.
     #[serde(skip_serializing_if = "Option::is_none")]
     compacted_seq: Option<u64>,
-    /// If tombstones have gone at the end of their retention: the number after the last one.
+    /// If tombstones have gone at the end of their retention: the number after the last one. Send it with the
+    /// next read.
     #[serde(skip_serializing_if = "Option::is_none")]
     purged_seq: Option<u64>,
     /// If aborted transactions have left holes: the number before which they are.
@@ -219,8 +220,8 @@ pub(crate) fn record_to_json(record: &StreamRecord, fields: Fields) -> String {
     }
 }
 
-/// Returns a page of records as JSON.
-pub(crate) fn page_to_json(page: &Page, fields: Fields) -> String {
+/// Returns a page of records as JSON. The stream ends at `end_seq` for its reader.
+pub(crate) fn page_to_json(page: &Page, fields: Fields, end_seq: u64) -> String {
     let (next_seq, records) = (page.resume_seq, page.records.iter());
     match fields {
         Fields::Values => {
@@ -231,7 +232,7 @@ pub(crate) fn page_to_json(page: &Page, fields: Fields) -> String {
             records: records.map(StreamRecordJson::of).collect(),
             stream_id: page.stream_id,
             first_seq: page.ends.first_seq(),
-            end_seq: page.end_seq(),
+            end_seq,
             aborted_seq: Some(page.aborted_seq).filter(|seq| *seq > 1),
             compacted_seq: Some(page.compacted_seq).filter(|seq| *seq > 0),
             purged_seq: Some(page.purged_seq).filter(|seq| *seq > 0),
@@ -344,6 +345,7 @@ mod tests {
             let page = page_to_json(
                 &Page::of_stand_in(&range, 2, |_| document.clone().into()),
                 Fields::All,
+                2,
             );
             let record = &serde_json::from_str::<Value>(&page).unwrap()["records"][0];
             assert_eq!(record["value"], document);

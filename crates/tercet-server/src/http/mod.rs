@@ -7,6 +7,7 @@ pub(crate) mod append;
 pub(crate) mod cluster;
 pub(crate) mod compat;
 pub(crate) mod diagnostics;
+mod event_id;
 pub(crate) mod events;
 mod format;
 pub(crate) mod groups;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tercet_client::{ApiError, v1};
 use tercet_replica::{Action, NewRecord, Operation, RequestName, Start, TrimTo};
 
+use super::event_id::EventId;
 use super::events;
 use super::format::Format;
 use super::json::{self, Fields};
@@ -171,6 +172,11 @@ pub(crate) struct ReadParams {
     /// The request fails unless the log is of this generation.
     #[serde(default, deserialize_with = "params::number")]
     generation: Option<u64>,
+    /// How long a page may wait for a leader, and for an open transaction; at most an hour. The default is
+    /// `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
 }
 
 #[derive(Deserialize, Default, PartialEq)]
@@ -196,6 +202,10 @@ pub(crate) struct StreamReadParams {
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
+    /// The `purged_seq` of the page before, or 0 if it had none. The request fails if compaction has since
+    /// removed a tombstone from `from` on.
+    #[serde(default, deserialize_with = "params::number")]
+    purged_seq: Option<u64>,
     /// Lets `text/plain`, which has no sequence numbers, go on across the holes of a compacted stream.
     #[serde(default, deserialize_with = "params::bare_flag")]
     #[cfg_attr(test, param(required = false))]
@@ -203,7 +213,7 @@ pub(crate) struct StreamReadParams {
 }
 
 impl OfStream for StreamReadParams {
-    const NAMES: &[&str] = &["since", "last", "stream_id", "with_holes"];
+    const NAMES: &[&str] = &["since", "last", "stream_id", "purged_seq", "with_holes"];
 }
 
 /// Read records
@@ -214,8 +224,8 @@ impl OfStream for StreamReadParams {
     get, path = "/v1/records", operation_id = "readRecords",
     params(
         ReadParams,
-        ("Last-Event-ID" = Option<u64>, Header,
-            description = "The read begins after this record, whatever `from` says."),
+        ("Last-Event-ID" = Option<String>, Header, pattern = "^[0-9]{1,19}(:[0-9]{1,19}:[0-9]{1,19}:[0-9a-f]{8})?$",
+            description = "The id of an event, or a sequence number. The read begins after it, whatever `from` says."),
     ),
     responses((status = 200, description = "Committed records, in order.", content(
         (json::RecordPage = "application/json"),
@@ -240,11 +250,11 @@ pub(crate) async fn read(
         return Err(invalid(why).into());
     }
     context.node.generation = params.generation.or(pinned);
-    // Some clients send an empty id before the first event.
-    let id = |text: &str| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) };
-    let last: Option<u64> = headers::parsed(&headers, "Last-Event-ID", "a number", id)?.flatten();
+    let last = last_event_id(&headers)?;
+    let resumed = last.and_then(|last| last.history);
     let with_holes = kind != "text/plain" || named.as_ref().is_some_and(|it| it.1.with_holes);
-    let (source, since, latest, fields) = match named {
+    let mut purged_seq = named.as_ref().and_then(|(_, params)| params.purged_seq);
+    let (mut source, since, latest, fields) = match named {
         None => (Source::default(), None, None, Fields::Values),
         Some((name, StreamReadParams { since, last, stream_id, .. })) => {
             (Source { name, id: stream_id }, since, last, Fields::All)
@@ -257,38 +267,71 @@ pub(crate) async fn read(
         (None, None, Some(count)) => Start::Last(count),
         _ => return Err(invalid("a read begins at one of from, since and last").into()),
     };
-    let start = last.map_or(start, |last| Start::Seq(last.saturating_add(1)));
+    let start = last.map_or(start, |last| Start::Seq(last.seq.saturating_add(1)));
+    if let Some(history) = resumed {
+        if source.id.is_some_and(|id| id != history.stream_id) {
+            let why = "the parameter stream_id and the header Last-Event-ID name different streams";
+            return Err(invalid(why).into());
+        }
+        source.id = Some(history.stream_id);
+        purged_seq = Some(history.purged_seq);
+    }
     let cursor = Cursor::of_client(context.node.clone(), source, start)
+        .with_purged_seq(purged_seq)
         .with_holes(with_holes, "send with_holes=true, or accept JSON, which numbers each record");
     let mut response = if kind != events::CONTENT_TYPE {
+        if let Some(history) = resumed {
+            history.check_generation(&context.node)?;
+        }
         page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?
     } else {
         if params.limit.is_some() {
             warn("the parameter limit is ignored: a stream of events has no end");
         }
-        events::follow(context, cursor, fields, params.consistency == Consistency::Local).await?
+        let is_local = params.consistency == Consistency::Local;
+        events::follow(context, cursor, fields, is_local, resumed).await?
     };
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
     Ok(response)
+}
+
+fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, ApiError> {
+    // Some clients send an empty id before the first event.
+    let parse =
+        |text: &str| if text.is_empty() { Some(None) } else { EventId::parse(text).map(Some) };
+    let what = "the id of an event, or a sequence number";
+    Ok(headers::parsed(headers, "Last-Event-ID", what, parse)?.flatten())
 }
 
 /// Answers with the records that are there, or that come while the request waits. Without `fields`, the
 /// answer is text.
 async fn page(
     context: &Context,
-    mut cursor: Cursor,
+    cursor: Cursor,
     params: &ReadParams,
     fields: Option<Fields>,
 ) -> Result<Response, ApiError> {
     let deadline = Instant::now() + params.wait.unwrap_or_default().min(WAIT_MAX);
     let is_local = params.consistency == Consistency::Local;
-    cursor.open(Mode::new(!is_local, context.deadline(None))).await?;
+    let mode = Mode::new(!is_local, context.deadline(params.timeout));
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
+    let mut cursor = cursor.with_pages(limit, READ_BYTES);
+    // A client that sends `wait` follows the stream, and takes no page for the end.
+    let mut acknowledged_seq = None;
+    if !is_local && params.wait.is_none() && limit > 0 {
+        acknowledged_seq = Some(cursor.open_whole(mode).await?);
+    } else {
+        cursor.open(mode).await?;
+    }
     if cursor.is_at_end() && Instant::now() < deadline {
         cursor.watch(context, is_local);
         tokio::time::timeout_at(deadline.into(), cursor.wait()).await.unwrap_or(Ok(()))?;
     }
     let encode = |page: Page| {
-        let mut body = fields.map_or(Vec::new(), |it| json::page_to_json(&page, it).into_bytes());
+        // A client that reads up to this end must get to the page that waits for the transaction.
+        let end_seq = page.end_seq().max(acknowledged_seq.unwrap_or_default());
+        let mut body =
+            fields.map_or(Vec::new(), |it| json::page_to_json(&page, it, end_seq).into_bytes());
         for record in page.records.iter().filter(|_| fields.is_none()) {
             tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut body);
             body.push(b'\n');
@@ -296,7 +339,6 @@ async fn page(
         let bytes = body.len();
         (crate::budget::shrink(body), bytes)
     };
-    let mut cursor = cursor.with_pages(params.limit.unwrap_or(LIMIT_DEFAULT), READ_BYTES);
     let body = cursor.read_as(Mode::local(), encode).await?.body;
     cursor.check_start()?;
     let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };

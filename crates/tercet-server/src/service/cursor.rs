@@ -7,6 +7,9 @@
 //! ```
 //! The first page fixes the stream's id and the log's generation, so that no later page has other records
 //! under the same numbers. A follower takes its pages from the [fan-out](super::fanout) if it can.
+//!
+//! A client's cursor passes no gap in silence. It fails if compaction removes a tombstone ahead of it, and a
+//! linearizable read [waits](super::held_back) for a transaction that would end it early.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -88,8 +91,10 @@ pub(crate) struct Cursor {
     until: u64,
     /// If the client cannot go on across holes: what it has to do.
     without_holes: Option<&'static str>,
-    /// Whether the records go to the client, and count as read by it.
-    is_counted: bool,
+    /// Whether the records go to the client. They count as read by it, and it must get every tombstone.
+    is_of_client: bool,
+    /// The highest `purged_seq` that the reader has seen; `None` before the first page of a new reader.
+    purged_seq: Option<u64>,
     subscription: Option<Arc<Subscription>>,
     bounds: Option<Bounds>,
     /// If the reader follows the stream: completes when it must end.
@@ -116,7 +121,8 @@ impl Cursor {
             ends: None,
             until,
             without_holes: None,
-            is_counted: false,
+            is_of_client: false,
+            purged_seq: None,
             subscription: None,
             bounds: None,
             ended: None,
@@ -125,13 +131,19 @@ impl Cursor {
 
     /// Returns a cursor whose records go to the client.
     pub(crate) fn of_client(node: NodeHandle, source: Source, start: Start) -> Self {
-        Self { is_counted: true, ..Self::new(node, source, start) }
+        Self { is_of_client: true, ..Self::new(node, source, start) }
     }
 
     /// Lets the read fail at a hole, with this remedy, unless the client allows holes. A program from before
     /// compaction may count the records to know their numbers.
     pub(crate) const fn with_holes(mut self, is_allowed: bool, remedy: &'static str) -> Self {
         self.without_holes = if is_allowed { None } else { Some(remedy) };
+        self
+    }
+
+    /// Sets the `purged_seq` that the client saw in its last page, if it resumes.
+    pub(crate) const fn with_purged_seq(mut self, purged_seq: Option<u64>) -> Self {
+        self.purged_seq = purged_seq;
         self
     }
 
@@ -191,6 +203,11 @@ impl Cursor {
 
     /// Checks that the stream exists and has the start, without reading records.
     pub(crate) async fn open(&mut self, mode: Mode) -> Result<(), ApiError> {
+        self.open_page(mode).await.map(drop)
+    }
+
+    /// Does the same, and returns a page that has only the bounds.
+    pub(crate) async fn open_page(&mut self, mode: Mode) -> Result<Page, ApiError> {
         let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
         let start = self.range.start;
         self.advance(&page, (0, 0), None)?;
@@ -198,7 +215,45 @@ impl Cursor {
         if page.resume_seq < page.end_seq() {
             self.range.start = start;
         }
-        Ok(())
+        Ok(page.empty())
+    }
+
+    /// Opens a linearizable read of one page, and waits for the transactions that would cut that page short.
+    /// Returns the number after all records that were acknowledged before the call.
+    pub(crate) async fn open_whole(&mut self, mode: Mode) -> Result<u64, ApiError> {
+        let start = self.range.start;
+        let ends = self.open_page(mode).await?.ends;
+        let end_seq = ends.next_seq();
+        if ends.stable_seq() == end_seq {
+            return Ok(end_seq);
+        }
+        // A start that counts from the end may move with it.
+        self.range.start = start;
+        let page = fetch(&self.node, &self.range(), Mode::local(), 0).await?;
+        let room = if page.resume_seq < page.end_seq() {
+            0
+        } else {
+            self.range.limit.saturating_sub(page.size().0)
+        };
+        let is_held_back = is_held_back(start, &page, room, end_seq);
+        drop(page);
+        if is_held_back {
+            self.node.await_stable(&self.range.source, end_seq, mode.deadline).await?;
+        }
+        Ok(end_seq)
+    }
+
+    /// Reads the first page of a linearizable read with an end, after the transactions that would end it early.
+    async fn read_first_of_whole(&mut self, mode: Mode) -> Result<Page, ApiError> {
+        let page = fetch(&self.node, &self.range(), mode, 0).await?;
+        let end_seq = page.ends.next_seq();
+        if !is_held_back(self.range.start, &page, self.left - page.size().0, end_seq) {
+            return self.pass(page);
+        }
+        self.range.source.id = Some(page.stream_id);
+        drop(page);
+        self.node.await_stable(&self.range.source, end_seq, mode.deadline).await?;
+        self.read(Mode::local()).await
     }
 
     /// Reads the next page.
@@ -306,7 +361,11 @@ impl Cursor {
         format: Format,
     ) -> Result<(Page, impl Stream<Item = Result<Bytes, ApiError>> + use<>), ApiError> {
         self.range.up_to_damage = true;
-        let first = self.read(mode).await?;
+        let first = if mode.is_linearizable && !follows {
+            self.read_first_of_whole(mode).await?
+        } else {
+            self.read(mode).await?
+        };
         if follows {
             self.follow(context, !mode.is_linearizable);
         } else {
@@ -371,8 +430,11 @@ impl Cursor {
         first_seq: Option<u64>,
     ) -> Result<(), ApiError> {
         let named = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
+        if let Some(from) = named.filter(|_| self.is_of_client) {
+            self.check_tombstones(from, page)?;
+        }
         if let Some((remedy, from)) = self.without_holes.zip(named.or(first_seq))
-            && from < page.compacted_seq.max(page.aborted_seq)
+            && from < page.holes_seq()
             && page.resume_seq - from != count
         {
             let cause = if from < page.compacted_seq {
@@ -384,11 +446,12 @@ impl Cursor {
                 format!("{cause} has left holes between its records from {from} on: {remedy}");
             return Err(of_stream(&self.range.source.name, invalid(why)));
         }
-        if self.is_counted && count > 0 {
+        if self.is_of_client && count > 0 {
             self.node.count(Flow::Read, &self.range.source.name, bytes);
         }
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
         (self.range.source.id, self.ends) = (Some(page.stream_id), Some(page.ends));
+        self.purged_seq = self.purged_seq.max(Some(page.purged_seq));
         // A record before the end of the read may have given way to one after it.
         (self.left, self.until) = (self.left - count, self.until.max(page.compacted_seq));
         if self.range.limit > 0 || page.resume_seq >= page.end_seq() {
@@ -396,6 +459,26 @@ impl Cursor {
         }
         Ok(())
     }
+
+    /// Refuses a page from `from` on if a tombstone in its range has gone since the reader's page before.
+    fn check_tombstones(&self, from: u64, page: &Page) -> Result<(), ApiError> {
+        let Some(known) = self.purged_seq else { return Ok(()) };
+        ApiError::check_tombstones(self.range.source.name.as_str(), from, known, page.purged_seq)
+    }
+}
+
+/// Returns whether an open transaction before `end_seq` may change the result of a read that has this first page,
+/// and wants `wanted` more records.
+fn is_held_back(start: Start, page: &Page, wanted: u64, end_seq: u64) -> bool {
+    let stable_seq = page.ends.stable_seq();
+    if stable_seq >= end_seq || page.resume_seq >= end_seq {
+        return false;
+    }
+    if let Start::Last(count) = start {
+        return count > 0;
+    }
+    let has_holes_ahead = page.resume_seq < page.holes_seq();
+    wanted > 0 && (has_holes_ahead || page.resume_seq.saturating_add(wanted) > stable_seq)
 }
 
 async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservation, ApiError> {
@@ -458,7 +541,8 @@ async fn fetch(
     let command =
         |reply| Command::Read { range: range.clone(), linearizable: mode.is_linearizable, reply };
     let (mut pages, taken) = ask(node, mode, bytes_min, command).await.map_err(as_released)?;
-    Ok(Page { taken: Some(taken), ..pages.pop().expect("a read has a page")? })
+    let generation_id = node.condition.borrow().cluster_id;
+    Ok(Page { taken: Some(taken), generation_id, ..pages.pop().expect("a read has a page")? })
 }
 
 /// Asks the driver for pages. Without room for them, waits and asks again.

@@ -16,6 +16,7 @@ mod cursor;
 mod fanout;
 pub(crate) mod groups;
 mod handle;
+mod held_back;
 pub(crate) mod imports;
 pub(crate) mod intake;
 pub(crate) mod operations;

@@ -42,6 +42,7 @@ impl Page {
         Self {
             records,
             stream_id,
+            generation_id: None,
             batches: Vec::new(),
             encoded: Default::default(),
             ends: Ends::new(1..next_seq, None),

@@ -114,7 +114,7 @@ pub(crate) struct ReadArgs {
     pub(crate) last: Option<u64>,
     /// Begin at the stored offset of this consumer, or else with the first value, and move the
     /// offset past what is printed
-    #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "since", "last", "local"])]
+    #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "since", "last"])]
     pub(crate) consumer: Option<String>,
     /// Maximum number of values [default: all]
     #[arg(long)]

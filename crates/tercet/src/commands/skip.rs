@@ -69,8 +69,11 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
 async fn next_record(client: &Client, at: &v1::GroupOffset) -> Result<u64, ApiError> {
     let (from, mut options) = (at.next_seq().max(at.first_seq), ReadOptions::default());
     options.limit = Some(1);
+    // A follower does not wait for an open transaction before it begins.
+    options.follow = true;
     let mut reader = client.stream(&at.stream).read_with(Start::Seq(from), options).await?;
-    Ok(reader.next().await?.map_or(from, |record| record.seq))
+    let page = reader.next_backlog_page().await?.unwrap_or_default();
+    Ok(page.first().map_or(from, |record| record.seq))
 }
 
 /// Returns the only partition with an offset and unread records that fits the arguments.

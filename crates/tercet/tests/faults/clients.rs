@@ -103,7 +103,7 @@ fn curl_submits_and_reads() {
             .arg(format!("{records}?from=1"))
             .output()?;
         let events = String::from_utf8(events.stdout)?;
-        ensure!(events.contains("id: 1\n") && events.contains("id: 4\n"), "events: {events}");
+        ensure!(events.contains("id: 1:0:") && events.contains("id: 4:0:"), "events: {events}");
 
         for (path, expected) in [
             ("/livez", "ok"),

@@ -30,7 +30,7 @@ pub(crate) async fn compact(stream: &StreamHandle) -> anyhow::Result<v1::StreamI
     await_info(stream, |info| !info.compaction.unwrap_or_default().pending).await
 }
 
-async fn await_info(
+pub(crate) async fn await_info(
     stream: &StreamHandle,
     is_done: impl Fn(&v1::StreamInfo) -> bool,
 ) -> anyhow::Result<v1::StreamInfo> {
@@ -242,44 +242,6 @@ fn a_state_notices_the_tombstones_that_it_has_missed() {
             ensure!(state.read(Clone::clone).await? == [("2".into(), "4".into())].into());
         }
         refused(unaware.read(Table::len).await, Reason::Trimmed).map(drop)
-    });
-}
-
-#[test]
-#[ignore = "run by cargo xtask test"]
-fn a_reader_that_may_have_missed_a_deletion_is_warned() {
-    on_three("a_reader_that_may_have_missed_a_deletion_is_warned", 1, |cluster, _| {
-        expect_of(
-            cluster,
-            &[
-                ("tercet stream create t --compact --tombstone-retention 0 >/dev/null", ""),
-                (WRITE, ""),
-            ],
-        )?;
-        let stream = cluster.client().stream("t");
-        cluster.run(async {
-            stream.set_position("c", 4).await?;
-            // A reader takes no further page until it is asked, and these fill more than the buffers.
-            let large = |key| NewRecord::new(vec![0; 500_000]).with_key(format!("large {key}"));
-            for key in 0..60 {
-                stream.append([large(key)]).await?;
-            }
-            let mut options = ReadOptions::default();
-            options.follow = true;
-            let mut reader = stream.read_with(Start::First, options).await?;
-            let end = stream.append([NewRecord::tombstone("a"), set(1, 1)]).await?.last_seq;
-            compact(&stream).await?;
-            await_info(&stream, |info| info.compaction.is_some_and(|it| it.purged_seq == end))
-                .await?;
-            let mut has_tombstone = false;
-            while reader.position() <= end {
-                has_tombstone |= reader.next().await?.is_some_and(|it| it.seq == end - 1);
-            }
-            ensure!(has_tombstone || reader.has_missed_tombstones());
-            Ok(())
-        })?;
-        let warned = "warning: compaction has removed tombstones ahead of this reader[..]\n6\n";
-        expect_of(cluster, &[("tercet read --stream t --consumer c --limit 1", warned)])
     });
 }
 

@@ -20,7 +20,7 @@ use crate::streams_http::Port;
 use crate::{await_logged_anywhere, await_metric, on_three, on_three_with};
 
 /// Runs the lines that it is given, in one process of `session.py`.
-struct Session(Script);
+pub(crate) struct Session(Script);
 
 impl Session {
     fn new(target: &Target) -> anyhow::Result<Self> {
@@ -35,7 +35,7 @@ impl Session {
         Ok(())
     }
 
-    fn run(&mut self, line: &str) -> anyhow::Result<()> {
+    pub(crate) fn run(&mut self, line: &str) -> anyhow::Result<()> {
         self.gets(line, "ok")
     }
 
@@ -92,7 +92,10 @@ fn with_tokens(name: &str, body: impl FnOnce(&mut Cluster, &str, Login) -> anyho
     });
 }
 
-fn with_session(name: &str, body: impl FnOnce(&mut Cluster, &mut Session) -> anyhow::Result<()>) {
+pub(crate) fn with_session(
+    name: &str,
+    body: impl FnOnce(&mut Cluster, &mut Session) -> anyhow::Result<()>,
+) {
     if has_clients(name) {
         on_three(name, 1, |cluster, _| {
             let mut session = Session::new(&Target::start(cluster)?)?;
@@ -109,7 +112,7 @@ fn a_transaction_outlives_its_leader_and_ends_whole() {
         s.run("begin(p, 'one', 'a', 'b'); send_offset(p, 'g', 'a', 7)")?;
         cluster.run(cluster.client().stream("a").append(["native"]))?;
         cluster.kill(cluster.await_leader()?)?;
-        s.reads(cluster, "a", "")?;
+        s.run("same(read('a'), '')")?;
         s.run("same(read('a', 'read_uncommitted'), 'one native')")?;
         s.gets("offset_of('g', 'a', 1)", "TIMED_OUT")?;
         s.run("commit(p); same(offset_of('g', 'a'), 7)")?;

@@ -73,7 +73,11 @@ impl Context {
         let progress = Progress::parse(&request.cursor)?;
         // The barrier comes before the turn, so that a search that waits for a leader holds up no other.
         let is_linearizable = is_linearizable(request.consistency)?;
+        let bounds = request.from_seq.unwrap_or(0)..request.before_seq.unwrap_or(u64::MAX);
         let index = self.node.inspect(is_linearizable, deadline, Catalog::index).await?;
+        if is_linearizable && progress.is_none() {
+            self.await_transactions(&topic, request.partition, &bounds, deadline).await?;
+        }
         // Searches take one core at most, and the matches of only one are outside of the budget.
         let busy =
             |_| ApiError::new(Reason::Overloaded, "too many clients search: try again later");
@@ -105,7 +109,8 @@ impl Context {
         let mut search = Search {
             node: &self.node,
             matcher,
-            bounds: request.from_seq.unwrap_or(0)..request.before_seq.unwrap_or(u64::MAX),
+            bounds,
+            is_local: !is_linearizable,
             wants_latest: request.latest,
             progress,
             matches: Vec::new(),
@@ -119,6 +124,26 @@ impl Context {
         let timeout = self.deadline(None).saturating_duration_since(Instant::now());
         Ok(Reserved(step, budget::within(Some(timeout), self.node.budget.reserve(memory)).await?))
     }
+
+    /// Waits for the transactions that are open now, and hide records within the bounds of a search.
+    async fn await_transactions(
+        &self,
+        topic: &Name,
+        partition: Option<u32>,
+        bounds: &Range<u64>,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let partitions_of = |catalog: &Catalog| catalog.partitions_of(topic.as_str());
+        let partitions = self.node.inspect(false, deadline, partitions_of).await?;
+        for (number, stream) in (0..).zip(&partitions) {
+            let is_searched = partition.is_none_or(|wanted| wanted == number);
+            let hidden = stream.stable_seq.max(bounds.start)..stream.next_seq.min(bounds.end);
+            if is_searched && !hidden.is_empty() {
+                self.node.await_stable(&Source::of(stream), hidden.end, deadline).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 fn size_of_match(record: &StreamRecord) -> usize {
@@ -130,6 +155,8 @@ struct Search<'a> {
     matcher: Arc<Matcher>,
     /// The sequence numbers that the client has asked for.
     bounds: Range<u64>,
+    /// Only a local search passes over records that were acknowledged before it began.
+    is_local: bool,
     wants_latest: bool,
     progress: Progress,
     matches: Vec<(Name, StreamRecord)>,
@@ -174,8 +201,10 @@ impl Search<'_> {
                 self.cursor(stream, Start::Since(self.progress.later_ms)).with_pages(0, 1);
             floor = floor.max(cursor.read(Mode::local()).await?.resume_seq);
         }
-        let held_back = stream.next_seq.min(self.bounds.end).saturating_sub(ceiling);
-        self.progress.held_back = self.progress.held_back.saturating_add(held_back);
+        if self.is_local {
+            let held_back = stream.next_seq.min(self.bounds.end).saturating_sub(ceiling);
+            self.progress.held_back = self.progress.held_back.saturating_add(held_back);
+        }
         self.progress.begin_round(floor..ceiling, WINDOW_FIRST);
         Ok(())
     }
@@ -248,15 +277,28 @@ impl Search<'_> {
             self.progress.has_match = true;
             if self.wants_latest {
                 self.progress.floor = reached;
-                if record.time_ms < self.progress.later_ms {
+                if !self.becomes_latest(&record) {
                     break;
                 }
-                self.progress.later_ms = record.time_ms.saturating_add(1);
             }
             self.room = (self.room.0 - 1, self.room.1.saturating_sub(size_of_match(&record)));
             self.matches.push((stream.name.clone(), record));
         }
         Ok(())
+    }
+
+    /// Returns whether the last match of a partition replaces those of the partitions before, and notes it.
+    /// A tombstone deletes its key only in its own partition, so it replaces no value, and any value replaces it.
+    fn becomes_latest(&mut self, record: &StreamRecord) -> bool {
+        let is_tombstone = record.value.is_none() && matches!(*self.matcher, Matcher::Keys(_));
+        if is_tombstone {
+            return self.progress.later_ms == 0;
+        }
+        if record.time_ms < self.progress.later_ms {
+            return false;
+        }
+        self.progress.later_ms = record.time_ms.saturating_add(1);
+        true
     }
 
     fn into_step(self, order: &[&StreamInfo]) -> Step {

@@ -24,7 +24,7 @@ pub(super) struct Progress {
     pub(super) window: u64,
     /// Whether this partition has had a match.
     pub(super) has_match: bool,
-    /// The time from which a record is later than the latest match; 0 without one.
+    /// The time from which a record is later than the latest match; 0 without one. A key's tombstone sets none.
     pub(super) later_ms: u64,
     pub(super) searched: u64,
     pub(super) held_back: u64,

@@ -4,7 +4,7 @@
 //! `tail -n 3` is `read --last 3`, and without `--stream` the stream is `default`. Failover is the
 //! reader's job. `topic` joins several of them.
 //!
-//! A consumer's position is stored after the records before it have left the process. So a crash or a
+//! A consumer's position is stored after the records before it are on disk, or taken from the pipe. So a crash or a
 //! closed pipe repeats records, and skips none:
 //!
 //! ```text
@@ -16,6 +16,7 @@
 mod format;
 mod forms;
 mod parse;
+mod pipe;
 mod search;
 mod topic;
 
@@ -133,12 +134,19 @@ impl Selection {
 
     /// Converts the error of a read, with the remedy for a consumer that a trim has overtaken.
     fn failure(&self, error: &ApiError) -> anyhow::Error {
+        if error.is_behind_transaction() {
+            return held_back(error);
+        }
         let (Some(name), Reason::Trimmed) = (&self.consumer, error.reason) else {
             return if self.is_plain() { api_failure(error) } else { read_failure(error) };
         };
+        let (missed, next_step) = if error.is_missed_tombstone() {
+            ("deletions", "begin again")
+        } else {
+            ("records", "go on with those that are left")
+        };
         let why = format!(
-            "{}\n{name} has missed records: `tercet consumer set {} first --stream {}` lets it \
-             go on with those that are left",
+            "{}\n{name} has missed {missed}: `tercet consumer set {} first --stream {}` lets it {next_step}",
             read_failure(error),
             shell_word(name),
             self.stream.as_deref().unwrap_or(DEFAULT_STREAM)
@@ -149,6 +157,7 @@ impl Selection {
     /// Converts the error of a read that did not begin.
     fn start_failure(&self, error: &ApiError) -> anyhow::Error {
         let why = match (self.start, error.first_seq, error.next_seq) {
+            _ if error.is_behind_transaction() => return held_back(error),
             (Start::Seq(from), first, next)
                 if self.consumer.is_none()
                     && let Some((number, other)) = self.partition.zip(first.or(next)) =>
@@ -200,18 +209,16 @@ async fn print(
     printer.finish().await.map(|()| 0)
 }
 
-fn warn_of_missed_tombstones() {
-    output::note(
-        "warning: compaction has removed tombstones ahead of this reader, so it may miss deletions: \
-         to build a table, read again from the beginning",
-    );
+/// Converts the error of a read behind an open transaction. A later attempt may succeed.
+fn held_back(error: &ApiError) -> anyhow::Error {
+    Failure::new(3, read_failure(error).to_string()).into()
 }
 
 struct Printer {
     what: Selection,
     reader: Reader,
     offset: Option<ConsumerOffset>,
-    /// The position after the records that were written out.
+    /// The position after the records that were written out, and for a consumer also taken.
     printed: Option<u64>,
     format: Format,
     /// Whether a follower has said that it waits for the cluster.
@@ -225,10 +232,7 @@ impl Printer {
         if let Some(name) = &what.consumer {
             let info = stream.info().await.map_err(|error| read_failure(&error))?;
             let found = offset.insert(ConsumerOffset::new(&stream, &info, name));
-            let purged_seq = info.compaction.unwrap_or_default().purged_seq;
-            if found.stored().is_some_and(|seq| seq > 1 && seq < purged_seq) {
-                warn_of_missed_tombstones();
-            }
+            what.options.purged_seq = found.stored().map(|_| 0);
             (stream, what.start) = (stream.with_id(info.id), found.start());
         }
         let can_do_with_values = what.is_plain() && what.forms.key_as.is_none();
@@ -267,7 +271,7 @@ impl Printer {
         } else {
             indicatif::ProgressBar::hidden()
         };
-        let (mut lines, mut has_warned) = (Vec::new(), false);
+        let mut lines = Vec::new();
         loop {
             let position = self.reader.position();
             let page = match self.next_page().await {
@@ -279,9 +283,6 @@ impl Printer {
                     return Err(self.what.failure(&error).context(ended));
                 }
             };
-            if self.reader.has_missed_tombstones() && !std::mem::replace(&mut has_warned, true) {
-                warn_of_missed_tombstones();
-            }
             lines.clear();
             self.format.add_page(&page, self.what.fields(), &mut lines);
             self.format.note_breaks(&page, &lines);
@@ -295,6 +296,7 @@ impl Printer {
         // A new read shows that the outage is over, even if no record comes.
         if self.is_waiting {
             let start = Start::Seq(self.reader.position());
+            self.what.options.purged_seq = Some(self.reader.purged_seq());
             self.reader = self.reader.stream().read_with(start, self.what.options).await?;
             self.is_waiting = false;
         }
@@ -305,6 +307,9 @@ impl Printer {
         // Without this, a power cut could keep the position and lose the lines.
         if self.offset.is_some() && output::goes_to_a_file() {
             output::sync()?;
+        }
+        if self.offset.is_some() {
+            pipe::await_taken().await?;
         }
         self.printed = Some(printed);
         while let Some(offset) = &mut self.offset {

@@ -50,6 +50,12 @@ impl Search {
             searched => step_failure(&error)
                 .context(format!("the search has ended after {searched} of {}", self.last.total)),
         })?;
+        // A node before release 0.5.0 does not wait for the transaction.
+        if self.last.held_back > 0 && self.request.consistency() != v1::Consistency::Local {
+            let why = "an open transaction hides records from this search: try again, or see tercet transactions. \
+                       --local searches those before it";
+            return Err(Failure::new(3, why).into());
+        }
         if !self.last.finished {
             self.bar.set_length(self.last.total);
             self.bar.set_position(self.last.searched);
@@ -57,7 +63,7 @@ impl Search {
         Ok(Some(std::mem::take(&mut self.last.matches)))
     }
 
-    /// Says what the search could not see. Returns the name of what it has searched.
+    /// Says what a local search could not see. Returns the name of what it has searched.
     fn end(self) -> String {
         self.bar.finish_and_clear();
         if self.last.held_back > 0 {
@@ -89,6 +95,9 @@ fn key_of(text: &str, form: KeyForm) -> Result<What, Failure> {
 
 /// A search that has not ended must not have the exit code of one that has found nothing.
 fn step_failure(error: &ApiError) -> anyhow::Error {
+    if error.is_behind_transaction() {
+        return super::held_back(error);
+    }
     if !matches!(error.reason, Reason::Deadline | Reason::NoLeader) {
         return read_failure(error);
     }

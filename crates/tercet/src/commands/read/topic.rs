@@ -8,7 +8,7 @@ use tercet_client::{Start, StreamHandle, v1};
 use tokio::task::JoinSet;
 
 use super::format::Format;
-use super::{Printer, Selection, warn_of_missed_tombstones};
+use super::{Printer, Selection};
 use crate::commands::groups::check_no_members;
 use crate::commands::topics::partitions_of;
 use crate::output::Failure;
@@ -48,7 +48,7 @@ pub(super) async fn print(
         }
         (None, _) => {}
     }
-    let (follows, mut partitions) = (std::mem::take(&mut what.options.follow), Vec::new());
+    let mut partitions = Vec::new();
     // The last records of the topic may be the last ones of any partition.
     let last = if let (Start::Last(last), None) = (what.start, &what.consumer) {
         Some(last)
@@ -62,8 +62,8 @@ pub(super) async fn print(
         partitions.push(Partition { printer, arrived: VecDeque::new(), has_ended: false });
     }
     print_merged(&mut partitions, last, limit, format).await?;
-    if follows {
-        (what.start, what.options.follow) = (Start::First, true);
+    if what.options.follow {
+        what.start = Start::First;
         follow(topic, partitions, &what, format).await?;
     }
     Ok(())
@@ -123,9 +123,6 @@ async fn print_merged(
             break;
         }
     }
-    if partitions.iter().any(|partition| partition.printer.reader.has_missed_tombstones()) {
-        warn_of_missed_tombstones();
-    }
     Ok(())
 }
 
@@ -142,7 +139,7 @@ impl Partition {
     async fn fill(&mut self) -> anyhow::Result<()> {
         if self.arrived.is_empty() && !self.has_ended {
             let Printer { reader, what, .. } = &mut self.printer;
-            let page = reader.next_page().await.map_err(|error| what.failure(&error))?;
+            let page = reader.next_backlog_page().await.map_err(|error| what.failure(&error))?;
             (self.has_ended, self.arrived) = (page.is_none(), page.unwrap_or_default().into());
         }
         Ok(())
@@ -165,9 +162,7 @@ async fn follow(
     format: Format,
 ) -> anyhow::Result<()> {
     let (mut followers, mut count) = (JoinSet::new(), 0);
-    for Partition { mut printer, .. } in partitions {
-        // A printer that has waited begins a new read, with these options.
-        (printer.what.options, printer.is_waiting) = (what.options, true);
+    for Partition { printer, .. } in partitions {
         followers.spawn(printer.finish());
         count += 1;
     }

@@ -110,9 +110,8 @@ class Counting:
         with open(self.logs / "streams.txt", "w") as file:
             for stream in self.cluster.http(leader, "/v1/streams")["streams"]:
                 print(stream, file=file)
-                for it in self.cluster.http(leader, f"/v1/streams/{stream['name']}/records")[
-                    "records"
-                ]:
+                path = f"/v1/streams/{stream['name']}/records?consistency=local"
+                for it in self.cluster.http(leader, path)["records"]:
                     print(" ", it["seq"], it.get("key"), it["value"], file=file)
 
     def check(self):
