@@ -61,9 +61,10 @@ impl Failure {
             SubmitError::Revoked => Code::TopicAuthorizationFailed,
             SubmitError::UpgradeNeeded => Code::PolicyViolation,
             // Only the requests of other protocols have conditions and keys, or change members.
-            SubmitError::Conflict { .. } | SubmitError::KeyReused | SubmitError::Member(_) => {
-                Code::UnknownServerError
-            }
+            SubmitError::Conflict { .. }
+            | SubmitError::KeyReused
+            | SubmitError::Deleted(_)
+            | SubmitError::Member(_) => Code::UnknownServerError,
         }
     }
 

@@ -135,6 +135,8 @@ pub enum SubmitError {
     },
     /// An earlier request with this name had other records. Nothing was appended.
     KeyReused,
+    /// An earlier attempt has appended to this stream, which was deleted since. This one appended nothing.
+    Deleted(StreamError),
     /// The log does not remember the request. Its session or key has expired, or the client has
     /// already had the answer. This attempt appended nothing, but an earlier one may have.
     KeyExpired,

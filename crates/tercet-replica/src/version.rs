@@ -22,7 +22,7 @@ pub const VERSION_GROUPS: u32 = 4;
 /// The first version with the consumer groups and the transactions of Kafka 4, and with 1,000 partitions.
 pub const VERSION_KAFKA_4: u32 = 5;
 /// The newest version that this program speaks. docs/operate/upgrading.md lists what each one adds.
-pub const VERSION_MAX: u32 = 5;
+pub const VERSION_MAX: u32 = 6;
 
 /// A member's announcement counts for this long. A paused process still has its connections.
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(2);

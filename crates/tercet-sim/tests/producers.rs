@@ -8,7 +8,8 @@ use tercet_raft::{NodeId, Random, RoleKind};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
     Action, Fence, Name, NewRecord, Operation, Reading, RecordBatch, RequestId, Retention,
-    Sequence, Start, StreamError, StreamRefusal, Submit, SubmitError, Unlisted,
+    Sequence, Start, StreamError, StreamRefusal, Submit, SubmitError, Unlisted, VERSION_KAFKA_4,
+    VERSION_MAX,
 };
 use tercet_sim::{Answer, OpId, World, WorldConfig};
 use tercet_wal::CrashSurvival;
@@ -224,7 +225,18 @@ fn producers_lose_double_and_reorder_nothing() {
 
 #[test]
 fn a_retry_must_have_the_records_of_its_first_attempt() {
-    let mut world = formed(WorldConfig::new(3, 1));
+    // The one version compares with the log, and the other with a checksum.
+    for version in [VERSION_KAFKA_4, VERSION_MAX] {
+        let mut world = World::new(WorldConfig::new(3, 1));
+        for id in world.node_ids() {
+            world.set_program(id, version);
+            start(&mut world, id);
+        }
+        check_retries(world);
+    }
+}
+
+fn check_retries(mut world: World) {
     let create = Operation::new(name("t"), Action::Create(Retention::default()));
     carry_out(&mut world, unlisted(Unlisted::Unnamed, vec![create]));
     let at = await_leader(&mut world);

@@ -33,6 +33,7 @@ pub(super) const fn is_read(request: &Request, answer: &Answer) -> bool {
         SubmitError::Conflict { .. }
         | SubmitError::Stream(_)
         | SubmitError::KeyReused
+        | SubmitError::Deleted(_)
         | SubmitError::KeyExpired
         | SubmitError::Member(_)
         | SubmitError::UpgradeNeeded => true,

@@ -62,6 +62,7 @@ struct Group {
     incoming: Incoming,
     sizes: Vec<u64>,
     labels: BTreeSet<RequestId>,
+    has_deletion: bool,
     /// The answers that depend on the log and on these proposals, with the tags of their requests.
     reads: Vec<(u64, Answer)>,
 }
@@ -136,7 +137,11 @@ impl<D: Disk> Log<D> {
         label.encode(&mut encoded);
         let origin = Origin { client: &request.client, label: &encoded };
         // A repetition, a trim and the beginning of the catalog look into the log, so all before must be there.
+        // So must a deletion, before its name is given again: a new stream states the last entry that is older.
+        let deletes = request.operations().iter().any(|step| step.action == Action::Delete);
+        let may_create_again = group.has_deletion || deletes && request.operations().len() > 1;
         if group.labels.contains(&label)
+            || may_create_again
             || request.operations().iter().any(|step| matches!(step.action, Action::Trim(_)))
             || request.write().is_some_and(|write| self.streams.begins_catalog(&write))
         {
@@ -164,6 +169,7 @@ impl<D: Disk> Log<D> {
                 let hold = request.write().and_then(|write| self.streams.throttle(&write, &entry));
                 let hold = hold.map(|hold| (hold, host.now.after(HOLD_MAX)));
                 group.push(entry, Some(Caller { hold, ..caller }));
+                group.has_deletion |= deletes;
                 group.labels.extend(Some(label).filter(|it| !matches!(it, RequestId::Unlisted(_))));
                 None
             }
@@ -236,10 +242,7 @@ impl<D: Disk> Log<D> {
         let known =
             if let LookupResult::Known(record) = &lookup { Some(record.clone()) } else { None };
         if let Some(record) = known.or_else(|| requests.find_by_other_spelling(request)) {
-            return record
-                .is_of(request)
-                .then_some(Decision::Known(record))
-                .ok_or(SubmitError::KeyReused);
+            return self.consider_retry(request, record);
         }
         let is_complete = requests.is_complete();
         let is_alone = group.sizes.is_empty() && self.raft.commit() == self.raft.last().index;
@@ -262,6 +265,23 @@ impl<D: Disk> Log<D> {
             }
             _ => return self.decide(origin, &write.expect("the other commands are answered")),
         })
+    }
+
+    /// Gives a request the answer of the entry that has its name, if that answer is true of it.
+    fn consider_retry(
+        &mut self,
+        request: &Request,
+        record: RequestRecord,
+    ) -> Result<Decision, SubmitError> {
+        if !record.is_of(request) {
+            return Err(SubmitError::KeyReused);
+        }
+        let lead = self.lead().expect("only a leader decides");
+        match self.streams.check_remembered(&self.wal, &lead, request.operations(), record.index) {
+            Ok(()) => Ok(Decision::Known(record)),
+            Err(Refusal::NotReady) => Err(SubmitError::CatchingUp),
+            Err(Refusal::Stream(error)) => Err(SubmitError::Deleted(error)),
+        }
     }
 
     /// Lets the streams decide on a new request.

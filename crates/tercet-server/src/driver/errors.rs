@@ -1,6 +1,6 @@
 //! The answers to requests that fail, each with the next step.
 
-use tercet_client::{ApiError, Reason};
+use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
 use tercet_replica::{CleaningStatus, MemberError, SubmitError};
 
@@ -184,6 +184,16 @@ impl Driver<'_> {
                 Reason::KeyReused,
                 "this key was used before with other records: take a new one",
             ),
+            SubmitError::Deleted(error) => {
+                // Readers may have seen the records, and those for other streams are still there.
+                let mut answer = stream_error(&error).with_outcome(Outcome::Unknown);
+                answer.message = format!(
+                    "stream {}: it was deleted with the records that an earlier request with this key \
+                     had appended: to append them again, take a new key",
+                    error.stream
+                );
+                answer
+            }
             SubmitError::KeyExpired => ApiError::new(
                 Reason::KeyExpired,
                 "the session was not used for ten minutes, or this request of it was answered: read \

@@ -35,6 +35,8 @@ const ANSWER_BYTES: usize = 256;
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How long the refusal of a leader that hands over waits for the next leader.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
+/// The timestamp of a record that has none. It gets the leader's time.
+const NO_TIME: i64 = -1;
 
 /// The batches of one connection.
 pub(super) struct Producer {
@@ -42,7 +44,6 @@ pub(super) struct Producer {
     in_flight: Arc<Semaphore>,
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
-    has_warned_of_time: bool,
     names: Names,
 }
 
@@ -53,7 +54,6 @@ impl Producer {
             pipeline: Pipeline::new(random_u64()),
             in_flight,
             is_broken: false,
-            has_warned_of_time: false,
             names: Names::new(),
         }
     }
@@ -172,12 +172,11 @@ impl Producer {
         // A bomb costs the time to decompress it, so the connection gets no second one.
         let batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
         *decoded += batch.records.plain_bytes;
-        if batch.records.times_ms.0 < -1 && !std::mem::replace(&mut self.has_warned_of_time, true) {
-            tracing::warn!(
-                "a Kafka client at {} sends timestamps before 1970 to the stream {stream}. They cannot \
-                 be stored, so these records get the leader's time: keep such a time in a header",
-                client.from
-            );
+        if batch.records.times_ms.0 < NO_TIME
+            && !client.stamps_records(stream).await.inspect_err(|_| self.is_broken = true)?
+        {
+            let why = "a timestamp before 1970 cannot be stored: keep such a time in a header";
+            return Err(refuse(Code::InvalidTimestamp.because(why)));
         }
         if batch.records.largest_bytes > of_node.value_bytes_max
             && client.has_own_limit(stream).await.inspect_err(|_| self.is_broken = true)?
@@ -215,6 +214,13 @@ impl Client {
             return Ok(false);
         }
         let look = |catalog: &Catalog| catalog.setting(stream, "max.message.bytes").is_some();
+        let found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        found.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
+    }
+
+    /// Returns whether a topic gives all records the leader's time, whichever they have.
+    async fn stamps_records(&self, stream: &Name) -> Result<bool, Refusal> {
+        let look = |catalog: &Catalog| catalog.has_append_time(stream);
         let found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
         found.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
     }

@@ -16,6 +16,7 @@
 
 mod compaction;
 mod consumers;
+mod creations;
 mod extent;
 mod imports;
 mod producers;
@@ -93,8 +94,8 @@ pub struct Catalog {
     pub(crate) next_id: u64,
     /// The log time since which the catalog [is extended](Self::is_extended).
     extended_ms: Option<u64>,
-    /// Whether it has reached version 5, whose rows have the sizes and limits of version 4.
-    has_sections: bool,
+    /// Its version once it is extended. The later ones have the sizes and limits of version 4.
+    extended_version: Version,
     pub(crate) producers: Producers,
     pub(crate) consumers: Consumers,
     pub(crate) transactions: Transactions,
@@ -121,7 +122,7 @@ impl Catalog {
             changed: 0,
             next_id: DEFAULT_ID + 1,
             extended_ms: None,
-            has_sections: false,
+            extended_version: Version::Four,
             producers: Producers::new(Version::Three),
             consumers: Consumers::new(Version::Three),
             transactions: Transactions::new(),

@@ -307,7 +307,7 @@ impl Catalog {
         for ((client, id), producer) in &self.producers.by_key {
             for window in &producer.windows {
                 let Some(list) = found.get_mut(&window.stream) else { continue };
-                let [Written { first, count, first_seq }, ..] = window.batches;
+                let [Written { first, count, first_seq, .. }, ..] = window.batches;
                 let (open_seq, state) = open.remove(&(window.stream, *id, client)).unzip();
                 list.push(ProducerInfo {
                     id: *id,

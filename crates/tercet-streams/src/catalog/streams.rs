@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
 
+use super::creations::CREATION_BYTES;
 use super::{
     Catalog, CatalogTable, Checked, Compacted, Cut, Edit, Extent, Offset, Usage, require, shared,
 };
@@ -25,6 +26,8 @@ pub(crate) struct Stream {
     /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a transaction adds it.
     pub(crate) aborted_seq: u64,
     pub(crate) import: Option<Box<ImportInfo>>,
+    /// The last entry that is older than the topic. It is 0 for further partitions, and before cluster version 6.
+    pub(crate) created_after: u64,
     /// The offsets of its consumers, in the order of their names.
     pub(crate) offsets: Vec<(ConsumerName, Offset)>,
     /// The client in whose share it counts.
@@ -42,6 +45,7 @@ impl Stream {
             compacted: None,
             aborted_seq: 0,
             import: None,
+            created_after: 0,
             offsets: Vec::new(),
             owner,
             settings: BTreeMap::new(),
@@ -68,7 +72,8 @@ impl Stream {
         let compacted = self.compacted.as_ref().map_or(0, |_| Compacted::BYTES);
         let parts = settings.sum::<usize>() + compacted + if self.aborted_seq > 0 { 16 } else { 0 };
         let import = self.import.as_ref().map_or(0, |import| import.bytes());
-        self.common_bytes() + 1 + self.owner.as_str().len() + 1 + parts + import
+        let creation = if self.created_after > 0 { CREATION_BYTES } else { 0 };
+        self.common_bytes() + 1 + self.owner.as_str().len() + 1 + parts + import + creation
     }
 
     /// Appends the fields that every version has.
@@ -113,6 +118,7 @@ pub(crate) enum StreamEdit {
     Remove(u64),
     Extent(u64, Extent),
     Owner(u64, ClientName),
+    CreatedAfter(u64, u64),
     Settings(u64, BTreeMap<String, String>),
 }
 
@@ -181,6 +187,10 @@ impl CatalogTable for StreamTable {
             }
             StreamEdit::Owner(id, new) => {
                 StreamEdit::Owner(id, catalog.replace_part(id, |stream| &mut stream.owner, new))
+            }
+            StreamEdit::CreatedAfter(id, new) => {
+                let old = catalog.replace_part(id, |stream| &mut stream.created_after, new);
+                StreamEdit::CreatedAfter(id, old)
             }
             StreamEdit::Settings(id, new) => {
                 let old = catalog.replace_part(id, |stream| &mut stream.settings, new);

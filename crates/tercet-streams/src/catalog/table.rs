@@ -9,19 +9,20 @@ use std::collections::BTreeSet;
 
 use super::compaction::{CompactionTable, SetCompacted};
 use super::consumers::{ConsumerEdit, ConsumerTable};
+use super::creations::CreationTable;
 use super::imports::{ImportTable, SetImport};
 use super::producers::{ProducerEdit, ProducerTable};
 use super::queues::{QueueEdit, QueueTable};
 use super::streams::{StreamEdit, StreamTable};
 use super::transactions::{TransactionEdit, TransactionTable};
-use super::{Catalog, Checked, Extent, Room, Stream, Table, Usage, require};
+use super::{Catalog, Checked, Extent, Room, Stream, Table, Usage, Version, require};
 use crate::format::Change;
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
 
 /// All tables, in the order in which they are swept, checked, and forget a stream. Transactions come first, because
 /// their pending offsets keep a group. Consumers follow the streams, which hold their offsets.
-pub(crate) const TABLES: [&dyn CatalogTable; 7] = [
+pub(crate) const TABLES: [&dyn CatalogTable; 8] = [
     &TransactionTable,
     &StreamTable,
     &CompactionTable,
@@ -29,6 +30,7 @@ pub(crate) const TABLES: [&dyn CatalogTable; 7] = [
     &ProducerTable,
     &QueueTable,
     &ImportTable,
+    &CreationTable,
 ];
 
 /// One kind of state in the catalog. Each method gets the whole catalog, because rows refer to streams.
@@ -85,8 +87,8 @@ pub(crate) enum Edit {
     Import(SetImport),
     /// Sets the log time since which the catalog has version 4.
     Extend(Option<u64>),
-    /// Sets whether it has version 5.
-    Upgrade(bool),
+    /// Sets the version of an extended catalog.
+    Upgrade(Version),
     /// Several edits, in order.
     All(Vec<Self>),
 }
@@ -114,7 +116,8 @@ impl Catalog {
             Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
             Change::Queue(name, change) => self.edit_for_queue((id, stream?), &name, change)?,
             Change::Import(change) => Self::edit_for_import(id, stream?, change)?,
-            Change::Upgrade => Edit::Upgrade(true),
+            Change::CreatedAfter(index) => self.edit_for_created_after(id, stream?, index)?,
+            Change::Upgrade(version) => Edit::Upgrade(version),
             Change::Extend(log_ms) => Edit::Extend(Some(log_ms)),
         };
         Ok(self.edit(edit))
@@ -146,7 +149,7 @@ impl Catalog {
             Edit::Transaction(edit) => Edit::Transaction(TransactionTable::edit(self, edit)),
             Edit::Queue(edit) => Edit::Queue(Box::new(QueueTable::edit(self, *edit))),
             Edit::Import(edit) => Edit::Import(ImportTable::edit(self, edit)),
-            Edit::Upgrade(new) => Edit::Upgrade(std::mem::replace(&mut self.has_sections, new)),
+            Edit::Upgrade(new) => Edit::Upgrade(std::mem::replace(&mut self.extended_version, new)),
             Edit::Extend(since_ms) => Edit::Extend(self.set_extended(since_ms)),
             Edit::All(edits) => {
                 let mut inverses: Vec<_> = edits.into_iter().map(|edit| self.edit(edit)).collect();

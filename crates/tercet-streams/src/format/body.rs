@@ -19,7 +19,7 @@ use super::{
 };
 use crate::catalog::{
     Consumer, Cut, ImportChange, Offset, PassStep, ProducerChange, ProducerKey, QueueChange,
-    TransactionChange, TransactionKey,
+    TransactionChange, TransactionKey, Version,
 };
 use crate::{Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, Name, Retention};
 
@@ -63,12 +63,14 @@ pub(crate) enum Change {
     /// The client in whose share the stream counts.
     Owner(ClientName),
     Settings(BTreeMap<String, String>),
+    /// The last entry that is older than the topic, which this entry creates.
+    CreatedAfter(u64),
     /// This and the following belong to no stream, and have the id of `default`.
     Producer(ProducerKey, ProducerChange),
     /// The catalog [is extended](crate::Catalog::is_extended) from this log time on.
     Extend(u64),
-    /// The catalog goes from version 4 to 5.
-    Upgrade,
+    /// The catalog goes to this version, 5 or later, from the one before it.
+    Upgrade(Version),
     /// `None` removes the consumer with its offsets.
     Consumer(ConsumerName, Option<Consumer>),
     Transaction(TransactionKey, TransactionChange),
@@ -97,9 +99,12 @@ const NO_CONSUMER: u8 = 14;
 const PASS: u8 = 15;
 const TRANSACTION: u8 = 16;
 /// The tags from here on need cluster version 5.
-const UPGRADE: u8 = 17;
+const UPGRADE_TO_5: u8 = 17;
 const QUEUE: u8 = 18;
 const IMPORT: u8 = 19;
+/// The tags from here on need cluster version 6.
+const UPGRADE_TO_6: u8 = 20;
+const CREATED_AFTER: u8 = 21;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -164,7 +169,15 @@ impl Change {
                 out.put_u8(IMPORT);
                 change.encode(out);
             }
-            Self::Upgrade => out.put_u8(UPGRADE),
+            Self::CreatedAfter(index) => {
+                out.put_u8(CREATED_AFTER);
+                out.put_u64_le(*index);
+            }
+            Self::Upgrade(Version::Five) => out.put_u8(UPGRADE_TO_5),
+            Self::Upgrade(Version::Six) => out.put_u8(UPGRADE_TO_6),
+            Self::Upgrade(Version::Three | Version::Four) => {
+                unreachable!("other changes lead to these versions")
+            }
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
                 out.put_u8(PRODUCER);
@@ -189,7 +202,9 @@ impl Change {
             CONSUMER => Self::Consumer(any(rest)?, Some(Consumer::decode(rest)?)),
             NO_CONSUMER => Self::Consumer(any(rest)?, None),
             EXTEND => Self::Extend(get_number(rest)?),
-            UPGRADE => Self::Upgrade,
+            UPGRADE_TO_5 => Self::Upgrade(Version::Five),
+            UPGRADE_TO_6 => Self::Upgrade(Version::Six),
+            CREATED_AFTER if id != DEFAULT_ID => Self::CreatedAfter(get_number(rest)?),
             QUEUE => Self::Queue(any(rest)?, QueueChange::decode(rest)?),
             IMPORT => Self::Import(ImportChange::decode(rest)?),
             OWNER => Self::Owner(get_client(rest)?),

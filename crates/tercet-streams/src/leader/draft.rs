@@ -385,6 +385,9 @@ impl<'a> Draft<'a> {
         if self.version().has(Feature::Owners) && !self.receipt.client.is_anonymous() {
             self.change(id, Change::Owner(self.receipt.client.clone()));
         }
+        if self.version().has(Feature::Creations) && name.split().1 == 0 {
+            self.change(id, Change::CreatedAfter(self.catalog().index));
+        }
         self.check_room_of(id)
     }
 

@@ -1,12 +1,14 @@
-//! Checks that a producer's retry has the records of its first attempt.
+//! Checks that the answer of a first attempt is true of its retry.
+//!
+//! A request's stream may have been deleted since, with the records that the answer names.
 //!
 //! After a failed send, kafkajs gives the same sequence to its next batch, although the first may have been
-//! written. To acknowledge that batch would lose it. Retries are rare, so the catalog keeps no checksums, and the
-//! leader reads the first attempt.
+//! written. To acknowledge that batch would lose it. If the catalog has no checksum of the first attempt, the
+//! leader reads it.
 
 use tercet_wal::{Disk, DiskFile, Wal};
 
-use super::Refusal;
+use super::{Lead, Refusal};
 use crate::format::kafka::HEAD_BYTES;
 use crate::format::{Batch, Body};
 use crate::{
@@ -18,6 +20,33 @@ use crate::{
 const TIME_BYTES_MAX: usize = 10;
 
 impl<F: DiskFile> Streams<F> {
+    /// Checks that the streams to which the entry at `index` has appended are there at the end of the log.
+    ///
+    /// # Errors
+    /// Returns the first stream that was deleted since, or that the leader cannot say yet.
+    pub fn check_remembered<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+        lead: &Lead,
+        operations: &[Operation],
+        index: u64,
+    ) -> Result<(), Refusal> {
+        let may_be_deleted = |it: &&Operation| it.record_count() > 0 && !it.stream.is_default();
+        let mut appends = operations.iter().filter(may_be_deleted).peekable();
+        // Whoever deletes a stream in the same request knows that its records are gone.
+        if appends.peek().is_none() || operations.iter().any(|it| it.action == Action::Delete) {
+            return Ok(());
+        }
+        if !self.catch_up(wal, lead).unwrap_or(false) {
+            return Err(Refusal::NotReady);
+        }
+        let tip = self.leader.as_ref().and_then(|it| it.tip.as_ref()).expect("it has caught up");
+        for Operation { stream, .. } in appends {
+            tip.catalog.check_exists_since(stream, index).map_err(Refusal::of(stream))?;
+        }
+        Ok(())
+    }
+
     /// Compares a retry with the batch that begins with `first_seq` in the stream with an id. It passes if that
     /// batch is trimmed, compacted or unreadable.
     pub(super) fn check_retry<D: Disk<File = F>>(

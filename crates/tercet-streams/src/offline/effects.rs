@@ -84,7 +84,8 @@ impl Replay {
             | Change::Producer(..)
             | Change::Consumer(..)
             | Change::Owner(_)
-            | Change::Upgrade
+            | Change::CreatedAfter(_)
+            | Change::Upgrade(_)
             | Change::Extend(_) => None,
         });
         let has_records = all && has_new_records(entry);

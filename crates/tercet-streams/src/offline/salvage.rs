@@ -102,7 +102,8 @@ impl Salvage {
                 | Change::Transaction(..)
                 | Change::Queue(..)
                 | Change::Import(_)
-                | Change::Upgrade
+                | Change::CreatedAfter(_)
+                | Change::Upgrade(_)
                 | Change::Extend(_)
                 | Change::Consumer(_, None) => None,
             };
@@ -129,7 +130,11 @@ impl Salvage {
             }
         }
         let owners = self.catalog.by_id(0).filter(|(_, stream)| !stream.name.is_internal());
-        let owners: Vec<_> = owners.map(|(id, stream)| (id, stream.clone())).collect();
+        let mut owners: Vec<_> = owners.map(|(id, stream)| (id, stream.clone())).collect();
+        // The next entries get the indexes of lost ones, and are newer than each stream.
+        for (_, stream) in &mut owners {
+            stream.created_after = stream.created_after.min(index);
+        }
         let later = std::mem::replace(&mut self.catalog.transactions, Transactions::new());
         let names = BTreeMap::from_iter(owners.iter().map(|(id, it)| (*id, it.name.clone())));
         let losses = owners

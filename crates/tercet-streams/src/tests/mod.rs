@@ -11,6 +11,7 @@ mod offsets;
 mod producers;
 mod queues;
 mod retention;
+mod retries;
 mod situation;
 mod transactions;
 
@@ -78,7 +79,7 @@ impl Pair {
 
     /// Returns a pair of the newest cluster version.
     fn extended() -> Self {
-        Self { version: 5, ..Self::new() }
+        Self { version: 6, ..Self::new() }
     }
 
     fn lead(&self) -> Lead {
@@ -160,7 +161,7 @@ impl Pair {
         let header = header + 8 * usize::from(has_transactions);
         let header = header + 4 * usize::from(follower.by_id(0).any(|it| it.1.compacted.is_some()));
         let tables = TABLES.iter().filter(|table| !table.is_empty(follower)).count();
-        let header = match follower.version() == Version::Five {
+        let header = match follower.version() >= Version::Five {
             true => header + 5 * tables - 4 * usize::from(follower.consumers.rows.is_empty()),
             false => header,
         };

@@ -124,7 +124,7 @@ fn a_backup_needs_the_right_to_operate() {
             (&*with("read", "upgrade"), "error: [..](FORBIDDEN, not appended)\n[exit 1]"),
             (&*with("operate", "backup b"), "backed up record 1 ([..] in 1 file)\n"),
             ("tercet backup c --config n1.toml", "backed up record 1 ([..] in 1 file)\n"),
-            ("tercet upgrade --config n1.toml", "the cluster has version 5 already\n"),
+            ("tercet upgrade --config n1.toml", "the cluster has version 6 already\n"),
         ];
         expect_of(cluster, &cases)?;
 

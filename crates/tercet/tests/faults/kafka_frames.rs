@@ -44,13 +44,17 @@ fn bomb() -> anyhow::Result<Vec<u8>> {
 
 /// Returns a batch of the producer 7.
 fn numbered(sequence: u8) -> anyhow::Result<Vec<u8>> {
-    let mut batch = batch(1);
+    with_sequence(batch(1), sequence)
+}
+
+/// Makes a batch one of the producer 7.
+pub(crate) fn with_sequence(mut batch: Vec<u8>, sequence: u8) -> anyhow::Result<Vec<u8>> {
     batch[PRODUCER_AT..][..14].copy_from_slice(&[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, sequence]);
     sealed(batch)
 }
 
 /// Sets the length and the checksum of a batch that was changed.
-fn sealed(mut batch: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn sealed(mut batch: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     let (length, checksum) =
         (u32::try_from(batch.len() - 12)?, crc32c::crc32c(&batch[ATTRIBUTES_AT..]));
     batch[8..12].copy_from_slice(&length.to_be_bytes());
@@ -59,7 +63,7 @@ fn sealed(mut batch: Vec<u8>) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Returns the frame of a `Produce` 3 for a partition of the topic `t`.
-fn produce(acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
+pub(crate) fn produce(acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("it is short").to_be_bytes();
     // The key, the version, the correlation id, and neither a client id nor a transactional one.
     let mut body = vec![0, 0, 0, 3, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff];
@@ -79,7 +83,7 @@ pub(crate) fn send(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<TcpStrea
 }
 
 /// Returns the code of the next response to [`produce`], or `None` if the node has closed the connection.
-fn next_code(socket: &mut TcpStream) -> anyhow::Result<Option<i16>> {
+pub(crate) fn next_code(socket: &mut TcpStream) -> anyhow::Result<Option<i16>> {
     let mut response = [0; 45];
     match socket.read_exact(&mut response) {
         Ok(()) => Ok(Some((&response[23..]).get_i16())),

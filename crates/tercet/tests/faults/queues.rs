@@ -337,7 +337,7 @@ fn a_queue_waits_for_the_upgrade_and_survives_a_rolling_restart() {
                 "tercet upgrade",
             )?;
         }
-        soon(|| says(&format!("upgrade {all}"), 0, "version 5"))?;
+        soon(|| says(&format!("upgrade {all}"), 0, "version 6"))?;
         says(&format!("submit --stream jobs a b c {all}"), 0, "ok")?;
         says(&format!("queue create q --topic jobs {all}"), 0, "3 waiting jobs")?;
         let queue = cluster.client().queue("q");

@@ -72,7 +72,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
                 "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]",
             ),
             ("tercet streams", "stream [..]\ndefault [..]\n"),
-            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 5\n[...]"),
+            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 6\n[...]"),
         ],
     )?;
     cluster.kill(2)?;
@@ -85,7 +85,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.start_all()?;
     cluster.await_healed()?;
     for (id, said) in [(2, ": older programs are refused from now on"), (3, " already")] {
-        let said = format!("the cluster has version 5{said}\n");
+        let said = format!("the cluster has version 6{said}\n");
         expect(cluster.dir(), &[cluster.address(id)], &[("tercet upgrade", &said)])?;
     }
     expect_of(
@@ -106,7 +106,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster,
         &[
             ("tercet tail -n 2", "müller\nnext\n"),
-            ("tercet status", "[...]cluster version 5\n[...]"),
+            ("tercet status", "[...]cluster version 6\n[...]"),
         ],
     )
 }
@@ -184,7 +184,7 @@ fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Resul
         &[
             (set, "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]"),
             (prune, "error: [..]run tercet upgrade\n[exit 1]"),
-            ("tercet upgrade", "the cluster has version 5: [..]\n"),
+            ("tercet upgrade", "the cluster has version 6: [..]\n"),
             (set, "note: [..]\nmy group goes on with record 2 of orders\n"),
         ],
     )?;

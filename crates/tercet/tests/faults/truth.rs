@@ -1,1 +1,110 @@
 //! A success is true: what a command or a metric reports is what the cluster has.
+
+use anyhow::ensure;
+use tercet_kafka::{Code, encode_batch};
+use tercet_replica::StreamRecord;
+
+use crate::foreign::{appended, expect_of, repeated};
+use crate::kafka_frames::{next_code, produce, sealed, send, start_empty, with_sequence};
+use crate::on_three;
+
+/// The place of the time from which the records of a batch count theirs.
+const FIRST_TIME_AT: usize = 27;
+
+/// Returns Kafka's batch of one record with the key `k`.
+fn batch_of(value: &'static str, time_ms: i64) -> anyhow::Result<Vec<u8>> {
+    let record = StreamRecord {
+        seq: 1,
+        time_ms: 0,
+        value: Some(value.into()),
+        key: Some("k".into()),
+        headers: Vec::new(),
+    };
+    let mut batch = Vec::new();
+    encode_batch(&mut batch, &[record]);
+    batch[FIRST_TIME_AT..][..8].copy_from_slice(&time_ms.to_be_bytes());
+    sealed(batch)
+}
+
+/// Sends a batch to the topic `t` on a new connection, and checks that the answer has one of these codes.
+fn expect_code(address: &str, batch: &[u8], codes: &[Code]) -> anyhow::Result<()> {
+    let found = next_code(&mut send(address, &[produce(-1, 0, batch)])?)?;
+    let is_expected = codes.iter().any(|code| found == Some(*code as i16));
+    ensure!(is_expected, "the code is {found:?}, and none of {codes:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_retry_across_a_deletion_is_refused() {
+    on_three("a_retry_across_a_deletion_is_refused", 1, |cluster, _| {
+        let load = "tercet submit --stream orders --key order-1 paid";
+        let refused =
+            |reason| format!("error: stream orders: it was deleted [..]({reason}, [...][exit 4]");
+        let post = "curl -sS -o /dev/null -w '%{http_code}' -H 'idempotency-key: order-1' \
+                    -H 'content-type: text/plain' -d paid $N/v1/streams/orders/records";
+        expect_of(
+            cluster,
+            &[
+                (load, &appended(1)),
+                (load, &repeated(1)),
+                ("tercet stream delete orders", "[...]"),
+                (load, &refused("NOT_FOUND")),
+                (post, "404"),
+                // The new stream has a record with the number of the first answer.
+                ("tercet submit --stream orders other", &appended(1)),
+                (load, &refused("RECREATED")),
+                (post, "409"),
+                ("tercet submit --stream orders --key order-1b paid", &appended(2)),
+                ("tercet clean", "[...]"),
+            ],
+        )?;
+        cluster.stop_all()?;
+        expect_of(
+            cluster,
+            &[
+                (load, &refused("RECREATED")),
+                ("tercet submit --stream orders --key order-1b paid", &repeated(2)),
+                ("tercet read --stream orders", "other\npaid\n"),
+            ],
+        )
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_reused_sequence_is_refused_after_a_compaction() {
+    on_three("a_reused_sequence_is_refused_after_a_compaction", 1, |cluster, _| {
+        let (leader, addresses) = start_empty(cluster)?;
+        let address = &addresses[leader - 1];
+        expect_of(cluster, &[("tercet stream create t --compact", "[...]")])?;
+        expect_code(address, &with_sequence(batch_of("first", 1)?, 0)?, &[Code::None])?;
+        expect_code(address, &with_sequence(batch_of("second", 1)?, 1)?, &[Code::None])?;
+        expect_of(cluster, &[("tercet stream compact t", "t is compacted to 1 record [..]\n")])?;
+
+        let reused = with_sequence(batch_of("other", 1)?, 0)?;
+        expect_code(
+            address,
+            &reused,
+            &[Code::NotLeaderOrFollower, Code::OutOfOrderSequenceNumber],
+        )?;
+        expect_code(address, &reused, &[Code::OutOfOrderSequenceNumber])?;
+        // A true retry may have another time.
+        expect_code(address, &with_sequence(batch_of("first", 2)?, 0)?, &[Code::None])?;
+        expect_of(cluster, &[("tercet read --stream t", "second\n")])
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_time_before_1970_is_refused() {
+    on_three("a_time_before_1970_is_refused", 1, |cluster, _| {
+        let (leader, addresses) = start_empty(cluster)?;
+        let address = &addresses[leader - 1];
+        expect_of(cluster, &[("tercet stream create t", "[...]")])?;
+        expect_code(address, &batch_of("1969", -2)?, &[Code::InvalidTimestamp])?;
+        expect_code(address, &batch_of("without a time", -1)?, &[Code::None])?;
+        expect_code(address, &batch_of("1970", 0)?, &[Code::None])?;
+        expect_of(cluster, &[("tercet read --stream t", "without a time\n1970\n")])
+    });
+}

@@ -315,6 +315,13 @@ impl Clients {
                     after,
                 ))?;
             }
+            if let Answer::Refused { why: SubmitError::Deleted(_), .. } = &answer {
+                let after = self.committed(world).max(before);
+                self.oracle.check(Seen::Deleted(Label::anonymous(&name), after))?;
+            }
+            if matches!(&answer, Answer::Submitted(done) if done.duplicate) {
+                self.oracle.check(Seen::Remembered(Label::anonymous(&name), before))?;
+            }
             let is_decided = self.take_answer(at, &name, answer, world, watch)?;
             let pause_ms = if is_decided { self.rest_ms } else { 30 };
             let next_at = self.within(world.now(), pause_ms);
@@ -349,6 +356,7 @@ impl Clients {
                     why,
                     SubmitError::Stream(_)
                         | SubmitError::Conflict { .. }
+                        | SubmitError::Deleted(_)
                         | SubmitError::UpgradeNeeded
                 );
                 if why == SubmitError::UpgradeNeeded {

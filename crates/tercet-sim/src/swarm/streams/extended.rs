@@ -14,6 +14,7 @@ use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 const TAG_TRIM: u8 = 3;
 const TAG_EXTEND: u8 = 8;
 const TAG_UPGRADE: u8 = 17;
+const TAG_UPGRADE_TO_6: u8 = 20;
 /// Those with which a group expires: no position, no offset, a consumer, and no consumer.
 const TAGS_OF_EXPIRY: [u8; 4] = [5, 12, 13, 14];
 const TAG_PASS: u8 = 15;
@@ -82,6 +83,7 @@ pub(super) enum Step {
 pub(super) struct Initiative {
     pub(super) extends: bool,
     pub(super) upgrades: bool,
+    pub(super) upgrades_to_6: bool,
     /// The steps of passes that follow.
     pub(super) steps: Vec<Step>,
     /// Whether changes of transactions follow. In an entry of the leader's own, they abort late ones.
@@ -107,6 +109,7 @@ impl Initiative {
         while let (Ok(_), Ok(tag)) = (changes.try_get_u64_le(), changes.try_get_u8()) {
             match (tag, changes.first()) {
                 (TAG_UPGRADE, _) => own.upgrades = true,
+                (TAG_UPGRADE_TO_6, _) => own.upgrades_to_6 = true,
                 (TAG_EXTEND, _) => {
                     own.extends = true;
                     changes.advance(8);

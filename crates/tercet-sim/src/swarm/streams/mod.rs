@@ -27,7 +27,8 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
     Action, Isolation, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
-    SubmitError, VERSION_GROUPS, VERSION_MAX, VERSION_STREAMS, escape_value, lines_from,
+    SubmitError, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_MAX, VERSION_STREAMS, escape_value,
+    lines_from,
 };
 use tercet_wal::{CrashSurvival, Disk as _};
 
@@ -106,6 +107,7 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
         // In some runs the faults end first, and the cluster keeps its version.
         None if groups.chance(30) => (VERSION_STREAMS, Some(millis(groups.below(16_000)))),
         None if groups.chance(20) => (VERSION_GROUPS, Some(millis(groups.below(16_000)))),
+        None if groups.chance(15) => (VERSION_KAFKA_4, Some(millis(groups.below(16_000)))),
         None => (VERSION_MAX, None),
     };
     world.group_retention = groups.chance(50).then(|| millis(300 + groups.below(2_500)));
@@ -158,10 +160,10 @@ impl SimulationRun<'_> {
         self.heal("start all nodes");
         self.agree()?;
         self.calm()?;
-        // The oldest keys must still get their first answers.
+        // The oldest keys must still get their first answers, unless their streams are gone.
         for name in self.clients().keyed.clone().into_iter().take(3) {
             let request = self.clients().oracle.request(&name).clone();
-            self.ask_leader(&request, |_| false)?;
+            self.ask_leader(&request, |why| matches!(why, SubmitError::Deleted(_)))?;
         }
         self.watch.look_at_all(&self.world)?;
         self.clients().oracle.check_nothing_waits()

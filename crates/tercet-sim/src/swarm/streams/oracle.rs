@@ -95,6 +95,10 @@ pub(super) enum Seen {
     Answer(Label, Submitted),
     /// A refusal, with the indexes that were committed when the request was sent and when it was answered.
     Refusal(Label, SubmitError, u64, u64),
+    /// A retry was refused for a deleted stream, with the index that was committed when it was answered.
+    Deleted(Label, u64),
+    /// A retry got its first answer, with the index that was committed when it was sent.
+    Remembered(Label, u64),
     /// A read with the moments of its beginning and its end.
     Read(NodeId, Query, [Moment; 2], Result<RecordPage, ReadError>),
 }
@@ -105,7 +109,10 @@ impl Seen {
         match self {
             Self::Catalog(_, moment, ..) | Self::Read(_, _, [_, moment], _) => moment.applied,
             Self::Answer(_, done) => done.index,
-            Self::Refusal(.., index) | Self::Members(_, index, ..) => *index,
+            Self::Refusal(.., index)
+            | Self::Deleted(_, index)
+            | Self::Remembered(_, index)
+            | Self::Members(_, index, ..) => *index,
         }
     }
 }
@@ -139,6 +146,8 @@ pub(super) struct Oracle {
     pub(super) has_sound_indexes: bool,
     /// The version with which the cluster has begun, or to which an operator has raised it.
     pub(super) version: u32,
+    /// Whether each stream was created in version 6 or later.
+    knows_creations: bool,
 }
 
 impl Oracle {
@@ -164,6 +173,7 @@ impl Oracle {
             has_sound_indexes: lacks(Fault::CorruptIndex),
             group_retention: config.group_retention,
             version,
+            knows_creations: version > VERSION_KAFKA_4,
         }
     }
 
@@ -260,6 +270,11 @@ impl Oracle {
                 format!("entry {} upgrades the catalog again, or too early", header.index)
             })?;
             Rc::make_mut(&mut state).is_upgraded = true;
+        }
+        if Initiative::of(entry).upgrades_to_6 {
+            ensure(self.version > VERSION_KAFKA_4, Invariant::NodeState, || {
+                format!("entry {} upgrades the catalog to version 6 too early", header.index)
+            })?;
         }
         if header.kind == KIND_CATALOG {
             ensure(
@@ -454,6 +469,28 @@ impl Oracle {
             }
             Seen::Answer(name, done) => self.check_answer(&name, &done),
             Seen::Refusal(name, why, from, last) => self.check_refusal(&name, why, from, last),
+            Seen::Deleted(name, index) => {
+                let is_true = !self.deleted_streams(&name, index).is_empty();
+                ensure(is_true, Invariant::ExactlyOnce, || {
+                    format!(
+                        "{name:?} was refused for a deleted stream, and entry {index} has all of its own"
+                    )
+                })
+            }
+            Seen::Remembered(name, index) => {
+                // A stream that is older than version 6 passes for the one that had its name before.
+                let streams = &self.entry(index).2.streams;
+                let is_noticed = |it: &&Name| {
+                    self.knows_creations
+                        || !streams.contains_key(&it.partition(0).expect("each topic has it"))
+                };
+                let deleted = self.deleted_streams(&name, index).into_iter().find(is_noticed);
+                ensure(deleted.is_none(), Invariant::Durability, || {
+                    format!(
+                        "{name:?} was acknowledged again, and {deleted:?} was deleted by entry {index}"
+                    )
+                })
+            }
             Seen::Read(id, query, moments, result) => {
                 self.check_read(&query, moments, result).map_err(|error| {
                     let facts = format!("{query:?} at {id}, {moments:?}: {}", error.facts);
@@ -658,6 +695,19 @@ impl Oracle {
         ensure(is_right && results.next().is_none(), Invariant::ExactlyOnce, || {
             format!("{name:?} is entry {index} with {outcomes:?}, and the answer is {done:?}")
         })
+    }
+
+    /// Returns the streams to which a request has appended, and which others have deleted up to an entry.
+    fn deleted_streams(&self, name: &Label, index: u64) -> Vec<&Name> {
+        let first = self.done.get(name).and_then(|entries| entries.keys().next());
+        let Some(first) = first.filter(|first| **first <= index) else { return Vec::new() };
+        let operations = self.requests[name].operations();
+        if operations.iter().any(|it| it.action == Action::Delete) {
+            return Vec::new();
+        }
+        let list_at = |index, stream| self.entry(index).2.streams.get(stream).map(|it| it.list);
+        let appended = operations.iter().filter(|it| it.record_count() > 0).map(|it| &it.stream);
+        appended.filter(|stream| list_at(*first, *stream) != list_at(index, *stream)).collect()
     }
 
     #[allow(clippy::wildcard_enum_match_arm, reason = "only some refusals have details to drop")]

@@ -1,6 +1,6 @@
 //! A leader's decisions on idempotent producers.
 
-use crate::catalog::{ProducerChange, ProducerKey, Written};
+use crate::catalog::{Feature, ProducerChange, ProducerKey, Written};
 use crate::format::Change;
 use crate::leader::Refusal;
 use crate::leader::draft::{Draft, FindCut};
@@ -10,6 +10,11 @@ use crate::{Action, Appended, DEFAULT_ID, Operation, Sequence, StreamRefusal};
 const FORGOTTEN_MAX: usize = 64;
 /// The most that one sweep forgets.
 const SWEPT_MAX: usize = 256;
+
+/// Returns the checksum of the records, if they are the batch of a Kafka client.
+const fn checksum_of(append: &Operation) -> Option<u32> {
+    if let Action::Produce { batch, .. } = &append.action { Some(batch.checksum) } else { None }
+}
 
 impl<'a> Draft<'a> {
     /// Makes a producer known, unless it is.
@@ -47,22 +52,38 @@ impl<'a> Draft<'a> {
             transaction = Some(holder);
         }
         let known = self.catalog().producers.check(&key, id, sequence, count, begins);
-        if let Some((id, first_seq)) = id.zip(known.map_err(refuse)?) {
+        let checksum = checksum_of(append);
+        if let Some((id, original)) = id.zip(known.map_err(refuse)?) {
+            let first_seq = original.first_seq;
             // The open transaction would commit without this batch. Nor can it be appended: it may be a delayed copy.
             if transaction.is_some_and(|key| self.is_before_transaction(&key, id, first_seq)) {
                 return Err(refuse(StreamRefusal::SequenceReused));
             }
-            self.repeats = Some((id, first_seq));
+            match original.checksum {
+                None => self.repeats = Some((id, first_seq)),
+                stored if stored == checksum => {}
+                Some(_) => return Err(refuse(StreamRefusal::SequenceReused)),
+            }
             self.results.extend(Appended { first_seq, append_time_ms: None }.to_results());
             return Ok(());
         }
         self.add_all(std::slice::from_ref(append), find_cut)?;
         let Appended { first_seq, .. } =
             Appended::from_results(&self.results).expect("it was appended");
-        let batch = Written { first: sequence.first, count, first_seq };
+        let checksum = checksum.filter(|_| id.is_some_and(|id| self.keeps_checksums(id)));
+        let batch = Written { first: sequence.first, count, first_seq, checksum };
         let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
         let write = ProducerChange::Write { log_ms, stream, epoch, batch };
         self.admit(&key, Some(write)).map_err(refuse)
+    }
+
+    /// Returns whether a new batch of a stream keeps its checksum. Checksums must not take the room of producers.
+    /// So a table that is nearly full has them only for compacted topics, which soon lose a first attempt.
+    fn keeps_checksums(&self, id: u64) -> bool {
+        let catalog = self.catalog();
+        let is_compacted = || catalog.compaction_of(self.stream(id)).is_some();
+        self.version().has(Feature::BatchChecksums)
+            && (!catalog.producers.is_short_of_room() || is_compacted())
     }
 
     /// Adds a producer if it is unknown, and then its batch. If it has grown, idle ones must make room.

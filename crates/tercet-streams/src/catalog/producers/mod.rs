@@ -73,11 +73,14 @@ impl ProducerChange {
                 out.put_u64_le(*log_ms);
             }
             Self::Write { log_ms, stream, epoch, batch } => {
-                out.put_u8(3);
+                out.put_u8(3 + u8::from(batch.checksum.is_some()));
                 out.put_u64_le(*log_ms);
                 put_text(out, stream.as_str());
                 out.put_u16_le(*epoch);
                 batch.encode(out);
+                if let Some(checksum) = batch.checksum {
+                    out.put_u32_le(checksum);
+                }
             }
         }
     }
@@ -87,12 +90,16 @@ impl ProducerChange {
         let change = match rest.try_get_u8().ok()? {
             0 => Self::Forget,
             tag @ (1 | 2) => Self::Add { log_ms: get_number(rest)?, is_registered: tag == 2 },
-            3 => Self::Write {
-                log_ms: get_number(rest)?,
-                stream: get_name(rest)?,
-                epoch: rest.try_get_u16_le().ok()?,
-                batch: Written::decode(rest)?,
-            },
+            tag @ (3 | 4) => {
+                let log_ms = get_number(rest)?;
+                let stream = get_name(rest)?;
+                let epoch = rest.try_get_u16_le().ok()?;
+                let mut batch = Written::decode(rest)?;
+                if tag == 4 {
+                    batch.checksum = Some(rest.try_get_u32_le().ok()?);
+                }
+                Self::Write { log_ms, stream, epoch, batch }
+            }
             _ => return None,
         };
         Some((key, change))
@@ -137,7 +144,7 @@ impl Producers {
         self.by_key.contains_key(key)
     }
 
-    /// Returns the sequence number that a batch got before, or `None` if it is the next one. `stream` is the id
+    /// Returns the earlier batch with these numbers, or `None` if it is the next one. `stream` is the id
     /// of its stream, if that exists. With `begins`, a stream without earlier batches needs the sequence 0 in any case.
     pub(crate) fn check(
         &self,
@@ -146,7 +153,7 @@ impl Producers {
         batch: Sequence,
         count: u32,
         begins: bool,
-    ) -> Result<Option<u64>, StreamRefusal> {
+    ) -> Result<Option<Written>, StreamRefusal> {
         let producer = self.by_key.get(key);
         let begins = begins || producer.is_some_and(|producer| producer.is_registered);
         match producer.zip(stream).and_then(|(producer, stream)| producer.window(stream)) {
@@ -177,8 +184,11 @@ impl Producers {
     /// Returns a producer that may be forgotten at this log time, so that idle ones never make the table look full.
     pub(crate) fn next_to_sweep(&self, log_ms: u64) -> Option<ProducerKey> {
         let (used_ms, oldest) = self.by_age.first()?;
-        let is_short = self.usage.bytes() > self.usage.limit() / 4 * 3;
-        (is_short && used_ms + KEPT_WHEN_FULL_MS < log_ms).then(|| oldest.clone())
+        (self.is_short_of_room() && used_ms + KEPT_WHEN_FULL_MS < log_ms).then(|| oldest.clone())
+    }
+
+    const fn is_short_of_room(&self) -> bool {
+        self.usage.bytes() > self.usage.limit() / 4 * 3
     }
 
     /// Makes an edit, and returns its inverse.
@@ -288,7 +298,11 @@ impl CatalogTable for ProducerTable {
 
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         Self::decode_with(catalog, rest, |catalog, producer, rest| {
-            producer.windows.push(Window::decode(rest, |id| Some(&catalog.get(id)?.name))?);
+            let window = Window::decode(rest, |id| Some(&catalog.get(id)?.name))?;
+            if window.checksums().next().is_some() {
+                catalog.version().check(Feature::BatchChecksums).ok()?;
+            }
+            producer.windows.push(window);
             Some(())
         })
     }

@@ -1,7 +1,7 @@
 //! The last five batches of one producer in one stream.
 //!
 //! A thousand producers on a hundred partitions have 100,000 windows. So an extended catalog stores each
-//! batch as its difference from the next one, in about 30 bytes for all five.
+//! batch as its difference from the next one, in about 30 bytes for all five. Their checksums take 20 more.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -14,6 +14,8 @@ const BATCHES_KEPT: usize = 5;
 const SEQUENCE_MASK: u32 = u32::MAX >> 1;
 /// The least that a window counts for in an extended catalog. So few need more room for a later batch.
 const BYTES_MIN: usize = 32;
+/// The bits above the epoch of an encoded window say which of its batches have a checksum.
+const CHECKSUMS_SHIFT: u32 = u16::BITS;
 
 /// A batch that is in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -24,9 +26,12 @@ pub(crate) struct Written {
     pub(crate) count: u32,
     /// The sequence number of the first record in its stream.
     pub(crate) first_seq: u64,
+    /// The checksum of the records. Without one, `leader/retries.rs` compares a retry with the log.
+    pub(crate) checksum: Option<u32>,
 }
 
 impl Written {
+    /// Appends its numbers to `out`, without the checksum.
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         out.put_u32_le(self.first);
         out.put_u32_le(self.count);
@@ -35,7 +40,7 @@ impl Written {
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (first, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
-        Some(Self { first, count, first_seq: get_number(rest)? })
+        Some(Self { first, count, first_seq: get_number(rest)?, checksum: None })
     }
 
     /// Turns the numbers of a batch into their differences from the next batch, and back.
@@ -70,15 +75,19 @@ impl Window {
         Self { epoch, batches, ..self }
     }
 
-    /// Returns the sequence number that a batch got before, or `None` if it is the next one.
-    pub(crate) fn check(&self, batch: Sequence, count: u32) -> Result<Option<u64>, StreamRefusal> {
+    /// Returns the earlier batch with these numbers, or `None` if it is the next one.
+    pub(crate) fn check(
+        &self,
+        batch: Sequence,
+        count: u32,
+    ) -> Result<Option<Written>, StreamRefusal> {
         let [newest, ..] = self.batches;
         let expected = match batch.epoch.cmp(&self.epoch) {
             std::cmp::Ordering::Less => return Err(StreamRefusal::StaleEpoch),
             std::cmp::Ordering::Equal => {
                 let is_same = |old: &&Written| (old.first, old.count) == (batch.first, count);
                 if let Some(old) = self.batches.iter().find(is_same) {
-                    return Ok(Some(old.first_seq));
+                    return Ok(Some(*old));
                 }
                 newest.first.wrapping_add(newest.count) & SEQUENCE_MASK
             }
@@ -92,10 +101,21 @@ impl Window {
         self.batches[0].first_seq
     }
 
+    /// Returns the checksums that it has, the newest first.
+    pub(crate) fn checksums(&self) -> impl Iterator<Item = u32> {
+        self.batches.iter().filter_map(|batch| batch.checksum)
+    }
+
+    /// Returns one bit for each batch that has a checksum, the lowest for the newest.
+    fn checksum_bits(&self) -> u64 {
+        let oldest_first = self.batches.iter().rev();
+        oldest_first.fold(0, |bits, batch| bits << 1 | u64::from(batch.checksum.is_some()))
+    }
+
     /// Passes the numbers of the extended encoding to `put`. A count of 0 ends a window that is not full.
     fn numbers(&self, mut put: impl FnMut(u64)) {
         put(self.stream);
-        put(self.epoch.into());
+        put(self.checksum_bits() << CHECKSUMS_SHIFT | u64::from(self.epoch));
         let mut next = None;
         for batch in self.batches {
             put(batch.count.into());
@@ -110,13 +130,14 @@ impl Window {
 
     /// Returns the size that it counts for in an encoded catalog.
     pub(crate) fn bytes(&self) -> usize {
-        let mut bytes = 0;
+        let mut bytes = size_of::<u32>() * self.checksums().count();
         self.numbers(|number| bytes += varint_bytes(number));
         bytes.max(BYTES_MIN)
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         self.numbers(|number| put_varint(out, number));
+        self.checksums().for_each(|checksum| out.put_u32_le(checksum));
     }
 
     /// Takes a window of an extended catalog, in which `name_of` finds the stream with an id.
@@ -124,7 +145,9 @@ impl Window {
         rest: &mut &[u8],
         name_of: impl Fn(u64) -> Option<&'a Name>,
     ) -> Option<Self> {
-        let (stream, epoch) = (get_varint(rest)?, get_varint(rest)?.try_into().ok()?);
+        let stream = get_varint(rest)?;
+        let epoch_and_bits = get_varint(rest)?;
+        let epoch = (epoch_and_bits & u64::from(u16::MAX)).try_into().ok()?;
         let (mut window, mut next) = (Self::empty(stream, name_of(stream)?, epoch), None);
         for batch in &mut window.batches {
             let count = get_varint(rest)?.try_into().ok()?;
@@ -132,10 +155,16 @@ impl Window {
                 break;
             }
             let (first, first_seq) = (get_varint(rest)?.try_into().ok()?, get_varint(rest)?);
-            *batch = Written { first, count, first_seq }.relative_to(next);
+            *batch = Written { first, count, first_seq, checksum: None }.relative_to(next);
             next = Some(*batch).filter(|batch| batch.first_seq < u64::MAX / 2);
             next?;
         }
-        Some(window)
+        let checksum_bits = epoch_and_bits >> CHECKSUMS_SHIFT;
+        for (place, batch) in window.batches.iter_mut().enumerate() {
+            if batch.count > 0 && checksum_bits >> place & 1 == 1 {
+                batch.checksum = Some(rest.try_get_u32_le().ok()?);
+            }
+        }
+        (window.checksum_bits() == checksum_bits).then_some(window)
     }
 }

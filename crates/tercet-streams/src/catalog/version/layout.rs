@@ -3,7 +3,7 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::three;
+use super::{Version, three};
 use crate::catalog::compaction::CompactionTable;
 use crate::catalog::consumers::ConsumerTable;
 use crate::catalog::producers::ProducerTable;
@@ -15,8 +15,9 @@ use crate::format::{get_name, get_number};
 /// The bits above the number of streams say which sections follow them.
 const HAS_PRODUCERS: u64 = 1 << 32;
 const IS_EXTENDED: u64 = 1 << 33;
-/// In version 5 the field has only these bits, because each section has a tag and a length.
-const HAS_SECTIONS: u64 = 1 << 36 | IS_EXTENDED;
+/// From version 5 on the field only names the version, because each section has a tag and a length.
+const VERSION_5: u64 = 1 << 36 | IS_EXTENDED;
+const VERSION_6: u64 = 1 << 37 | VERSION_5;
 /// The sections of version 4 in their order, each with its bit. That of the consumers is always there.
 const SECTIONS: [(u64, &dyn CatalogTable); 4] = [
     (IS_EXTENDED, &ConsumerTable),
@@ -52,11 +53,15 @@ impl Catalog {
             if *bit == IS_EXTENDED { self.is_extended() } else { !table.is_empty(self) }
         }));
         let count = sections.iter().fold(self.streams.size() as u64, |count, (bit, _)| count | bit);
-        let count = if self.has_sections { HAS_SECTIONS } else { count };
+        let count = match self.version() {
+            Version::Three | Version::Four => count,
+            Version::Five => VERSION_5,
+            Version::Six => VERSION_6,
+        };
         out.reserve(128 + self.bytes());
         let numbers = [term, index, since, plain_bytes, cleaned, changed, next_id, count];
         numbers.into_iter().chain(self.extended_ms).for_each(|number| out.put_u64_le(number));
-        if self.has_sections {
+        if self.version() >= Version::Five {
             return put_sized(out, |out| self.encode_sections(out));
         }
         if self.is_extended() {
@@ -78,7 +83,7 @@ impl Catalog {
         let [_, index, .., count, _] = [(); 9].map(|()| get_number(&mut header));
         let mut body =
             count.filter(|count| count & IS_EXTENDED != 0).and(get_sized(&mut header))?;
-        if count == Some(HAS_SECTIONS) {
+        if matches!(count, Some(VERSION_5 | VERSION_6)) {
             body = get_sized(&mut body.get(1..)?)?;
         }
         // `default` has the lowest id.
@@ -108,9 +113,10 @@ impl Catalog {
             if count & HAS_PRODUCERS != 0 {
                 ProducerTable::decode_with(&mut catalog, rest, three::decode_window)?;
             }
-        } else if count == HAS_SECTIONS {
+        } else if count == VERSION_5 || count == VERSION_6 {
             catalog.set_extended(Some(get_number(rest)?));
-            catalog.has_sections = true;
+            catalog.extended_version =
+                if count == VERSION_5 { Version::Five } else { Version::Six };
             catalog.decode_sections(get_sized(rest)?)?;
         } else {
             catalog.set_extended(Some(get_number(rest)?));

@@ -8,8 +8,8 @@ mod three;
 use super::consumers::Consumers;
 use super::producers::Window;
 use super::{
-    Catalog, Checked, Consumer, Edit, Offset, Stream, StreamEdit, Table, TransactionChange, Usage,
-    require,
+    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, Stream, StreamEdit, Table,
+    TransactionChange, Usage, require,
 };
 use crate::format::{Change, varint_bytes};
 use crate::{ConsumerName, Lead, PARTITIONS_MAX_V4, StreamRefusal};
@@ -20,6 +20,7 @@ pub(crate) enum Version {
     Three,
     Four,
     Five,
+    Six,
 }
 
 /// Something that not every version has.
@@ -44,6 +45,10 @@ pub(crate) enum Feature {
     ManyPartitions,
     Queues,
     Imports,
+    /// A topic knows where in the log it was created.
+    Creations,
+    /// A producer's window has the checksums of its batches.
+    BatchChecksums,
 }
 
 impl Version {
@@ -61,6 +66,7 @@ impl Version {
             | Feature::ManyPartitions
             | Feature::Queues
             | Feature::Imports => Self::Five,
+            Feature::Creations | Feature::BatchChecksums => Self::Six,
         }
     }
 
@@ -98,8 +104,16 @@ impl Version {
             Change::Transaction(..) => Feature::Transactions,
             Change::Queue(..) => Feature::Queues,
             Change::Import(_) => Feature::Imports,
-            Change::Upgrade => {
-                return require(self == Self::Four, "it upgrades a catalog of another version");
+            Change::CreatedAfter(_) => Feature::Creations,
+            Change::Producer(_, ProducerChange::Write { batch, .. })
+                if batch.checksum.is_some() =>
+            {
+                Feature::BatchChecksums
+            }
+            Change::Upgrade(to) => {
+                let is_next =
+                    matches!((self, to), (Self::Four, Self::Five) | (Self::Five, Self::Six));
+                return require(is_next, "it upgrades a catalog of another version");
             }
             Change::Extend(_) => {
                 return require(self == Self::Three, "it extends the catalog again");
@@ -138,14 +152,14 @@ impl Version {
     pub(super) fn offset_bytes(self, id: u64, name: &ConsumerName, offset: &Offset) -> usize {
         match self {
             Self::Three => 1 + name.as_str().len() + 8 + 1 + offset.note().len(),
-            Self::Four | Self::Five => varint_bytes(id) + offset.bytes(),
+            Self::Four | Self::Five | Self::Six => varint_bytes(id) + offset.bytes(),
         }
     }
 
     pub(super) fn window_bytes(self, window: &Window) -> usize {
         match self {
             Self::Three => 1 + usize::from(window.name_bytes) + 2 + 16 * window.batches.len(),
-            Self::Four | Self::Five => window.bytes(),
+            Self::Four | Self::Five | Self::Six => window.bytes(),
         }
     }
 }
@@ -158,11 +172,7 @@ impl Catalog {
     }
 
     pub(crate) const fn version(&self) -> Version {
-        match (self.is_extended(), self.has_sections) {
-            (false, _) => Version::Three,
-            (true, false) => Version::Four,
-            (true, true) => Version::Five,
-        }
+        if self.is_extended() { self.extended_version } else { Version::Three }
     }
 
     /// Returns the change that raises the version by one, if the cluster's is higher.
@@ -170,7 +180,8 @@ impl Catalog {
         match (self.version(), lead.cluster_version) {
             _ if self.is_plain() => None,
             (Version::Three, 4..) => Some(Change::Extend(lead.log_ms)),
-            (Version::Four, 5..) => Some(Change::Upgrade),
+            (Version::Four, 5..) => Some(Change::Upgrade(Version::Five)),
+            (Version::Five, 6..) => Some(Change::Upgrade(Version::Six)),
             _ => None,
         }
     }

@@ -3,7 +3,7 @@
 //! ```text
 //!  tag (1 byte) │ length (4) │ the table's section │ the next higher tag …
 //! ```
-//! This is the layout for cluster version 5.
+//! This is the layout from cluster version 5 on.
 
 use bytes::{Buf as _, BufMut as _};
 

@@ -210,6 +210,8 @@ pub struct Record<'a> {
     header_count: usize,
     /// The encoded headers, which are not checked yet.
     pub(super) headers: &'a [u8],
+    /// The encoded key, value and headers.
+    content: &'a [u8],
 }
 
 impl<'a> Record<'a> {
@@ -218,9 +220,12 @@ impl<'a> Record<'a> {
     pub fn decode(all: &mut &'a [u8]) -> Option<Self> {
         let rest = &mut get_bytes(all)??;
         let (_attributes, delta_ms) = (rest.split_off_first()?, get_varlong(rest)?);
-        let (offset_delta, key, value) = (get_varint(rest)?, get_bytes(rest)?, get_bytes(rest)?);
+        let offset_delta = get_varint(rest)?;
+        let content = *rest;
+        let key = get_bytes(rest)?;
+        let value = get_bytes(rest)?;
         let header_count = usize::try_from(get_varint(rest)?).ok()?;
-        Some(Self { delta_ms, offset_delta, key, value, header_count, headers: rest })
+        Some(Self { delta_ms, offset_delta, key, value, header_count, headers: rest, content })
     }
 
     /// Checks its headers, and returns its size as [`NewRecord::bytes`](crate::NewRecord::bytes) counts it.

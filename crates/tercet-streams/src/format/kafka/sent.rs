@@ -48,6 +48,8 @@ pub struct RecordBatch {
     pub header_count: usize,
     /// The earliest and the latest of their times. Kafka has -1 for a record without a time.
     pub times_ms: (i64, i64),
+    /// The checksum of their keys, values and headers. A retry has the same one, even with other times.
+    pub(crate) checksum: u32,
     /// Whether the batch was decompressed or renumbered, and so has memory of its own.
     pub is_rewritten: bool,
     /// Whether each has a key.
@@ -89,6 +91,7 @@ impl RecordBatch {
             largest_bytes: 0,
             header_count: 0,
             times_ms: (i64::MAX, i64::MIN),
+            checksum: 0,
             is_rewritten: false,
             has_keys: true,
             keyless: Vec::new(),
@@ -147,6 +150,7 @@ impl RecordBatch {
         self.largest_bytes = self.largest_bytes.max(bytes);
         self.header_count += record.header_count;
         self.has_keys &= record.key.is_some();
+        self.checksum = crc32c::crc32c_append(self.checksum, record.content);
         Some(())
     }
 

@@ -117,7 +117,7 @@ fn directories_of_0_3_0_open() {
         expect_of(
             cluster,
             &[
-                ("tercet upgrade", "the cluster has version 5: [..]\n"),
+                ("tercet upgrade", "the cluster has version 6: [..]\n"),
                 ("tercet backup b", "backed up record 9 ([..])\n"),
                 ("tercet verify b", "b: [..]: records 1 to 9 of default [...]ok: [..]\n"),
             ],

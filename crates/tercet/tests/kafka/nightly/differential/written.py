@@ -130,10 +130,15 @@ def timestamps(both):
 @sequence
 def extreme_timestamps(both):
     both.create()
-    for time in [-1, -2]:
-        both.produce(keys="a", batch={"time": time})
+    both.produce(keys="a", batch={"time": -1})
     both.fetch()
     both.produce(keys="a", batch={"time": 2**63 - 1})
+
+
+@sequence
+def timestamp_before_1970(both):
+    both.create()
+    both.produce(keys="a", batch={"time": -2})
 
 
 @sequence
