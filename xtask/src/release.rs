@@ -6,13 +6,14 @@ use std::process::Command;
 
 use crate::{cargo, output, skipped, step, target};
 
-/// The last release, 0.3.0.
-pub(crate) const RELEASE: &str = "3bf37908";
+/// The last release, 0.4.0.
+pub(crate) const RELEASE: &str = "434eb9f9";
 /// The releases from which a cluster is upgraded one node at a time, oldest first, each with the tests that
 /// do not apply to it. 0.2.0 brought named streams and Kafka's groups, and 0.3.0 compaction.
-const ROLLING: [(&str, &[&str]); 3] = [
+const ROLLING: [(&str, &[&str]); 4] = [
     ("7b2ceea", &["rolling_group", "rolling_holes", "rolling_compaction"]),
     ("75e7340", &["rolling_compaction"]),
+    ("3bf37908", &["rolling_holes"]),
     (RELEASE, &["rolling_holes"]),
 ];
 

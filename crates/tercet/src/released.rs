@@ -48,7 +48,7 @@ fn what_was_released_is_still_there() {
     }
     let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path());
     let releases: BTreeSet<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 4, "released/ lacks releases");
+    assert!(releases.len() >= 5, "released/ lacks releases");
     let mut problems = Vec::new();
     for release in releases {
         let name = release.file_name().unwrap().display();
@@ -71,7 +71,7 @@ fn what_was_released_is_still_there() {
 /// The client crate has a trait for each service, and another method would break those who implement it.
 #[test]
 fn a_released_service_gets_no_further_method() {
-    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released/3bf37908/proto.txt");
+    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released/434eb9f9/proto.txt");
     let released: Facts = fs::read_to_string(list).unwrap().lines().map(str::to_owned).collect();
     for fact in proto().difference(&released).filter(|fact| fact.starts_with("rpc ")) {
         let service = fact.split_inclusive('.').next().unwrap();

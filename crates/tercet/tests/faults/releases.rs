@@ -2,6 +2,7 @@
 //! scripts work.
 
 mod version_4;
+mod version_5;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -278,7 +279,7 @@ fn a_migration_that_is_refused_changes_nothing() {
 #[test]
 fn only_golden_text_of_this_release_is_binding() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    for release in ["7b2ceea", "75e7340", "3bf37908"] {
+    for release in ["7b2ceea", "75e7340", "3bf37908", "434eb9f9"] {
         fs::copy(folder_of(release).join("golden.lab"), dir.path().join(format!("{release}.lab")))?;
     }
     let old = fs::read_to_string(dir.path().join("7b2ceea.lab"))?;
@@ -299,6 +300,7 @@ fn only_golden_text_of_this_release_is_binding() -> anyhow::Result<()> {
                 &format!("[...]ok    7b2ceea.lab (4 checks)\n{}", passed("75e7340")),
             ),
             ("tercet lab run 3bf37908.lab", &format!("[...]{}", passed("3bf37908"))),
+            ("tercet lab run 434eb9f9.lab", &format!("[...]{}", passed("434eb9f9"))),
             ("tercet lab run 7b2ceea.lab", &warned("7b2ceea")),
             (
                 "sed 's/-> ok/-> refused/' a.lab >b.lab; tercet lab run b.lab",

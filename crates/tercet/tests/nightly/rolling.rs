@@ -98,10 +98,12 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
     for (program, order) in [(TERCET, [1, 2, 3]), (old, [2, 1, 3]), (TERCET, [3, 2, 1])] {
         for id in order {
             let is_mixed =
-                cluster.statuses().iter().flatten().any(|it| it.cluster_version_max == 0);
+                cluster.statuses().iter().flatten().any(|it| it.cluster_version_max < VERSION_MAX);
             if is_mixed {
                 let (code, said) = operate(cluster, config, &["upgrade"])?;
-                ensure!(code == 1 && said.contains("an older program runs"), "{said}");
+                let names_cause = said.contains("an older program runs")
+                    || said.contains("install the new program");
+                ensure!(code == 1 && names_cause, "{said}");
             }
             // The node that leads is the hardest one to replace.
             cluster.run(cluster.client().transfer(Some(u32::try_from(id)?))).ok();
@@ -111,6 +113,9 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
                 let stream = cluster.client().stream("orders");
                 cluster.run(stream.append(["paid"]))?;
                 ensure!(cluster.run(stream.info())?.next_seq == appended + 1);
+                // The old program must be able to read how this one creates a stream.
+                cluster
+                    .run(cluster.client().stream(format!("new-{appended}")).append(["first"]))?;
             }
             if program == TERCET {
                 let (code, said) = operate(cluster, config, &["backup", "backup"])?;
