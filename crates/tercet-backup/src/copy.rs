@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -21,6 +21,7 @@ use crate::error::Error;
 use crate::fetch::{Loaded, load};
 use crate::file::{BackupFile, History, split_entries};
 use crate::reader::replay_end;
+use crate::reread::reread_share;
 use crate::source::Source;
 use crate::store::{self, Fetched, Listing, Store, end_name, file_name, retry, write};
 
@@ -30,6 +31,8 @@ const FILE_BYTES: usize = 8 << 20;
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The most streams in a row that may break without a new entry, unless the log is followed.
 const ATTEMPTS_MAX: u32 = 10;
+/// How often older files are read again while the log is followed.
+const REREAD_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Something that the user of a [`Copier`] may want to show.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,6 +92,8 @@ pub struct Copier {
     begun_after: u64,
     /// The index up to which the catalog of the last head has counted the records of named streams.
     counted: u64,
+    /// When older files were last read again.
+    reread_at: Instant,
     copied: Copied,
 }
 
@@ -96,7 +101,7 @@ impl Copier {
     /// Opens a backup, or the place for a new one. It must be used inside a Tokio runtime.
     ///
     /// # Errors
-    /// Returns an error if a file is missing, or the last one is corrupt. It does not read the others.
+    /// Returns an error if a file is missing, or one that it reads is corrupt: the last, and a share of the others.
     pub fn open(location: &Path) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move { Self::with_store(store::open(location)?).await })
     }
@@ -118,16 +123,13 @@ impl Copier {
             writing: None,
             begun_after: 0,
             counted: 0,
+            reread_at: Instant::now(),
             copied: Copied { records: 1..1, ..Copied::default() },
         };
         if listing.count() > 0 {
             let missing = listing.first_missing(&*copier.store).await?;
-            copier.resume(missing.unwrap_or(listing.count())).await.map_err(|error| {
-                let Error::Corrupt(why) = error else { return error };
-                Error::Corrupt(format!(
-                    "{why}. Nothing after it could be restored: back up into a new directory"
-                ))
-            })?;
+            copier.resume(missing.unwrap_or(listing.count())).await.map_err(with_remedy)?;
+            copier.reread().await?;
         }
         Ok(copier)
     }
@@ -143,6 +145,11 @@ impl Copier {
         (self.history, self.last_file) = (Some(file.history), (number, crc));
         self.begin_here();
         Ok(())
+    }
+
+    async fn reread(&mut self) -> Result<(), Error> {
+        self.reread_at = Instant::now();
+        reread_share(&self.store, self.last_file.0).await.map_err(with_remedy)
     }
 
     const fn begin_here(&mut self) {
@@ -273,6 +280,9 @@ impl Copier {
             self.flush().await?;
             self.check_first_file().await?;
             self.mark_end().await?;
+            if self.reread_at.elapsed() >= REREAD_INTERVAL {
+                self.reread().await?;
+            }
             report(Event::CaughtUp(self.copied.clone()));
         } else if self.entry_bytes >= FILE_BYTES {
             self.begin_file().await?;
@@ -433,6 +443,14 @@ impl From<Error> for Break {
     fn from(error: Error) -> Self {
         Self::Final(error)
     }
+}
+
+/// Adds the next step to the error about a file that is missing or corrupt.
+fn with_remedy(error: Error) -> Error {
+    let Error::Corrupt(why) = error else { return error };
+    Error::Corrupt(format!(
+        "{why}. Nothing after it could be restored: back up into a new directory"
+    ))
 }
 
 fn may_pass(error: &ApiError) -> bool {

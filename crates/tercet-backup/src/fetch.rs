@@ -22,7 +22,7 @@ const RESERVATION_MIN: u64 = 1 << 20;
 pub(crate) struct Loaded {
     pub(crate) file: BackupFile,
     pub(crate) crc: u32,
-    bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 /// The files with some numbers, in that order.

@@ -19,6 +19,7 @@ mod file;
 mod held;
 mod jump;
 mod reader;
+mod reread;
 mod restore;
 mod source;
 mod store;

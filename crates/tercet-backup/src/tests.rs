@@ -139,6 +139,27 @@ fn each_file_that_is_missing_cut_or_corrupt_is_named() {
 }
 
 #[test]
+fn a_run_fails_on_an_older_file_that_is_corrupt() {
+    let (_dir, backup) = three_files("x");
+    let (_other_dir, other) = three_files("y");
+    let run = || copy(&backup, message(7, &[entry(3, "x"), entry(4, "x")]));
+    for name in ["0000000001.backup", "0000000002.backup"] {
+        let path = backup.join(name);
+        let whole = fs::read(&path).unwrap();
+        let mut flipped = whole.clone();
+        *flipped.last_mut().unwrap() ^= 1;
+        fs::write(&path, flipped).unwrap();
+        let error = run().unwrap_err().to_string();
+        assert!(error.contains(name) && error.contains("into a new directory"), "{error}");
+        fs::copy(other.join(name), &path).unwrap();
+        assert!(run().unwrap_err().to_string().contains("different backups"));
+        fs::write(&path, whole).unwrap();
+    }
+    run().unwrap();
+    assert_eq!(verified(&backup).unwrap().records, 1..9);
+}
+
+#[test]
 fn a_restore_ends_with_a_whole_request() {
     let (_dir, backup) = three_files("x");
     for (until, expected) in [
