@@ -54,7 +54,7 @@ impl Load {
         length: Duration,
     ) -> anyhow::Result<Sample> {
         let mut command = Command::new(program);
-        command.args(["bench", self.what, "--json", "--to", self.to]);
+        command.args(["bench", self.what, "--json", "--default-stream", "--to", self.to]);
         command.args(["--node", &cluster.addresses().join(",")]);
         command.args(["--size", &self.bytes.to_string()]);
         command.args(["--connections", &self.connections.to_string()]);

@@ -7,6 +7,6 @@ mod load;
 mod measure;
 mod threads;
 
-pub use load::{Load, Operation, Running, STAMP};
+pub use load::{Load, NamedStream, Operation, Running, STAMP};
 pub use measure::{Measured, SampleSink, Samples, Second, per_second};
 pub use threads::{Thread, Threads};

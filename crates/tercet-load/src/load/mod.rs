@@ -5,6 +5,8 @@
 //! client could not send it then. Without this, a stalled cluster would get fewer requests, and the
 //! measurement would miss most of the delay ("coordinated omission").
 
+mod named;
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use bytes::Bytes;
 use tercet_client::v1::log_client::LogClient;
+use tercet_client::v1::streams_client::StreamsClient;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{
     Access, ApiError, Channel, Client, Submission, SubmitOptions, Submitter, from_status, v1,
@@ -23,6 +26,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
+use self::named::Appends;
+pub use self::named::NamedStream;
 use crate::measure::SampleSink;
 use crate::threads::{Thread, Threads};
 
@@ -67,13 +72,15 @@ impl Operation {
 pub struct Load {
     /// What each client does.
     pub what: Operation,
+    /// The empty stream that takes the load, or `None` for `default`.
+    pub named: Option<NamedStream>,
     /// The number of clients.
     pub clients: usize,
     /// The number of connections that the clients share.
     pub connections: usize,
     /// The number of requests that each client has in flight.
     pub in_flight: usize,
-    /// Whether each client sends its requests over one stream.
+    /// Whether each client sends its requests over one stream. Only `default` is read in that way.
     pub stream: bool,
     /// Whether each client submits through a submitter of the client library.
     pub submitter: bool,
@@ -132,18 +139,29 @@ impl Pace {
 #[derive(Clone)]
 struct Connection {
     logs: Vec<LogClient<Channel>>,
+    streams: Vec<StreamsClient<Channel>>,
     /// The index of the node that gets the requests.
     at: usize,
 }
 
 impl Connection {
     fn new(addresses: &[String], access: Option<&Access>) -> anyhow::Result<Self> {
-        let log = |address: &String| {
+        let mut connection = Self { logs: Vec::new(), streams: Vec::new(), at: 0 };
+        for address in addresses {
             let set = |endpoint: Endpoint| endpoint.connect_timeout(Duration::from_millis(500));
             let channel = Channel::new(address, access, set).map_err(anyhow::Error::msg)?;
-            anyhow::Ok(LogClient::new(channel).max_decoding_message_size(usize::MAX))
-        };
-        Ok(Self { logs: addresses.iter().map(log).collect::<anyhow::Result<_>>()?, at: 0 })
+            connection
+                .logs
+                .push(LogClient::new(channel.clone()).max_decoding_message_size(usize::MAX));
+            connection
+                .streams
+                .push(StreamsClient::new(channel).max_decoding_message_size(usize::MAX));
+        }
+        Ok(connection)
+    }
+
+    fn streams(&mut self) -> &mut StreamsClient<Channel> {
+        &mut self.streams[self.at]
     }
 
     fn log(&mut self) -> &mut LogClient<Channel> {
@@ -199,7 +217,7 @@ impl Load {
                     let pace = self.pace(number, self.clients, begun, end);
                     let submits = Submits { load: self.clone(), value: self.value(), run: None };
                     let Thread { runtime, sink, .. } = thread(number);
-                    let client = self.stream(connection(number), pace, sink.clone(), submits);
+                    let client = submits.send(connection(number), pace, sink.clone());
                     tasks.spawn_on(client, runtime);
                 }
             }
@@ -209,7 +227,11 @@ impl Load {
                     let pace = self.pace(number, self.clients, begun, end);
                     let Thread { runtime, sink, .. } = thread(number);
                     let _there = runtime.enter();
-                    let submitter = clients[number % clients.len()].submitter();
+                    let client = &clients[number % clients.len()];
+                    let submitter = match &self.named {
+                        Some(stream) => stream.handle(client).submitter(),
+                        None => client.submitter(),
+                    };
                     let client = self.clone().submit_through(submitter, pace, sink.clone());
                     tasks.spawn_on(client, runtime);
                 }
@@ -227,6 +249,7 @@ impl Load {
                 }
             }
             Operation::Read if self.stream => {
+                assert!(self.named.is_none(), "only default has a stream of reads");
                 let count = self.fill(client).await?;
                 for number in 0..self.clients {
                     let pace = self.pace(number, self.clients, begun, end);
@@ -243,17 +266,27 @@ impl Load {
                     let pace = self.pace(number, workers, begun, end);
                     let client = number / self.in_flight;
                     let Thread { runtime, sink, .. } = thread(client);
-                    let worker = read_each(connection(client), pace, sink.clone(), count);
+                    let worker =
+                        self.clone().read_each(connection(client), pace, sink.clone(), count);
                     tasks.spawn_on(worker, runtime);
                 }
             }
             Operation::Tail => {
-                let next = client.tail(false).await.context("the end of the log")?.next_seq;
+                let next = match self.named {
+                    Some(_) => 1,
+                    None => client.tail(false).await.context("the end of the log")?.next_seq,
+                };
                 let run = Run { begun, end, number: random() };
                 for number in 0..self.clients {
                     let Thread { runtime, sink, .. } = thread(number);
-                    let client = follow(connection(number), next, run, sink.clone());
-                    tasks.spawn_on(client, runtime);
+                    let connection = connection(number);
+                    match self.named.clone() {
+                        Some(stream) => tasks
+                            .spawn_on(stream.follow(connection, next, run, sink.clone()), runtime),
+                        None => {
+                            tasks.spawn_on(follow(connection, next, run, sink.clone()), runtime)
+                        }
+                    };
                 }
                 let pace = self.pace(0, 1, begun, end);
                 // This client only submits values for the followers. Its own requests are not
@@ -263,8 +296,8 @@ impl Load {
                 let source = Connection::new(&targets[0], client.access())?;
                 let feed = Self { in_flight: self.in_flight.max(FEED), ..self.clone() };
                 let run = Some(run.number);
-                let submits = Submits { load: feed.clone(), value: self.value(), run };
-                tasks.spawn_on(feed.stream(source, pace, SampleSink::default(), submits), runtime);
+                let submits = Submits { load: feed, value: self.value(), run };
+                tasks.spawn_on(submits.send(source, pace, SampleSink::default()), runtime);
             }
         }
         Ok(Running(tasks))
@@ -304,10 +337,16 @@ impl Load {
     /// Submits one request at a time.
     async fn submit_each(self, client: Client, mut pace: Pace, sink: SampleSink) {
         let value = self.value();
+        let named = self.named.as_ref().map(|stream| stream.handle(&client));
         while !pace.is_over() {
             pace.wait().await;
             let due = pace.due();
-            match client.submit(vec![value.clone(); self.records]).await {
+            let values = vec![value.clone(); self.records];
+            let answer = match &named {
+                Some(stream) => stream.append(values).await,
+                None => client.submit(values).await,
+            };
+            match answer {
                 Ok(_) => sink.done(due, self.records),
                 Err(error) => sink.failed(&error.reason.to_string()),
             }
@@ -348,8 +387,7 @@ impl Load {
         async move {
             while !pace.is_over() {
                 let (requests, taken) = mpsc::channel(in_flight);
-                let mut answers = match S::open(connection.log(), ReceiverStream::new(taken)).await
-                {
+                let mut answers = match S::open(&mut connection, ReceiverStream::new(taken)).await {
                     Ok(answers) => answers,
                     Err(status) => {
                         connection.turn(&sink, &status).await;
@@ -402,13 +440,37 @@ impl Load {
 
     /// Makes sure that there are values to read, and returns their number.
     async fn fill(&self, client: &Client) -> anyhow::Result<u64> {
-        let next = client.tail(false).await.context("the end of the log")?.next_seq;
-        if next > READ_FROM {
-            return Ok(READ_FROM);
-        }
         let values = vec![self.value(); usize::try_from(READ_FROM)?];
-        client.submit_with(values, SubmitOptions::default()).await.context("values to read")?;
+        if let Some(stream) = &self.named {
+            stream.handle(client).append(values).await.context("values to read")?;
+        } else if client.tail(false).await.context("the end of the log")?.next_seq <= READ_FROM {
+            client.submit_with(values, SubmitOptions::default()).await.context("values to read")?;
+        }
         Ok(READ_FROM)
+    }
+
+    /// Reads one value at a time. Each read is linearizable.
+    async fn read_each(
+        self,
+        mut connection: Connection,
+        mut pace: Pace,
+        sink: SampleSink,
+        count: u64,
+    ) {
+        while !pace.is_over() {
+            pace.wait().await;
+            let due = pace.due();
+            let seq = 1 + u64::from(pace.count) % count;
+            let answer = match &self.named {
+                Some(stream) => stream.read_one(&mut connection, seq).await,
+                None => read_one(connection.log(), seq).await,
+            };
+            match answer {
+                Ok(records) => sink.done(due, records),
+                Err(status) => connection.turn(&sink, &status).await,
+            }
+            pace.count = pace.count.saturating_add(1);
+        }
     }
 }
 
@@ -430,7 +492,7 @@ trait Streamed: Send + 'static {
     type Response: Send;
 
     fn open(
-        log: &mut LogClient<Channel>,
+        connection: &mut Connection,
         requests: ReceiverStream<Self::Request>,
     ) -> impl Future<Output = Result<Streaming<Self::Response>, Status>> + Send;
 
@@ -453,15 +515,28 @@ struct Submits {
     run: Option<u64>,
 }
 
+impl Submits {
+    /// Sends them over a stream, to the service of the load's target.
+    async fn send(self, connection: Connection, pace: Pace, sink: SampleSink) {
+        let load = self.load.clone();
+        match load.named.clone() {
+            Some(stream) => {
+                load.stream(connection, pace, sink, Appends { submits: self, stream }).await
+            }
+            None => load.stream(connection, pace, sink, self).await,
+        }
+    }
+}
+
 impl Streamed for Submits {
     type Request = v1::SubmitRequest;
     type Response = v1::SubmitStreamResponse;
 
     async fn open(
-        log: &mut LogClient<Channel>,
+        connection: &mut Connection,
         requests: ReceiverStream<v1::SubmitRequest>,
     ) -> Result<Streaming<v1::SubmitStreamResponse>, Status> {
-        Ok(log.submit_stream(requests).await?.into_inner())
+        Ok(connection.log().submit_stream(requests).await?.into_inner())
     }
 
     fn request(&self, pace: &Pace) -> v1::SubmitRequest {
@@ -486,7 +561,7 @@ impl Streamed for Submits {
     }
 }
 
-/// Requests that read single records in order, as [`read_each`] does.
+/// Requests that read single records in order, as [`Load::read_each`] does.
 struct Reads {
     count: u64,
 }
@@ -496,10 +571,10 @@ impl Streamed for Reads {
     type Response = v1::ReadResponse;
 
     async fn open(
-        log: &mut LogClient<Channel>,
+        connection: &mut Connection,
         requests: ReceiverStream<v1::ReadRequest>,
     ) -> Result<Streaming<v1::ReadResponse>, Status> {
-        Ok(log.read_stream(requests).await?.into_inner())
+        Ok(connection.log().read_stream(requests).await?.into_inner())
     }
 
     fn request(&self, pace: &Pace) -> v1::ReadRequest {
@@ -517,30 +592,11 @@ impl Streamed for Reads {
     }
 }
 
-/// Reads one value at a time. Each read is linearizable.
-async fn read_each(mut connection: Connection, mut pace: Pace, sink: SampleSink, count: u64) {
-    while !pace.is_over() {
-        pace.wait().await;
-        let due = pace.due();
-        let from_seq = 1 + u64::from(pace.count) % count;
-        let mut request = tonic::Request::new(v1::ReadRequest {
-            from_seq,
-            limit: 1,
-            ..v1::ReadRequest::default()
-        });
-        request.set_timeout(TIMEOUT);
-        match read(connection.log(), request).await {
-            Ok(records) => sink.done(due, records),
-            Err(status) => connection.turn(&sink, &status).await,
-        }
-        pace.count = pace.count.saturating_add(1);
-    }
-}
-
-async fn read(
-    log: &mut LogClient<Channel>,
-    request: tonic::Request<v1::ReadRequest>,
-) -> Result<usize, Status> {
+/// Reads one record of `default`. Returns the number of records that came.
+async fn read_one(log: &mut LogClient<Channel>, from_seq: u64) -> Result<usize, Status> {
+    let mut request =
+        tonic::Request::new(v1::ReadRequest { from_seq, limit: 1, ..v1::ReadRequest::default() });
+    request.set_timeout(TIMEOUT);
     let mut answers = log.read(request).await?.into_inner();
     let mut records = 0;
     while let Some(answer) = answers.next().await {
@@ -609,6 +665,7 @@ mod tests {
     fn load(rate: Option<f64>) -> Load {
         Load {
             what: Operation::Submit,
+            named: None,
             clients: 4,
             connections: 2,
             in_flight: 1,

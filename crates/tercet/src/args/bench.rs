@@ -33,6 +33,10 @@ pub(crate) struct BenchArgs {
     /// Kind of load
     #[arg(value_enum, default_value = "submit")]
     pub(crate) what: BenchWhat,
+    /// Measure the stream default, which keeps the values for good [default: a stream of the bench's own,
+    /// deleted afterwards]
+    #[arg(long)]
+    pub(crate) default_stream: bool,
     /// Number of clients
     #[arg(short = 'c', long, default_value_t = 64)]
     pub(crate) clients: usize,

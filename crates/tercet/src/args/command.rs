@@ -275,7 +275,7 @@ an invariant was broken, or if a fault or a rare state was never met in 500 seed
         after_help = "Examples:\n  tercet bench submit --start 3                   (a cluster of its own, here)\n  \
 tercet bench submit --stream --clients 8 --in-flight 8\n  tercet bench read --clients 64 --node 10.0.0.1:7101\n  \
 tercet bench submit --rate 5000 --html report.html\n  tercet bench tail --clients 100 --start 3\n\n\
-It appends to the cluster's log for good. With --rate a request counts from when it was due, though the cluster kept \
+It appends to a stream of its own, which it deletes. With --rate a request counts from when it was due, though the cluster kept \
 its client busy. Ctrl-C ends it early, with what was measured so far."
     )]
     Bench(BenchArgs),

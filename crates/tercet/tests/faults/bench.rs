@@ -46,8 +46,9 @@ fn a_bench_starts_a_cluster_of_its_own() {
     run(&["submit", "--clients", "4", "--stream", "--in-flight", "8", "--records", "2"]);
     run(&["submit", "--clients", "4", "--submitter", "--in-flight", "8"]);
     run(&["read", "--clients", "9", "--connections", "3", "--to", "all"]);
-    run(&["read", "--clients", "4", "--stream", "--in-flight", "8"]);
+    run(&["read", "--clients", "4", "--stream", "--in-flight", "8", "--default-stream"]);
     run(&["tail", "--clients", "3", "--rate", "200"]);
+    run(&["tail", "--clients", "3", "--rate", "200", "--default-stream"]);
     let report = run(&[
         "submit",
         "--clients",
@@ -81,7 +82,9 @@ fn a_bench_of_a_cluster_that_is_there() {
         cluster.await_leader()?;
         let nodes = cluster.addresses().join(",");
         let dir = cluster.dir().to_owned();
-        let report = bench(&dir, &["submit", "--node", &nodes, "--to", "all", "--clients", "6"])?;
+        let load =
+            ["submit", "--node", &nodes, "--to", "all", "--clients", "6", "--default-stream"];
+        let report = bench(&dir, &load)?;
         let count = report["records"].as_u64().unwrap_or(0);
         let next = cluster.run(cluster.client().tail(false))?.next_seq;
         anyhow::ensure!(count > 0 && next > count, "{count} acknowledged, {next} is next");

@@ -1,5 +1,6 @@
 //! `tercet bench`: puts load on a cluster, and measures its throughput and latency.
 
+mod own_stream;
 mod report;
 
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ fn usage(message: impl Into<String>) -> anyhow::Error {
 
 /// Runs the command, and returns the exit code.
 pub(crate) fn run(args: &BenchArgs, json: bool) -> anyhow::Result<u8> {
-    let load = load_of(args)?;
+    let mut load = load_of(args)?;
     let (warm_up, duration) =
         (time("--warm-up", &args.warm_up)?, time("--duration", &args.duration)?);
     if duration < Duration::from_secs(1) {
@@ -50,18 +51,25 @@ pub(crate) fn run(args: &BenchArgs, json: bool) -> anyhow::Result<u8> {
             own.await_leader(&client).await?;
         }
         let targets = targets(&client, args.to).await?;
-        let measured = measure(&client, &load, &targets, &threads, warm_up, duration).await?;
+        if !args.default_stream {
+            load.named = Some(own_stream::create(&client, warm_up + duration).await?);
+        }
+        let measured = measure(&client, &load, &targets, &threads, warm_up, duration).await;
+        let deleted = match &load.named {
+            Some(stream) => own_stream::delete(&client, stream).await,
+            None => Ok(()),
+        };
         if own.is_some() {
             super::await_applied(&client).await;
         }
-        anyhow::Ok(Report::new(&load, &targets, warm_up, measured))
+        anyhow::Ok((Report::new(&load, &targets, warm_up, measured?), deleted))
     });
     // A node that stops would wait for the connections that this runtime no longer drives.
     drop(runtime);
     if let Some(own) = own {
         own.stop();
     }
-    let report = result?;
+    let (report, deleted) = result?;
     if let Some(path) = &args.histogram {
         let text = report.percentiles();
         std::fs::write(path, text).with_context(|| format!("{}", path.display()))?;
@@ -70,6 +78,7 @@ pub(crate) fn run(args: &BenchArgs, json: bool) -> anyhow::Result<u8> {
         std::fs::write(path, report.html()).with_context(|| format!("{}", path.display()))?;
     }
     output::line(if json { report.json() } else { report.text() })?;
+    deleted?;
     if report.is_empty() {
         return Err(Failure::new(1, report.why_empty()).into());
     }
@@ -118,6 +127,11 @@ fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
             "--size: a tail wants {STAMP} bytes at least: they tell the time"
         )));
     }
+    if args.stream && args.what == BenchWhat::Read && !args.default_stream {
+        return Err(usage(
+            "--stream: only default can be read over one stream: add --default-stream",
+        ));
+    }
     if args.submitter && args.what != BenchWhat::Submit {
         return Err(usage("--submitter: it only submits"));
     }
@@ -132,6 +146,7 @@ fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
             BenchWhat::Read => Operation::Read,
             BenchWhat::Tail => Operation::Tail,
         },
+        named: None,
         clients: args.clients,
         connections,
         in_flight: args.in_flight,

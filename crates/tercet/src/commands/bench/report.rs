@@ -142,7 +142,7 @@ impl Report {
         let measured = &self.measured;
         json!({
             "what": load.what.name(), "clients": load.clients, "connections": load.connections,
-            "in_flight": load.in_flight, "stream": load.stream,
+            "in_flight": load.in_flight, "stream": load.stream, "default_stream": load.named.is_none(),
             "submitter": load.submitter, "value_bytes": load.size,
             "records_per_request": load.records, "rate": load.rate, "targets": self.targets,
             "warm_up_s": self.warm_up.as_secs_f64(), "seconds": measured.took.as_secs_f64(),
@@ -358,6 +358,7 @@ mod tests {
         }
         let load = Load {
             what: Operation::Submit,
+            named: None,
             clients: 8,
             connections: 4,
             in_flight: 2,
