@@ -15,6 +15,7 @@ use crate::command::{Claim, Listing, Query, Reserved, text_memory};
 use crate::service::NodeHandle;
 use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
+use crate::service::uncommitted::Uncommitted;
 
 /// The most streams that have series of their own, and the most consumers and queues.
 pub(super) const SERIES_MAX: usize = 1000;
@@ -87,6 +88,19 @@ impl StreamMetrics {
             claim.set(metrics.memory() + UNREAD_MEMORY * unread.len())?;
         }
         let view = node.view(false, deadline).await?;
+        for Uncommitted { group, stream, seq } in node.uncommitted(&view.catalog, &claim).await? {
+            metrics.lags.push((
+                stream.records_from(seq),
+                stream.name.to_string(),
+                group.to_string(),
+            ));
+            if let Some(place) = Unread::of(&stream, seq) {
+                unread.push(Some(place));
+                names.push((stream.name, group));
+            }
+        }
+        metrics.keep_greatest_lags();
+        claim.set(metrics.memory() + UNREAD_MEMORY * unread.len())?;
         let ages = Ages::new(node, view.log_ms).of(&unread).await;
         metrics.add_ages(ages.into_iter().zip(names).filter_map(|(age, of)| Some((age?, of))));
         claim.set(metrics.memory())?;
@@ -122,6 +136,10 @@ impl StreamMetrics {
         // The sort is stable, so that equal ones keep their series from scrape to scrape.
         self.streams.sort_by_key(|stream| Reverse(stream.bytes));
         self.streams.truncate(SERIES_MAX);
+        self.keep_greatest_lags();
+    }
+
+    fn keep_greatest_lags(&mut self) {
         self.lags.sort_by_key(|(lag, ..)| Reverse(*lag));
         self.lags.truncate(SERIES_MAX);
     }

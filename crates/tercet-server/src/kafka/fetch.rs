@@ -14,6 +14,7 @@ use super::locate::{Followed, Form, Located, Wanted, unknown};
 use super::turns::Turns;
 use super::{Client, no_such_partition, remove_repeated_partitions};
 use crate::service::clients::Flow;
+use crate::service::fetch_starts::FetchedStreams;
 
 /// The longest wait for records.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -26,6 +27,7 @@ const VERSION_WITH_ZSTD: i16 = 10;
 #[derive(Default, Debug)]
 pub(super) struct Consumer {
     session: Option<FetchSession>,
+    fetched: FetchedStreams,
     /// The following fields hold only for requests of this form.
     form: Option<Form>,
     followed: Followed,
@@ -86,12 +88,16 @@ impl Client {
             *consumer = Consumer {
                 form: Some(form),
                 session: consumer.session.take(),
+                fetched: std::mem::take(&mut consumer.fetched),
                 ..Consumer::default()
             };
         }
         remove_repeated_partitions(&mut request.from);
         let session = FetchSession::begin(consumer.session.take(), &mut request, random_u64)?;
         let mut located = self.locate(&request, form, &mut consumer.followed).await;
+        for wanted in located.iter().flatten() {
+            consumer.fetched.note(self.node(), wanted.partition.bounds.stream_id, wanted.span.seq);
+        }
         yield_if_wide(&located).await;
         let draft = match self.await_records(&request, (consumer, form), &mut located).await {
             Some(draft) => draft,

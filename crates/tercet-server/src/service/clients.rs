@@ -15,6 +15,7 @@ use tercet_client::{ApiError, v1};
 use tercet_replica::{ClientName, Name, NewRecord, Operation};
 use tercet_text::visible;
 
+use super::fetch_starts::FetchStarts;
 use super::groups::rights_of;
 use super::operations::LIST_MAX;
 use super::{Context, NodeHandle};
@@ -192,11 +193,16 @@ impl Table {
 pub(crate) struct Clients {
     started: Instant,
     table: Mutex<Table>,
+    pub(super) fetch_starts: FetchStarts,
 }
 
 impl Default for Clients {
     fn default() -> Self {
-        Self { started: Instant::now(), table: Mutex::default() }
+        Self {
+            started: Instant::now(),
+            table: Mutex::default(),
+            fetch_starts: FetchStarts::default(),
+        }
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod clients;
 pub(crate) mod counts;
 mod cursor;
 mod fanout;
+pub(crate) mod fetch_starts;
 pub(crate) mod groups;
 mod handle;
 mod held_back;
@@ -32,6 +33,7 @@ mod stand_in;
 pub(crate) mod submit;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+pub(crate) mod uncommitted;
 pub(crate) mod warnings;
 
 use std::sync::Arc;

@@ -6,7 +6,8 @@ use tercet_replica::StreamRecord;
 
 use crate::foreign::{appended, expect_of, repeated};
 use crate::kafka_frames::{next_code, produce, sealed, send, start_empty, with_sequence};
-use crate::on_three;
+use crate::operator::{Running, soon};
+use crate::{has, metrics, not_run, on_three};
 
 /// The place of the time from which the records of a batch count theirs.
 const FIRST_TIME_AT: usize = 27;
@@ -106,5 +107,75 @@ fn a_time_before_1970_is_refused() {
         expect_code(address, &batch_of("without a time", -1)?, &[Code::None])?;
         expect_code(address, &batch_of("1970", 0)?, &[Code::None])?;
         expect_of(cluster, &[("tercet read --stream t", "without a time\n1970\n")])
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_backup_with_a_corrupt_older_file_fails() {
+    on_three("a_backup_with_a_corrupt_older_file_fails", 1, |cluster, _| {
+        let failure = "error: b/0000000001.backup: [..]back up into a new directory\n[exit 1]";
+        expect_of(
+            cluster,
+            &[
+                ("for it in a b; do tercet submit $it; tercet backup b; done", "[...]"),
+                ("printf damage | dd of=b/0000000001.backup bs=1 seek=100 conv=notrunc", "[...]"),
+                ("tercet backup b", failure),
+                ("tercet backup new", "backed up records 1 to 2 [..]\n"),
+            ],
+        )
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_bench_leaves_nothing_behind() {
+    on_three("a_bench_leaves_nothing_behind", 1, |cluster, _| {
+        for load in ["submit", "submit --stream", "submit --submitter", "read", "tail"] {
+            let bench =
+                format!("tercet bench {load} --clients 2 --rate 100 --warm-up 0s --duration 1s");
+            expect_of(cluster, &[(&bench, "[...]throughput[...]")])?;
+            let streams = cluster.run(cluster.client().streams())?;
+            let is_untouched = matches!(&streams[..], [default] if default.next_seq == 1);
+            ensure!(is_untouched, "{load} has left {streams:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_group_that_is_stuck_on_its_first_record_has_a_lag() {
+    let name = "a_group_that_is_stuck_on_its_first_record_has_a_lag";
+    if !has("kcat") {
+        return not_run(name, "it needs the command kcat");
+    }
+    on_three(name, 1, |cluster, _| {
+        let (leader, addresses) = start_empty(cluster)?;
+        expect_of(cluster, &[("tercet submit --stream t a b c", "[...]")])?;
+        let join = |group: &str, start: &str| {
+            let brokers = addresses.join(",");
+            let settings = format!(
+                "-X client.id={group} -X auto.offset.reset={start} -X enable.auto.commit=false"
+            );
+            Running::start(&format!(
+                "kcat -b {brokers} -u -q -G {group} {settings} -f 'got %s\\n' t"
+            ))
+        };
+        let mut stuck = join("stuck", "earliest")?;
+        // This one wants only what comes later, so it lacks nothing.
+        let _waiting = join("waiting", "latest")?;
+        stuck.expect("got a")?;
+        soon(|| {
+            let text = metrics(cluster, leader)?;
+            for series in [
+                "tercet_consumer_lag{stream=\"t\",consumer=\"stuck\"} 3\n",
+                "tercet_consumer_lag_age_seconds{stream=\"t\",consumer=\"stuck\"} ",
+                "tercet_consumer_lag{stream=\"t\",consumer=\"waiting\"} 0\n",
+            ] {
+                ensure!(text.contains(series), "the metrics lack {series}");
+            }
+            Ok(())
+        })
     });
 }
