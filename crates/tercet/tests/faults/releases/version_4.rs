@@ -95,7 +95,7 @@ fn directories_of_0_3_0_open() {
             cluster,
             &[
                 ("tercet transactions", "[..]\nopen [..] ledger from 4  copier\n"),
-                ("tercet read --stream ledger", "committed\n"),
+                ("tercet read --stream ledger --local", "committed\n"),
                 ("tercet streams codecs:1", "[...]copier (lag 4)[...]"),
                 DELETED,
             ],
