@@ -102,7 +102,8 @@ pub(crate) fn changes(program: &Path) -> anyhow::Result<()> {
         let mut ticks = tokio::time::interval(Duration::from_millis(10));
         loop {
             ticks.tick().await;
-            let streams = ["", ":1", ":2"].map(|suffix| client.stream(format!("{TOPIC}{suffix}")));
+            let streams =
+                [":0", ":1", ":2"].map(|suffix| client.stream(format!("{TOPIC}{suffix}")));
             let all = streams.iter().fold(client.atomic(), |all, it| all.append(it, ["x"]));
             if all.send().await.is_err() {
                 return;

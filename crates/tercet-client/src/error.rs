@@ -74,11 +74,13 @@ pub enum Reason {
     Recreated,
     /// This node cannot serve the stream until it has caught up, or has made its index again.
     Repairing,
+    /// The request names a topic with several partitions, and needs one of them, such as `orders:0`.
+    Partitioned,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Conflict,
         Self::NoLeader,
         Self::NotLeader,
@@ -111,6 +113,7 @@ impl Reason {
         Self::Exists,
         Self::Recreated,
         Self::Repairing,
+        Self::Partitioned,
     ];
 
     /// Returns the name of the reason in messages.
@@ -148,6 +151,7 @@ impl Reason {
             Self::Exists => "EXISTS",
             Self::Recreated => "RECREATED",
             Self::Repairing => "REPAIRING",
+            Self::Partitioned => "PARTITIONED",
         }
     }
 
@@ -171,6 +175,7 @@ impl Reason {
             | Self::KeyReused
             | Self::TooLarge
             | Self::Invalid
+            | Self::Partitioned
             | Self::Future
             | Self::Trimmed
             | Self::Quarantined

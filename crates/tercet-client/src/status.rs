@@ -45,7 +45,9 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::Repairing => Code::Unavailable,
         Reason::Deadline => Code::DeadlineExceeded,
         Reason::Overloaded | Reason::DiskFull => Code::ResourceExhausted,
-        Reason::KeyReused | Reason::TooLarge | Reason::Invalid => Code::InvalidArgument,
+        Reason::KeyReused | Reason::TooLarge | Reason::Invalid | Reason::Partitioned => {
+            Code::InvalidArgument
+        }
         Reason::KeyExpired
         | Reason::WrongCluster
         | Reason::StillAlive

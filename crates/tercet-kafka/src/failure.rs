@@ -109,7 +109,9 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => {
             Code::MessageTooLarge
         }
-        StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing => Code::InvalidRecord,
+        StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing | StreamRefusal::Partition(_) => {
+            Code::InvalidRecord
+        }
         StreamRefusal::TooManyStreams
         | StreamRefusal::TooManyPositions
         | StreamRefusal::Importing

@@ -54,9 +54,12 @@ pub(crate) struct RequestRecord {
 impl RequestRecord {
     /// Returns whether a request repeats this one, or only asks for its result.
     pub(crate) fn is_of(&self, request: &Request) -> bool {
-        request.operations().is_empty()
-            || self.record_count as usize == request.record_count()
-                && self.digest == digest_of(request.operations())
+        let operations = request.operations();
+        // A tombstone for a whole topic may have become one for each of several partitions.
+        let may_have_copies = operations.iter().any(|it| it.reach != crate::Reach::Stream);
+        let has_its_records =
+            self.record_count as usize == request.record_count() || may_have_copies;
+        operations.is_empty() || has_its_records && self.digest == digest_of(operations)
     }
 
     fn more_bytes(&self) -> usize {

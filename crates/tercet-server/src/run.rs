@@ -204,6 +204,7 @@ fn run_boxed(
         searches: Default::default(),
         totals: Default::default(),
         ages: Default::default(),
+        placements: Default::default(),
         clients: Default::default(),
         history: Arc::clone(&history),
         metrics: Arc::clone(&metrics),

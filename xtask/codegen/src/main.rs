@@ -48,8 +48,9 @@ const SENT_AS_JSON: [&str; 39] = [
     "RetryDeadLettersResponse",
 ];
 /// Their fields that are left out instead of being null.
-const OPTIONAL_IN_JSON: [&str; 6] = [
+const OPTIONAL_IN_JSON: [&str; 7] = [
     "SubmitResponse.key_held_s",
+    "SubmitResponse.stream",
     "AppendResponse.key_held_s",
     "ConsumerInfo.idle_ms",
     "StreamInfo.stable_seq",

@@ -79,6 +79,10 @@ pub struct SubmitResponse {
     #[prost(uint64, optional, tag = "7")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_held_s: ::core::option::Option<u64>,
+    /// The partition that has the records, if their key has sent them to another one than the first.
+    #[prost(string, optional, tag = "8")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubmitStreamResponse {
@@ -221,6 +225,8 @@ pub struct StreamRecord {
 /// Records for one stream. The first append creates the stream.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamAppend {
+    /// A topic, or a partition such as `orders:0`. In a topic, the records go to the partition of their keys, which
+    /// must be the same for all. A name with `stream_id` means that partition.
     #[prost(string, tag = "1")]
     pub stream: ::prost::alloc::string::String,
     /// The records, at least one.
@@ -309,6 +315,7 @@ pub struct AppendRequest {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendedRecords {
+    /// The partition that has the records. The first one has the name of its topic.
     #[prost(string, tag = "1")]
     pub stream: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
@@ -379,7 +386,8 @@ pub struct ReadRecordsRequest {
     #[prost(uint64, tag = "6")]
     pub max_bytes: u64,
     /// Whether to continue with new records as they are committed. A start beyond the end then waits
-    /// for that record.
+    /// for that record. Otherwise a linearizable read waits for the open transactions that would end it early, and
+    /// fails with DEADLINE if they outlast the call.
     #[prost(bool, tag = "7")]
     pub follow: bool,
     #[prost(enumeration = "Consistency", tag = "8")]
@@ -392,6 +400,10 @@ pub struct ReadRecordsRequest {
     /// INVALID at the first one.
     #[prost(bool, tag = "10")]
     pub with_holes: bool,
+    /// The `purged_seq` of the last message that this reader has got. Send it with `from_seq` when you resume: the read
+    /// fails with TRIMMED if compaction has since removed a tombstone from there on.
+    #[prost(uint64, optional, tag = "11")]
+    pub purged_seq: ::core::option::Option<u64>,
     /// Where the read begins. If it is absent, at the first record that is kept.
     #[prost(oneof = "read_records_request::Start", tags = "2, 3, 4")]
     pub start: ::core::option::Option<read_records_request::Start>,
@@ -433,8 +445,7 @@ pub struct ReadRecordsResponse {
     /// earlier when it began: a record that it has passed may have given way to one up to there.
     #[prost(uint64, tag = "6")]
     pub compacted_seq: u64,
-    /// As in `CompactionInfo`. If it has risen beyond the reader's position since the message before, the
-    /// reader may have missed the deletion of a key.
+    /// As in `CompactionInfo`. The read fails with TRIMMED if it rises beyond the reader's position.
     #[prost(uint64, tag = "7")]
     pub purged_seq: u64,
     /// Aborted transactions have left holes only before this number.
@@ -1147,7 +1158,8 @@ pub struct SearchRequest {
     #[prost(uint64, optional, tag = "6")]
     pub before_seq: ::core::option::Option<u64>,
     /// Whether only the latest record is wanted. It is the last match of the finished search: a partition has one
-    /// match at most, and only if its time is later than that of the match before.
+    /// match at most, and only if its time is later than that of the match before. A key's tombstone is a match
+    /// only while no partition has had a value for it.
     #[prost(bool, tag = "7")]
     pub latest: bool,
     /// The maximum number of matches in this step. 0 means 100, and 1000 is the most.
@@ -1195,7 +1207,7 @@ pub struct SearchResponse {
     /// These, and those that are left.
     #[prost(uint64, tag = "5")]
     pub total: u64,
-    /// The records that were not searched, because an open transaction holds readers back.
+    /// In a local search: the records that an open transaction hides. A linearizable one waits for the transaction.
     #[prost(uint64, tag = "6")]
     pub held_back: u64,
 }

@@ -33,6 +33,10 @@ pub const DEFAULT_STREAM: &str = "default";
 
 /// A stream of a cluster, which need not exist yet. [`Client::stream`] returns it. Clones are cheap.
 ///
+/// A bare name means the whole topic, and `orders:0` its first partition. If the topic has several, an append goes
+/// to the partition of its keys, and a call that needs a single one fails with [`Reason::Partitioned`].
+/// [`Self::partition`] names one.
+///
 /// Every call that changes something is retried as [`Client::submit`] is, and takes effect once. If it
 /// fails, [`ApiError::outcome`] says whether it may have taken effect.
 ///
@@ -156,7 +160,16 @@ impl StreamHandle {
     /// other records under the same numbers.
     #[must_use]
     pub fn with_id(&self, id: u64) -> Self {
-        Self { id: Some(id), ..self.clone() }
+        // The id says which partition is meant, and answers call the first one by the name of its topic.
+        let name = self.name.strip_suffix(":0").map_or_else(|| Arc::clone(&self.name), Arc::from);
+        Self { id: Some(id), name, client: self.client.clone() }
+    }
+
+    /// Returns a partition of the same topic, without a request.
+    #[must_use]
+    pub fn partition(&self, number: u32) -> Self {
+        let topic = self.name.split(':').next().unwrap_or_default();
+        self.client.stream(format!("{topic}:{number}"))
     }
 
     /// Appends all of these values or [records](v1::NewRecord) or none, with consecutive sequence
@@ -184,6 +197,7 @@ impl StreamHandle {
         let request = AtomicRequest::new(&self.client, options).push(self, expect_next, records);
         let done = request.send().await?;
         let appended = done.appends.first().ok_or_else(incomplete_answer)?;
+        let is_routed = appended.stream.contains(':') && !self.name.contains(':');
         Ok(Submitted::of(v1::SubmitResponse {
             first_seq: appended.first_seq,
             last_seq: appended.last_seq,
@@ -192,6 +206,7 @@ impl StreamHandle {
             duplicate: done.duplicate,
             durable_on: done.durable_on,
             key_held_s: done.key_held_s,
+            stream: is_routed.then(|| appended.stream.clone()),
         }))
     }
 
@@ -212,7 +227,7 @@ impl StreamHandle {
         self.describe(false).await
     }
 
-    /// Returns this stream and its further partitions, in order. They are the streams `NAME:1`, `NAME:2` and so on.
+    /// Returns the partitions of this topic, in order.
     ///
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream.
@@ -229,7 +244,7 @@ impl StreamHandle {
     }
 
     async fn describe_all(&self, local: bool) -> Result<Vec<v1::StreamInfo>, ApiError> {
-        let mut all = vec![self.describe(local).await?];
+        let mut all = vec![self.describe_first(local).await?];
         if !self.name.contains(':') && &*self.name != DEFAULT_STREAM {
             let options =
                 ListOptions { prefix: format!("{}:", self.name), local, with_idle: false };
@@ -248,6 +263,13 @@ impl StreamHandle {
     }
 
     async fn describe(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
+        match self.id {
+            Some(_) => self.describe_first(local).await,
+            None => self.get_stream(local).await,
+        }
+    }
+
+    async fn get_stream(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
         let request = v1::GetStreamRequest {
             stream: self.name().to_owned(),
             consistency: consistency(local),
@@ -256,7 +278,18 @@ impl StreamHandle {
             let described = streams_client(&node.channel).get_stream(call).await;
             described.map_err(|status| explain_no_streams(status, &node))
         });
-        let info = info.await?;
+        info.await
+    }
+
+    /// Describes this partition, or the first one of this topic.
+    async fn describe_first(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
+        // The bare name comes first, because a node of release 0.4.0 refuses the number 0.
+        let info = match self.get_stream(local).await {
+            Err(error) if error.reason == Reason::Partitioned => {
+                self.partition(0).get_stream(local).await?
+            }
+            info => info?,
+        };
         if self.id.is_some_and(|id| id != info.id) {
             let why = format!("the stream {} was deleted and created again", self.name);
             return Err(ApiError::new(Reason::Recreated, why).with_stream(&self.name, None));

@@ -202,6 +202,7 @@ impl StreamHandle {
             consistency: consistency(options.local),
             stream_id: self.id(),
             with_holes: true,
+            purged_seq: options.purged_seq,
         };
         let is_default =
             self.name() == DEFAULT_STREAM && self.id().is_none_or(|id| id == DEFAULT_ID);

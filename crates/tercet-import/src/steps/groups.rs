@@ -121,7 +121,7 @@ impl Import<'_> {
         }
         let mut other_topics = BTreeSet::new();
         for name in BTreeSet::from_iter(others.into_iter().map(|it| it.topic)) {
-            match self.client.stream(&name).info().await {
+            match self.client.stream(&name).partition(0).info().await {
                 Ok(stream) if stream.import_finished == Some(true) => {}
                 Err(error) if !matches!(error.reason, Reason::NotFound | Reason::Forbidden) => {
                     return Err(error.into());

@@ -203,7 +203,10 @@ impl Write {
         let operations = allowed.map(|(stream, Committed { offset, leader_epoch, note })| {
             let (group, next_seq) = (group.clone(), offset.map(seq_of_offset));
             let action = Action::Commit { group, generation, next_seq, note, leader_epoch };
-            Operation { stream_id: stream_ids.get(&stream).copied(), stream, action }
+            Operation {
+                stream_id: stream_ids.get(&stream).copied(),
+                ..Operation::new(stream, action)
+            }
         });
         let operations = Vec::from_iter(operations);
         operations

@@ -2,8 +2,8 @@
 
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_replica::{
-    Name, QueueInfo, QueueObstacle, QueueRefusal, ReadError, StreamError, StreamRefusal,
-    TransactionRefusal,
+    Catalog, Name, PartitionRefusal, QueueInfo, QueueObstacle, QueueRefusal, ReadError,
+    StreamError, StreamRefusal, TransactionRefusal,
 };
 use tercet_wal::WalError;
 
@@ -25,6 +25,16 @@ pub(crate) fn of_stream(stream: &Name, mut error: ApiError) -> ApiError {
 
 pub(crate) fn stopping() -> ApiError {
     ApiError::new(Reason::NoLeader, "this node is shutting down").with_outcome(Outcome::NotAppended)
+}
+
+/// Refuses a read or a description of a whole topic, unless that has only one partition.
+pub(crate) fn require_one_partition(catalog: &Catalog, topic: &Name) -> Result<(), ApiError> {
+    if !catalog.has_partitions(topic) {
+        return Ok(());
+    }
+    let partitions = catalog.partition_count(topic);
+    let why = PartitionRefusal::Unnamed { topic: topic.clone(), partitions };
+    Err(stream_error(&StreamError { stream: topic.clone(), why: why.into() }))
 }
 
 pub(crate) fn stream_error(error: &StreamError) -> ApiError {
@@ -53,6 +63,7 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
             };
             (reason, None, None)
         }
+        StreamRefusal::Partition(_) => (Reason::Partitioned, None, None),
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
         StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
         StreamRefusal::OtherGeneration

@@ -10,8 +10,9 @@ use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{
-    Action, ClientName, OPERATIONS_MAX, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Request,
-    RequestId, StreamError, StreamRefusal, Submitted, VERSION_GROUPS, VERSION_KAFKA_4, plain,
+    Action, ClientName, LiveKey, OPERATIONS_MAX, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4,
+    Reach, Request, RequestId, StreamError, StreamRefusal, Submitted, VERSION_GROUPS,
+    VERSION_KAFKA_4, plain,
 };
 
 use super::steps::Step;
@@ -46,6 +47,49 @@ pub(crate) struct WireSubmit {
 struct WireOperation {
     #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     step: Option<Step>,
+    /// Whether its name stands for the whole topic. A leader of release 0.4.0 skips this field and the next,
+    /// and takes the first partition.
+    #[prost(bool, tag = "14")]
+    is_for_topic: bool,
+    #[prost(message, optional, tag = "15")]
+    searched: Option<WireLiveKeys>,
+}
+
+/// The [`LiveKey`]s of an append, as two lists of the same length.
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireLiveKeys {
+    #[prost(uint32, repeated, tag = "1")]
+    records: Vec<u32>,
+    #[prost(uint32, repeated, tag = "2")]
+    partitions: Vec<u32>,
+}
+
+impl WireOperation {
+    fn of(operation: &Operation) -> Self {
+        let searched = match &operation.reach {
+            Reach::Stream | Reach::Topic => None,
+            Reach::Searched(live_keys) => Some(WireLiveKeys {
+                records: live_keys.iter().map(|live| live.record).collect(),
+                partitions: live_keys.iter().map(|live| live.partition).collect(),
+            }),
+        };
+        let is_for_topic = operation.reach != Reach::Stream;
+        Self { step: Some(operation.into()), is_for_topic, searched }
+    }
+
+    fn into_operation(self) -> Result<Operation, String> {
+        let step = self.step.ok_or("an operation is unknown")?;
+        let operation = step.into_forwarded().map_err(|error| error.message)?;
+        let reach = match self.searched {
+            Some(WireLiveKeys { records, partitions }) => {
+                let live_key = |(record, partition)| LiveKey { record, partition };
+                Reach::Searched(records.into_iter().zip(partitions).map(live_key).collect())
+            }
+            None if self.is_for_topic => Reach::Topic,
+            None => Reach::Stream,
+        };
+        Ok(Operation { reach, ..operation })
+    }
 }
 
 /// The answer on the wire: a `SubmitStreamResponse`, with the results of the operations.
@@ -108,7 +152,7 @@ pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> Wi
         id,
         client: request.client.to_string(),
         records: records.iter().filter_map(|record| record.value.clone()).collect(),
-        operations: operations.iter().map(|it| WireOperation { step: Some(it.into()) }).collect(),
+        operations: operations.iter().map(WireOperation::of).collect(),
         request: label.to_bytes(),
         expect_next,
         wait_all: request.wait_all,
@@ -133,12 +177,9 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Request), String> {
     } else if wire.operations.len() > OPERATIONS_MAX {
         return Err("it has too many operations".to_owned());
     }
-    let operation = |WireOperation { step }| {
-        step.ok_or("an operation is unknown")?.into_forwarded().map_err(|error| error.message)
-    };
     let values = (!wire.records.is_empty())
         .then(|| Ok(Operation::of_values(wire.records, wire.expect_next)));
-    let operations = wire.operations.into_iter().map(operation).chain(values);
+    let operations = wire.operations.into_iter().map(WireOperation::into_operation).chain(values);
     let request = Request::with_label(label, operations.collect::<Result<_, String>>()?);
     Ok((wire.id, Request { client, wait_all: wire.wait_all, ..request }))
 }
@@ -165,6 +206,7 @@ pub(crate) fn response_of(done: &Submitted) -> SubmitResponse {
         duplicate: done.duplicate,
         durable_on: done.durable_on.iter().map(|node| u32::from(node.slot())).collect(),
         key_held_s: done.key_held_ms.map(|ms| ms / 1000),
+        stream: None,
     }
 }
 
@@ -219,7 +261,15 @@ mod tests {
     #[test]
     fn a_request_comes_back_and_only_a_plain_one_suits_an_older_program() {
         let (key, values) = (RequestId::from(77), vec![Bytes::from_static(b"a"), Bytes::new()]);
+        let for_topic = |reach| Operation {
+            stream: "users".parse().unwrap(),
+            reach,
+            ..Operation::of_values(values.clone(), None)
+        };
+        let live_keys = vec![LiveKey { record: 1, partition: 3 }];
+        let reaches = [Reach::Topic, Reach::Searched(Vec::new()), Reach::Searched(live_keys)];
         for (label, operations, needs_streams) in [
+            (key.clone(), reaches.map(for_topic).into(), true),
             (key.clone(), crate::command::steps::of_each_kind(), true),
             (key.clone(), vec![Operation::of_values(values, Some(3))], false),
             (key, Vec::new(), false),

@@ -15,6 +15,7 @@ mod read;
 mod state;
 pub(crate) mod steps;
 mod submission;
+mod target;
 pub(crate) mod transactions;
 mod view;
 
@@ -31,7 +32,8 @@ use crate::config::KafkaAddresses;
 
 pub(crate) use self::claim::{Claim, Reserved, text_memory};
 pub(crate) use self::errors::{
-    describe_obstacle, invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
+    describe_obstacle, invalid, lost_state, of_stream, quoted, read_error, require_one_partition,
+    stopping, stream_error,
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::listing::{Listing, Order};
@@ -43,6 +45,7 @@ pub(crate) use self::state::Condition;
 pub use self::state::Progress;
 pub use self::submission::Submit;
 pub(crate) use self::submission::{Answered, Memory, Submission};
+pub(crate) use self::target::Target;
 pub(crate) use self::view::{View, ViewReply};
 
 /// A request to the driver. The answer comes on `reply`.

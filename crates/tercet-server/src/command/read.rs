@@ -41,6 +41,8 @@ impl Default for Source {
 #[derive(Clone, Debug)]
 pub(crate) struct Range {
     pub(crate) source: Source,
+    /// Whether the client has named the whole topic, which it can read here only if that is one stream.
+    pub(crate) is_for_topic: bool,
     pub(crate) start: Start,
     pub(crate) limit: u64,
     /// The most bytes of records to return, approximately. At least one record is returned.
@@ -232,7 +234,7 @@ impl ReadReply {
 /// The streams to describe. Their memory is added to the claim.
 #[derive(Clone, Debug)]
 pub(crate) enum Query {
-    One(Name, Claim),
+    One(super::Target, Claim),
     /// The partitions of a topic, if it exists.
     Topic(Name, Claim),
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are

@@ -9,12 +9,12 @@ use tercet_client::v1::change_stream_request::Change;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, Compaction, ConsumerName, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
-    Operation, QueueAction, Retention, SettingChanges, TrimTo,
+    Action, Compaction, ConsumerName, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation,
+    QueueAction, Retention, SettingChanges, TrimTo,
 };
 use tercet_text::suspect_age_millis;
 
-use super::of_stream;
+use super::{Target, of_stream};
 use crate::config::APPEND_BYTES_MIN;
 
 /// An operation, as a client words it.
@@ -72,9 +72,10 @@ impl Append {
     /// Checks it as [`Step::into_operation`] does.
     pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
         let Self { stream, records, expect_next, stream_id } = self;
-        let stream = stream_name(&stream)?;
-        let action = append_of(records, expect_next).map_err(|error| of_stream(&stream, error))?;
-        Ok(Operation { stream, stream_id, action })
+        let target = Target::parse(&stream)?;
+        let action =
+            append_of(records, expect_next).map_err(|error| of_stream(&target.name, error))?;
+        Ok(target.operation(stream_id, action))
     }
 }
 
@@ -210,7 +211,17 @@ impl Step {
     /// # Errors
     /// `INVALID` or `TOO_LARGE`, with the stream.
     pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
+        let (stream, stream_id) = self.stream();
+        let target = Target::parse(stream)?;
+        let is_change = matches!(self, Self::Change(_));
+        if is_change && target.has_number && target.name.split().1 == 0 {
+            let why =
+                "it is a partition: name the topic without a number, which changes all partitions";
+            return Err(ApiError::new(Reason::Invalid, format!("stream {target}: {why}")));
+        }
         let operation = self.into_forwarded()?;
+        let operation =
+            if is_change { operation } else { target.operation(stream_id, operation.action) };
         if let Action::Create(limits) | Action::Configure(limits) = &operation.action {
             check_size_limit(limits.bytes)
                 .map_err(|why| of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)))?;
@@ -221,7 +232,15 @@ impl Step {
     /// Checks a step that a peer has forwarded. An error drops the link, so this must accept all that
     /// an earlier release does.
     pub(crate) fn into_forwarded(self) -> Result<Operation, ApiError> {
-        let (stream, stream_id) = match &self {
+        let (stream, stream_id) = self.stream();
+        let stream = Target::parse(stream)?.name;
+        let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
+        Ok(Operation { stream_id, ..Operation::new(stream, action) })
+    }
+
+    /// Returns the name and the id of its stream.
+    fn stream(&self) -> (&str, Option<u64>) {
+        match self {
             Self::Append(append) => (&append.stream, append.stream_id),
             Self::Position(position) => (&position.stream, position.stream_id),
             Self::Trim(trim) => (&trim.stream, trim.stream_id),
@@ -230,10 +249,7 @@ impl Step {
             Self::Settings(setting) => (&setting.stream, setting.stream_id),
             Self::RequiringIdle(check) => (&check.stream, check.stream_id),
             Self::Queue(step) => (&step.stream, step.stream_id),
-        };
-        let stream = stream_name(stream)?;
-        let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
-        Ok(Operation { stream, stream_id, action })
+        }
     }
 
     fn into_action(self) -> Result<Action, ApiError> {
@@ -437,15 +453,6 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
     age.into_iter().chain(bytes.map(|bytes| format!("the limit of size is only {bytes} bytes")))
 }
 
-/// Checks the name of a stream. An empty one means `default`.
-pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
-    if text.is_empty() {
-        return Ok(Name::default_stream());
-    }
-    name_of("stream", text)
-        .map_err(|error| error.with_stream(&text[..text.floor_char_boundary(NAME_BYTES_MAX)], None))
-}
-
 /// Checks the name of a consumer. It is any text, but an empty one is more likely a mistake.
 pub(crate) fn consumer_name(text: &str) -> Result<ConsumerName, ApiError> {
     let name = if text.is_empty() { Err("a name is not empty".to_owned()) } else { text.parse() };
@@ -457,11 +464,14 @@ pub(crate) fn group_name(text: &str) -> Result<ConsumerName, ApiError> {
     text.parse().or_else(|_| consumer_name(text))
 }
 
-/// Checks the name of a stream or a topic, as `kind` says.
+/// Checks the name of a topic, or of a single stream, as `kind` says.
 pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
+    if kind == "stream" && !text.is_empty() {
+        return Ok(Target::parse(text)?.name);
+    }
     let bad = |why| format!("{kind} {}: {why}", crate::command::quoted(text));
     // Only a stream has partitions. The parser's message lists the characters, without the colon.
-    let checked = if kind != "stream" && text.contains(':') { ":" } else { text };
+    let checked = if text.contains(':') { ":" } else { text };
     checked.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
 }
 
@@ -522,7 +532,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
             create: Some(Retention { bytes: Some(0), ..Retention::default() }),
         },
     ]
-    .map(|action| Operation { stream: name.clone(), stream_id: Some(6), action })
+    .map(|action| Operation { stream_id: Some(6), ..Operation::new(name.clone(), action) })
     .into()
 }
 

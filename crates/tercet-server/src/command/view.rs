@@ -6,7 +6,10 @@ use tercet_client::{ApiError, v1};
 use tercet_replica::{Catalog, Name, PARTITIONS_MAX, StreamError, StreamInfo, StreamRefusal};
 use tokio::sync::oneshot;
 
-use super::{LIST_BYTES, Listing, Order, Query, described_memory, listed_bytes, stream_error};
+use super::{
+    LIST_BYTES, Listing, Order, Query, described_memory, listed_bytes, require_one_partition,
+    stream_error,
+};
 
 /// The channel on which a caller waits for a view.
 pub(crate) type ViewReply = oneshot::Sender<Result<Box<View>, ApiError>>;
@@ -81,7 +84,11 @@ impl View {
     pub(crate) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
         let mut found = Vec::new();
         let claim = match query {
-            Query::One(name, claim) => {
+            Query::One(target, claim) => {
+                let name = &target.name;
+                if target.is_topic(None) {
+                    require_one_partition(&self.catalog, name)?;
+                }
                 let missing = StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
                 let missing =
                     || self.lacks_streams.clone().unwrap_or_else(|| stream_error(&missing));

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{Driver, TURN_TIME};
 use crate::command::{
     EntriesPage, Page, PartitionsQuery, PartitionsReply, Range, ReadReply, ViewReply, lost_state,
-    read_error,
+    read_error, require_one_partition,
 };
 
 /// The numbers of threads that read records from the disk, and that decompress those in memory.
@@ -71,8 +71,9 @@ impl ReadJob {
 }
 
 fn reading_of(range: Range) -> Reading {
-    let Range { source, start, limit, bytes_max, up_to_damage, undecoded, encoder, isolation } =
-        range;
+    let Range {
+        source, start, limit, bytes_max, up_to_damage, undecoded, encoder, isolation, ..
+    } = range;
     let [limit, bytes_max] = [limit, bytes_max].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
     let reading = Reading::of(source.name, source.id, start, limit, bytes_max)
         .leaving(undecoded)
@@ -180,6 +181,13 @@ impl Driver<'_> {
     }
 
     pub(super) fn read(&self, range: Range, reply: ReadReply) {
+        // Later pages have the id, and stay with their partition.
+        if range.is_for_topic && range.source.id.is_none() {
+            let check = |catalog: &_| require_one_partition(catalog, &range.source.name);
+            if let Ok(Err(error)) = self.replica.inspect(check) {
+                return reply.send(Err(error));
+            }
+        }
         self.read_many(vec![range], None, reply);
     }
 

@@ -10,8 +10,8 @@ use tercet_replica::{Start, StreamRecord};
 
 use super::calls::{Call, Reply, answer, description, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};
-use crate::command::steps::{header_message, operations_of_change, stream_name};
-use crate::command::{Page, Source, Submission, memory_of_operations};
+use crate::command::steps::{header_message, operations_of_change};
+use crate::command::{Page, Source, Submission, Target, memory_of_operations};
 use crate::config::Limits;
 use crate::security::Right;
 use crate::service::intake::{is_linearizable, known};
@@ -72,7 +72,9 @@ async fn append_many(call: Call) -> Reply {
 
 async fn read_records(mut call: Call) -> Reply {
     let request: v1::ReadRecordsRequest = call.request().await?;
-    let source = Source { name: stream_name(&request.stream)?, id: request.stream_id };
+    let target = Target::parse(&request.stream)?;
+    let is_for_topic = target.is_topic(request.stream_id);
+    let source = Source { name: target.name, id: request.stream_id };
     call.context.allow(Right::Read, &source.name)?;
     let mode = Mode::new(is_linearizable(request.consistency)?, call.deadline());
     let start = match request.start {
@@ -84,6 +86,8 @@ async fn read_records(mut call: Call) -> Reply {
     let format = Format { name: "Streams.ReadRecords", encode: |page| framed(&message_of(page)) };
     let cursor = Cursor::of_client(call.context.node.clone(), source, start);
     let cursor = cursor
+        .with_purged_seq(request.purged_seq)
+        .for_topic(is_for_topic)
         .with_limits(request.limit, request.max_bytes)
         .with_holes(request.with_holes, "read it with a newer client, or send with_holes");
     let (first, rest) = cursor.into_pages(&call.context, mode, request.follow, format).await?;
@@ -97,9 +101,9 @@ async fn list_streams(mut call: Call) -> Reply {
 
 async fn get_stream(mut call: Call) -> Reply {
     let request: v1::GetStreamRequest = call.request().await?;
-    let (name, linearizable) =
-        (stream_name(&request.stream)?, is_linearizable(request.consistency)?);
-    description(call.context.stream(name, linearizable, call.deadline()).await?)
+    let target = Target::parse(&request.stream)?;
+    let linearizable = is_linearizable(request.consistency)?;
+    description(call.context.stream(target, linearizable, call.deadline()).await?)
 }
 
 async fn change_stream(mut call: Call) -> Reply {

@@ -334,6 +334,7 @@ mod tests {
             assert_eq!(check(document.as_bytes()), Ok(()));
             let range = Range {
                 source: Default::default(),
+                is_for_topic: false,
                 start: tercet_replica::Start::First,
                 limit: 1,
                 bytes_max: 1,

@@ -22,6 +22,7 @@ pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topics;
+pub(crate) mod trim;
 pub(crate) mod web_ui;
 
 use axum::Router;
@@ -31,7 +32,7 @@ use crate::service::Context;
 
 /// Returns all routes. `xmlrpc` takes the posts to `/` and `/RPC2`.
 pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router {
-    let records = get(records::read).post(records::submit).delete(records::trim);
+    let records = get(records::read).post(records::submit).delete(trim::trim);
     let stream = get(streams::describe)
         .put(streams::create)
         .patch(streams::configure)

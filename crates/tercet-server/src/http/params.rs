@@ -13,11 +13,10 @@ use serde::de::value::{Error, MapDeserializer};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tercet_client::ApiError;
-use tercet_replica::Name;
 use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis, suspect_size};
 
 use super::path::stream_in;
-use crate::command::{Listing, Order, invalid, quoted};
+use crate::command::{Listing, Order, Target, invalid, quoted};
 use crate::net::Problem;
 use crate::service::warnings::warn;
 
@@ -39,7 +38,7 @@ pub(crate) trait OfStream: DeserializeOwned {
 
 /// Extracts the parameters `T` of a route of records. If the path names a stream, it also extracts that,
 /// with the parameters `X`.
-pub(crate) struct RecordParams<T, X>(pub(super) T, pub(super) Option<(Name, X)>);
+pub(crate) struct RecordParams<T, X>(pub(super) T, pub(super) Option<(Target, X)>);
 
 impl<T: DeserializeOwned, X: OfStream, S: Sync> FromRequestParts<S> for RecordParams<T, X> {
     type Rejection = Problem;

@@ -5,10 +5,9 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use tercet_client::ApiError;
-use tercet_replica::Name;
 
-use crate::command::invalid;
-use crate::command::steps::{consumer_name, stream_name};
+use crate::command::steps::consumer_name;
+use crate::command::{Target, invalid};
 use crate::net::Problem;
 
 /// The beginning of the paths that name a stream.
@@ -33,20 +32,20 @@ pub(crate) fn fits(pattern: &str, path: &str) -> bool {
 }
 
 /// Returns the stream that a path names, if it names one.
-pub(crate) fn stream_in(path: &str) -> Result<Option<Name>, ApiError> {
+pub(crate) fn stream_in(path: &str) -> Result<Option<Target>, ApiError> {
     let part = path.strip_prefix(STREAMS).and_then(|rest| rest.split('/').next());
     // Libraries escape the colon of a partition.
-    part.map(|part| stream_name(&percent_decode_str(part).decode_utf8_lossy())).transpose()
+    part.map(|part| Target::parse(&percent_decode_str(part).decode_utf8_lossy())).transpose()
 }
 
 /// Extracts `{name}`. A route without it is for `default`.
-pub(crate) struct StreamName(pub(super) Name);
+pub(crate) struct StreamName(pub(super) Target);
 
 impl<S: Sync> FromRequestParts<S> for StreamName {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
-        Ok(Self(stream_in(request.uri.path())?.unwrap_or_else(Name::default_stream)))
+        Ok(Self(stream_in(request.uri.path())?.unwrap_or_default()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The handlers that append, read and delete records: those of `default` at `/v1/records`, and those of
+//! The handlers that append and read records: those of `default` at `/v1/records`, and those of
 //! any stream at `/v1/streams/{name}/records`. Their comments and types are the source of `openapi.json`.
 
 use std::time::{Duration, Instant};
@@ -8,9 +8,9 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Action, NewRecord, Operation, RequestName, Start, TrimTo};
+use tercet_replica::{Action, NewRecord, Operation, Placed, RequestName, Start};
 
 use super::event_id::EventId;
 use super::events;
@@ -18,12 +18,10 @@ use super::format::Format;
 use super::json::{self, Fields};
 use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
 use crate::command::forward::response_of;
-use crate::command::steps::millis;
 use crate::command::{Page, Progress, Source, Submission, invalid, of_stream};
 use crate::net::body::whole_body;
 use crate::net::{Problem, headers};
 use crate::service::intake::key;
-use crate::service::operations::trim_of;
 use crate::service::warnings::warn;
 use crate::service::{Context, Cursor, Mode};
 
@@ -136,19 +134,20 @@ pub(crate) async fn submit(
         return Ok(Json(response_of(&context.submit(submission, taken, begun).await?)));
     };
     if values.is_empty() {
-        return Err(of_stream(&stream, invalid("an append has one record at least")).into());
+        return Err(of_stream(&stream.name, invalid("an append has one record at least")).into());
     }
     let (key, count) = (record_key.map(Bytes::from), values.len() as u64);
     let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
     let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
-    let submission = submit(vec![Operation { stream_id, ..Operation::new(stream, action) }])?;
+    let named = stream.name.clone();
+    let submission = submit(vec![stream.operation(stream_id, action)])?;
     let done = context.propose(submission, taken, begun).await?;
-    let first_seq = done.appended().first_seq;
-    Ok(Json(v1::SubmitResponse {
-        first_seq,
-        last_seq: first_seq + count - 1,
-        ..response_of(&done)
-    }))
+    let placed = Placed::from_results(&done.results, 1).expect("they were counted")[0];
+    let first_seq = placed.number;
+    let last_seq = first_seq + count - 1;
+    let partition = placed.stream(named);
+    let stream = placed.partition.filter(|number| *number > 0).map(|_| partition.to_string());
+    Ok(Json(v1::SubmitResponse { first_seq, last_seq, stream, ..response_of(&done) }))
 }
 
 #[derive(Deserialize)]
@@ -254,10 +253,12 @@ pub(crate) async fn read(
     let resumed = last.and_then(|last| last.history);
     let with_holes = kind != "text/plain" || named.as_ref().is_some_and(|it| it.1.with_holes);
     let mut purged_seq = named.as_ref().and_then(|(_, params)| params.purged_seq);
+    let is_for_topic =
+        named.as_ref().is_some_and(|(target, params)| target.is_topic(params.stream_id));
     let (mut source, since, latest, fields) = match named {
         None => (Source::default(), None, None, Fields::Values),
-        Some((name, StreamReadParams { since, last, stream_id, .. })) => {
-            (Source { name, id: stream_id }, since, last, Fields::All)
+        Some((target, StreamReadParams { since, last, stream_id, .. })) => {
+            (Source { name: target.name, id: stream_id }, since, last, Fields::All)
         }
     };
     let start = match (params.from, since, latest) {
@@ -278,6 +279,7 @@ pub(crate) async fn read(
     }
     let cursor = Cursor::of_client(context.node.clone(), source, start)
         .with_purged_seq(purged_seq)
+        .for_topic(is_for_topic)
         .with_holes(with_holes, "send with_holes=true, or accept JSON, which numbers each record");
     let mut response = if kind != events::CONTENT_TYPE {
         if let Some(history) = resumed {
@@ -343,83 +345,6 @@ async fn page(
     cursor.check_start()?;
     let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };
     Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct TrimParams {
-    /// The first sequence number to keep; that of the next record deletes all.
-    #[serde(default, deserialize_with = "params::number")]
-    before: Option<u64>,
-    /// How many of the latest records to keep.
-    #[serde(default, deserialize_with = "params::number")]
-    keep: Option<u64>,
-    /// The age from which records go. Give it a unit.
-    #[serde(default, deserialize_with = "params::text")]
-    #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
-    older_than: Option<String>,
-    /// How long the node may try; at most an hour. The default is `limits.deadline`.
-    #[serde(default, deserialize_with = "params::timeout")]
-    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
-    timeout: Option<Duration>,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct StreamTrimParams {
-    /// The request fails unless the stream has this id.
-    #[serde(default, deserialize_with = "params::number")]
-    stream_id: Option<u64>,
-}
-
-impl OfStream for StreamTrimParams {
-    const NAMES: &[&str] = &["stream_id"];
-}
-
-/// The result of a trim.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub(crate) struct Trimmed {
-    /// The first record that is left. In `default` it may be lower than `before`, because a request is
-    /// deleted whole.
-    first_seq: u64,
-}
-
-/// Delete the oldest records
-///
-/// Exactly one of `before`, `keep` and `older-than` says which records go, on all nodes.
-#[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/records", operation_id = "trimRecords", params(TrimParams),
-    responses((status = 200, description = "The trim is committed.", body = Trimmed)),
-))]
-pub(crate) async fn trim(
-    context: Context,
-    RecordParams(params, named): RecordParams<TrimParams, StreamTrimParams>,
-    headers: HeaderMap,
-    _: NoBody,
-) -> Result<Json<Trimmed>, Problem> {
-    headers::absent(&headers, "Expect-Next")?;
-    let age = params.older_than.map(|text| params::age(&text, named.is_none())).transpose()?;
-    let to = match (params.before, params.keep, age) {
-        (Some(before), None, None) => TrimTo::Before(before),
-        (None, Some(count), None) => TrimTo::Keep(count),
-        // A forwarded request has whole milliseconds, and its repetition must be the same.
-        (None, None, Some(age)) => TrimTo::OlderThan(Duration::from_millis(millis(age))),
-        _ => {
-            let why =
-                "say which records go, with one of ?before=901, ?keep=1000 and ?older-than=7d";
-            return Err(invalid(why).into());
-        }
-    };
-    let begun = Instant::now();
-    let deadline = context.deadline(params.timeout);
-    let Some((stream, StreamTrimParams { stream_id })) = named else {
-        return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
-    };
-    let trim = vec![Operation { stream_id, ..Operation::new(stream, Action::Trim(to)) }];
-    let submission = submission_of(&headers, trim, Wait::Quorum, deadline)?;
-    Ok(Json(Trimmed { first_seq: context.change(submission, begun).await? }))
 }
 
 /// Get the beginning and the end of the log

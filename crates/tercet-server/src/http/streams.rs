@@ -8,13 +8,13 @@ use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Name, Operation};
+use tercet_replica::Operation;
 
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerName, StreamName};
 use super::records::{Consistency, Wait, submission_of};
 use crate::command::steps::{Step, operations_of_change};
-use crate::command::{Reserved, invalid};
+use crate::command::{Reserved, Target, invalid};
 use crate::net::{Problem, headers};
 use crate::service::Context;
 
@@ -159,7 +159,7 @@ impl LimitParams {
         (named != v1::Compaction::default()).then_some(named)
     }
 
-    fn operations(&self, stream: &Name, change: Change) -> Result<Vec<Operation>, ApiError> {
+    fn operations(&self, stream: &Target, change: Change) -> Result<Vec<Operation>, ApiError> {
         let (change, compaction) = (Some(change), self.compaction());
         operations_of_change(v1::ChangeStreamRequest {
             change,
@@ -178,7 +178,7 @@ pub(crate) struct Changed {
     stream_id: u64,
 }
 
-fn request_for(stream: &Name, stream_id: Option<u64>) -> v1::ChangeStreamRequest {
+fn request_for(stream: &Target, stream_id: Option<u64>) -> v1::ChangeStreamRequest {
     v1::ChangeStreamRequest { stream: stream.to_string(), stream_id, ..Default::default() }
 }
 
@@ -371,7 +371,7 @@ pub(crate) async fn store_position(
     let deadline = context.deadline(params.timeout);
     let changed =
         carry_out(&context, vec![step.into_operation()?], &headers, params.timeout).await?;
-    context.warn_of_members(consumer, &name, deadline).await;
+    context.warn_of_members(consumer, &name.name, deadline).await;
     Ok(changed)
 }
 

@@ -10,7 +10,8 @@ use tercet_client::{ApiError, Reason};
 use super::cluster::{MemberParams, wanted};
 use super::format::Format;
 use super::params;
-use super::records::{ReadParams, SubmitParams, TrimParams};
+use super::records::{ReadParams, SubmitParams};
+use super::trim::TrimParams;
 use crate::net::{Problem, headers};
 
 fn with(lines: &[(&'static str, &[u8])]) -> HeaderMap {

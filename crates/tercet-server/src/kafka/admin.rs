@@ -294,7 +294,7 @@ impl Client {
             }
         };
         topic.name = Some(stream.to_string());
-        let delete = Operation { stream, stream_id, action: Action::Delete };
+        let delete = Operation { stream_id, ..Operation::new(stream, Action::Delete) };
         let stream_id = self.change(vec![delete], deadline).await?;
         topic.id = self.topic_ids().topic_id(stream_id);
         Ok(())

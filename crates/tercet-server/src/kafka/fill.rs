@@ -51,6 +51,7 @@ impl Partition {
         let bytes_max = bytes_max.saturating_sub(BATCH_HEAD_BYTES).clamp(1, READ_BYTES_MAX) as u64;
         Range {
             source: self.source.clone(),
+            is_for_topic: false,
             start: Start::Seq(seq),
             limit: (bytes_max / RECORD_BYTES_MIN as u64).clamp(1, RECORDS_MAX),
             bytes_max,

@@ -55,7 +55,7 @@ pub(crate) const fn status_of(reason: Reason) -> StatusCode {
         Reason::Trimmed => StatusCode::GONE,
         Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
         Reason::Forbidden => StatusCode::FORBIDDEN,
-        Reason::Invalid => StatusCode::BAD_REQUEST,
+        Reason::Invalid | Reason::Partitioned => StatusCode::BAD_REQUEST,
         Reason::Internal | _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

@@ -20,7 +20,7 @@ use tercet_client::{ApiError, Outcome, Reason, to_status};
 use tercet_replica::ClientName;
 
 use super::routes;
-use crate::command::{Source, invalid};
+use crate::command::{Source, Target, invalid};
 use crate::http::{events, path, web_ui};
 use crate::net::headers::{is_grpc, token_of};
 use crate::net::{Arrival, Problem};
@@ -267,7 +267,7 @@ fn admit(
         Need::Right(right) => allow(right, Scope::Cluster)?,
         Need::OfAny(right) => allow(right, Scope::Any)?,
         Need::OfStream(right) => match path::stream_in(request.uri().path())? {
-            Some(name) => allow(right, Scope::Stream(&name))
+            Some(Target { name, .. }) => allow(right, Scope::Stream(&name))
                 .map_err(|error| error.with_stream(name.as_str(), None))?,
             None => allow(right, Scope::Stream(&Source::default().name))?,
         },

@@ -10,7 +10,7 @@ use utoipa::{IntoParams as _, OpenApi};
 
 use super::access::{Need, need_of};
 use crate::http::{
-    append, cluster, compat, diagnostics, groups, json, queues, records, streams, topics,
+    append, cluster, compat, diagnostics, groups, json, queues, records, streams, topics, trim,
 };
 use crate::net::problem::{ProblemJson, status_of};
 use crate::xmlrpc;
@@ -25,7 +25,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
     paths(
         records::submit,
         records::read,
-        records::trim,
+        trim::trim,
         records::tail,
         append::append,
         streams::list,
@@ -100,18 +100,22 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
         of_change(&[&of_stream, &[R::Recreated, R::KeyReused, R::KeyExpired][..], more].concat())
     };
     match operation {
-        "appendStreamRecords" => (of_operation(&[R::Conflict, R::TooLarge, R::TooMany]), &[415]),
-        "appendAtomically" => {
-            (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany]), &[415])
+        "appendStreamRecords" => {
+            (of_operation(&[R::Conflict, R::TooLarge, R::TooMany, R::Partitioned]), &[415])
         }
-        "readStreamRecords" => (of_reading(&[R::Recreated, R::Future, R::Trimmed]), &[406]),
-        "trimStreamRecords" => (of_operation(&[R::Future]), &[]),
+        "appendAtomically" => (
+            of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany, R::Partitioned]),
+            &[415],
+        ),
+        "readStreamRecords" => {
+            (of_reading(&[R::Recreated, R::Future, R::Trimmed, R::Partitioned]), &[406])
+        }
+        "trimStreamRecords" => (of_operation(&[R::Partitioned, R::Future]), &[]),
         "listStreams" | "listTopics" | "listGroups" | "listQueues" => {
             (vec![R::NotLeader, R::Deadline, R::Repairing], &[])
         }
-        "getStream" | "getPosition" | "getTopic" | "getGroup" | "getQueue" => {
-            (of_reading(&[]), &[])
-        }
+        "getStream" | "getPosition" => (of_reading(&[R::Partitioned]), &[]),
+        "getTopic" | "getGroup" | "getQueue" => (of_reading(&[]), &[]),
         "countPartitions" => (vec![R::Deadline, R::Repairing], &[]),
         "searchTopic" => (of_reading(&[R::Recreated]), &[]),
         "resetGroup" => {
@@ -126,8 +130,10 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
         "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
         "configureStream" | "compactStream" => (of_operation(&[R::TooMany]), &[]),
         "deleteStream" => (of_operation(&[]), &[]),
-        "storePosition" => (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany]), &[]),
-        "deletePosition" => (of_operation(&[R::Conflict]), &[]),
+        "storePosition" => {
+            (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany, R::Partitioned]), &[])
+        }
+        "deletePosition" => (of_operation(&[R::Partitioned, R::Conflict]), &[]),
         "appendRecords" => {
             (of_change(&[R::Conflict, R::KeyReused, R::KeyExpired, R::TooLarge]), &[415])
         }
@@ -206,7 +212,7 @@ fn of_any_stream(mut operations: Value) -> Value {
     for (method, id, params) in [
         ("get", "readStreamRecords", records::StreamReadParams::into_params(|| None)),
         ("post", "appendStreamRecords", records::StreamSubmitParams::into_params(|| None)),
-        ("delete", "trimStreamRecords", records::StreamTrimParams::into_params(|| None)),
+        ("delete", "trimStreamRecords", trim::StreamTrimParams::into_params(|| None)),
     ] {
         let operation = &mut operations[method];
         operation["operationId"] = id.into();
@@ -227,7 +233,7 @@ fn add_names(method: &str, path: &str, operation: &mut Value, of_append: &[Value
     let parameters = operation["parameters"].as_array_mut().unwrap();
     for (name, of) in [("name", "stream"), ("consumer", "consumer")] {
         if path.contains(&format!("{{{name}}}")) {
-            let partition = if of == "stream" { "(:[1-9][0-9]{0,2})?" } else { "" };
+            let partition = if of == "stream" { "(:(0|[1-9][0-9]{0,2}))?" } else { "" };
             parameters.push(json!({
                 "name": name, "in": "path", "required": true,
                 "description": format!("The name of the {of}."),

@@ -105,6 +105,7 @@ impl Cursor {
     pub(crate) const fn new(node: NodeHandle, source: Source, start: Start) -> Self {
         let range = Range {
             source,
+            is_for_topic: false,
             start,
             limit: PAGE_RECORDS,
             bytes_max: PAGE_BYTES,
@@ -144,6 +145,12 @@ impl Cursor {
     /// Sets the `purged_seq` that the client saw in its last page, if it resumes.
     pub(crate) const fn with_purged_seq(mut self, purged_seq: Option<u64>) -> Self {
         self.purged_seq = purged_seq;
+        self
+    }
+
+    /// Lets the read fail if the client has named a whole topic, and that has several partitions.
+    pub(crate) const fn for_topic(mut self, is_for_topic: bool) -> Self {
+        self.range.is_for_topic = is_for_topic;
         self
     }
 

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::ages::AgeCache;
 use super::clients::{Caller, Clients};
+use super::tombstones::Placements;
 use super::{Cursor, Mode, submit};
 use crate::budget::Budget;
 use crate::command::{
@@ -64,6 +65,7 @@ pub struct Shared {
     /// The last totals of a large catalog, and their time.
     pub(crate) totals: tokio::sync::Mutex<Option<(v1::StreamTotals, Instant)>>,
     pub(crate) ages: AgeCache,
+    pub(crate) placements: Placements,
     pub(crate) clients: Clients,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,

@@ -31,6 +31,7 @@ pub(crate) mod settings;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
 pub(crate) mod submit;
+mod tombstones;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod uncommitted;

@@ -6,19 +6,21 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, Catalog, Name, Operation, QueueAction, Retention, Submitted, TrimTo, plain,
+    Action, Catalog, Command, Name, Operation, Placed, QueueAction, Retention, Submitted, TrimTo,
+    plain,
 };
 use tercet_text::{shortened, visible};
 
-use super::Context;
 use super::admin::which_records;
 use super::counts::Counter;
 use super::intake::is_linearizable;
+use super::{Context, tombstones};
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
 use crate::command::steps::{Append, Step, millis};
 use crate::command::{
-    LIST_BYTES, Listing, Query, Reserved, Submission, invalid, listed_bytes, of_stream, quoted,
+    LIST_BYTES, Listing, Query, Reserved, Submission, Target, invalid, listed_bytes, of_stream,
+    quoted,
 };
 use crate::security::{Prefix, Right};
 
@@ -60,7 +62,7 @@ pub(crate) fn warn_of_units(operation: &Operation) {
 }
 
 impl Context {
-    /// Carries out the operations of a request that arrived at `begun`. The answer has a result for each.
+    /// Carries out the operations of a request that arrived at `begun`. The answer has a [`Placed`] for each.
     pub(crate) async fn propose(
         &self,
         submission: Submission,
@@ -82,7 +84,7 @@ impl Context {
         let (count, is_plain) =
             (operations.len(), trim.is_some() || plain::as_append(operations).is_some());
         let request = async {
-            let Some(to) = trim else { return self.submit(submission, taken, begun).await };
+            let Some(to) = trim else { return self.submit_routed(submission, taken, begun).await };
             let Submission { deadline, never_forward, .. } = submission;
             Box::pin(super::submit::trim(&self.node, trim_of(to), never_forward, deadline)).await
         };
@@ -96,7 +98,7 @@ impl Context {
         }
         // A leader answers a plain request as the service `Log` does, which knows no streams.
         match done {
-            Ok(done) if done.results.len() == count => Ok(done),
+            Ok(done) if [count, 2 * count].contains(&done.results.len()) => Ok(done),
             Ok(done) if is_plain => Ok(Submitted { results: vec![done.first_seq], ..done }),
             Ok(_) => Err(ApiError::new(Reason::Internal, "the leader's answer lacks a result")),
             Err(error)
@@ -110,6 +112,38 @@ impl Context {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Submits a request. If the leader must know where the keys of its tombstones are, finds them and asks again.
+    async fn submit_routed(
+        &self,
+        submission: Submission,
+        taken: Reservation,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        let has_tombstones =
+            submission.request.operations().iter().any(tombstones::may_need_search);
+        let second = has_tombstones.then(|| submission.clone());
+        match (self.submit(submission, taken, begun).await, second) {
+            (Err(error), Some(second)) if error.reason == Reason::Partitioned => {
+                // Boxed, because this case is rare and would make the future of every append larger.
+                Box::pin(self.search_and_submit(second, begun)).await
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn search_and_submit(
+        &self,
+        mut submission: Submission,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        let Submission { request, deadline, .. } = &mut submission;
+        let taken = self.node.budget.take(self.intake.limits.memory_of(request)?)?;
+        let searched =
+            tombstones::with_live_keys(&self.node, request.operations(), *deadline).await?;
+        request.command = Command::Operations(searched.into());
+        self.submit(submission, taken, begun).await
     }
 
     fn audit_texts(&self, operations: &[Operation]) -> Vec<String> {
@@ -163,8 +197,10 @@ impl Context {
         let asked: Vec<_> = submission.request.operations().iter().map(summary).collect();
         let done = self.propose(submission, taken, begun).await?;
         let (mut appends, mut trims) = (Vec::new(), Vec::new());
-        for ((stream, is_trim, count), &first_seq) in asked.into_iter().zip(&done.results) {
-            let stream = stream.to_string();
+        let results = Placed::from_results(&done.results, asked.len()).expect("they were counted");
+        for ((stream, is_trim, count), placed) in asked.into_iter().zip(results) {
+            let stream = placed.stream(stream).to_string();
+            let first_seq = placed.number;
             if is_trim {
                 trims.push(v1::TrimmedStream { stream, first_seq });
             } else if count > 0 {
@@ -190,13 +226,13 @@ impl Context {
     /// Describes a stream.
     pub(crate) async fn stream(
         &self,
-        name: Name,
+        target: Target,
         linearizable: bool,
         deadline: Instant,
     ) -> Result<Reserved<v1::StreamInfo>, ApiError> {
-        self.allow(Right::Read, &name)?;
+        self.allow(Right::Read, &target.name)?;
         let find = |claim, deadline| {
-            self.node.describe(Query::One(name.clone(), claim), linearizable, deadline)
+            self.node.describe(Query::One(target.clone(), claim), linearizable, deadline)
         };
         let Reserved(mut found, taken) = self.node.reserved(deadline, find).await?;
         let info = found.pop().expect("a stream is found, or the query fails");

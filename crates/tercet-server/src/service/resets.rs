@@ -302,5 +302,5 @@ fn position(
 ) -> Operation {
     let (consumer, note) = (group.name.clone(), String::new());
     let action = Action::Position { consumer, next_seq, expect_seq, note };
-    Operation { stream: stream.name.clone(), stream_id: Some(stream.id), action }
+    Operation { stream_id: Some(stream.id), ..Operation::new(stream.name.clone(), action) }
 }

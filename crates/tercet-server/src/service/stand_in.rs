@@ -96,6 +96,7 @@ impl NodeHandle {
             searches: Default::default(),
             totals: Default::default(),
             ages: Default::default(),
+            placements: Default::default(),
             clients: Default::default(),
             history: Arc::new(History::new(Instant::now())),
             metrics,

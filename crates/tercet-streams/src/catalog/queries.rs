@@ -215,6 +215,22 @@ impl Catalog {
         ids.into_iter().map(|id| self.without_consumers(id, &self.streams[&id])).collect()
     }
 
+    /// Returns whether the stream with this name is the first of several partitions.
+    pub fn has_partitions(&self, name: &Name) -> bool {
+        // Every append asks this, so it is one lookup.
+        self.id_of(&format!("{name}:1")).is_some()
+    }
+
+    /// Returns the number of partitions in the topic of a stream.
+    pub fn partition_count(&self, name: &Name) -> u32 {
+        u32::try_from(self.partitions(name).len()).expect("a topic has few partitions")
+    }
+
+    /// Returns whether a stream has this id.
+    pub fn has_stream(&self, id: u64) -> bool {
+        self.get(id).is_some()
+    }
+
     /// Describes a topic.
     pub fn topic(&self, name: &str) -> Option<TopicInfo> {
         self.topic_with_id(self.find(name)?.0)

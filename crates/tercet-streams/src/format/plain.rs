@@ -18,7 +18,7 @@ use crate::{Action, ClientName, DEFAULT_ID, NewRecord, Operation, TrimTo};
 
 /// Returns the one action of a request that only concerns `default`.
 fn action_of(operations: &[Operation]) -> Option<&Action> {
-    let [Operation { stream, stream_id: None | Some(DEFAULT_ID), action }] = operations else {
+    let [Operation { stream, stream_id: None | Some(DEFAULT_ID), action, .. }] = operations else {
         return None;
     };
     stream.is_default().then_some(action)

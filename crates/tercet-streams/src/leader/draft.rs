@@ -27,8 +27,7 @@ use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
     Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Name,
-    OPERATIONS_MAX, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, QueueRefusal, Retention,
-    StreamRefusal, TrimTo,
+    Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, QueueRefusal, Retention, StreamRefusal, TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
@@ -182,7 +181,7 @@ impl<'a> Draft<'a> {
     ) -> Result<(), Refusal> {
         let first_new_id = self.catalog().next_id;
         for (at, operation) in operations.iter().enumerate() {
-            let Operation { stream, stream_id, action } = operation;
+            let Operation { stream, stream_id, action, .. } = operation;
             let refuse = &Refusal::of(stream);
             let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
             check(operation, &operations[..at])
@@ -462,7 +461,6 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
     let is_of_topic =
         matches!(operation.import(), Some(ImportAction::Begin(_) | ImportAction::Finish(_)));
     Err(match &operation.action {
-        _ if earlier.len() >= OPERATIONS_MAX => "the request has too many parts: split it",
         Action::Append { records, .. } if records.is_empty() => "an append has one record at least",
         Action::Position { next_seq: Some(0), .. } | Action::Commit { next_seq: Some(0), .. } => {
             "a position is 1 at least"

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal
+//!                  ──► routing.rs       first, if the request names a topic with several partitions
 //!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and ends late transactions and leases
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
@@ -22,6 +23,7 @@ mod plain_sizes;
 pub(crate) mod plain_trims;
 mod proposal;
 mod retries;
+pub(crate) mod routing;
 mod status;
 pub(crate) mod sweep;
 mod throttle;
@@ -49,7 +51,10 @@ use crate::catalog::{Catalog, Cut, Feature};
 use crate::cuts::Unknown;
 use crate::format::{Beginning, KIND_CATALOG, Receipt, digest_of};
 use crate::jobs::SLICE;
-use crate::{Failure, FoundRecords, Name, ReadError, Retention, StreamError, Streams, TrimTo};
+use crate::{
+    Failure, FoundRecords, Name, OPERATIONS_MAX, ReadError, Retention, StreamError, StreamRefusal,
+    Streams, TrimTo,
+};
 
 /// A term in which this node may propose, and what its next entry is stamped with.
 #[derive(Clone, Copy, Debug)]
@@ -167,6 +172,10 @@ impl<F: DiskFile> Streams<F> {
         origin: Origin<'_>,
         write: &Write<'_>,
     ) -> Result<Proposal, Refusal> {
+        if let Some(excess) = write.operations().get(OPERATIONS_MAX) {
+            let why = StreamRefusal::Invalid("the request has too many parts: split it");
+            return Err(Refusal::of(&excess.stream)(why));
+        }
         // The next tick reports why this fails.
         if !self.catch_up(wal, lead).unwrap_or(false) {
             return Err(Refusal::NotReady);
@@ -200,6 +209,9 @@ impl<F: DiskFile> Streams<F> {
             return Ok(Proposal::Trim { last, corrupt: None });
         }
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
+        if routing::is_needed(&tip.catalog, write) {
+            return routing::entry(tip, lead, origin, write, &find_cut).map(Proposal::Entry);
+        }
         let stream = || {
             write.operations().last().map_or_else(Name::default_stream, |last| last.stream.clone())
         };
@@ -404,13 +416,7 @@ pub(crate) fn draft<'a>(
     write: &Write<'a>,
     find_cut: &FindCut<'_>,
 ) -> Result<Draft<'a>, Refusal> {
-    // A plain entry has no digest, because anyone can calculate it from the values.
-    let has_digest = write.is_remembered() && !tip.catalog.is_plain();
-    let digest = if has_digest { digest_of(write.operations()) } else { 0 };
-    let receipt = Receipt {
-        digest,
-        ..Receipt::new(lead.time_of_day_ms, origin.client.clone(), origin.label)
-    };
+    let receipt = receipt_of(&tip.catalog, lead, origin, write);
     let mut draft = Draft::new(tip, receipt, lead);
     match *write {
         Write::Operations { operations, .. } => draft.add_all(operations, find_cut),
@@ -420,4 +426,17 @@ pub(crate) fn draft<'a>(
         Write::Transaction(request) => draft.transact(request),
     }?;
     Ok(draft)
+}
+
+/// Returns the receipt of a request, still without its results.
+fn receipt_of<'a>(
+    catalog: &Catalog,
+    lead: &Lead,
+    origin: Origin<'a>,
+    write: &Write<'_>,
+) -> Receipt<'a> {
+    // A plain entry has no digest, because anyone can calculate it from the values.
+    let has_digest = write.is_remembered() && !catalog.is_plain();
+    let digest = if has_digest { digest_of(write.operations()) } else { 0 };
+    Receipt { digest, ..Receipt::new(lead.time_of_day_ms, origin.client.clone(), origin.label) }
 }

@@ -16,6 +16,7 @@ mod ends;
 mod import;
 mod name;
 mod operation;
+mod partitioning;
 mod queue;
 mod record;
 mod refusal;
@@ -37,13 +38,14 @@ pub use self::operation::{
     Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
     Sequence, SettingChanges, StreamInfo, TrimTo,
 };
+pub use self::partitioning::{LiveKey, Reach, librdkafka_partition_of, partition_of};
 pub use self::queue::{
     Acquired, Acquisition, Holder, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueAction,
     QueueRefusal, QueueSettings, QueueTotals, Verdict,
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
-pub use self::refusal::{StreamError, StreamRefusal};
-pub use self::results::Appended;
+pub use self::refusal::{PartitionRefusal, StreamError, StreamRefusal};
+pub use self::results::{Appended, Placed};
 pub use self::transaction::{
     Connection, Isolation, PendingOffset, PendingOffsets, ProducerEpoch, TRANSACTION_TIMEOUT_MAX,
     TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,

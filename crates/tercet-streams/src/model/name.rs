@@ -88,11 +88,7 @@ impl FromStr for Name {
         if is_valid(text) {
             return Ok(Self(text.into()));
         }
-        let hint = if text.contains(':') {
-            "; partition 3 of the stream a is a:3, and partition 0 is a"
-        } else {
-            ""
-        };
+        let hint = if text.contains(':') { "; partition 3 of the topic a is a:3" } else { "" };
         Err(format!(
             "a name has 1 to {NAME_BYTES_MAX} of the characters A-Z, a-z, 0-9, '.', '_' and '-', and is \
              neither \".\" nor \"..\"{hint}"

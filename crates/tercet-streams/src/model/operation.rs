@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CompactionInfo, ConsumerName, ImportAction, ImportInfo, Name, NewRecord, QueueAction};
+use super::{
+    CompactionInfo, ConsumerName, ImportAction, ImportInfo, Name, NewRecord, QueueAction, Reach,
+};
 use crate::format::kafka::{ImportedBatch, RecordBatch};
 
 /// The maximum length of the note of a position, in bytes.
@@ -24,6 +26,8 @@ pub struct Operation {
     pub stream: Name,
     /// If set, the stream must exist with this id.
     pub stream_id: Option<u64>,
+    /// Whether the name stands for all partitions of its topic.
+    pub reach: Reach,
     /// The step.
     pub action: Action,
 }
@@ -134,7 +138,7 @@ pub enum TrimTo {
 impl Operation {
     /// Returns an operation for whichever stream has this name.
     pub const fn new(stream: Name, action: Action) -> Self {
-        Self { stream, stream_id: None, action }
+        Self { stream, stream_id: None, reach: Reach::Stream, action }
     }
 
     /// Returns a step of a queue that is for no single partition.

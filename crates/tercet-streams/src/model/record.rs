@@ -47,6 +47,11 @@ impl From<Bytes> for NewRecord {
 }
 
 impl NewRecord {
+    /// Returns whether it deletes a key.
+    pub const fn is_tombstone(&self) -> bool {
+        self.key.is_some() && self.value.is_none()
+    }
+
     /// Returns whether the record is a value and nothing else, as those of a plain submit are.
     pub fn is_plain(&self) -> bool {
         self.value.is_some()

@@ -160,9 +160,37 @@ pub enum StreamRefusal {
     /// A queue refuses this.
     #[error(transparent)]
     Queue(#[from] QueueRefusal),
+    /// The request names a whole topic, and cannot be carried out for that.
+    #[error(transparent)]
+    Partition(#[from] PartitionRefusal),
     /// The operation can never succeed.
     #[error("{0}")]
     Invalid(&'static str),
+}
+
+/// Why a request cannot be carried out for a topic with several partitions.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PartitionRefusal {
+    /// The request has a sequence number or a count, which only a single partition has.
+    #[error(
+        "it is a topic with {partitions} partitions, and each has its own sequence numbers: name one, from \
+         {topic}:0 to {topic}:{}", partitions - 1
+    )]
+    Unnamed {
+        /// The topic.
+        topic: Name,
+        /// The number of its partitions.
+        partitions: u32,
+    },
+    /// The keys of one append belong to different partitions.
+    #[error(
+        "the keys of this append belong to different partitions, and an append goes to one: send an append \
+         for each key. An atomic request can hold several"
+    )]
+    SpreadKeys,
+    /// The node that got a tombstone must find out where its key is, and ask again.
+    #[error("the key of a tombstone may be in any partition: name the partition")]
+    Unsearched,
 }
 
 impl StreamRefusal {

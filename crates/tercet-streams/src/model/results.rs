@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Acquired, ProducerEpoch};
+use super::{Acquired, Name, ProducerEpoch};
 use crate::format::millis;
 
 /// The result of a request whose one operation appends records.
@@ -23,6 +23,36 @@ impl Appended {
     /// Decodes the results of such a request.
     pub fn from_results(results: &[u64]) -> Option<Self> {
         Some(Self { first_seq: *results.first()?, append_time_ms: results.get(1).copied() })
+    }
+}
+
+/// The result of one operation of an atomic request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Placed {
+    /// The number that its [`Action`](super::Action) describes.
+    pub number: u64,
+    /// The partition that the number is of, if the leader had to choose partitions for the request.
+    pub partition: Option<u32>,
+}
+
+impl Placed {
+    /// Decodes the results of a request with so many operations: a number for each, and then perhaps a
+    /// partition for each.
+    pub fn from_results(results: &[u64], operations: usize) -> Option<Vec<Self>> {
+        let (numbers, partitions) = results.split_at_checked(operations)?;
+        if !partitions.is_empty() && partitions.len() != operations {
+            return None;
+        }
+        let placed = |(at, number): (usize, &u64)| {
+            let partition = partitions.get(at).and_then(|number| u32::try_from(*number).ok());
+            Self { number: *number, partition }
+        };
+        Some(numbers.iter().enumerate().map(placed).collect())
+    }
+
+    /// Returns the stream that the result is of, given the one that the operation names.
+    pub fn stream(self, named: Name) -> Name {
+        self.partition.and_then(|number| named.partition(number)).unwrap_or(named)
     }
 }
 

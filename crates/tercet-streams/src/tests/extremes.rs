@@ -153,6 +153,7 @@ impl Draw {
         Operation {
             stream: self.stream(),
             stream_id: self.rarely(Self::number),
+            reach: Reach::Stream,
             action: action(self),
         }
     }

@@ -12,6 +12,7 @@ mod producers;
 mod queues;
 mod retention;
 mod retries;
+mod routing;
 mod situation;
 mod transactions;
 

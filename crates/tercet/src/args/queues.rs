@@ -111,8 +111,8 @@ pub(crate) struct WorkArgs {
     #[command(flatten)]
     pub(crate) queue: NamedQueue,
     /// Append the program's output to this stream, with the job's key and in one step with its acceptance
-    #[arg(long, value_name = "NAME")]
-    pub(crate) results: Option<tercet_replica::Name>,
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) results: Option<String>,
     /// Kill the program after this time, and release its job
     #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) timeout: Option<Duration>,

@@ -17,7 +17,6 @@ use tercet_text::show_time;
 
 use super::queues::{lost_jobs, warn_of_lost_jobs};
 use super::submit_lines::{self, Syntax};
-use super::topics::note_partitions;
 use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure};
 
@@ -116,6 +115,10 @@ impl Target {
         self.stream().append_with(values.into_iter().map(record), options).await
     }
 
+    pub(super) fn names_partition(&self) -> bool {
+        self.stream.as_ref().is_some_and(|name| name.contains(':'))
+    }
+
     pub(super) fn stream(&self) -> StreamHandle {
         self.client.stream(self.stream.as_deref().unwrap_or_default())
     }
@@ -139,11 +142,7 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
         }
         return submit_lines::run(&target, options, Syntax::Json, json).await;
     }
-    let stream = target.stream();
-    let advice =
-        format!("name another as {}:1, or let a Kafka client choose by the key", stream.name());
-    let sent = send(&target, args.values, options, (args.tombstone, args.escaped), json);
-    tokio::join!(sent, note_partitions(&stream, &advice)).0
+    send(&target, args.values, options, (args.tombstone, args.escaped), json).await
 }
 
 async fn send(
@@ -247,7 +246,8 @@ pub(crate) fn submit_sentence(done: &v1::SubmitResponse) -> String {
     let held = done.key_held_s.map_or(String::new(), |seconds| {
         format!("; the key is remembered for {} more minutes at least", seconds / 60)
     });
-    format!("ok: {numbers} (on disk on {}{again}{held})", nodes.join(", "))
+    let partition = done.stream.as_ref().map_or(String::new(), |stream| format!(" of {stream}"));
+    format!("ok: {numbers}{partition} (on disk on {}{again}{held})", nodes.join(", "))
 }
 
 /// The leader cannot count the last records among aborted ones, so a read does.
@@ -294,19 +294,25 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
     warn_of_lost_jobs(&client, args.stream.as_deref().unwrap_or("default"), lost).await;
     if let Some(name) = &args.stream {
         warn_of_lost_keys(&client.stream(name)).await;
-        note_partitions(&client.stream(name), &format!("trim the others as {name}:1 and so on"))
-            .await;
     }
     if json {
         output::line(json!({ "first_seq": first }).to_string())?;
     } else {
         let name = args.stream.as_deref().unwrap_or("the log");
+        let partitions = count_partitions(&client, args.stream.as_deref()).await;
         output::line(match args.before_offset {
+            _ if partitions > 1 => format!("all {partitions} partitions of {name} are trimmed"),
             Some(_) => format!("{name} begins at offset {}", first - 1),
             None => format!("{name} begins with record {first}"),
         })?;
     }
     Ok(0)
+}
+
+/// Returns how many partitions a name stands for. It only adds to a message, so an error counts as one.
+async fn count_partitions(client: &Client, name: Option<&str>) -> u32 {
+    let Some(topic) = name.filter(|name| !name.contains(':')) else { return 1 };
+    client.stream(topic).partition_count().await.unwrap_or(1)
 }
 
 pub(crate) async fn transfer(args: TransferArgs, json: bool) -> anyhow::Result<u8> {

@@ -85,7 +85,8 @@ async fn prune_negative(
     let mut names = Vec::new();
     for group in groups.iter().filter(|it| Duration::from_millis(it.idle_ms()) > idle) {
         for topic in group.offsets.chunk_by(|a, b| a.topic == b.topic) {
-            let places = topic.iter().map(|it| (client.stream(&it.stream), 0));
+            let places =
+                topic.iter().map(|it| (client.stream(&it.topic).partition(it.partition), 0));
             if topic.iter().all(|it| it.next_seq.is_none() && it.stream.starts_with(prefix))
                 && (dry_run || delete(client, &group.name, places).await?)
             {

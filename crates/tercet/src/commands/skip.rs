@@ -71,7 +71,8 @@ async fn next_record(client: &Client, at: &v1::GroupOffset) -> Result<u64, ApiEr
     options.limit = Some(1);
     // A follower does not wait for an open transaction before it begins.
     options.follow = true;
-    let mut reader = client.stream(&at.stream).read_with(Start::Seq(from), options).await?;
+    let partition = client.stream(&at.topic).partition(at.partition);
+    let mut reader = partition.read_with(Start::Seq(from), options).await?;
     let page = reader.next_backlog_page().await?.unwrap_or_default();
     Ok(page.first().map_or(from, |record| record.seq))
 }

@@ -1,17 +1,18 @@
 //! `tercet streams`, `tercet stream` and `tercet consumer`.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
 use serde_json::json;
-use tercet_client::{Client, ListOptions, Position, Start, StreamSettings, v1};
+use tercet_client::{Client, ListOptions, Position, Reason, Start, StreamSettings, v1};
 use tercet_text::{shortened, show_duration, show_size, visible};
 
 use super::client::open;
 use super::compaction;
 use super::groups::{check_no_members, shell_word};
-use super::topics::note_partitions;
+use super::topics::{self, numbered_name};
 use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamOrder, StreamsArgs};
 use crate::output::{self, Failure, change_failure, read_failure};
 
@@ -21,7 +22,7 @@ const CONSUMERS_SHOWN: usize = 3;
 /// Prints all streams, or one with its consumers.
 pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
-    let Some(name) = args.name else {
+    let Some(name) = &args.name else {
         let mut streams = list(&client, &args).await?;
         streams.retain(|stream| has_part(&stream.name, args.contains.as_deref()));
         streams.sort_by_key(|stream| rank(std::slice::from_ref(stream), args.sort));
@@ -34,7 +35,10 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     };
     let stream = client.stream(name);
     let info = if args.local { stream.local_info().await } else { stream.info().await };
-    let info = info.map_err(|error| read_failure(&error))?;
+    let info = match info {
+        Err(error) if error.reason == Reason::Partitioned => return topics::show(args, json).await,
+        info => info.map_err(|error| read_failure(&error))?,
+    };
     if json {
         output::line(serde_json::to_string(&info)?)?;
         return Ok(0);
@@ -61,12 +65,6 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     }
     if !info.consumers.is_empty() {
         output::text(format!("\n{}", consumers_table(&info)))?;
-    }
-    let name = &info.name;
-    if let count @ 2.. = count_partitions(&client, name, args.local).await {
-        output::text(format!(
-            "\nThis is the first of {count} partitions: see tercet topics {name}"
-        ))?;
     }
     Ok(0)
 }
@@ -103,9 +101,12 @@ async fn count_partitions(client: &Client, name: &str, local: bool) -> usize {
 }
 
 fn streams_table(streams: &[v1::StreamInfo]) -> String {
+    let partitioned = BTreeSet::from_iter(
+        streams.iter().map(v1::StreamInfo::partition).filter(|it| it.1 > 0).map(|(topic, _)| topic),
+    );
     let row = |info: &v1::StreamInfo| {
         [
-            info.name.clone(),
+            if partitioned.contains(&*info.name) { numbered_name(info) } else { info.name.clone() },
             info.record_count().to_string(),
             info.first_seq.to_string(),
             info.next_seq.to_string(),
@@ -229,7 +230,7 @@ pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result
             let changed = stream.configure_with(settings_of(&limits, change, compaction)).await;
             changed.map_err(|error| change_failure(&error))?;
             // The right to operate does not include reading the limits that have stayed.
-            let info = stream.info().await.ok();
+            let info = stream.partitions().await.ok().and_then(|all| all.into_iter().next());
             let shown = match &info {
                 Some(info) => format!("retention: {}", policy_text(info)),
                 None => {
@@ -278,7 +279,20 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     };
     let (client, name) = (open(&consumer.nodes)?, consumer.name);
     let stream = client.stream(&consumer.stream);
-    let info = stream.info().await.map_err(|error| read_failure(&error))?;
+    let info = match stream.info().await {
+        Err(error) if error.reason == Reason::Partitioned => {
+            let word = shell_word(&name);
+            let topic = stream.name();
+            let command = match place {
+                Some(_) => format!(
+                    "`tercet group reset {word} first|end|TIME --topic {topic}` moves it in all"
+                ),
+                None => format!("`tercet group delete {word}` deletes all its offsets"),
+            };
+            return Err(Failure::new(1, format!("{}\n{command}", error.message)).into());
+        }
+        info => info.map_err(|error| read_failure(&error))?,
+    };
     if !consumer.force {
         let refuse = |why| Failure::new(1, format!("{why}; --force changes the offset anyway"));
         check_no_members(&stream, &name).await.map_err(refuse)?;
@@ -307,13 +321,7 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
             seq - 1
         ));
     }
-    let word = shell_word(&name);
-    let advice = match next_seq {
-        Some(_) => format!("`tercet group reset {word} first|end|TIME` moves a group in all"),
-        None => format!("`tercet group delete {word}` deletes all offsets of a group"),
-    };
-    note_partitions(&stream, &advice).await;
-    let stream = info.name;
+    let stream = consumer.stream;
     output::text(match next_seq {
         _ if json => {
             json!({ "stream": stream, "consumer": name, "next_seq": next_seq }).to_string()

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tercet_client::{ApiError, Outcome, Reason, SubmitOptions, v1};
+use tercet_replica::partition_of;
 use tercet_text::{BOM, LineError, Lines, suspect_millis};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use super::client::{Target, value_of};
 use super::read::parse_record;
-use super::topics::note_partitions;
 use crate::output::{self, Failure, api_failure};
 
 /// The most values, and the most bytes, in one request.
@@ -51,8 +51,15 @@ pub(super) async fn run(
         let why = "--key and --expect are for one request, not for lines of input";
         return Err(Failure::new(2, why).into());
     }
-    let mut sender =
-        Sender { target, options, syntax, count: 0, last_line: 0, seqs: BTreeMap::new() };
+    let mut sender = Sender {
+        target,
+        options,
+        syntax,
+        count: 0,
+        last_line: 0,
+        seqs: BTreeMap::new(),
+        partitions: 1,
+    };
     let result = sender.send_all(Input::new(syntax)).await;
     let Sender { count, last_line, seqs, .. } = sender;
     // Each partition has its own numbers.
@@ -94,12 +101,13 @@ struct Line {
     partition: Option<u32>,
 }
 
-impl Line {
-    /// A record keeps its partition, because the hash that its writer chose is unknown. But a partition
-    /// that the user has named takes all.
-    fn partition_in(&self, stream: &str) -> u32 {
-        self.partition.filter(|_| !stream.contains(':')).unwrap_or(0)
-    }
+/// The append of a request that takes a line.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Route {
+    /// The one to the partition that the line names. It keeps that, because the hash of its writer is unknown.
+    Named(u32),
+    /// The one for the keys with this hash. It names the topic, so that the leader has the last word.
+    ByKey(u32),
 }
 
 /// The lines that were acknowledged.
@@ -112,6 +120,8 @@ struct Sender<'a> {
     last_line: usize,
     /// Their first and last sequence number in each stream.
     seqs: BTreeMap<String, (u64, u64)>,
+    /// The number of partitions among which the keys are spread.
+    partitions: u32,
 }
 
 impl Sender<'_> {
@@ -125,7 +135,6 @@ impl Sender<'_> {
                 _ = terminate.recv() => Failure::new(143, "stopped by SIGTERM"),
             }
         };
-        let mut may_lack_partition = self.syntax == Syntax::Json;
         loop {
             // The runtime would wait at its end for a task that still reads.
             let (done, read) = oneshot::channel();
@@ -136,11 +145,6 @@ impl Sender<'_> {
                 stopped = stop() => return Err(stopped),
                 read = read => read.expect("the thread answers"),
             };
-            if may_lack_partition && batch.iter().any(|line| line.partition.is_none()) {
-                may_lack_partition = false;
-                note_partitions(&self.target.stream(), "a line without `partition` goes there")
-                    .await;
-            }
             let lines = self.name_of(&batch);
             let mut sent = std::pin::pin!(self.send(&batch));
             let stopped = tokio::select! {
@@ -174,11 +178,17 @@ impl Sender<'_> {
     /// Submits lines in order. A request that the node refuses for one of its lines is halved, until the
     /// line that is to blame stands alone.
     async fn send(&mut self, mut lines: &[Line]) -> Result<(), Failure> {
+        if lines.iter().any(|line| line.partition.is_none() && line.record.key.is_some()) {
+            self.count_partitions().await;
+        }
         let mut most = lines.len();
         while !lines.is_empty() {
             let most_now = most.min(lines.len());
-            let count =
-                if self.syntax == Syntax::Json { fitting(&lines[..most_now]) } else { most_now };
+            let count = if self.syntax == Syntax::Json {
+                self.fitting(&lines[..most_now])
+            } else {
+                most_now
+            };
             let (now, later) = lines.split_at(count);
             match self.submit(now).await {
                 Ok(appended) => {
@@ -197,35 +207,70 @@ impl Sender<'_> {
         Ok(())
     }
 
+    /// A wrong count only makes the leader refuse requests, which are then halved.
+    async fn count_partitions(&mut self) {
+        let topic = self.target.stream();
+        if !topic.name().contains(':') {
+            self.partitions = topic.partition_count().await.unwrap_or(1).max(1);
+        }
+    }
+
+    fn route_of(&self, line: &Line) -> Route {
+        // A partition that the user has named takes all.
+        let named = line.partition.filter(|_| !self.target.names_partition());
+        match (named, &line.record.key) {
+            (Some(number), _) => Route::Named(number),
+            (None, Some(key)) => Route::ByKey(partition_of(key, self.partitions)),
+            (None, None) => Route::ByKey(0),
+        }
+    }
+
+    /// Returns how many of the first lines fit into one request, in which each partition keeps their order.
+    fn fitting(&self, lines: &[Line]) -> usize {
+        let is_named = |route| matches!(route, Route::Named(_));
+        let first = self.route_of(&lines[0]);
+        let mut routes = BTreeSet::new();
+        for (count, line) in lines.iter().enumerate() {
+            let route = self.route_of(line);
+            routes.insert(route);
+            if routes.len() > STREAMS_MAX || is_named(route) != is_named(first) {
+                return count;
+            }
+        }
+        lines.len()
+    }
+
     /// Appends lines in one request.
     async fn submit(&self, lines: &[Line]) -> Result<Vec<v1::AppendedRecords>, ApiError> {
         let topic = self.target.stream();
         if self.syntax != Syntax::Json {
             let values = lines.iter().filter_map(|line| line.record.value.clone()).collect();
             let done = self.target.submit(values, self.options.clone()).await?;
-            let (stream, first_seq, last_seq) =
-                (topic.name().to_owned(), done.first_seq, done.last_seq);
+            let v1::SubmitResponse { stream, first_seq, last_seq, .. } = done.response;
+            let stream = stream.unwrap_or_else(|| topic.name().to_owned());
             return Ok(vec![v1::AppendedRecords { stream, first_seq, last_seq }]);
         }
-        let mut records = BTreeMap::<u32, Vec<_>>::new();
+        let mut records = BTreeMap::<Route, Vec<_>>::new();
         for line in lines {
-            records.entry(line.partition_in(topic.name())).or_default().push(line.record.clone());
+            records.entry(self.route_of(line)).or_default().push(line.record.clone());
         }
-        let (client, name) = (topic.client(), topic.name());
-        let mut request = client.atomic().timeout(self.options.timeout);
+        let mut request = topic.client().atomic().timeout(self.options.timeout);
         if self.options.wait_all {
             request = request.wait_all();
         }
-        for (number, records) in records {
-            let name = if number == 0 { name.to_owned() } else { format!("{name}:{number}") };
-            request = request.append(&client.stream(name), records);
+        for (route, records) in records {
+            request = match route {
+                Route::Named(number) => request.append(&topic.partition(number), records),
+                Route::ByKey(_) => request.append(&topic, records),
+            };
         }
         Ok(request.send().await?.appends)
     }
 
     fn may_blame_a_line(&self, error: &ApiError) -> bool {
         // Only records differ in more than size: one may lack its key, or its partition.
-        let is_for_record = matches!(error.reason, Reason::Invalid | Reason::NotFound);
+        let is_for_record =
+            matches!(error.reason, Reason::Invalid | Reason::NotFound | Reason::Partitioned);
         error.outcome == Outcome::NotAppended
             && (error.reason == Reason::TooLarge || is_for_record && self.syntax == Syntax::Json)
     }
@@ -234,7 +279,8 @@ impl Sender<'_> {
         let code = api_failure(error).downcast().map_or(1, |Failure { code, .. }| code);
         let mut why = format!("{}: {error}", self.name_of(lines));
         let topic = self.target.stream();
-        if error.reason == Reason::NotFound && lines[0].partition_in(topic.name()) > 0 {
+        if error.reason == Reason::NotFound && matches!(self.route_of(&lines[0]), Route::Named(1..))
+        {
             why += &format!(
                 "\na record keeps its partition: give {} as many partitions as the source has (`tercet \
                  stream create` or `set`, with --partitions), or merge them with `jq -c 'del(.partition)'`",
@@ -361,16 +407,6 @@ impl Input {
             output::note(&format!("warning: line {} {what}", self.lines.count()));
         }
     }
-}
-
-/// Returns how many of the first lines go to few enough streams for one request.
-fn fitting(lines: &[Line]) -> usize {
-    let mut partitions = BTreeSet::new();
-    let fits = |line: &&Line| {
-        partitions.insert(line.partition.unwrap_or(0));
-        partitions.len() <= STREAMS_MAX
-    };
-    lines.iter().take_while(fits).count()
 }
 
 /// Returns the bytes of a record, as `limits.value` counts them.

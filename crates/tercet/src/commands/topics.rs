@@ -1,19 +1,15 @@
-//! `tercet topics`, and what other commands say about partitions.
+//! `tercet topics`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde_json::{Value, json};
-use tercet_client::{DEFAULT_STREAM, Reason, StreamHandle, v1};
+use tercet_client::{Reason, StreamHandle, v1};
 use tercet_text::{shortened, show_size, visible};
 
 use super::client::open;
 use super::streams::{consumers_text, has_part, list, policy_text, rank, table};
 use crate::args::StreamsArgs;
 use crate::output::{self, Failure, read_failure};
-
-/// How long a command waits to learn whether its stream is one of several partitions.
-const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints all topics, or one with its partitions and groups.
 pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
@@ -72,25 +68,16 @@ pub(super) async fn partitions_of(
     })
 }
 
-/// Says so if a stream is the first of several partitions. `advice` names the command for all of them. It is
-/// only a remark, so an error counts as one partition.
-pub(super) async fn note_partitions(stream: &StreamHandle, advice: &str) {
-    let name = stream.name();
-    if name != DEFAULT_STREAM
-        && !name.contains(':')
-        && let Ok(Ok(count @ 2..)) =
-            tokio::time::timeout(NOTE_TIMEOUT, stream.partition_count()).await
-    {
-        output::note(&format!(
-            "note: the stream {name} is only the first of {count} partitions: {advice}"
-        ));
-    }
-}
-
 /// Returns a topic as `GET /v1/topics/NAME` does.
 fn object(partitions: &[v1::StreamInfo]) -> Value {
     let (records, bytes) = totals(partitions);
     json!({ "name": partitions[0].partition().0, "records": records, "bytes": bytes, "partitions": partitions })
+}
+
+/// Returns the name that means only this partition, also if it is the first.
+pub(super) fn numbered_name(stream: &v1::StreamInfo) -> String {
+    let (topic, number) = stream.partition();
+    format!("{topic}:{number}")
 }
 
 fn totals(partitions: &[v1::StreamInfo]) -> (u64, u64) {
@@ -134,7 +121,7 @@ fn partitions_table(partitions: &[v1::StreamInfo]) -> String {
     let row = |stream: &v1::StreamInfo| {
         [
             stream.partition().1.to_string(),
-            stream.name.clone(),
+            if partitions.len() > 1 { numbered_name(stream) } else { stream.name.clone() },
             records_text(std::slice::from_ref(stream)),
             show_size(stream.bytes),
             (stream.first_seq - 1).to_string(),

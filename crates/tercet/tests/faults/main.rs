@@ -55,6 +55,7 @@ mod log_only;
 mod machines;
 mod members;
 mod memory;
+mod names;
 mod needed;
 mod on_call;
 mod operator;

@@ -21,7 +21,7 @@ async fn fill(client: &Client, topic: &str, count: u64) -> anyhow::Result<()> {
     settings.partitions = Some(3);
     client.stream(topic).create_with(settings).await?;
     for number in 1..=count {
-        let suffix = ["", ":1", ":2"][usize::try_from(number % 3)?];
+        let suffix = [":0", ":1", ":2"][usize::try_from(number % 3)?];
         let record = NewRecord::new(number.to_string()).with_time_ms(1000 * number);
         client.stream(format!("{topic}{suffix}")).append([record]).await?;
     }
@@ -50,7 +50,7 @@ fn a_topic_is_one_thing_on_the_command_line() {
             ("tercet tail t -n 1 --json", &format!("{last}\n")),
             ("tercet read t:1", "error: t:1 is one partition[..]\n[exit 2]"),
             ("tercet read t --consumer c --limit 4", "1\n2\n3\n4\n"),
-            ("tercet read --stream t", "note: [..]first of 3 partitions[..]\n3\n6\n"),
+            ("tercet read --stream t:0", "3\n6\n"),
             ("tercet read --stream t:1", "1\n4\n"),
             ("tercet groups | tr -s ' '", "group [..]\nc - - 2 [..] t\n"),
             (
@@ -134,7 +134,7 @@ fn each_node_shows_the_members_of_a_group_and_moves_it_only_without_them() {
             ensure!(shown.contains(r#""streams":["t","t:1","t:2"]"#), "{shown}");
             says(&format!("group reset g first {node}"), 1, "the group has members")?;
             says(&format!("group delete g {node}"), 1, "the group has members")?;
-            says(&format!("consumer set g first --stream=t {node}"), 1, "--force")?;
+            says(&format!("consumer set g first --stream=t:0 {node}"), 1, "--force")?;
         }
         drop(first);
         let follower = at(cluster, &[cluster.await_leader()? % 3 + 1]);
@@ -188,7 +188,7 @@ fn a_token_sees_and_changes_only_its_own_topics_and_groups() {
         for topic in ["pay", "shop.a", "shop.a-b"] {
             all.text(&format!("PUT /v1/streams/{topic}?partitions=2"), &[], 200)?;
         }
-        for (stream, group) in [("pay", "both"), ("shop.a", "both"), ("pay", "private")] {
+        for (stream, group) in [("pay:0", "both"), ("shop.a:0", "both"), ("pay:0", "private")] {
             all.text(&format!("PUT /v1/streams/{stream}/consumers/{group}?next_seq=1"), &[], 200)?;
         }
 
@@ -273,7 +273,7 @@ fn long_lists_of_groups_and_of_offsets_take_several_requests() {
         for topic in ["a", "b", "c", "d"].map(|name| client.stream(name)) {
             topic.create_with(settings).await?;
             topic.append(["x"]).await?;
-            topic.set_position("wide", 1).await?;
+            topic.partition(0).set_position("wide", 1).await?;
         }
         let to = Some(To::End(true));
         let reset = v1::ResetGroupRequest { group: "wide".into(), to, ..Default::default() };

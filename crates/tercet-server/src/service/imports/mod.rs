@@ -25,7 +25,7 @@ const SAME_CLUSTER: &str = "the source is this cluster itself, or was restored f
                             properties, and --node or TERCET_URL";
 
 fn step(stream: &Name, stream_id: Option<u64>, action: ImportAction) -> Operation {
-    Operation { stream: stream.clone(), stream_id, action: Action::Import(Box::new(action)) }
+    Operation { stream_id, ..Operation::new(stream.clone(), Action::Import(Box::new(action))) }
 }
 
 fn partition_message(stream: &StreamInfo) -> Option<v1::ImportedPartition> {
@@ -171,7 +171,7 @@ impl Context {
                 note: new.metadata,
                 leader_epoch: None,
             };
-            Ok(Operation { stream: name, stream_id: Some(stream_id), action })
+            Ok(Operation { stream_id: Some(stream_id), ..Operation::new(name, action) })
         };
         let all = |catalog: &Catalog| offsets.into_iter().map(|it| commit(catalog, it)).collect();
         let commits: Result<Vec<_>, _> = self.node.inspect(true, deadline, all).await?;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use memchr::memmem::Finder;
 use tercet_client::ApiError;
 use tercet_client::v1::search_request::What;
-use tercet_replica::StreamRecord;
+use tercet_replica::{StreamRecord, librdkafka_partition_of, partition_of};
 use tercet_text::read_number;
 
 use crate::command::invalid;
@@ -71,10 +71,10 @@ impl Matcher {
     pub(super) fn order(&self, count: usize) -> Vec<usize> {
         let mut order = Vec::from_iter(0..count);
         if let Self::Keys(keys) = self {
+            let count = u32::try_from(count).expect("a topic has few partitions");
             let partitions = |key: &Bytes| {
-                let mut crc = flate2::Crc::new();
-                crc.update(key);
-                [murmur2(key) & 0x7fff_ffff, crc.sum()].map(|hash| hash as usize % count)
+                [partition_of(key, count), librdkafka_partition_of(key, count)]
+                    .map(|it| it as usize)
             };
             let likely = Vec::from_iter(keys.iter().flat_map(partitions));
             order.sort_by_key(|number| !likely.contains(number));
@@ -116,23 +116,6 @@ fn unescaped(mut bytes: &[u8]) -> Option<Vec<u8>> {
         bytes = &bytes[at + length..];
     }
     (!plain.is_empty()).then(|| [&plain, bytes].concat())
-}
-
-/// Returns MurmurHash2 with Kafka's seed.
-fn murmur2(bytes: &[u8]) -> u32 {
-    const FACTOR: u32 = 0x5bd1_e995;
-    let (words, rest) = bytes.as_chunks();
-    let mut hash = 0x9747_b28c ^ u32::try_from(bytes.len()).expect("a key is short");
-    for word in words {
-        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
-        hash = hash.wrapping_mul(FACTOR) ^ (word ^ word >> 24).wrapping_mul(FACTOR);
-    }
-    if !rest.is_empty() {
-        let word = rest.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
-        hash = (hash ^ word).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ hash >> 13).wrapping_mul(FACTOR);
-    hash ^ hash >> 15
 }
 
 #[cfg(test)]

@@ -97,7 +97,7 @@ impl Imports {
             let is_begin =
                 matches!(actions.first(), Some(Action::Delete | Action::Partition { .. }));
             if !actions.is_empty() && (is_begin || stream_id.is_some()) {
-                let new = |action| Operation { stream: topic.clone(), stream_id, action };
+                let new = |action| Operation { stream_id, ..Operation::new(topic.clone(), action) };
                 // Each attempt has a client name of its own, by which the oracle recognises it in the log.
                 self.serial += 1;
                 let client = format!("importer{}", self.serial).parse().expect("it is a name");

@@ -458,7 +458,7 @@ impl State {
 
     fn find_or_create(
         &mut self,
-        Operation { stream: name, stream_id, action }: &Operation,
+        Operation { stream: name, stream_id, action, .. }: &Operation,
         ids: &BTreeMap<usize, u64>,
     ) -> Result<(), StreamRefusal> {
         let limits = match (self.streams.get(name), stream_id, action) {

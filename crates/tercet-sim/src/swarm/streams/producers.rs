@@ -403,7 +403,10 @@ impl Producer {
                     oracle.latest().streams.get(&stream).and_then(|it| oracle.id_of(it));
                 self.group_term = Some(self.group_term.or(term)?);
                 let order = Order { term: self.group_term, place: None };
-                Request { order, ..Request::of([Operation { stream, stream_id, action }]) }
+                Request {
+                    order,
+                    ..Request::of([Operation { stream_id, ..Operation::new(stream, action) }])
+                }
             }
             _ => return None,
         })

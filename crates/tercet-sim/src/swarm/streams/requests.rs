@@ -270,7 +270,7 @@ impl Requests {
             95..98 => Action::Configure(limits(&mut self.random)),
             _ => Action::Delete,
         };
-        Operation { stream, stream_id: self.id(oracle, found), action }
+        Operation { stream_id: self.id(oracle, found), ..Operation::new(stream, action) }
     }
 
     /// Draws a request. Without `uses_streams` it is a plain one.

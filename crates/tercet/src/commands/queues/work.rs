@@ -50,7 +50,7 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
     if args
         .results
         .as_ref()
-        .is_some_and(|stream| topics.iter().any(|topic| topic == stream.split().0))
+        .is_some_and(|stream| topics.iter().any(|topic| Some(&**topic) == stream.split(':').next()))
     {
         return Err(Failure::new(
             2,
@@ -110,7 +110,9 @@ fn check_program(program: &OsStr) -> Result<(), Failure> {
 async fn check_permission(client: &Client, stream: &str) -> anyhow::Result<()> {
     let request = client.atomic().append_at(&client.stream(stream), u64::MAX / 4, [""]);
     match request.timeout(PERMISSION_TIMEOUT).send().await {
-        Err(error) if error.reason == Reason::Forbidden => Err(read_failure(&error)),
+        Err(error) if matches!(error.reason, Reason::Forbidden | Reason::Invalid) => {
+            Err(read_failure(&error))
+        }
         _ => Ok(()),
     }
 }

@@ -21,13 +21,13 @@ mod search;
 mod topic;
 
 use tercet_client::{
-    ApiError, Client, ConsumerOffset, DEFAULT_STREAM, ReadOptions, Reader, Reason, Start, v1,
+    ApiError, Client, ConsumerOffset, DEFAULT_STREAM, ReadOptions, Reader, Reason, Start,
+    StreamHandle, v1,
 };
 
 use self::format::{Fields, Format};
 use super::client::{check_reachable, open};
 use super::groups::{check_no_members, shell_word};
-use super::topics::note_partitions;
 use crate::args::{Forms, ReadArgs, TailArgs};
 use crate::output::{self, Failure, api_failure, change_failure, read_failure};
 
@@ -199,8 +199,12 @@ async fn print(
         return Err(Failure::new(2, "--partition needs the name of a topic").into());
     }
     let stream = client.stream(what.stream.as_deref().unwrap_or_default());
-    let printer = Printer::open(client, what, format).await?;
-    note_partitions(&stream, &format!("`tercet read {}` reads all", stream.name())).await;
+    let is_bare = what.stream.as_ref().is_some_and(|name| !name.contains(':'));
+    // If this fails or is out of date, the read fails, too, and says why.
+    if is_bare && stream.partition_count().await.is_ok_and(|count| count > 1) {
+        return topic::print(&stream, what, format).await.map(|()| 0);
+    }
+    let printer = Printer::open(stream.clone(), what, format).await?;
     if let Some(name) = &printer.what.consumer
         && let Err(why) = check_no_members(&stream, name).await
     {
@@ -226,8 +230,11 @@ struct Printer {
 }
 
 impl Printer {
-    async fn open(client: &Client, mut what: Selection, format: Format) -> anyhow::Result<Self> {
-        let mut stream = client.stream(what.stream.as_deref().unwrap_or_default());
+    async fn open(
+        mut stream: StreamHandle,
+        mut what: Selection,
+        format: Format,
+    ) -> anyhow::Result<Self> {
         let mut offset = None;
         if let Some(name) = &what.consumer {
             let info = stream.info().await.map_err(|error| read_failure(&error))?;
@@ -335,7 +342,8 @@ impl Printer {
         if self.what.partition.is_some() {
             flags = format!("{} {flags}", stream.name().split(':').next().unwrap_or_default());
         } else if !self.what.is_plain() {
-            flags = format!("--stream {} {flags}", stream.name());
+            let name = self.what.stream.as_deref().unwrap_or(DEFAULT_STREAM);
+            flags = format!("--stream {name} {flags}");
         }
         let next_step = format!("start a node, and go on with `tail -f {flags}`");
         check_reachable(stream.client().addresses(), &next_step)?;

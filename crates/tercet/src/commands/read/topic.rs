@@ -28,7 +28,9 @@ pub(super) async fn print(
     mut what: Selection,
     format: Format,
 ) -> anyhow::Result<()> {
-    let count = partitions_of(topic, what.options.local).await?.len();
+    let streams = partitions_of(topic, what.options.local).await?;
+    let count = streams.len();
+    let partition = |number: u32| topic.partition(number).with_id(streams[number as usize].id);
     if let Some(name) = &what.consumer {
         check_no_members(topic, name).await.map_err(|why| Failure::new(1, why))?;
     }
@@ -39,7 +41,9 @@ pub(super) async fn print(
                 format!("the topic {name} has no partition {number}: see tercet topics {name}");
             return Err(Failure::new(1, why).into());
         }
-        (Some(number), _) => return open(topic, number, &what, format).await?.finish().await,
+        (Some(number), _) => {
+            return open(partition(number), number, &what, format).await?.finish().await;
+        }
         (None, Start::Seq(_)) if count > 1 => {
             let why = format!(
                 "{name} has {count} partitions, each with its own offsets: add --partition"
@@ -58,7 +62,7 @@ pub(super) async fn print(
     let limit = what.options.limit.unwrap_or(u64::MAX);
     what.options.limit.take_if(|_| last.is_some());
     for number in (0..).take(count) {
-        let printer = open(topic, number, &what, format).await?;
+        let printer = open(partition(number), number, &what, format).await?;
         partitions.push(Partition { printer, arrived: VecDeque::new(), has_ended: false });
     }
     print_merged(&mut partitions, last, limit, format).await?;
@@ -70,15 +74,15 @@ pub(super) async fn print(
 }
 
 async fn open(
-    topic: &StreamHandle,
+    partition: StreamHandle,
     number: u32,
     what: &Selection,
     format: Format,
 ) -> anyhow::Result<Printer> {
-    let name = topic.name();
-    let stream = Some(if number == 0 { name.to_owned() } else { format!("{name}:{number}") });
+    // The messages need a name that means only this partition.
+    let stream = Some(partition.partition(number).name().to_owned());
     let what = Selection { stream, partition: Some(number), ..what.clone() };
-    Printer::open(topic.client(), what, format).await
+    Printer::open(partition, what, format).await
 }
 
 /// Prints up to `limit` records: the first ones, or those of the `last` so many.
@@ -170,7 +174,7 @@ async fn follow(
         let added = async {
             // An error counts as no news: the followers report an outage.
             if count < topic.partition_count().await.unwrap_or(0)
-                && let Ok(printer) = open(topic, count, what, format).await
+                && let Ok(printer) = open(topic.partition(count), count, what, format).await
             {
                 return Some(printer);
             }

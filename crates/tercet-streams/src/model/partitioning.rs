@@ -1,0 +1,63 @@
+//! Where a key belongs in a topic with several partitions.
+
+/// What the name in an [`Operation`](super::Operation) stands for.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub enum Reach {
+    /// The one stream with that name.
+    #[default]
+    Stream,
+    /// The whole topic. The leader chooses the partitions, or refuses if the step needs a single one.
+    Topic,
+    /// The whole topic, after a search for the keys that the tombstones of an append delete. A key that is not
+    /// listed is nowhere but in its [own partition](partition_of).
+    Searched(Vec<LiveKey>),
+}
+
+/// A partition that may hold a value for the key of a tombstone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LiveKey {
+    /// The place of the tombstone among the records of its append, from 0.
+    pub record: u32,
+    /// The number of the partition.
+    pub partition: u32,
+}
+
+/// Returns the partition of a key among so many, as Kafka's Java client chooses it.
+pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
+    (murmur2(key) & 0x7fff_ffff) % partitions
+}
+
+/// Returns the partition that librdkafka chooses by default, and with it kcat and confluent-kafka.
+pub fn librdkafka_partition_of(key: &[u8], partitions: u32) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(key);
+    crc.sum() % partitions
+}
+
+/// Returns MurmurHash2 with Kafka's seed.
+fn murmur2(bytes: &[u8]) -> u32 {
+    const FACTOR: u32 = 0x5bd1_e995;
+    let (words, rest) = bytes.as_chunks();
+    let mut hash = 0x9747_b28c ^ u32::try_from(bytes.len()).expect("a key is short");
+    for word in words {
+        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
+        hash = hash.wrapping_mul(FACTOR) ^ (word ^ word >> 24).wrapping_mul(FACTOR);
+    }
+    if !rest.is_empty() {
+        let word = rest.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
+        hash = (hash ^ word).wrapping_mul(FACTOR);
+    }
+    hash = (hash ^ hash >> 13).wrapping_mul(FACTOR);
+    hash ^ hash >> 15
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_goes_where_kafkas_clients_send_it() {
+        assert_eq!(partition_of(b"foobar", 1000), 166);
+        assert_eq!(librdkafka_partition_of(b"foobar", 1000), 69);
+    }
+}
