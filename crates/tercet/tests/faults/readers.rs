@@ -240,6 +240,21 @@ fn records_that_are_left_in_a_pipe_come_again() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_read_does_not_move_the_offset_of_a_group_with_members() {
+    with_session("a_read_does_not_move_the_offset_of_a_group_with_members", |cluster, session| {
+        session.run("c = consumer('g'); c.subscribe(['a'])")?;
+        session.run("while not c.assignment(): c.poll(0.1)")?;
+        let stream = cluster.client().stream("a");
+        cluster.run(stream.append(["unread"]))?;
+        let nodes = at(cluster, &[1, 2, 3]);
+        says(&format!("read --stream a --consumer g {nodes}"), 1, "is a Kafka group")?;
+        ensure!(cluster.run(stream.info())?.position("g").is_none());
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn no_answer_is_stale_behind_an_open_transaction() {
     with_session("no_answer_is_stale_behind_an_open_transaction", |cluster, session| {
         let stream = cluster.client().stream("a");

@@ -205,10 +205,8 @@ async fn print(
         return topic::print(&stream, what, format).await.map(|()| 0);
     }
     let printer = Printer::open(stream.clone(), what, format).await?;
-    if let Some(name) = &printer.what.consumer
-        && let Err(why) = check_no_members(&stream, name).await
-    {
-        output::note(&format!("warning: {why}"));
+    if let Some(name) = &printer.what.consumer {
+        check_no_members(&stream, name).await.map_err(|why| Failure::new(1, why))?;
     }
     printer.finish().await.map(|()| 0)
 }
