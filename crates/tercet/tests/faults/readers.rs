@@ -98,7 +98,7 @@ fn events_do_not_resume_in_a_stream_that_was_created_again() {
         let after_record = event_id_at(&url, "\"b\"")?;
         resume_events(&url, &after_record, &["200 OK", "{\"seq\":3,"])?;
         resume_events(&url, "2", &["200 OK", "{\"seq\":3,"])?;
-        let before_any = event_id_at(&format!("{url}?from=4"), "id: 3")?;
+        let before_any = event_id_at(&format!("{url}?from=4"), "id: 3:")?;
 
         let stream = cluster.client().stream("s");
         cluster.run(stream.delete())?;
