@@ -23,22 +23,10 @@ class Settings:
                 else:
                     self.values[name] = value
 
-    def end(self) -> int:
-        try:
-            self.stream.read(2**62)  # The refusal names the end of the stream.
-        except tercet.Error as error:
-            if error.reason == "FUTURE" and error.next_seq:
-                return error.next_seq
-            raise
-        raise AssertionError("no stream is that long")
-
     def current(self) -> dict[str, Any]:
-        end = self.end()
         for record in self.changes:  # Each loop continues where the last one ended.
             with suppress(ValueError):  # All processes skip what is not JSON.
                 self.apply(json.loads(record.value))
-        if (self.changes.next_seq or 1) < end:
-            raise RuntimeError("an open transaction holds changes back: try again")
         return self.values
 
 

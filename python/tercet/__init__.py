@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from . import aio as aio
 from ._version import __version__ as __version__
 from .client import Atomic, Batch, Client, Consumer, Job, Queue, Stream, Topic
-from .errors import Closed, Conflict, Error, LeaseLost
-from .reader import Reader, Search
+from .errors import Closed, Conflict, Error, LeaseLost, StillNeeded
+from .reader import Reader, Search, TopicReader
 from .records import Appended, Match, NewRecord, Record
 from .settings import QueueInfo, TopicInfo
 
@@ -37,9 +37,11 @@ __all__ = [
     "Reader",
     "Record",
     "Search",
+    "StillNeeded",
     "Stream",
     "Topic",
     "TopicInfo",
+    "TopicReader",
 ]
 
 if TYPE_CHECKING:

@@ -156,7 +156,9 @@ async def _send(
         server_hostname=access.server_name(address) if access.tls else None,
     ) as it:
         cluster, generation = it.headers.get("Tercet-Cluster"), it.headers.get("Tercet-Generation")
-        return Response(it.status, it.reason or "", cluster, generation, await it.read())
+        generation_id = it.headers.get("Tercet-Generation-Id")
+        content = await it.read()
+        return Response(it.status, it.reason or "", cluster, generation, generation_id, content)
 
 
 async def _shake_hands(address: str, server_name: str) -> bytes:

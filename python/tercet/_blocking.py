@@ -140,7 +140,8 @@ def _exchange(connection: http.client.HTTPConnection, request: Request) -> Respo
         connection.request(request.method, request.target, chunks or None, headers)
     with connection.getresponse() as it:
         cluster, generation = it.getheader("Tercet-Cluster"), it.getheader("Tercet-Generation")
-        return Response(it.status, it.reason, cluster, generation, it.read())
+        generation_id = it.getheader("Tercet-Generation-Id")
+        return Response(it.status, it.reason, cluster, generation, generation_id, it.read())
 
 
 def _reuse(

@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 from ._access import Access
 from ._arguments import instance, seconds, text
 from ._version import __version__
-from .errors import Closed, Conflict, Error
+from .errors import Closed, Conflict, Error, StillNeeded
 
 Json = Dict[str, Any]
 
@@ -36,6 +36,12 @@ _RETRYABLE = {
 }
 # Another address may still lead to the right cluster, a newer program or a valid certificate.
 _OF_ONE_NODE = {"UNAUTHENTICATED", "UPGRADE_NEEDED", "WRONG_CLUSTER"}
+_KINDS = {"CONFLICT": Conflict, "STILL_NEEDED": StillNeeded}
+# A node's advice is in the words of HTTP and the command line.
+_ADVICE = {
+    "PARTITIONED": '. In Python, client.topic("{topic}") is all partitions, and '
+    'client.stream("{topic}:0") the first',
+}
 
 # All times are in seconds.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.002, 0.1
@@ -71,6 +77,7 @@ class Response(NamedTuple):
     phrase: str
     cluster: str | None
     generation: str | None
+    generation_id: str | None
     content: bytes
 
     @property
@@ -123,10 +130,14 @@ class Transport:
         self.network = network
         self.closes = 0
         """How often `close` was called. A wait ends when this changes."""
+        self.is_node_old = False
+        """Whether the last answer was from a node of 0.4.0 or older, which routes no keys."""
         self._timeout = timeout
         self._preferred = 0
         self._cluster: str | None = None
         self._generation: str | None = None
+        # Two restores of one backup have the same generation, but not the same id.
+        self._generation_id: str | None = None
 
     async def close(self) -> None:
         self.closes += 1
@@ -252,6 +263,7 @@ class Transport:
             "Authorization": access.token and f"Bearer {access.token}",
             "Tercet-Cluster": self._cluster,
             "Tercet-Generation": self._generation if has_seq else None,
+            "Tercet-Generation-Id": self._generation_id if has_seq else None,
         }
         request = request._replace(
             target=request.target + ("" if request.method == "GET" else _duration(limit)),
@@ -261,6 +273,9 @@ class Transport:
         answer = _parse(address, response)
         self._cluster = self._cluster or response.cluster
         self._generation = self._generation or response.generation
+        self.is_node_old = response.generation_id is None
+        if response.generation == self._generation:
+            self._generation_id = self._generation_id or response.generation_id
         return answer
 
 
@@ -332,8 +347,9 @@ def _parse(address: str, response: Response) -> Json:
         reason = "NO_LEADER" if response.status >= 500 or response.status == 429 else "INVALID"
         why = f"{address} answers HTTP {response.status} {response.phrase}, but not as a node does"
         raise Error(reason, f"{why}: check the address, and any proxy", "unknown")
-    kind = Conflict if body["reason"] == "CONFLICT" else Error
-    error = kind(body["reason"], body.get("detail", ""), body.get("outcome", "unknown"))
+    kind = _KINDS.get(body["reason"], Error)
+    advice = _ADVICE.get(body["reason"], "").format(topic=body.get("stream") or "NAME")
+    error = kind(body["reason"], body.get("detail", "") + advice, body.get("outcome", "unknown"))
     error.stream, error.consumer = body.get("stream"), body.get("consumer")
     error.first_seq, error.next_seq = body.get("first_seq"), body.get("next_seq")
     raise error

@@ -17,7 +17,7 @@ from .aio.leases import Keeper
 from .aio.queue import Start
 from .aio.reader import PAGE_RECORDS
 from .partitioners import Partitioner
-from .reader import Blocking, Reader, Search
+from .reader import Blocking, Reader, Search, TopicReader
 from .records import Appended, Data, Headers, Record, Values
 from .settings import QueueInfo, QueueSettings, Settings, TopicInfo
 
@@ -43,13 +43,17 @@ class Client:
         self._core = _OnSockets(url, timeout=timeout, tls=tls)
 
     def stream(self, name: str) -> Stream:
-        """Returns a handle to a stream, without a request. The first append creates a stream."""
+        """Returns a handle to a stream, without a request. The first append creates a stream.
+
+        `orders:0` is the first partition of a topic. If there are others, `orders` takes only
+        appends, which go to the partition of their key.
+        """
         return Stream(self._core.stream(name))
 
     def topic(self, name: str, *, partitioner: Partitioner = "murmur2") -> Topic:
         """Returns a handle to a topic, without a request.
 
-        All writers of a topic need the same `partitioner`: `"murmur2"` is the default of Java's
+        All writers of a key need the same `partitioner`: `"murmur2"` is the default of Java's
         client and kafka-python, and `"crc32"` that of librdkafka and confluent-kafka.
         """
         return Topic(self._core.topic(name, partitioner=partitioner))
@@ -153,7 +157,7 @@ class Stream:
         return Consumer(run(self._core.consumer(name)))
 
     def __repr__(self) -> str:
-        return f"<tercet.Stream {self.name}>"
+        return f"<tercet.Stream {self._core._address}>"
 
 
 class Topic:
@@ -183,6 +187,34 @@ class Topic:
             )
         )
 
+    def read(self, *, since: datetime | None = None, last: int | None = None) -> TopicReader:
+        """Returns the records up to the end of each partition. The topic must exist.
+
+        Each partition begins at the time `since`, with its `last` so many, or else with its first.
+        """
+        return TopicReader(run(self._core.read(since=since, last=last)))
+
+    def follow(self, *, since: datetime | None = None, last: int | None = None) -> TopicReader:
+        """Does the same as `read`, but waits for the topic, for new records and new partitions."""
+        return TopicReader(run(self._core.follow(since=since, last=last)))
+
+    def consumer(self, name: str) -> Consumer:
+        """Reads the stored offsets of a consumer, and returns the consumer of all partitions."""
+        return Consumer(run(self._core.consumer(name)))
+
+    def trim(
+        self,
+        *,
+        keep: int | None = None,
+        older_than: timedelta | None = None,
+        accept_loss: bool = False,
+    ) -> None:
+        """Deletes the oldest records of each partition: all but `keep`, or those `older_than`.
+
+        Without `accept_loss`, it raises `StillNeeded` for an unfinished job or a live key.
+        """
+        run(self._core.trim(keep=keep, older_than=older_than, accept_loss=accept_loss))
+
     def partition_of(self, key: Data) -> Stream:
         """Returns the stream to which `append` sends a key."""
         return Stream(run(self._core.partition_of(key)))
@@ -210,9 +242,12 @@ class Topic:
         run(self._core.create(**settings))
         return self
 
-    def configure(self, **settings: Unpack[Settings]) -> None:
-        """Changes the settings that are given. `None` removes a limit."""
-        run(self._core.configure(**settings))
+    def configure(self, *, accept_loss: bool = False, **settings: Unpack[Settings]) -> None:
+        """Changes the settings that are given. `None` removes a limit.
+
+        Without `accept_loss`, it raises `StillNeeded` for a limit that would delete live keys.
+        """
+        run(self._core.configure(accept_loss=accept_loss, **settings))
 
     def delete(self) -> None:
         """Deletes all partitions, with their consumer offsets."""
@@ -227,20 +262,22 @@ class Topic:
 
 
 class Consumer:
-    """A reader whose offset the cluster stores, from `Stream.consumer`, for one thread at a time.
+    """A reader of a stream or a topic whose offsets the cluster stores, for one thread at a time.
 
         for record in consumer:
             handle(record)
             consumer.commit(record)
 
-    Each loop begins after the last commit, so a record whose work has failed comes again. Each
-    commit expects the offset that this instance has seen last, so of two instances only one
-    commits a record.
+    Each loop and each page begins after the last commit, so a record whose work has failed comes
+    again. Each commit expects the offset that this instance has seen last, so of two instances
+    only one commits a record.
     """
 
     name: Forwarded[str] = Forwarded()
     offset: Forwarded[int | None] = Forwarded()
     """The stored offset as this instance has seen it last, if there is one."""
+    offsets: Forwarded[list[int | None]] = Forwarded()
+    """The same for each partition of a topic."""
 
     def __init__(self, core: aio.Consumer) -> None:
         self._core = core
@@ -253,18 +290,25 @@ class Consumer:
         return Blocking(self._core.records(wait=wait))
 
     def next_page(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
-        """Waits for the next records, and returns up to `limit`; none after `wait` seconds.
+        """Returns up to `limit` records after the last commit; none after `wait` seconds.
 
-        If your work on them fails, call `rewind`: the next `commit()` would cover them.
+        It raises `RuntimeError` instead of returning records a fourth time without a `rewind`.
         """
         return run(self._core.next_page(limit, wait=wait))
+
+    def read_ahead(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
+        """Does the same as `next_page`, but begins after the records that were returned.
+
+        The next `commit()` covers all these pages, so call `rewind` if your work on one fails.
+        """
+        return run(self._core.read_ahead(limit, wait=wait))
 
     def rewind(self) -> None:
         """Goes back to the last commit, so that the uncommitted records are returned again."""
         self._core.rewind()
 
     def commit(self, record: Record | None = None) -> None:
-        """Stores the offset after `record`, or after all pages so far.
+        """Stores the offset after `record`, or after the pages that were returned.
 
         It raises `Conflict` if another has moved the offset, and then continues there.
         """
@@ -405,7 +449,8 @@ class Batch(_Held):
     """Jobs of one partition, from `Queue.acquire`.
 
     Its methods and its `with` block are those of a `Job`, in one request for all its jobs that are
-    not acknowledged yet.
+    not acknowledged yet. If a loop over it ends early, the job at which it has stopped and the
+    later ones are released instead of accepted.
     """
 
     def __init__(self, core: aio.Batch) -> None:
@@ -416,7 +461,7 @@ class Batch(_Held):
         return len(self._jobs)
 
     def __iter__(self) -> Iterator[Job]:
-        return iter(self._jobs)
+        return self._core._loops.over(self._jobs)
 
     def __getitem__(self, index: int) -> Job:
         return self._jobs[index]
@@ -469,9 +514,16 @@ class Atomic:
         before: int | None = None,
         keep: int | None = None,
         older_than: timedelta | None = None,
+        accept_loss: bool = False,
     ) -> Atomic:
-        """Deletes the oldest records: `before` a number, all but `keep`, or those `older_than`."""
-        self._core.trim(_core_of(stream), before=before, keep=keep, older_than=older_than)
+        """Deletes the oldest records: `before` a number, all but `keep`, or those `older_than`.
+
+        Without `accept_loss`, the request raises `StillNeeded` for an unfinished job or a live key.
+        """
+        core = _core_of(stream)
+        self._core.trim(
+            core, before=before, keep=keep, older_than=older_than, accept_loss=accept_loss
+        )
         return self
 
     def send(self, *, idempotency_key: str | None = None) -> list[Appended]:

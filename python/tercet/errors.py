@@ -15,7 +15,7 @@ class Error(Exception):
     consumer: str | None = None
     """The consumer whose offset caused the error."""
     first_seq: int | None = None
-    """With `TRIMMED`: the first record that is kept."""
+    """With `TRIMMED`: the first record that is kept. With `STILL_NEEDED`: the first needed one."""
     next_seq: int | None = None
     """With `CONFLICT` and `FUTURE`: the end of the stream, or the stored offset (0 for none)."""
 
@@ -42,6 +42,10 @@ class LeaseLost(Conflict):
     """The worker does not hold this job any more, so its acknowledgement has changed nothing."""
 
     _lease: str | None = None
+
+
+class StillNeeded(Error):
+    """A trim or a limit would delete an unfinished job or a live key, and so has changed nothing."""
 
 
 class Closed(Error):

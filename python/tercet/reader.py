@@ -38,7 +38,7 @@ class Reader(Blocking[Record]):
     stream_id: Forwarded[int | None] = Forwarded()
     """The id of the stream, once it exists. Another one fails the read with `RECREATED`."""
     has_missed_tombstones: Forwarded[bool] = Forwarded()
-    """Whether compaction has removed a tombstone that this reader may not have seen."""
+    """Whether its `TRIMMED` was for a tombstone that compaction has removed ahead of it."""
 
     @property
     def next_seq(self) -> int | None:
@@ -58,6 +58,23 @@ class Reader(Blocking[Record]):
 
         Without `wait`, the reader of `follow` waits forever, and that of `read` not at all.
         """
+        return run(self._core.next_page(limit, wait=wait))
+
+
+class TopicReader(Blocking[Record]):
+    """An iterator over all partitions, from `Topic.read` or `Topic.follow`, for one thread.
+
+    The records of each partition come in order, and have its number in `partition`.
+    """
+
+    _core: aio.TopicReader
+
+    def __iter__(self) -> TopicReader:
+        self._core.__aiter__()
+        return self
+
+    def next_page(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
+        """Does the same as `Reader.next_page`. The partitions give their pages in turn."""
         return run(self._core.next_page(limit, wait=wait))
 
 

@@ -36,6 +36,17 @@ class Record(NamedTuple):
         """`time_ms` in UTC. Raises `OverflowError` if a writer gave a time after the year 9999."""
         return _EPOCH + timedelta(milliseconds=self.time_ms)
 
+    @property
+    def partition(self) -> int | None:
+        """The number of its partition, if it is from a reader or a consumer of a topic."""
+        return None
+
+
+class TopicRecord(Record):
+    """Programs unpack a `Record`, so the partition cannot be one of its fields."""
+
+    partition: int | None = None
+
 
 @dataclass(frozen=True)
 class NewRecord:
@@ -109,6 +120,12 @@ def decode(record: dict[str, Any]) -> Record:
     )
 
 
+def decode_of_partition(record: dict[str, Any], partition: int) -> Record:
+    decoded = TopicRecord(*decode(record))
+    decoded.partition = partition
+    return decoded
+
+
 def milliseconds(time: datetime) -> int:
     """Returns a time as milliseconds since 1970."""
     if not isinstance(time, datetime):
@@ -118,6 +135,12 @@ def milliseconds(time: datetime) -> int:
     if time < _EPOCH:
         raise ValueError(f"{time} is too early: times begin with 1970 in UTC")
     return (time - _EPOCH) // timedelta(milliseconds=1)
+
+
+def time_text(time: datetime) -> str:
+    """Returns a time as a parameter. A bare number could be taken for another unit."""
+    utc = _EPOCH + timedelta(milliseconds=milliseconds(time))
+    return utc.isoformat(timespec="milliseconds")
 
 
 def to_bytes(what: str, data: object) -> bytes:

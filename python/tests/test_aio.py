@@ -96,10 +96,50 @@ async def test_a_wait_that_has_timed_out_takes_no_record(shared, stream):
         mailer = await orders.consumer("mailer")
         await mailer.next_page()
         with pytest.raises(asyncio.TimeoutError):
-            await asyncio.wait_for(mailer.next_page(), 0.05)
+            await asyncio.wait_for(mailer.read_ahead(), 0.05)
         await orders.append("b")
         await mailer.commit()
         assert (mailer.offset, values(await mailer.next_page())) == (2, [b"b"])
+
+
+@in_loop
+async def test_a_cancelled_task_does_not_commit_its_page(shared, stream):
+    stream.append(["a", "b"])
+    is_working = asyncio.Event()
+
+    async def load(loader):
+        try:
+            await loader.next_page()
+            is_working.set()
+            await asyncio.Event().wait()
+        finally:
+            await loader.commit()
+
+    async with shared.aio_client(timeout=TIMEOUT) as client:
+        task = asyncio.ensure_future(load(await client.stream(stream.name).consumer("loader")))
+        await is_working.wait()
+        task.cancel()
+        with pytest.raises(RuntimeError, match="after an exception"):
+            await task
+    assert stream.consumer("loader").offset is None
+
+
+@in_loop
+async def test_cancelled_calls_of_a_topic_lose_and_double_nothing(shared, stream):
+    sent = [b"%d" % number for number in range(8)]
+    async with shared.aio_client(timeout=TIMEOUT) as client:
+        orders = await client.topic(stream.name).create(partitions=3)
+        reader = await orders.follow()
+        mailer = await orders.consumer("mailer")
+        loop = mailer.records()
+        for value in sent:
+            await orders.append(value, key=value)
+            assert values(await with_cancellations(reader.next_page)) == [value]
+            record = await with_cancellations(loop.__anext__)
+            assert record.value == value
+            await with_cancellations(lambda record=record: mailer.commit(record))
+        assert await (await orders.consumer("mailer")).next_page(wait=0) == []
+        assert sorted([it.value async for it in await orders.read()]) == sent
 
 
 @in_loop

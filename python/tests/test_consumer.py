@@ -1,5 +1,7 @@
 """Consumer offsets, and what two instances of a consumer do to each other."""
 
+import json
+import pickle
 from contextlib import suppress
 
 import pytest
@@ -13,10 +15,10 @@ def test_a_consumer_continues_after_its_last_commit(stream, name):
     first = stream.consumer(name)
     first.commit()
     assert stream.consumer(name).offset is None
-    assert values(first.next_page(1) + first.next_page(1)) == [b"a", b"b"]
+    assert values(first.next_page(1) + first.read_ahead(1)) == [b"a", b"b"]
     first.commit()
     assert values(first.next_page()) == [b"c"]
-    assert first.next_page(wait=0) == []
+    assert first.read_ahead(wait=0) == []
     second = stream.consumer(name)
     assert (second.offset, values(second.next_page())) == (3, [b"c"])
 
@@ -72,6 +74,17 @@ def test_a_commit_with_an_unknown_outcome_is_not_doubled(shared, stream):
         assert (billing.next_page(wait=0), values(results.read())) == ([], [b"a"])
 
 
+def test_a_commit_goes_on_at_a_node_that_knows_no_purged_seq(shared, stream):
+    stream.append("a")
+    old = {"reason": "INVALID", "outcome": "not_appended", "detail": 'unknown field "purged_seq"'}
+    with Proxy(shared.nodes[0]) as proxy:
+        billing = tercet.Client(proxy.url, timeout=TIMEOUT).stream(stream.name).consumer("billing")
+        billing.next_page()
+        proxy.script = [(502, "a broken proxy"), (400, json.dumps(old))]
+        billing.commit()
+    assert stream.consumer("billing").offset == 2
+
+
 def test_an_offset_is_never_stored_in_another_stream(shared, stream):
     stream.append("a")
     billing = stream.consumer("billing")
@@ -110,20 +123,6 @@ def test_a_consumer_whose_offset_is_deleted_does_not_begin_again(shared, client,
     run("tercet", "consumer", "set", "deleted", "2", "--stream", stream.name, url=shared.url)
     bill()
     assert values(results.read()) == [b"a", b"b"]
-
-
-@pytest.mark.parametrize(
-    "begin", [tercet.Stream.read, tercet.Stream.follow, lambda stream: stream.consumer("c")]
-)
-def test_a_reader_of_one_partition_is_warned_once(shared, client, stream, begin):
-    run("tercet", "stream", "create", stream.name, "--partitions=2", url=shared.url)
-    with pytest.warns(UserWarning, match="first of 2 partitions") as caught:
-        begin(stream)
-    assert caught[0].category is UserWarning and "/tercet/" not in caught[0].filename
-    partitions = client.partitions(stream.name)
-    assert [it.name for it in partitions] == [stream.name, f"{stream.name}:1"]
-    for quiet in [stream, *partitions]:
-        begin(quiet)  # The tests turn warnings into errors.
 
 
 def test_a_loop_begins_again_at_the_record_whose_work_has_failed(stream):
@@ -183,7 +182,7 @@ def test_a_consumer_has_no_conflict_with_its_own_lost_commit(shared, stream, rew
         if rewinds:
             billing.rewind()
         for seq in rest:
-            [record] = billing.next_page(1)
+            [record] = billing.read_ahead(1)
             assert record.seq == seq
             billing.commit(record)
     assert stream.consumer("billing").offset == 4
@@ -203,25 +202,116 @@ def test_two_loops_write_each_result_once(client, stream):
     assert values(results.read()) == sent
 
 
-@pytest.mark.parametrize(
-    ("failing", "then"), [(2, "commit"), (2, "next_page"), (3, "next_page"), (2, "rewind")]
-)
-def test_a_page_that_a_loop_has_left_is_not_committed_silently(stream, failing, then):
-    stream.append(["a", "b", "c", "d"])
+def test_a_page_whose_work_has_failed_comes_again(stream):
+    stream.append(list("abcdef"))
+    loader, loaded, failures = stream.consumer("loader"), [], [OSError(), OSError()]
+    while page := loader.next_page(3, wait=0):
+        with suppress(OSError):
+            if failures:
+                raise failures.pop()
+            loaded += values(page)
+            loader.commit()
+    assert (b"".join(loaded), loader.offset) == (b"abcdef", 7)
+
+
+def test_a_program_that_gathers_pages_is_told_to_read_ahead(stream):
+    stream.append(list("abcdef"))
+    loader, gathered = stream.consumer("loader"), []
+    with pytest.raises(RuntimeError, match=r"3 times.*read_ahead\(\)"):
+        while page := loader.next_page(2, wait=0):
+            gathered += page
+    loader.commit()
+    assert loader.offset is None
+    gathered = []
+    while page := loader.read_ahead(2, wait=0):
+        gathered += page
+    loader.commit()
+    assert (b"".join(values(gathered)), loader.offset) == (b"abcdef", 7)
+
+
+def test_a_rewind_allows_any_number_of_attempts(client, stream):
+    stream.append("a")
+    loader = stream.consumer("loader")
+    for _ in range(5):
+        loader.next_page()
+        loader.rewind()
+    loader.commit_with(client.atomic().append(f"{stream.name}.out", values(loader.next_page())))
+    assert loader.offset == 2
+
+
+def test_the_results_of_gathered_pages_are_not_stored_twice(client, stream):
+    stream.append(["a", "b"])
+    billing, results = stream.consumer("billing"), client.stream(f"{stream.name}.results")
+    gathered = billing.next_page(1) + billing.next_page(1)
+    with pytest.raises(RuntimeError, match="twice.*read_ahead"):
+        billing.commit_with(client.atomic().append(results, values(gathered)))
+    gathered = billing.next_page(1) + billing.read_ahead(1)
+    billing.commit_with(client.atomic().append(results, values(gathered)))
+    assert values(results.read()) == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("failing", [1, 2, 3])
+@pytest.mark.parametrize("reads_ahead", [False, True])
+def test_a_page_that_a_loop_has_left_is_not_committed(client, stream, failing, reads_ahead):
+    stream.append(list("abcd"))
     mailer = stream.consumer("mailer")
-    for mail in mailer.next_page(3):
+    page = mailer.next_page(3)
+    assert len(values(page)) == 3
+    for mail in page:
         if mail.seq == failing:
             break
-    if then == "rewind":
-        mailer.rewind()
-        assert len(mailer.next_page()) == 4
-    else:
-        with pytest.warns(UserWarning, match=f"stopped at record {failing}.*rewind"):
-            getattr(mailer, then)()
-    mailer.commit()
+        mailer.commit(mail)
+    if reads_ahead:
+        assert values(mailer.read_ahead()) == [b"d"]
+    results = client.atomic().append(f"{stream.name}.results", "result")
+    for commit in [mailer.commit, lambda: mailer.commit_with(results)]:
+        with pytest.raises(RuntimeError, match=f"stopped at record {failing}"):
+            commit()
+    assert [it.seq for it in mailer.next_page()] == list(range(failing, 5))
+    mailer.commit_with(results)
+    assert mailer.offset == 5
 
 
-def test_a_commit_within_the_loop_over_a_page_needs_no_warning(stream):
+def fail_at_b(record):
+    if record.value == b"b":
+        raise OSError
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        lambda page: [fail_at_b(it) for it in page],
+        lambda page: fail_at_b(page[1]),
+    ],
+    ids=["loop", "bulk"],
+)
+def test_a_finally_does_not_commit_failed_work(stream, work):
+    stream.append(["a", "b"])
+    mailer = stream.consumer("mailer")
+    with pytest.raises(RuntimeError, match="pass the last record that is done"):
+        try:
+            work(mailer.next_page())
+        finally:
+            mailer.commit()
+    assert stream.consumer("mailer").offset is None
+
+
+def test_results_are_not_stored_without_their_records_after_a_rewind(client, stream):
+    stream.append("a")
+    billing = stream.consumer("billing")
+    results = client.atomic().append(f"{stream.name}.results", values(billing.next_page()))
+    billing.rewind()
+    with pytest.raises(RuntimeError, match="no record to commit"):
+        billing.commit_with(results)
+
+
+def test_a_page_goes_to_another_process_as_a_list(stream):
+    stream.append(["a", "b"])
+    page = stream.consumer("mailer").next_page()
+    assert pickle.loads(pickle.dumps(page)) == page
+
+
+def test_a_commit_within_the_loop_over_a_page_covers_what_is_done(stream):
     stream.append(["a", "b", "c"])
     mailer = stream.consumer("mailer")
     for _ in mailer.next_page(1):

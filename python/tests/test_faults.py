@@ -179,6 +179,31 @@ def test_a_reader_does_not_continue_in_a_restored_log(tmp_path):
         assert values(again.read()) == [b"a", b"b", b"c"]
 
 
+def test_a_reader_does_not_continue_in_a_second_restore_of_one_backup(tmp_path):
+    config = with_secret(tmp_path)
+
+    def orders():
+        return tercet.Client(config.url("shop"), timeout=TIMEOUT).stream("orders")
+
+    def restore():
+        shutil.rmtree(tmp_path / "one.data")
+        run("tercet", "restore", "--data", tmp_path / "one.data/n1", tmp_path / "backup")
+
+    with config.serve():
+        orders().append("a")
+        run("tercet", "backup", "--config", config.path, tmp_path / "backup")
+    restore()
+    with config.serve():
+        orders().append("x")
+        reader = orders().read()
+        assert values(reader) == [b"a", b"x"]
+    restore()
+    with config.serve():
+        orders().append(["y", "z"])
+        with fails("WRONG_CLUSTER"):
+            reader.next_page()
+
+
 def test_a_kafka_program_through_a_failover(tercet_cluster):
     servers = {"bootstrap.servers": tercet_cluster.bootstrap_servers}
     producer = Producer({**servers, "enable.idempotence": True})

@@ -8,6 +8,7 @@ import sys
 import threading
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta, timezone
+from itertools import takewhile
 
 import pytest
 import tercet
@@ -88,6 +89,44 @@ def test_a_batch_is_accepted_with_its_results(client, stream, queue):
     with queue.acquire(wait=0) as batch:
         assert not batch
     assert counts(queue) == (1, 0, 1, 3)
+
+
+@on_both_networks
+@pytest.mark.parametrize("left_at", [1, 3, 6])
+@pytest.mark.parametrize("accepts", [False, True], ids=["block", "accept"])
+def test_a_batch_releases_the_jobs_that_its_loop_has_not_finished(stream, queue, left_at, accepts):
+    queue.configure(retry_delay=LONG)
+    stream.append(list("abcdef"))
+    with take(queue, 6) as batch:
+        assert len(values(batch)) == 6
+        for job in batch:
+            if job.seq == left_at:
+                break
+        if accepts:
+            batch.accept()
+    assert counts(queue) == (7 - left_at, 0, 0, left_at - 1)
+    assert [it.seq for it in take(queue, 6)] == list(range(left_at, 7))
+
+
+def test_results_are_not_accepted_for_jobs_that_a_loop_has_left(client, stream, queue):
+    stream.append(list("abc"))
+    out = client.stream(f"{stream.name}-out")
+    batch = take(queue, 3)
+    results = client.atomic().append(out, values(takewhile(lambda it: it.seq < 2, batch)))
+    with pytest.raises(RuntimeError, match="stopped at job 2"):
+        batch.accept_with(results)
+    batch[1].release()
+    batch[2].release()
+    batch.accept_with(results)
+    assert (counts(queue), values(out.read())) == ((2, 0, 0, 1), [b"a"])
+
+
+def test_a_whole_loop_after_a_search_finishes_a_batch(stream, queue):
+    stream.append(list("abc"))
+    with take(queue, 3) as batch:
+        assert any(job.value == b"b" for job in batch)
+        assert len(values(batch)) == 3
+    assert counts(queue) == (0, 0, 0, 3)
 
 
 def test_a_poison_job_dies_and_is_retried(client, stream, queue):
@@ -180,6 +219,20 @@ if os.fork():
 """
     assert run(sys.executable, "-c", program, queue.name, url=shared.url) == "2"
     assert counts(queue) == (2, 0, 0, 0)
+
+
+def test_a_child_that_leaves_a_block_says_nothing_of_the_job(shared, stream, queue):
+    stream.append("a")
+    program = """
+import os, sys, tercet
+queue = tercet.Client().queue(sys.argv[1])
+with queue.acquire()[0]:
+    if os.fork() == 0:
+        sys.exit(0)
+    os.wait()
+"""
+    run(sys.executable, "-c", program, queue.name, url=shared.url)
+    assert counts(queue) == (0, 0, 0, 1)
 
 
 def test_a_forgotten_job_is_reported(stream, queue, caplog, monkeypatch, eager):

@@ -8,7 +8,7 @@ from itertools import islice
 import pytest
 import tercet
 from confluent_kafka import Producer
-from support import TIMEOUT, background, eventually, fails, run, values
+from support import TIMEOUT, background, fails, run, values
 from tercet import NewRecord
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 123000, timezone(timedelta(hours=1)))
@@ -151,48 +151,6 @@ def test_a_trim_fails_only_the_reader_that_it_overtakes(client, stream):
     assert caught.value.first_seq == 3
 
 
-def test_a_trim_of_a_compacted_stream_warns(shared, client, stream):
-    run("tercet", "stream", "create", stream.name, "--compact", url=shared.url)
-    stream.append("1.50", key="tea")
-    with pytest.warns(UserWarning, match="the latest record of a key"):
-        client.atomic().trim(stream, keep=0).send()
-
-
-def compact(cluster, stream, is_done):
-    def has_effect():
-        run("tercet", "stream", "compact", stream.name, url=cluster.url)
-        return is_done([record.seq for record in stream.read()])
-
-    eventually(has_effect)
-
-
-def test_a_read_includes_the_record_that_has_replaced_an_unread_one(shared, stream):
-    run("tercet", "stream", "create", stream.name, "--compact", url=shared.url)
-    stream.append([NewRecord("old", key=str(key)) for key in range(2001)])
-    reader = stream.read()
-    table = {}
-    for record in reader:
-        table[record.key] = record.value
-        if record.seq == 1:
-            stream.append([NewRecord("new", key=str(key)) for key in range(1000, 2001)])
-            compact(shared, stream, lambda seqs: len(seqs) == 2001)
-    assert list(table.values()) == [b"old"] * 1000 + [b"new"] * 1001
-    assert not reader.has_missed_tombstones
-
-
-def test_a_slow_reader_learns_that_it_has_missed_a_tombstone(shared, stream):
-    settings = ["--compact", "--tombstone-retention", "1ms"]
-    run("tercet", "stream", "create", stream.name, *settings, url=shared.url)
-    stream.append("a", key="gone")
-    slow = stream.follow()
-    next(slow)
-    stream.append([NewRecord(None, key="gone"), NewRecord("b", key="kept")])
-    compact(shared, stream, lambda seqs: seqs == [3])
-    assert (next(slow).seq, slow.has_missed_tombstones) == (3, True)
-    late = stream.read()
-    assert (values(late), late.has_missed_tombstones) == ([b"b"], False)
-
-
 def test_readers_and_consumers_cross_aborted_transactions(shared, stream):
     stream.append("first")
     reader, consumer = stream.follow(), stream.consumer("billing")
@@ -206,7 +164,7 @@ def test_readers_and_consumers_cross_aborted_transactions(shared, stream):
         end = producer.commit_transaction if value == b"committed" else producer.abort_transaction
         end(TIMEOUT)
     assert values(stream.read()) == values(islice(reader, 2)) == [b"first", b"committed"]
-    pages = iter(lambda: values(consumer.next_page(1, wait=0)), [])
+    pages = iter(lambda: values(consumer.read_ahead(1, wait=0)), [])
     assert list(pages) == [[b"first"], [b"committed"]]
     consumer.commit()
     assert consumer.offset == stream.append("last").first_seq
@@ -272,3 +230,32 @@ except KeyboardInterrupt:
 
 def test_ctrl_c_ends_a_wait_and_leaves_the_client_usable(shared, stream):
     assert run(sys.executable, "-c", INTERRUPTED, shared.url, stream.name) == "2 b'b'"
+
+
+def test_times_and_sizes_are_never_taken_for_another_unit(client, stream):
+    early = datetime(1975, 1, 1, tzinfo=timezone.utc) - timedelta(days=1000)
+    topic = client.topic(stream.name).create(retention_size=5000)
+    stream.append("a", time=early)
+    assert [it.time for it in stream.read(since=early)] == [early]
+    assert client.queue(stream.name).create(stream.name, start=early).describe().waiting == 1
+    client.queue(stream.name).delete()
+    topic.trim(older_than=timedelta(milliseconds=3600))
+    assert topic.describe().retention_size == 5000
+
+
+def test_a_read_does_not_end_early_at_an_open_transaction(shared, stream):
+    stream.append("first")
+    settings = {"bootstrap.servers": shared.bootstrap_servers, "transactional.id": stream.name}
+    producer = Producer(settings)
+    producer.init_transactions(TIMEOUT)
+    producer.begin_transaction()
+    producer.produce(stream.name, "open")
+    assert producer.flush(TIMEOUT) == 0
+    stream.append("behind")
+    hasty = shared.client(timeout=2)
+    for source in [hasty.stream(stream.name), hasty.topic(stream.name)]:
+        with fails("DEADLINE", match="behind an open transaction"):
+            list(source.read())
+        assert values(source.consumer("c").records(wait=0)) == [b"first"]
+    producer.commit_transaction(TIMEOUT)
+    assert values(stream.read()) == [b"first", b"open", b"behind"]

@@ -70,4 +70,6 @@ def test_what_was_released_is_still_there() -> None:
     lists = RELEASED.glob("*/python.txt")
     released = {fact for path in lists for fact in path.read_text().splitlines()}
     assert released, "released/ has no list of the package"
+    # The lists give `**settings` a position, on which no call can depend.
+    released = {fact for fact in released if not re.search(r" position \d+ settings$", fact)}
     assert sorted(released - today) == [], "these are gone or changed: restore them"

@@ -59,14 +59,14 @@ async def test_a_search_by_key_in_asyncio(shared, topic):
         assert (await prices.get("tea")).value == b"1.80"
 
 
-def test_an_open_transaction_is_named(shared, topic):
+def test_get_gives_no_answer_behind_an_open_transaction(shared, topic):
     settings = {"bootstrap.servers": shared.bootstrap_servers, "transactional.id": topic.name}
     producer = Producer(settings)
     producer.init_transactions(TIMEOUT)
     producer.begin_transaction()
     producer.produce(topic.name, "1.50", "tea")
     assert producer.flush(TIMEOUT) == 0
-    with pytest.warns(UserWarning, match="behind an open transaction"):
-        assert topic.get("tea") is None
+    with fails("DEADLINE", match="behind an open transaction"):
+        shared.client(timeout=2).topic(topic.name).get("tea")
     producer.commit_transaction(TIMEOUT)
     assert topic.get("tea").value == b"1.50"

@@ -6,7 +6,8 @@ from datetime import timedelta
 
 import confluent_kafka
 import pytest
-from support import TIMEOUT, eventually, fails, run, values
+import tercet
+from support import TIMEOUT, Proxy, eventually, fails, refusal, run
 from tercet import NewRecord
 
 KEYS = [random.Random(size).randbytes(1 + size % 40) for size in range(200)]
@@ -113,21 +114,40 @@ def test_a_writer_follows_a_topic_that_another_has_recreated(shared, topic, coun
     assert [(it.stream, it.last_seq + 1) for it in appended] == [it[:2] for it in expected]
 
 
-@pytest.mark.parametrize(
-    "append",
-    [
-        lambda client, name: client.stream(name).append(None, key="tea"),
-        lambda client, name: client.atomic().append(name, [NewRecord("a", key="tea")]).send(),
-    ],
-)
-def test_a_stream_takes_a_key_as_before_but_warns_once(client, topic, append):
-    client.stream(topic.name).append("no key", headers={',"key":': "key"})
-    topic.partitions()[0].append("meant for this partition", key="tea")
-    with pytest.warns(UserWarning, match=r"first of 7 partitions: client.topic") as caught:
-        append(client, topic.name)
-    assert caught[0].filename == __file__
-    append(client, topic.name)
-    assert len(values(topic.partitions()[0].read())) == 4
+def live_keys(topic):
+    """Returns the keys whose last record in some partition has a value."""
+    latest = {(it.partition, it.key): it for it in topic.read()}
+    return {it.key for it in latest.values() if not it.is_tombstone}
+
+
+@pytest.mark.parametrize("at_once", [False, True])
+def test_a_tombstone_deletes_a_key_that_another_hash_has_placed(client, topic, at_once):
+    keys = list(dict.fromkeys(KEYS[:20]))
+    topic.configure(compact=True)
+    client.topic(topic.name, partitioner="crc32").append(NewRecord("a", key) for key in keys)
+    tombstones = [NewRecord(None, key) for key in keys[1:]]
+    for batch in [tombstones] if at_once else tombstones:
+        topic.append(batch)
+    assert live_keys(topic) == {keys[0]}
+
+
+def test_a_tombstone_reaches_its_partition_also_if_a_node_cannot_route_it(shared, topic):
+    with Proxy(shared.nodes[0], "pass", refusal(400, "UPGRADE_NEEDED")) as proxy:
+        through = tercet.Client(proxy.url, timeout=TIMEOUT).topic(topic.name)
+        [appended] = through.append(None, key="tea")
+    assert (appended.stream, appended.last_seq) == (topic.partition_of("tea").name, 1)
+
+
+def test_get_does_not_call_a_key_deleted_that_lives_in_another_partition(topic):
+    topic.partitions()[1].append("alive", key="tea")
+    topic.partitions()[2].append(None, key="tea")
+    assert topic.get("tea").value == b"alive"
+
+
+def test_tombstones_follow_partitions_that_another_has_added(shared, topic):
+    topic.append("learns the count")
+    run("tercet", "stream", "set", topic.name, "--partitions=12", url=shared.url)
+    assert len(topic.append(NewRecord(None, key) for key in KEYS)) == 12
 
 
 def test_a_topic_is_created_configured_listed_and_deleted(client, stream):

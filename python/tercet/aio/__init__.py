@@ -22,6 +22,7 @@ from .reader import Reader
 from .search import Search
 from .stream import Stream
 from .topic import Topic
+from .topic_reader import TopicReader
 
 __all__ = [
     "Atomic",
@@ -34,4 +35,5 @@ __all__ = [
     "Search",
     "Stream",
     "Topic",
+    "TopicReader",
 ]

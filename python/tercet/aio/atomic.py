@@ -4,22 +4,28 @@ from __future__ import annotations
 
 import json
 from datetime import datetime, timedelta
+from typing import Awaitable
 
-from .._arguments import age_ms, counts, text, warn
-from .._transport import Json, Transport, path_of
+from .._arguments import age_ms, counts, instance, text
+from .._transport import Json, Transport, key_or_random, path_of
+from ..errors import Error
 from ..records import Appended, Data, Headers, Values, encode
-from .partitions import Partitions
+from .fallbacks import after, is_about
+from .partitions import Partitions, stored_name
+
+PARTS_MAX = 100
+"""The most appends, offsets and trims of a request: so many of each."""
 
 
 class StreamName:
     """What a request needs to know of a `Stream`."""
 
-    def __init__(self, name: str, is_partition: bool, stream_id: int | None = None) -> None:
+    def __init__(self, name: str, stream_id: int | None = None) -> None:
         self.name = name
+        # The name in requests. It differs for a first partition that a topic has handed out.
+        self._address = name
         # With an id, an append fails if the stream was deleted meanwhile.
         self._stream_id = stream_id
-        # Whether the program knows that it is a partition, and so needs no warning.
-        self._is_partition = is_partition
 
 
 class Atomic:
@@ -29,8 +35,8 @@ class Atomic:
         self._transport = transport
         self._partitions = partitions
         self._parts: dict[str, list[Json]] = {"trims": [], "appends": [], "positions": []}
-        # The streams that get keys, and that the program may take for whole topics.
-        self._keyed: list[str] = []
+        # Whether it says that its units are exact, as they always are. Nodes of 0.4.0 refuse that.
+        self._is_for_new_nodes = False
 
     def append(
         self,
@@ -68,13 +74,17 @@ class Atomic:
         before: int | None = None,
         keep: int | None = None,
         older_than: timedelta | None = None,
+        accept_loss: bool = False,
     ) -> Atomic:
         """Deletes the oldest records: `before` a number, all but `keep`, or those `older_than`."""
         age = None if older_than is None else age_ms("older_than", older_than)
         bound = counts(before=before, keep=keep, older_than_ms=age)
         if len(bound) != 1:
             raise ValueError("a trim needs exactly one of before, keep and older_than")
-        self._parts["trims"].append({"stream": _name(stream), **bound})
+        trim = {"stream": _name(stream), **bound, **counts(stream_id=_id(stream))}
+        if instance("accept_loss", accept_loss, bool, "bool"):
+            trim["accept_loss"] = True
+        self._parts["trims"].append(trim)
         return self
 
     async def send(self, *, idempotency_key: str | None = None) -> list[Appended]:
@@ -94,12 +104,8 @@ class Atomic:
     ) -> None:
         name, records = _name(stream), encode(values, key, headers, time)
         if records != "[]" or keeps_empty:
-            stream_id = None if isinstance(stream, str) else stream._stream_id
-            condition = counts(expect_next=expect_next, stream_id=stream_id)
+            condition = counts(expect_next=expect_next, stream_id=_id(stream))
             self._parts["appends"].append({"stream": name, "records": records, **condition})
-        # No value can look like this field, because all are base64.
-        if (isinstance(stream, str) or not stream._is_partition) and ',"key":' in records:
-            self._keyed.append(name)
 
     async def _send(
         self,
@@ -112,19 +118,59 @@ class Atomic:
         parts = {**self._parts, "positions": [*self._parts["positions"], *positions]}
         if ack:
             parts["acks"] = [ack]
+        key = key_or_random(idempotency_key)
+        addressed = await self._with_ids(parts)
+        try:
+            return await self._post(transport, addressed, key)
+        except Error as error:
+            is_deleted = error.reason in ("NOT_FOUND", "RECREATED") and not error.may_have_happened
+            if not is_deleted or addressed == parts:
+                raise
+            # A name means the stream that has it now, but the client remembers ids.
+            self._partitions.forget(error.stream or "")
+            renewed = await self._with_ids(parts)
+            if renewed == addressed:
+                raise
+        return await self._post(transport, renewed, key)
+
+    async def _with_ids(self, parts: dict[str, list[Json]]) -> dict[str, list[Json]]:
+        """Returns the parts with each `NAME:0` as a topic's name and an id."""
+        addressed: dict[str, list[Json]] = {kind: [] for kind in parts}
+        for kind, of_kind in parts.items():
+            for part in of_kind:
+                topic = stored_name(part["stream"])
+                if topic != part["stream"]:
+                    stream_id = part.get("stream_id") or await self._first_id(topic, kind)
+                    part = {**part, "stream": topic, **counts(stream_id=stream_id)}
+                addressed[kind].append(part)
+        return addressed
+
+    async def _first_id(self, topic: str, kind: str) -> int | None:
+        if kind == "appends":
+            return (await self._partitions.ids_for_append(topic))[0]
+        return (await self._partitions.existing_ids(topic))[0]
+
+    async def _post(
+        self, transport: Transport, parts: dict[str, list[Json]], key: str
+    ) -> list[Appended]:
         numbers = {"expect_next", "next_seq", "before", "accept"}
         has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
-        lists = (f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
-        body = f"{{{','.join(lists)}}}".encode()
-        for name in self._keyed:
-            advice = f"client.topic({name!r}).append sends a key to its own partition"
-            await self._partitions.warn_if_several(name, advice)
-        answer = await transport.write(
-            "POST", path_of("append"), {}, body, idempotency_key=idempotency_key, has_seq=has_seq
-        )
-        if parts["trims"]:
-            for warning in answer.get("warnings", []):
-                warn(warning)
+        lists = ",".join(f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
+
+        def post(*, is_exact: bool) -> Awaitable[Json]:
+            fields = f'{lists},"exact_units":true' if is_exact else lists
+            body = f"{{{fields}}}".encode()
+            path = path_of("append")
+            return transport.write("POST", path, {}, body, idempotency_key=key, has_seq=has_seq)
+
+        try:
+            answer = await post(is_exact=self._is_for_new_nodes)
+        except Error as error:
+            if self._is_for_new_nodes or not is_about(error, "exact_units"):
+                raise
+            # The node doubts a number of milliseconds that a `datetime` or a `timedelta` has given.
+            with after(error):
+                answer = await post(is_exact=True)
         return [
             Appended(part["stream"], part["first_seq"], part["last_seq"], answer["duplicate"])
             for part in answer["appends"]
@@ -141,7 +187,11 @@ def _dumps(part: Json) -> str:
 
 def _name(stream: StreamName | str) -> str:
     if isinstance(stream, StreamName):
-        return stream.name
+        return stream._address
     if hasattr(stream, "partition_of"):
-        raise TypeError("a part of a request is for one stream: take topic.partition_of(key)")
+        raise TypeError("a part of a request takes the name of a topic, or topic.partition_of(key)")
     return text("the name of a stream", stream)
+
+
+def _id(stream: StreamName | str) -> int | None:
+    return stream._stream_id if isinstance(stream, StreamName) else None

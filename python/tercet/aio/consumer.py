@@ -1,45 +1,63 @@
-"""A reader whose offset the cluster stores.
+"""A reader whose offsets the cluster stores, one for each partition.
 
     offset <= the reader's next_seq
 
 The records between the two have been returned, and are not committed. A rewind makes them equal.
+A commit that names no record is refused if there is a sign that the work on one has failed.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from typing import AsyncIterator, Iterator, List
+from itertools import islice
+from typing import AsyncIterator
 
-from .._arguments import instance, text, warn
-from .._transport import Transport, path_of
+from .._arguments import instance, text
+from .._transport import Json, Transport
 from ..errors import Conflict, Error
 from ..records import Appended, Record
-from .atomic import Atomic
-from .partitions import Partitions
-from .reader import PAGE_RECORDS, Reader, wait_seconds
+from .atomic import PARTS_MAX, Atomic
+from .fallbacks import after, is_about
+from .offset import Mark, Offset
+from .partitions import Partitions, partition_name
+from .reader import PAGE_RECORDS, Reader, page_limit, wait_seconds
+from .returned import Pages, Returned, partition_of
+from .source import Source, StreamSource, TopicSource
 
-# So many returned records are told from those of another stream.
-_REMEMBERED_MAX = 10_000
+# How often `next_page` repeats uncommitted records unasked. A program that gathers pages makes the
+# same calls as one whose work has failed, and would never end.
+_REPETITIONS_MAX = 2
+_HOW_TO_GO_ON = "call rewind() after work that has failed, or read_ahead() for a further page"
 
 
 class Consumer:
     """As `tercet.Consumer`, for asyncio, and for one task at a time."""
 
-    def __init__(
-        self, transport: Transport, partitions: Partitions, stream: str, name: str
-    ) -> None:
+    _source: Source
+
+    def __init__(self, transport: Transport, partitions: Partitions, name: str) -> None:
         self.name = text("the name of a consumer", name)
-        self.offset: int | None = None
         self._transport = transport
         self._partitions = partitions
-        self._stream = stream
-        # The highest number that was ever returned.
-        self._returned_seq = 0
-        # The hashes of the latest returned records by their numbers, since a record has no stream.
-        self._returned: OrderedDict[int, int] = OrderedDict()
-        # The offsets of failed or cancelled commits of records, one of which may be stored.
-        self._unsure: set[int] = set()
-        self._start_at_offset(None)
+        self._topic: str | None = None
+        self._offsets: list[Offset] = []
+        # The first returned record of each partition, for a rewind while no offset is stored.
+        self._beginnings: dict[int, Mark] = {}
+        # The partitions in which another has moved the offset.
+        self._stale: set[int] = set()
+        self._returned = Returned()
+        self._forget_pages()
+
+    @property
+    def offset(self) -> int | None:
+        """The stored offset as this instance has seen it last, if there is one."""
+        if len(self._offsets) > 1:
+            raise RuntimeError(f"{self.name} has an offset for each partition: see `offsets`")
+        return self._offsets[0].next_seq if self._offsets else None
+
+    @property
+    def offsets(self) -> list[int | None]:
+        """The same for each partition."""
+        return [offset.next_seq for offset in self._offsets]
 
     def __aiter__(self) -> AsyncIterator[Record]:
         return self.records()
@@ -53,148 +71,267 @@ class Consumer:
     async def next_page(
         self, limit: int = PAGE_RECORDS, *, wait: float | None = None
     ) -> list[Record]:
-        """Waits for the next records, and returns up to `limit`; none after `wait` seconds."""
-        self._warn_of_left_page(beyond=0)
-        page = _Page(await self._reader.next_page(limit, wait=wait))
-        if page:
-            self._page, self._looped_seq = page, 0
-            self._note_returned(page[:])
-        return page
+        """Returns up to `limit` records after the last commit; none after `wait` seconds."""
+        limit = page_limit(limit)
+        seconds = wait_seconds(wait)
+        if self._returned:
+            self._repeat()
+        return await self._page(limit, seconds)
+
+    async def read_ahead(
+        self, limit: int = PAGE_RECORDS, *, wait: float | None = None
+    ) -> list[Record]:
+        """Does the same as `next_page`, but begins after the records that were returned."""
+        return await self._page(page_limit(limit), wait_seconds(wait))
 
     def rewind(self) -> None:
         """Goes back to the last commit, so that the uncommitted records are returned again."""
-        if self._has_uncommitted():
-            self._start_at_offset(self._reader.stream_id)
+        if self._returned:
+            self._source.turn = self._returned.first_partition()
+        for partition, reader in enumerate(self._source.readers):
+            start = self._start_of(partition)
+            if start and start.next_seq != reader.next_seq:
+                self._source.readers[partition] = self._reader_at(partition, reader.stream_id)
+        self._returned.clear()
+        self._forget_pages()
 
     async def commit(self, record: Record | None = None) -> None:
-        """Stores the offset after `record`, or after all pages so far."""
-        nothing = Atomic(self._transport, self._partitions)
-        if record is None:
-            if self._next_seq_after_pages() is not None:
-                await self.commit_with(nothing)
+        """Stores the offset after `record`, or after the pages that were returned."""
+        if record is not None:
+            await self._commit_record(record)
             return
-        while (next_seq := self._next_seq_after(record)) is not None:
-            try:
-                await self._store(nothing, next_seq)
-            except Conflict as error:
-                # It is no conflict if an earlier commit of this instance has happened after all.
-                is_own = error.next_seq in self._unsure
-                if not is_own or (self._reader.next_seq or 0) < (self.offset or 0):
-                    self.rewind()
-                if not is_own:
-                    raise
-            except BaseException:
-                self._unsure.add(next_seq)
-                raise
+        marks = self._marks_after_pages()
+        if self._returned and self._pages.has_exception():
+            raise RuntimeError(
+                "after an exception, pass the last record that is done to the commit: the work on "
+                "the page may have failed"
+            )
+        while marks:
+            some = _first_of(marks)
+            await self._store_or_rewind(self._nothing(), some)
+            marks = {partition: marks[partition] for partition in marks.keys() - some.keys()}
 
     async def commit_with(self, atomic: Atomic, record: Record | None = None) -> list[Appended]:
         """Does the same as `commit`, in one request with `atomic`: both happen, or neither."""
         instance("atomic", atomic, Atomic, "from client.atomic()")
-        next_seq = self._next_seq_after_pages() if record is None else self._next_seq_after(record)
+        marks = self._marks_after_pages() if record is None else self._marks_after(record)
         # An offset that does not move would not stop a second copy of the results.
-        if next_seq is None:
+        if not marks:
             raise RuntimeError(
                 "there is no record to commit: call next_page first, also after a failed commit"
             )
+        if self._may_have_doubles:
+            self.rewind()
+            raise RuntimeError(
+                "next_page has returned some records twice, so the results may have them twice: "
+                f"{_HOW_TO_GO_ON}"
+            )
+        return await self._store_or_rewind(atomic, marks)
+
+    async def _open_stream(self, stream: str) -> None:
+        offset = Offset(self._transport, stream, self.name)
+        await offset.load()
+        self._offsets = [offset]
+        self._source = StreamSource(self._reader_at(0, offset.stream_id))
+
+    async def _open_topic(self, topic: str) -> None:
+        async def open_reader(partition: int, stream_id: int) -> Reader:
+            offset = Offset(self._transport, partition_name(topic, partition), self.name)
+            await offset.load(stream_id)
+            self._offsets.append(offset)
+            return self._reader_at(partition, stream_id)
+
+        self._topic = topic
+        self._source = source = TopicSource(self._transport, topic, open_reader, follows=True)
+        await source.look()
+
+    def _start_of(self, partition: int) -> Mark | None:
+        return self._offsets[partition].stored or self._beginnings.get(partition)
+
+    def _reader_at(self, partition: int, stream_id: int | None) -> Reader:
+        start = self._start_of(partition)
+        return Reader(
+            self._transport,
+            self._offsets[partition].stream,
+            {"from": start.next_seq} if start else {},
+            follows=True,
+            stream_id=stream_id,
+            purged_seq=start.purged_seq if start else None,
+            partition=None if self._topic is None else partition,
+        )
+
+    def _forget_pages(self) -> None:
+        self._pages = Pages()
+        # Whether an uncommitted record is from a loop over the consumer.
+        self._has_looped = False
+        self._repetitions = 0
+        # Whether records were repeated without a sign that the work on them had failed.
+        self._may_have_doubles = False
+
+    def _repeat(self) -> None:
+        """Rewinds for a `next_page` that finds uncommitted records."""
+        has_failed = self._has_looped or bool(self._unfinished())
+        may_have_doubles = self._may_have_doubles or not has_failed
+        repetitions = self._repetitions + 1
+        self.rewind()
+        if repetitions > _REPETITIONS_MAX:
+            raise RuntimeError(
+                f"next_page begins at the last commit, and has returned the same records of "
+                f"{self.name} {repetitions} times: commit them, {_HOW_TO_GO_ON}"
+            )
+        self._repetitions = repetitions
+        self._may_have_doubles = may_have_doubles
+
+    async def _page(self, limit: int, wait: float) -> list[Record]:
+        records = await self._take(limit, limit, wait)
+        return self._pages.new(records) if records else []
+
+    async def _next_in_loop(self, wait: float) -> Record:
+        records = await self._take(1, PAGE_RECORDS, wait)
+        if not records:
+            raise StopAsyncIteration
+        self._has_looped = True
+        return records[0]
+
+    async def _take(self, count: int, limit: int, wait: float) -> list[Record]:
+        """Returns up to `count` records, and fetches `limit` if there are none."""
+        for partition in self._stale.copy():
+            stream_id = self._source.readers[partition].stream_id
+            await self._offsets[partition].load(stream_id)
+            self._source.readers[partition] = self._reader_at(partition, stream_id)
+            self._stale.remove(partition)
+        ready = await self._source.ready(limit, wait)
+        if ready is None:
+            return []
+        reader = self._source.readers[ready]
+        purged_seq = reader._purged_seq or 0
+        # They are noted first, so that Ctrl-C cannot take them past a rewind.
+        records = list(islice(reader._buffer, count))
+        self._beginnings.setdefault(ready, Mark(records[0].seq, purged_seq))
+        self._returned.add(ready, records, purged_seq)
+        return reader._take(count)
+
+    def _marks_after(self, record: Record) -> dict[int, Mark]:
+        """Returns none if the record is committed already, or will be returned again."""
+        instance("record", record, Record, "a Record")
+        if not self._returned.has_ever_had(record):
+            raise ValueError(f"record {record.seq} is not one that {self.name} has returned")
+        return self._returned.marks_after(record)
+
+    def _marks_after_pages(self) -> dict[int, Mark]:
+        """Returns none if all is committed."""
+        if self._has_looped:
+            # In a `finally`, this commit would cover the record whose work has failed.
+            raise RuntimeError(
+                "in or after a loop over a consumer, pass the last record that is done to the commit"
+            )
+        if unfinished := self._unfinished():
+            raise RuntimeError(
+                f"a loop over a page of {self.name} has stopped at record {unfinished[0].seq}: "
+                "pass the last record that is done to the commit, or let next_page repeat the page"
+            )
+        marks = {}
+        for partition, reader in enumerate(self._source.readers):
+            start = self._start_of(partition)
+            if reader.next_seq and not (start and start.next_seq == reader.next_seq):
+                marks[partition] = Mark(reader.next_seq, reader._purged_seq)
+        return marks
+
+    def _unfinished(self) -> list[Record]:
+        """Returns the uncommitted records that a loop over a page has not gone past."""
+        offsets = self.offsets
+        return [it for it in self._pages.unfinished() if it.seq >= (offsets[partition_of(it)] or 0)]
+
+    async def _commit_record(self, record: Record) -> None:
+        while marks := _first_of(self._marks_after(record)):
+            try:
+                await self._store(self._nothing(), marks)
+            except _Moved as moved:
+                # It is no conflict if an earlier commit of this instance has happened after all.
+                reader = self._source.readers[moved.partition]
+                if not moved.is_own or (reader.next_seq or 0) < moved.next_seq:
+                    self.rewind()
+                if not moved.is_own:
+                    raise moved.conflict from None
+            except BaseException:
+                for partition, mark in marks.items():
+                    self._offsets[partition].unsure[mark.next_seq] = mark
+                raise
+
+    async def _store_or_rewind(self, atomic: Atomic, marks: dict[int, Mark]) -> list[Appended]:
         try:
-            return await self._store(atomic, next_seq)
+            return await self._store(atomic, marks)
+        except _Moved as moved:
+            self.rewind()
+            raise moved.conflict from None
         except BaseException:
             # If this commit has happened after all, the next one learns that by its `Conflict`.
             self.rewind()
             raise
 
-    async def _open(self) -> None:
-        path = path_of("streams", self._stream, "consumers", self.name)
+    async def _store(self, atomic: Atomic, marks: dict[int, Mark]) -> list[Appended]:
+        positions = []
+        for partition, mark in marks.items():
+            stream_id = self._source.readers[partition].stream_id
+            positions.append(self._offsets[partition].position(stream_id, mark))
         try:
-            stored = await self._transport.get(path, {})
-        except Error as error:
-            if error.reason != "NOT_FOUND":
-                raise
-        else:
-            self.offset = stored["next_seq"]
-            self._start_at_offset(stored["stream_id"])
-
-    async def _next_in_loop(self, wait: float) -> Record:
-        reader = self._reader
-        await reader._fill(PAGE_RECORDS, wait)
-        if not reader._buffer:
-            raise StopAsyncIteration
-        record = reader._buffer.popleft()
-        self._looped_seq = record.seq
-        self._note_returned([record])
-        return record
-
-    def _note_returned(self, records: list[Record]) -> None:
-        self._returned_seq = max(self._returned_seq, records[-1].seq)
-        self._returned.update((record.seq, hash(record)) for record in records)
-        while len(self._returned) > _REMEMBERED_MAX:
-            self._returned.popitem(last=False)
-
-    async def _store(self, atomic: Atomic, next_seq: int) -> list[Appended]:
-        position = {
-            "stream": self._stream,
-            "stream_id": self._reader.stream_id,
-            "consumer": self.name,
-            "next_seq": next_seq,
-            "expect_seq": self.offset or 0,
-        }
-        try:
-            appended = await atomic._send(self._transport, [position], None)
+            appended = await self._send(atomic, positions)
         except Conflict as error:
-            if (error.stream, error.consumer) != (self._stream, self.name):
-                raise
-            if not error.next_seq:
-                # A program goes on after a `Conflict`, and would repeat all its work.
-                why = (
-                    f"the offset of {self.name} in {self._stream} was deleted while it ran: store "
-                    "one with `tercet consumer set`, or a new consumer begins at the first record"
-                )
-                raise Error("NOT_FOUND", why, error.outcome) from error
-            self.offset = error.next_seq
+            for partition in marks:
+                if self._offsets[partition].is_cause_of(error):
+                    raise self._note_conflict(partition, error) from error
             raise
-        self.offset = next_seq
-        self._unsure.clear()
+        for partition, mark in marks.items():
+            self._offsets[partition].set(mark)
+            self._returned.drop_before(partition, mark.next_seq)
+        self._repetitions = 0
+        if not self._returned:
+            self._forget_pages()
         return appended
 
-    def _next_seq_after(self, record: Record) -> int | None:
-        """Returns `None` if the record is committed already, or will be returned again."""
-        seq = instance("record", record, Record, "a Record").seq
-        if seq > self._returned_seq or self._returned.get(seq, hash(record)) != hash(record):
-            raise ValueError(f"record {record.seq} is not one that {self.name} has returned")
-        is_uncommitted = (self.offset or 0) <= record.seq < (self._reader.next_seq or 0)
-        return record.seq + 1 if is_uncommitted else None
+    async def _send(self, atomic: Atomic, positions: list[Json]) -> list[Appended]:
+        """A node of 0.4.0 refuses `purged_seq`. Of the two forms, at most one moves the offsets."""
+        plain = [{name: it[name] for name in it if name != "purged_seq"} for it in positions]
+        if self._transport.is_node_old:
+            return await atomic._send(self._transport, plain, None)
+        try:
+            return await atomic._send(self._transport, positions, None)
+        except Error as error:
+            if not is_about(error, "purged_seq"):
+                raise
+            with after(error):
+                return await atomic._send(self._transport, plain, None)
 
-    def _next_seq_after_pages(self) -> int | None:
-        """Returns `None` if all is committed."""
-        if self._looped_seq >= (self.offset or 1):
-            # In a `finally`, this commit would cover the record whose work has failed.
-            raise RuntimeError(
-                "in or after a loop over a consumer, pass the last record that is done to the commit"
+    def _note_conflict(self, partition: int, error: Conflict) -> Exception:
+        offset = self._offsets[partition]
+        if not error.next_seq:
+            # A program goes on after a `Conflict`, and would repeat all its work.
+            why = (
+                f"the offset of {self.name} in {error.stream} was deleted while it ran: store one "
+                "with `tercet consumer set`, or a new consumer begins at the first record"
             )
-        self._warn_of_left_page(beyond=1)
-        return self._reader.next_seq if self._has_uncommitted() else None
+            return Error("NOT_FOUND", why, error.outcome)
+        own = offset.unsure.get(error.next_seq)
+        offset.stored = own or Mark(error.next_seq, None)
+        if own:
+            self._returned.drop_before(partition, own.next_seq)
+            self._has_looped &= bool(self._returned)
+        else:
+            self._stale.add(partition)
+        return _Moved(error, partition, error.next_seq, is_own=own is not None)
 
-    def _warn_of_left_page(self, *, beyond: int) -> None:
-        """Warns if a loop over the last page has left more than so many uncommitted records."""
-        left = [it for it in self._page.unfinished() if it.seq >= (self.offset or 0)]
-        if len(left) > beyond:
-            warn(
-                f"a loop over a page of {self.name} stopped at record {left[0].seq}, but the next "
-                "commit covers the whole page: call rewind() after a failure, or use "
-                "`for record in consumer` and commit(record)"
-            )
-            self._page = _Page()
+    def _nothing(self) -> Atomic:
+        return Atomic(self._transport, self._partitions)
 
-    def _has_uncommitted(self) -> bool:
-        return self._reader.next_seq != self.offset
 
-    def _start_at_offset(self, stream_id: int | None) -> None:
-        start = {} if self.offset is None else {"from": self.offset}
-        self._reader = Reader(
-            self._transport, self._stream, start, follows=True, stream_id=stream_id
-        )
-        # What was returned last: a page, or the record with this number in a loop.
-        self._page, self._looped_seq = _Page(), 0
+class _Moved(Exception):
+    """A commit has met another offset than it expected."""
+
+    def __init__(self, conflict: Conflict, partition: int, next_seq: int, *, is_own: bool) -> None:
+        self.conflict = conflict
+        self.partition = partition
+        self.next_seq = next_seq
+        self.is_own = is_own
 
 
 class _Loop(AsyncIterator[Record]):
@@ -210,17 +347,6 @@ class _Loop(AsyncIterator[Record]):
         return await self._consumer._next_in_loop(self._wait)
 
 
-class _Page(List[Record]):
-    """A list that knows how far the loops over it have come."""
-
-    _reached: int | None = None
-
-    def __iter__(self) -> Iterator[Record]:
-        for index, record in enumerate(super().__iter__()):
-            self._reached = index
-            yield record
-        self._reached = None
-
-    def unfinished(self) -> list[Record]:
-        """Returns the record at which the last loop has stopped, and those after it."""
-        return [] if self._reached is None else self[self._reached :]
+def _first_of(marks: dict[int, Mark]) -> dict[int, Mark]:
+    """Returns as many as one request takes."""
+    return dict(islice(marks.items(), PARTS_MAX))

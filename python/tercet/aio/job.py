@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from datetime import datetime, timedelta
 from typing import Iterator, TypeVar
 
@@ -11,6 +13,7 @@ from ..errors import Error, LeaseLost
 from ..records import Appended, decode
 from .atomic import Atomic
 from .leases import Claim, Lease, log
+from .loops import Loops
 
 _Self = TypeVar("_Self", bound="Held")
 
@@ -21,14 +24,22 @@ class Held:
     def __init__(self, lease: Lease | None, claims: list[Claim]) -> None:
         self._lease = lease
         self._claims = claims
+        # The loops over a batch, and the process that has begun the `with` block.
+        self._loops = Loops()
+        self._pid: int | None = None
 
     async def accept(self) -> None:
         """Says that the work is done."""
-        await self._acknowledge("accept", {})
+        await self._accept_done(self._unfinished(may_be_in_loop=True))
 
     async def accept_with(self, atomic: Atomic) -> list[Appended]:
         """Does the same as `accept`, in one request with `atomic`: both happen, or neither."""
         instance("atomic", atomic, Atomic, "from client.atomic()")
+        if unfinished := self._unfinished(may_be_in_loop=True):
+            raise RuntimeError(
+                f"a loop over the batch has stopped at job {unfinished[0].seq}, so the results may "
+                "lack some jobs: finish the loop, or release those jobs first"
+            )
         return await self._acknowledge("accept", {}, atomic)
 
     async def release(self, *, delay: timedelta | None = None) -> None:
@@ -41,6 +52,7 @@ class Held:
         await self._acknowledge("reject", {})
 
     async def __aenter__(self: _Self) -> _Self:
+        self._pid = os.getpid()
         for claim in self._claims:
             claim.is_in_block = True
         return self
@@ -48,12 +60,16 @@ class Held:
     async def __aexit__(
         self, _: type[BaseException] | None, error: BaseException | None, __: object
     ) -> bool:
+        if self._pid not in (None, os.getpid()):
+            return False  # The child of a `fork` says nothing of its parent's work.
         if self._lease and self._lease.has_raised(error):
             log.warning("%s", error)
             return True
         try:
-            if self._open():
-                await (self.accept() if error is None else self.release())
+            if self._open() and error is None:
+                await self._accept_done(self._unfinished(may_be_in_loop=False))
+            elif self._open():
+                await self.release()
         except Error as failure:
             # A failed release must not hide the exception of the block.
             if error is None and not isinstance(failure, LeaseLost):
@@ -66,6 +82,30 @@ class Held:
 
     def _open(self) -> list[Claim]:
         return [it for it in self._claims if not it.is_acknowledged]
+
+    def _unfinished(self, *, may_be_in_loop: bool) -> list[Claim]:
+        """Returns the open jobs from the one on at which a loop over the batch has stopped."""
+        index = self._loops.stopped_at()
+        if index is None:
+            return []
+        # Within the loop, an acceptance at the last job is for work that is done.
+        is_at_end = self._loops.is_running_at(len(self._claims) - 1)
+        if may_be_in_loop and is_at_end and sys.exc_info()[1] is None:
+            return []
+        return [it for it in self._claims[index:] if not it.is_acknowledged]
+
+    async def _accept_done(self, unfinished: list[Claim]) -> None:
+        if not self._lease or not unfinished:
+            await self._acknowledge("accept", {})
+            return
+        if done := [it for it in self._open() if it.seq < unfinished[0].seq]:
+            await self._lease.acknowledge(done, "accept", {}, None)
+        if unfinished[0] is self._claims[-1]:
+            # `zip(results, batch)` ends like a `break`, and would repeat this job without a word.
+            name = self._lease.name(unfinished)
+            log.warning("releasing %s, at which a loop ended: in zip, put the batch first", name)
+        # They have not failed, so they need not wait.
+        await self._lease.acknowledge(unfinished, "release", {"delay_ms": 0}, None)
 
     async def _acknowledge(
         self, verdict: str, fields: Json, atomic: Atomic | None = None
@@ -117,7 +157,7 @@ class Batch(Held):
         return len(self._jobs)
 
     def __iter__(self) -> Iterator[Job]:
-        return iter(self._jobs)
+        return self._loops.over(self._jobs)
 
     def __getitem__(self, index: int) -> Job:
         return self._jobs[index]

@@ -1,13 +1,17 @@
-"""What a client knows of the partitions of its topics."""
+"""What a client knows of the partitions of its topics, and how a request names one.
+
+`NAME` is a whole topic, and `NAME:0` its first partition. Nodes of 0.4.0 refuse the second, but
+all nodes take `NAME` with the partition's id.
+"""
 
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import Awaitable, Callable, Sequence
 
-from .._arguments import warn
 from .._transport import Json, Transport, path_of
-from ..errors import Closed, Error
+from ..errors import Error
 
 # In seconds. For so long, keys may go on to their old partitions after some were added.
 _AGE_MAX = 5
@@ -19,7 +23,6 @@ class Partitions:
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
         self._ids: dict[str, tuple[list[int], float]] = {}
-        self._checked: set[tuple[str, str]] = set()
 
     async def ids(self, topic: str) -> list[int]:
         """Returns the stream ids of the partitions as they recently were; none without a topic."""
@@ -28,12 +31,20 @@ class Partitions:
             return ids
         self._ids[topic] = ids, time.monotonic()  # Other tasks need not ask meanwhile.
         asked = time.monotonic()
-        ids = await self._fetch(topic, lambda path: self._transport.get(path, {}))
+        ids = await self._fetch(topic)
         self._ids[topic] = ids, asked
         return ids
 
+    async def existing_ids(self, topic: str) -> list[int]:
+        """Does the same, but raises `NOT_FOUND` without a topic."""
+        if ids := await self.ids(topic):
+            return ids
+        error = Error("NOT_FOUND", f"there is no topic {topic}")
+        error.stream = topic
+        raise error
+
     async def ids_for_append(self, topic: str) -> Sequence[int | None]:
-        """Does the same, but creates a missing topic, as an append would.
+        """Does the same as `ids`, but creates a missing topic, as an append would.
 
         An append without ids could meet the further partitions of a topic that is just created.
         """
@@ -52,32 +63,68 @@ class Partitions:
     def forget(self, topic: str) -> None:
         self._ids.pop(topic, None)
 
-    async def warn_if_several(self, stream: str, advice: str) -> None:
-        """Warns once if the name of a stream is also that of a topic with further partitions."""
-        if ":" in stream or stream == "default" or (stream, advice) in self._checked:
-            return
-        self._checked.add((stream, advice))
+    async def _fetch(self, topic: str) -> list[int]:
         try:
-            count = len(await self._fetch(stream, self._transport.get_briefly))
-        except Closed:
-            raise
-        except Error:
-            return  # It is only a warning.
-        if count == 0:
-            self._checked.discard((stream, advice))  # The topic may be created yet.
-        elif count > 1:
-            warn(f"the stream {stream} is only the first of {count} partitions: {advice}")
-
-    async def _fetch(self, topic: str, get: Callable[[str], Awaitable[Json]]) -> list[int]:
-        try:
-            return list((await get(path_of("topics", topic, "partitions")))["stream_ids"])
+            answer = await self._transport.get(path_of("topics", topic, "partitions"), {})
+            return list(answer["stream_ids"])
         except Error as error:
             if error.reason != "INVALID":
                 raise
         # A node of 0.3.0 lacks that route. This one needs `read`.
         try:
-            return [it["id"] for it in (await get(path_of("topics", topic)))["partitions"]]
+            answer = await self._transport.get(path_of("topics", topic), {})
+            return [it["id"] for it in answer["partitions"]]
         except Error as error:
             if error.reason != "NOT_FOUND":
                 raise
             return []
+
+
+def partition_name(topic: str, partition: int) -> str:
+    return f"{topic}:{partition}"
+
+
+def stored_name(stream: str) -> str:
+    """Returns the name that answers have for a stream: a first partition has that of its topic."""
+    topic, _, partition = stream.partition(":")
+    return topic if partition == "0" else stream
+
+
+async def get_of_stream(
+    stream: str, route: list[str], get: Callable[[str], Awaitable[Json]]
+) -> Json:
+    """Reads from a stream whose id is not known."""
+    path = path_of("streams", stream, *route)
+    try:
+        return await get(path)
+    except Error as error:
+        if error.reason != "INVALID" or stored_name(stream) == stream:
+            raise
+    try:
+        return await get(path_of("streams", stored_name(stream), *route))
+    except Error as error:
+        if error.reason != "PARTITIONED":
+            raise
+    return await get(path)  # The client has moved on to a newer node.
+
+
+async def explain_deadline(transport: Transport, stream: str, error: Error) -> None:
+    """Names the open transaction for which a read has waited, since no node had time to."""
+    if error.reason != "DEADLINE":
+        return
+    topic = stream.partition(":")[0]
+    with suppress(Error):
+        partitions = (await transport.get_briefly(path_of("topics", topic)))["partitions"]
+        for it in partitions:
+            if it.get("stable_seq") and (stream == topic or it["name"] == stored_name(stream)):
+                error.message = held_back(it["name"])
+                error.stream = it["name"]
+                error.next_seq = it["stable_seq"]
+                return
+
+
+def held_back(stream: str) -> str:
+    return (
+        f"records of {stream} lie behind an open transaction: try again, or end it with "
+        "`tercet transactions abort`"
+    )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, AsyncIterator, Literal, Union
 
 from .._arguments import age_ms, count, text, warn
 from .._transport import Json, Transport, path_of
-from ..records import milliseconds
+from ..records import time_text
 from ..settings import QueueInfo, QueueSettings, decode_queue, encode_queue_settings
 from .job import Batch, Job
 from .leases import Claim, Keeper, Lease
@@ -159,7 +159,7 @@ def _limit(what: str, value: int) -> int:
 
 def _start(what: str, parameter: str, start: Start) -> Json:
     if isinstance(start, datetime):
-        return {"since": milliseconds(start)}
+        return {"since": time_text(start)}
     if start not in ("first", "end"):
         raise ValueError(f'{what} must be "first", "end" or a datetime, not {start!r}')
     return {parameter: start}

@@ -6,12 +6,14 @@ import math
 import numbers
 import time
 from collections import deque
-from typing import AsyncIterator
+from datetime import datetime
+from typing import AsyncIterator, Awaitable
 
-from .._arguments import instance, seconds
+from .._arguments import counts, instance, seconds
 from .._transport import Json, Transport, path_of
 from ..errors import Error
-from ..records import Record, decode
+from ..records import Record, decode, decode_of_partition, time_text
+from .partitions import explain_deadline, get_of_stream, stored_name
 
 PAGE_RECORDS = 1000
 # The longest wait of one request, in seconds. A paused node is noticed only after it.
@@ -31,17 +33,22 @@ class Reader(AsyncIterator[Record]):
         *,
         follows: bool,
         stream_id: int | None = None,
+        purged_seq: int | None = None,
+        partition: int | None = None,
     ) -> None:
         self.stream_id = stream_id
         self.has_missed_tombstones = False
         self._transport = transport
-        self._path = path_of("streams", stream, "records")
+        self._stream = stream
+        # The number that the records get, if this is one of the readers of a topic.
+        self._partition = partition
         self._start = start
         self._follows = follows
         self._buffer: deque[Record] = deque()
         self._end_seq = 0
         self._compacted_seq = 0
-        self._purged_seq: int | None = None
+        # How far tombstones were removed when the reader got to its place.
+        self._purged_seq = purged_seq
         # The end of the stream, and `Transport.closes`, when the present loop began.
         self._until: int | None = None
         self._closes: int | None = None
@@ -73,9 +80,11 @@ class Reader(AsyncIterator[Record]):
         self, limit: int = PAGE_RECORDS, *, wait: float | None = None
     ) -> list[Record]:
         """Returns up to `limit` records, or none if `wait` seconds pass at the end."""
-        if instance("limit", limit, numbers.Integral, "int") < 1:
-            raise ValueError(f"limit must be 1 or more, not {limit}")
+        limit = page_limit(limit)
         await self._fill(limit, 0 if wait is None and not self._follows else wait_seconds(wait))
+        return self._take(limit)
+
+    def _take(self, limit: int) -> list[Record]:
         return [self._buffer.popleft() for _ in range(min(limit, len(self._buffer)))]
 
     async def _open(self) -> None:
@@ -109,14 +118,12 @@ class Reader(AsyncIterator[Record]):
 
     async def _fetch(self, limit: int, wait: float) -> None:
         start = self._start
-        query = {**start, "limit": limit}
-        if self.stream_id is not None:
-            query["stream_id"] = self.stream_id
-        has_seq = "from" in query or "stream_id" in query
         try:
-            page = await self._transport.get(self._path, query, has_seq=has_seq, wait=wait)
+            page = await self._get_page(limit, wait)
         except Error as error:
-            if error.reason != "NOT_FOUND" or "stream_id" in query or not self._follows:
+            if not self._follows:
+                await explain_deadline(self._transport, self._stream, error)
+            if error.reason != "NOT_FOUND" or self.stream_id is not None or not self._follows:
                 raise
             if "last" in self._start:
                 self._start = {}  # All records of the stream will be new.
@@ -124,14 +131,66 @@ class Reader(AsyncIterator[Record]):
             return
         if self._start is not start:
             return  # Another task has read on, and this page would move the reader back.
-        records = [decode(record) for record in page["records"]]
         purged_seq = page.get("purged_seq", 0)
-        if self._purged_seq is not None and purged_seq > self._purged_seq:
-            self.has_missed_tombstones |= self._is_before(purged_seq)
-        self._purged_seq, self._compacted_seq = purged_seq, page.get("compacted_seq", 0)
+        if self._has_lost_tombstone(purged_seq):
+            raise self._missed_tombstone()
+        if self._partition is None:
+            records = [decode(it) for it in page["records"]]
+        else:
+            records = [decode_of_partition(it, self._partition) for it in page["records"]]
+        self._compacted_seq = page.get("compacted_seq", 0)
         self.stream_id, self._end_seq = page["stream_id"], page["end_seq"]
         # Both at once, so that Ctrl-C cannot separate the records from their place.
         self._buffer, self._start = deque(records), {"from": page["next_seq"]}
+        self._purged_seq = max(purged_seq, self._purged_seq or 0)
+
+    async def _get_page(self, limit: int, wait: float) -> Json:
+        query = {**self._start, "limit": limit, **counts(stream_id=self.stream_id)}
+        has_seq = "from" in query or "stream_id" in query
+        if self._follows:
+            # Without this parameter, a node waits for open transactions.
+            query["wait"] = "0s"
+
+        def get(path: str) -> Awaitable[Json]:
+            return self._transport.get(path, query, has_seq=has_seq, wait=wait)
+
+        if self.stream_id is None:
+            return await get_of_stream(self._stream, ["records"], get)
+        return await get(path_of("streams", stored_name(self._stream), "records"))
+
+    def _has_lost_tombstone(self, purged_seq: int) -> bool:
+        """A reader at record 1 has seen no key that a tombstone could delete."""
+        position = self._start.get("from", 1)
+        if self._purged_seq is None or position <= 1:
+            return False
+        return bool(purged_seq > max(self._purged_seq, position))
+
+    def _missed_tombstone(self) -> Error:
+        self.has_missed_tombstones = True
+        why = (
+            f"compaction has removed a tombstone of {self._stream} that this reader has not got, "
+            "so a deleted key may live on: discard what it has read, and begin at the first record "
+            "(a consumer with `tercet consumer set NAME first`)"
+        )
+        error = Error("TRIMMED", why)
+        error.stream = stored_name(self._stream)
+        return error
+
+
+def start_of(start: int | None, since: datetime | None, last: int | None) -> Json:
+    """Returns the parameter with which a read begins."""
+    query = counts(start=start, last=last)
+    if since is not None:
+        query["since"] = time_text(since)
+    if len(query) > 1:
+        raise ValueError("a read begins at only one of start, since and last")
+    return query if start is None else {"from": start}
+
+
+def page_limit(limit: int) -> int:
+    if instance("limit", limit, numbers.Integral, "int") < 1:
+        raise ValueError(f"limit must be 1 or more, not {limit}")
+    return int(limit)
 
 
 def wait_seconds(wait: float | None) -> float:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import deque
 from typing import AsyncIterator
 
-from .._arguments import warn
 from .._transport import Json, Transport, path_of
+from ..errors import Error
 from ..records import Match, decode
+from .partitions import explain_deadline, held_back
 
 
 class Search(AsyncIterator[Match]):
@@ -19,29 +20,28 @@ class Search(AsyncIterator[Match]):
         # It is `None` when the search has finished.
         self._query: Json | None = query
         self._buffer: deque[Match] = deque()
-        self._held_back = 0
 
     async def __anext__(self) -> Match:
         while not self._buffer and self._query is not None:
             await self._step(self._query)
         if self._buffer:
             return self._buffer.popleft()
-        if self._held_back:
-            warn(
-                f"{self._held_back} records of {self._topic} were not searched, because they lie "
-                "behind an open transaction"
-            )
         raise StopAsyncIteration
 
     async def _step(self, query: Json) -> None:
         path = path_of("topics", self._topic, "search")
-        step = await self._transport.get(path, query, has_seq="cursor" in query)
+        try:
+            step = await self._transport.get(path, query, has_seq="cursor" in query)
+        except Error as error:
+            await explain_deadline(self._transport, self._topic, error)
+            raise
+        if step["held_back"]:  # A node of 0.4.0 does not wait for the transaction.
+            raise Error("DEADLINE", held_back(self._topic))
         if self._query is not query:
             return  # Another task has taken this step.
         matches = (
             Match(it["partition"], it["stream"], decode(it["record"])) for it in step["matches"]
         )
         rest = None if step["finished"] else {**query, "cursor": step["cursor"]}
-        self._held_back = max(self._held_back, step["held_back"])
         # Both at once, so that Ctrl-C cannot separate the matches from their place.
         self._buffer, self._query = deque(matches), rest

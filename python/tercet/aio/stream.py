@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from .._arguments import counts, text
+from .._arguments import text
 from .._transport import Json, Transport
-from ..records import Appended, Data, Headers, Values, milliseconds
+from ..records import Appended, Data, Headers, Values
 from .atomic import Atomic, StreamName
 from .consumer import Consumer
 from .partitions import Partitions
-from .reader import Reader
+from .reader import Reader, start_of
 
 
 class Stream(StreamName):
     """As `tercet.Stream`, for asyncio. Tasks may share it."""
 
-    def __init__(
-        self, transport: Transport, partitions: Partitions, name: str, *, is_partition: bool = False
-    ) -> None:
-        super().__init__(text("the name of a stream", name), is_partition)
+    def __init__(self, transport: Transport, partitions: Partitions, name: str) -> None:
+        super().__init__(text("the name of a stream", name))
         self._transport = transport
         self._partitions = partitions
 
@@ -42,38 +40,24 @@ class Stream(StreamName):
         self, start: int | None = None, *, since: datetime | None = None, last: int | None = None
     ) -> Reader:
         """Returns the records up to the end of the stream, which must exist."""
-        return await self._reader(_start(start, since, last), follows=False)
+        return await self._reader(start_of(start, since, last), follows=False)
 
     async def follow(
         self, start: int | None = None, *, since: datetime | None = None, last: int | None = None
     ) -> Reader:
         """Does the same as `read`, but waits for the stream and for new records."""
-        return await self._reader(_start(start, since, last), follows=True)
+        return await self._reader(start_of(start, since, last), follows=True)
 
     async def consumer(self, name: str) -> Consumer:
         """Reads the stored offset of a consumer, and returns the consumer at that offset."""
-        consumer = Consumer(self._transport, self._partitions, self.name, name)
-        await consumer._open()
-        await self._warn_of_partitions()
+        consumer = Consumer(self._transport, self._partitions, name)
+        await consumer._open_stream(self._address)
         return consumer
 
     def __repr__(self) -> str:
-        return f"<tercet.aio.Stream {self.name}>"
+        return f"<tercet.aio.Stream {self._address}>"
 
     async def _reader(self, start: Json, *, follows: bool) -> Reader:
-        reader = Reader(self._transport, self.name, start, follows=follows)
+        reader = Reader(self._transport, self._address, start, follows=follows)
         await reader._open()
-        await self._warn_of_partitions()
         return reader
-
-    async def _warn_of_partitions(self) -> None:
-        if not self._is_partition:
-            advice = f"client.partitions({self.name!r}) returns all"
-            await self._partitions.warn_if_several(self.name, advice)
-
-
-def _start(start: int | None, since: datetime | None, last: int | None) -> Json:
-    query = counts(start=start, last=last, since=None if since is None else milliseconds(since))
-    if len(query) > 1:
-        raise ValueError("a read begins at only one of start, since and last")
-    return query if start is None else {"from": start}

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import base64
 import zlib
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Iterator, Sequence
 
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
 from ..errors import Error
-from ..partitioners import HASHES, Partitioner
+from ..partitioners import HASHES, Partitioner, murmur2
 from ..records import Appended, Data, Headers, NewRecord, Record, Values, batch, to_bytes
 from ..settings import Settings, TopicInfo, decode_topic, encode_settings
-from .atomic import Atomic, StreamName
-from .partitions import Partitions
+from .atomic import PARTS_MAX, Atomic, StreamName
+from .consumer import Consumer
+from .fallbacks import after, is_about
+from .partitions import Partitions, partition_name, stored_name
+from .reader import start_of
 from .search import Search
 from .stream import Stream
+from .topic_reader import TopicReader
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -75,11 +79,26 @@ class Topic:
             batches: dict[int, list[Data | NewRecord | None]] = {}
             for number, value in hashed:
                 batches.setdefault(number % len(ids), []).append(value)
-            request = Atomic(self._transport, self._partitions)
-            for index in sorted(batches):
-                stream = StreamName(self._name_of(index), True, ids[index])
-                request.append(stream, batches[index], key=key, headers=headers, time=time)
-            return await request.send(idempotency_key=request_key)
+
+            def request(by_name: set[int]) -> Atomic:
+                atomic = Atomic(self._transport, self._partitions)
+                # An older node would take the topic's name for its first partition.
+                atomic._is_for_new_nodes = bool(by_name)
+                for index in sorted(batches):
+                    partition = self._partition(index, ids[index])
+                    stream = StreamName(self.name) if index in by_name else partition
+                    atomic.append(stream, batches[index], key=key, headers=headers, time=time)
+                return atomic
+
+            by_name = self._routed_by_node(batches, key)
+            try:
+                return await request(by_name).send(idempotency_key=request_key)
+            except Error as error:
+                is_too_new = error.reason == "UPGRADE_NEEDED" or is_about(error, "exact_units")
+                if not by_name or not is_too_new:
+                    raise
+                with after(error):
+                    return await request(set()).send(idempotency_key=request_key)
 
         for _ in range(_ATTEMPTS):
             ids = await self._partitions.ids_for_append(self.name)
@@ -88,9 +107,9 @@ class Topic:
             except Error as error:
                 refusal = error
             self._partitions.forget(self.name)
-            # The topic was deleted, and its successor may have other partitions. A lost attempt
-            # has failed, too: otherwise the idempotency key would have found its result.
-            if refusal.reason not in ("NOT_FOUND", "RECREATED"):
+            # The topic has grown, or has a successor with other partitions. A lost attempt has
+            # failed, too: otherwise the idempotency key would have found its result.
+            if refusal.reason not in ("NOT_FOUND", "RECREATED", "PARTITIONED"):
                 break
         if refusal.reason == "KEY_REUSED":
             # The first call may have seen another count. While the cluster remembers the key, a
@@ -103,6 +122,46 @@ class Topic:
                     if other.reason != "KEY_REUSED":
                         raise
         raise refusal
+
+    async def read(self, *, since: datetime | None = None, last: int | None = None) -> TopicReader:
+        """Returns the records up to the end of each partition. The topic must exist."""
+        return await self._reader(start_of(None, since, last), follows=False)
+
+    async def follow(
+        self, *, since: datetime | None = None, last: int | None = None
+    ) -> TopicReader:
+        """Does the same as `read`, but waits for the topic and for new records."""
+        return await self._reader(start_of(None, since, last), follows=True)
+
+    async def consumer(self, name: str) -> Consumer:
+        """Reads the stored offsets of a consumer, and returns the consumer of all partitions."""
+        consumer = Consumer(self._transport, self._partitions, name)
+        await consumer._open_topic(self.name)
+        return consumer
+
+    async def trim(
+        self,
+        *,
+        keep: int | None = None,
+        older_than: timedelta | None = None,
+        accept_loss: bool = False,
+    ) -> None:
+        """Deletes the oldest records of each partition: all but `keep`, or those `older_than`."""
+        if (keep is None) == (older_than is None):
+            raise ValueError("a trim of a topic needs exactly one of keep and older_than")
+        self._partitions.forget(self.name)
+        ids = await self._partitions.existing_ids(self.name)
+        for first in range(0, len(ids), PARTS_MAX):
+            request = Atomic(self._transport, self._partitions)
+            for index in range(first, min(first + PARTS_MAX, len(ids))):
+                partition = self._partition(index, ids[index])
+                request.trim(partition, keep=keep, older_than=older_than, accept_loss=accept_loss)
+            try:
+                await request.send()
+            except Error as error:
+                if first:
+                    error.outcome = "unknown"  # The earlier partitions are trimmed.
+                raise
 
     async def partition_of(self, key: Data) -> Stream:
         """Returns the stream to which `append` sends a key."""
@@ -140,9 +199,12 @@ class Topic:
             raise Error(error.reason, why, error.outcome) from error
         return self
 
-    async def configure(self, **settings: Unpack[Settings]) -> None:
+    async def configure(self, *, accept_loss: bool = False, **settings: Unpack[Settings]) -> None:
         """Changes the settings that are given."""
-        await self._change("PATCH", encode_settings(settings))
+        query = encode_settings(settings)
+        if _arguments.instance("accept_loss", accept_loss, bool, "bool"):
+            query["accept-loss"] = "true"
+        await self._change("PATCH", query)
 
     async def delete(self) -> None:
         """Deletes all partitions, with their consumer offsets."""
@@ -157,20 +219,46 @@ class Topic:
 
     async def _change(self, method: str, query: Json) -> None:
         try:
-            answer = await self._transport.write(method, path_of("streams", self.name), query)
+            await self._transport.write(method, path_of("streams", self.name), query)
         finally:
             self._partitions.forget(self.name)
-        for warning in answer.get("warnings", []):
-            _arguments.warn(warning)
+
+    async def _reader(self, start: Json, *, follows: bool) -> TopicReader:
+        reader = TopicReader(self._transport, self.name, start, follows=follows)
+        await reader._open()
+        return reader
+
+    def _routed_by_node(
+        self, batches: dict[int, list[Data | NewRecord | None]], key: Data | None
+    ) -> set[int]:
+        """Returns the partitions whose batches have a tombstone, and so go by the topic's name.
+
+        The node then chooses the same partition, and also deletes a key that is in another one.
+        """
+        if self._hash is not murmur2 or self._transport.is_node_old:
+            return set()
+        return {
+            index
+            for index, values in batches.items()
+            if any(_is_tombstone(value, key) for value in values)
+        }
 
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))
 
-    def _name_of(self, index: int) -> str:
-        return f"{self.name}:{index}" if index else self.name
+    def _partition(self, index: int, stream_id: int | None) -> StreamName:
+        return StreamName(stored_name(partition_name(self.name, index)), stream_id)
 
     def _stream(self, index: int) -> Stream:
-        return Stream(self._transport, self._partitions, self._name_of(index), is_partition=True)
+        stream = Stream(self._transport, self._partitions, partition_name(self.name, index))
+        stream.name = stored_name(stream.name)  # Programs compare it with the names in answers.
+        return stream
+
+
+def _is_tombstone(value: Data | NewRecord | None, shared_key: Data | None) -> bool:
+    if isinstance(value, NewRecord):
+        return value.value is None and (value.key is not None or shared_key is not None)
+    return value is None and shared_key is not None
 
 
 def _by_key(key: Data) -> Json:

@@ -131,7 +131,7 @@ $ tercet submit --stream settings '{"a":1}' > /dev/null
 $ python3 transaction.py 1 --crash
 $ tercet submit --stream settings '{"a":2}' > /dev/null
 $ python3 state.py
-RuntimeError: an open transaction holds changes back: try again
+tercet.errors.Error: DEADLINE: records of settings lie behind an open transaction: try again, or end it with `tercet transactions abort` (not_appended)
 $ tercet transactions abort billing-1 > /dev/null
 $ python3 state.py
 {'a': 2}
