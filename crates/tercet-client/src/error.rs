@@ -74,13 +74,16 @@ pub enum Reason {
     Recreated,
     /// This node cannot serve the stream until it has caught up, or has made its index again.
     Repairing,
+    /// A trim or a limit would delete a queue's unfinished jobs, or live keys of a compacted topic.
+    /// [`ApiError::first_seq`] is the first record that is needed.
+    StillNeeded,
     /// The request names a topic with several partitions, and needs one of them, such as `orders:0`.
     Partitioned,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Conflict,
         Self::NoLeader,
         Self::NotLeader,
@@ -113,6 +116,7 @@ impl Reason {
         Self::Exists,
         Self::Recreated,
         Self::Repairing,
+        Self::StillNeeded,
         Self::Partitioned,
     ];
 
@@ -151,6 +155,7 @@ impl Reason {
             Self::Exists => "EXISTS",
             Self::Recreated => "RECREATED",
             Self::Repairing => "REPAIRING",
+            Self::StillNeeded => "STILL_NEEDED",
             Self::Partitioned => "PARTITIONED",
         }
     }
@@ -193,6 +198,7 @@ impl Reason {
             | Self::NotFound
             | Self::Exists
             | Self::Recreated
+            | Self::StillNeeded
             | Self::Repairing
             | Self::Unauthenticated
             | Self::Forbidden => Outcome::NotAppended,

@@ -56,6 +56,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::UpgradeBlocked
         | Reason::UpgradeNeeded
         | Reason::Recreated
+        | Reason::StillNeeded
         | Reason::TooMany => Code::FailedPrecondition,
         Reason::SlotTaken | Reason::AddressTaken | Reason::Exists => Code::AlreadyExists,
         Reason::NotAMember | Reason::NotFound => Code::NotFound,

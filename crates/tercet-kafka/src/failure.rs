@@ -84,15 +84,17 @@ impl Failure {
         matches!(
             self.why(),
             Some(SubmitError::DiskFull | SubmitError::Outrun(_) | SubmitError::NoReserve { .. })
-        ) || matches!(self.of_stream(), Some(StreamRefusal::Transaction(_)))
-            || matches!(
-                self.code(),
-                Code::PolicyViolation
-                    | Code::MessageTooLarge
-                    | Code::InvalidRecord
-                    | Code::GroupIdNotFound
-                    | Code::OffsetOutOfRange
-            )
+        ) || matches!(
+            self.of_stream(),
+            Some(StreamRefusal::Transaction(_) | StreamRefusal::Backlog(_))
+        ) || matches!(
+            self.code(),
+            Code::PolicyViolation
+                | Code::MessageTooLarge
+                | Code::InvalidRecord
+                | Code::GroupIdNotFound
+                | Code::OffsetOutOfRange
+        )
     }
 
     /// Returns its [code](Self::code) with its message.
@@ -115,8 +117,9 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         StreamRefusal::TooManyStreams
         | StreamRefusal::TooManyPositions
         | StreamRefusal::Importing
+        | StreamRefusal::StillNeeded { .. }
         | StreamRefusal::UpgradeNeeded => Code::PolicyViolation,
-        StreamRefusal::TooManyProducers => Code::KafkaStorageError,
+        StreamRefusal::TooManyProducers | StreamRefusal::Backlog(_) => Code::KafkaStorageError,
         StreamRefusal::OutOfOrder { .. } | StreamRefusal::SequenceReused => {
             Code::OutOfOrderSequenceNumber
         }

@@ -7,6 +7,7 @@ mod corrupt;
 mod full;
 mod gaps;
 mod large;
+mod needed;
 mod outages;
 mod reads;
 mod scripts;
@@ -52,6 +53,10 @@ fn name(text: &str) -> Name {
 
 fn on(stream: &str, action: Action) -> Operation {
     Operation::new(name(stream), action)
+}
+
+fn accepting_loss(operation: Operation) -> Operation {
+    Operation { accepts_loss: true, ..operation }
 }
 
 fn append(stream: &str, value: Bytes, expect_next: Option<u64>) -> Operation {

@@ -18,6 +18,7 @@ use crate::format::check_kind;
 use crate::index::IndexJob;
 use crate::leader::census::CensusJob;
 use crate::leader::compactor::Pass;
+use crate::leader::counts::CountJob;
 use crate::leader::expiry::ExpiryJob;
 use crate::{Failure, Lead, Proposal, Streams};
 
@@ -30,7 +31,7 @@ const DELETION_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_mins(1));
 
 /// The kinds of jobs, in the order of their turns. The catalog has several, because all readers wait for it.
-const TURNS: [Turn; 10] = [
+const TURNS: [Turn; 11] = [
     Turn::Load(Purpose::Catalog),
     Turn::Load(Purpose::Catalog),
     Turn::Load(Purpose::Catalog),
@@ -38,6 +39,7 @@ const TURNS: [Turn; 10] = [
     Turn::Index,
     Turn::Load(Purpose::Gap),
     Turn::Expiry,
+    Turn::Count,
     Turn::Census,
     Turn::Load(Purpose::Cleaning),
     Turn::Compaction,
@@ -48,6 +50,7 @@ enum Turn {
     Load(Purpose),
     Index,
     Expiry,
+    Count,
     Census,
     Compaction,
 }
@@ -103,6 +106,7 @@ enum Work<F> {
     },
     Index(IndexJob<F>),
     Expiry(ExpiryJob<F>),
+    Count(Box<CountJob<F>>),
     Census(Box<CensusJob<F>>),
     Compaction(Box<Pass<F>>),
 }
@@ -114,6 +118,7 @@ impl<F: DiskFile> Job<F> {
             Work::Load { parts, read, .. } => *read = load(std::mem::take(parts)),
             Work::Index(job) => job.run(disk),
             Work::Expiry(job) => job.run(),
+            Work::Count(job) => job.run(),
             Work::Census(job) => job.run(),
             Work::Compaction(pass) => pass.run(disk),
         }
@@ -171,6 +176,7 @@ impl<F: DiskFile> Streams<F> {
                     Work::Index(job?)
                 }
                 Turn::Expiry => Work::Expiry(self.leader.as_mut()?.expiry.take_job()?),
+                Turn::Count => Work::Count(self.begin_count_job(wal, now)?),
                 Turn::Census => Work::Census(self.leader.as_mut()?.census.take_job()?),
                 Turn::Compaction => Work::Compaction(self.begin_compaction_job(wal, now)?),
             };
@@ -244,6 +250,11 @@ impl<F: DiskFile> Streams<F> {
             }
             Work::Expiry(job) => {
                 return Ok(Vec::from_iter(lead.and_then(|it| self.expire(wal, &it, job))));
+            }
+            Work::Count(job) => {
+                if let Some(leader) = &mut self.leader {
+                    leader.expiry.counts.end_job(job);
+                }
             }
             Work::Compaction(pass) => {
                 let Some(lead) = lead else { return Ok(Vec::new()) };

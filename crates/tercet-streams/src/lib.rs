@@ -48,7 +48,8 @@
 //!    ([`InconsistentEntry`]).
 //! 2. Each live batch is in an entry that is not trimmed, as the original or as a copy.
 //! 3. No id of a stream is used twice, and no sequence number within a stream.
-//! 4. The index and the checkpoint are caches. A node that loses them reads its log again.
+//! 4. No unfinished job and no live key is trimmed, unless a client accepts the loss (`catalog/needs.rs`).
+//! 5. The index and the checkpoint are caches. A node that loses them reads its log again.
 
 mod catalog;
 mod cuts;
@@ -73,12 +74,14 @@ pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;
 pub use leader::{
-    CleaningStatus, Followers, Hold, KEYS_MAX, LEASE_GRACE, Lead, NewEntry, NodeView, Obstacle,
-    Origin, PassReport, Proposal, Refusal, Write,
+    Backlog, CleaningStatus, Followers, Hold, KEYS_MAX, LEASE_GRACE, Lead, NewEntry, NodeView,
+    Obstacle, Origin, PassReport, Proposal, Refusal, Write,
 };
 pub use machine::{Failure, Streams, Ticked};
 pub use model::*;
-pub use offline::{EntryEffects, Replay, StreamLoss, batches_of, copied_values, salvage};
+pub use offline::{
+    EntryEffects, Replay, StreamLoss, batches_of, copied_values, salvage, swept_groups,
+};
 pub use queues::*;
 pub use read::{
     EncodedRecords, Encoder, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan, Reading,

@@ -379,15 +379,19 @@ impl<F: DiskFile> Streams<F> {
         of_default: Option<Duration>,
         of_groups: Option<Duration>,
     ) -> Option<Duration> {
-        let of_groups = of_groups.filter(|_| self.catalog.consumers.has_idle_offsets());
-        let named = self.catalog.by_id(DEFAULT_ID + 1).flat_map(|(_, stream)| {
+        let of_groups = of_groups.filter(|_| self.catalog.has_expiring_offsets());
+        // Such records are old enough already.
+        let awaits_jobs =
+            |id| self.leader.as_ref().is_some_and(|it| it.expiry.waiting.contains_key(&id));
+        let named = self.catalog.by_id(DEFAULT_ID + 1).flat_map(|(id, stream)| {
             let waiting = stream.compacted().outcome.tombstones;
             let of_tombstones = waiting.and_then(|_| self.catalog.compaction_of(stream));
             let expires = || !self.catalog.seqs_of(stream).is_empty() && !stream.is_importing();
-            let own = stream.extent.retention.age.filter(|_| expires());
+            let own = stream.extent.retention.age.filter(|_| expires() && !awaits_jobs(id));
             own.into_iter().chain(of_tombstones.map(|it| it.tombstone_retention))
         });
-        let of_default = of_default.filter(|_| !self.default_seqs().is_empty());
+        let of_default =
+            of_default.filter(|_| !self.default_seqs().is_empty() && !awaits_jobs(DEFAULT_ID));
         let of_transactions = self.catalog.transactions.shortest_timeout();
         named.chain(of_default).chain(of_groups).chain(of_transactions).min()
     }

@@ -81,7 +81,6 @@ pub struct SubmitResponse {
     pub key_held_s: ::core::option::Option<u64>,
     /// The partition that has the records, if their key has sent them to another one than the first.
     #[prost(string, optional, tag = "8")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -268,6 +267,10 @@ pub struct StreamTrim {
     /// If set, the stream must have this id.
     #[prost(uint64, optional, tag = "5")]
     pub stream_id: ::core::option::Option<u64>,
+    /// Also removes a queue's unfinished jobs, and the live keys of a topic that is only compacted.
+    /// Without it, such a trim fails with STILL_NEEDED.
+    #[prost(bool, tag = "6")]
+    pub accept_loss: bool,
     /// Which records to remove, as in `TrimRequest`.
     #[prost(oneof = "stream_trim::What", tags = "2, 3, 4")]
     pub what: ::core::option::Option<stream_trim::What>,
@@ -608,6 +611,10 @@ pub struct ChangeStreamRequest {
     /// With `create` or `configure`: the number of partitions, from 1 to 1000. None can be removed.
     #[prost(uint32, optional, tag = "10")]
     pub partitions: ::core::option::Option<u32>,
+    /// With `configure`: lets a topic that is only compacted get a limit, which deletes live keys.
+    /// Without it, such a change fails with STILL_NEEDED.
+    #[prost(bool, tag = "11")]
+    pub accept_loss: bool,
     #[prost(oneof = "change_stream_request::Change", tags = "2, 3, 4")]
     pub change: ::core::option::Option<change_stream_request::Change>,
 }
@@ -2234,7 +2241,8 @@ pub struct ErrorDetail {
     /// With CONFLICT and FUTURE: the next sequence number.
     #[prost(uint64, optional, tag = "5")]
     pub next_seq: ::core::option::Option<u64>,
-    /// With TRIMMED: the first sequence number of the log.
+    /// With TRIMMED: the first sequence number of the log. With STILL_NEEDED: the highest `before` of a
+    /// trim that deletes nothing which is needed.
     #[prost(uint64, optional, tag = "6")]
     pub first_seq: ::core::option::Option<u64>,
     /// A sentence for people.

@@ -118,8 +118,18 @@ impl<'a> AtomicRequest<'a> {
         self
     }
 
-    /// Removes the oldest records of a stream.
-    pub fn trim(mut self, stream: &StreamHandle, what: v1::Trim) -> Self {
+    /// Removes the oldest records of a stream, unless some of them are
+    /// [still needed](crate::Reason::StillNeeded).
+    pub fn trim(self, stream: &StreamHandle, what: v1::Trim) -> Self {
+        self.push_trim(stream, what, false)
+    }
+
+    /// Removes the oldest records of a stream, also unfinished jobs and live keys.
+    pub fn trim_accepting_loss(self, stream: &StreamHandle, what: v1::Trim) -> Self {
+        self.push_trim(stream, what, true)
+    }
+
+    fn push_trim(mut self, stream: &StreamHandle, what: v1::Trim, accept_loss: bool) -> Self {
         self.request.trims.push(v1::StreamTrim {
             stream: stream.name().to_owned(),
             stream_id: stream.id(),
@@ -128,6 +138,7 @@ impl<'a> AtomicRequest<'a> {
                 v1::Trim::Keep(count) => What::Keep(count),
                 v1::Trim::OlderThanMs(age) => What::OlderThanMs(age),
             }),
+            accept_loss,
         });
         self
     }

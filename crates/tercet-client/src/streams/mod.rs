@@ -84,11 +84,13 @@ pub struct StreamSettings {
     pub compaction: Option<v1::Compaction>,
     /// The number of partitions, from 1 to 1000. None can be removed.
     pub partitions: Option<u32>,
+    /// Whether a topic that is only compacted may get a limit, which deletes live keys.
+    pub accept_loss: bool,
 }
 
 impl StreamSettings {
     const fn of(retention: v1::Retention, compaction: Option<v1::Compaction>) -> Self {
-        Self { retention, compaction, partitions: None }
+        Self { retention, compaction, partitions: None, accept_loss: false }
     }
 }
 
@@ -213,9 +215,19 @@ impl StreamHandle {
     /// Removes the oldest records. Returns the sequence number of the first one that is left.
     ///
     /// # Errors
-    /// [`ApiError::outcome`] says whether the records may have been removed.
+    /// [`Reason::StillNeeded`] if it would remove a queue's unfinished jobs, or live keys of a topic that is
+    /// only compacted. [`ApiError::outcome`] says whether the records may have been removed.
     pub async fn trim(&self, what: v1::Trim) -> Result<u64, ApiError> {
         let done = self.client.atomic().trim(self, what).send().await?;
+        Ok(done.trims.first().ok_or_else(incomplete_answer)?.first_seq)
+    }
+
+    /// Trims as [`Self::trim`] does, and also removes unfinished jobs and live keys.
+    ///
+    /// # Errors
+    /// [`ApiError::outcome`] says whether the records may have been removed.
+    pub async fn trim_accepting_loss(&self, what: v1::Trim) -> Result<u64, ApiError> {
+        let done = self.client.atomic().trim_accepting_loss(self, what).send().await?;
         Ok(done.trims.first().ok_or_else(incomplete_answer)?.first_seq)
     }
 
@@ -326,7 +338,8 @@ impl StreamHandle {
     /// Changes the limits that are set in `retention`. A value of 0 removes a limit.
     ///
     /// # Errors
-    /// [`Reason::NotFound`] if there is no such stream.
+    /// [`Reason::NotFound`] if there is no such stream. [`Reason::StillNeeded`] if it is only compacted, and
+    /// would get a limit: see [`StreamSettings::accept_loss`].
     pub async fn configure(&self, retention: v1::Retention) -> Result<(), ApiError> {
         self.configure_with(StreamSettings::of(retention, None)).await
     }
@@ -402,13 +415,14 @@ impl StreamHandle {
     async fn change(
         &self,
         change: fn(v1::Retention) -> Change,
-        StreamSettings { retention, compaction, partitions }: StreamSettings,
+        StreamSettings { retention, compaction, partitions, accept_loss }: StreamSettings,
         stream_id: Option<u64>,
     ) -> Result<u64, ApiError> {
         let request = v1::ChangeStreamRequest {
             change: Some(change(retention)),
             compaction,
             partitions,
+            accept_loss,
             ..self.change_request(stream_id)
         };
         let done = self.client.write(request, SubmitOptions::default()).await?;

@@ -46,6 +46,9 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
         StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),
         StreamRefusal::Trimmed { first_seq } => (Reason::Trimmed, None, Some(first_seq)),
+        StreamRefusal::StillNeeded { first_seq, .. } => {
+            (Reason::StillNeeded, None, Some(first_seq))
+        }
         StreamRefusal::TooManyStreams
         | StreamRefusal::TooManyPositions
         | StreamRefusal::Transaction(TransactionRefusal::TooMany) => (Reason::TooMany, None, None),
@@ -65,7 +68,9 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         }
         StreamRefusal::Partition(_) => (Reason::Partitioned, None, None),
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
-        StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
+        StreamRefusal::TooManyProducers | StreamRefusal::Backlog(_) => {
+            (Reason::Overloaded, None, None)
+        }
         StreamRefusal::OtherGeneration
         | StreamRefusal::HasMembers
         | StreamRefusal::NotIdle
@@ -81,6 +86,9 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
     };
     let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
     (answer.next_seq, answer.first_seq) = (next_seq, first_seq);
+    if matches!(error.why, StreamRefusal::Backlog(_)) {
+        answer.retry_after_ms = Some(1000);
+    }
     let consumer = if let StreamRefusal::Moved { consumer, .. } = &error.why {
         Some(consumer.as_str())
     } else {
@@ -104,8 +112,7 @@ pub(crate) fn describe_obstacle(
     Some(match queue.obstacle(log_ms, refuses_records)? {
         QueueObstacle::Disks => {
             "the disks are full, so results and dead letters are refused, and soon all steps of jobs: make space, as \
-            tercet explain says. A trim of the topic also deletes jobs that are not done: tercet queue show says \
-            where they begin"
+            tercet explain says"
                 .to_owned()
         }
         QueueObstacle::DeadLetters => {
@@ -115,8 +122,8 @@ pub(crate) fn describe_obstacle(
         }
         QueueObstacle::Catalog => {
             "new jobs wait because the catalog has no room for further pending ones: let the workers \
-            of this or other queues finish some (tercet queues). If few are held, offsets fill the room: delete idle \
-            consumers (tercet consumer prune --idle 7d)"
+            of this or other queues finish some (tercet queues). If few are held, offsets fill the room: delete the \
+            consumers that are gone (tercet consumer prune --idle 7d --name-prefix TEXT)"
                 .to_owned()
         }
         QueueObstacle::Partition(stream) => format!(

@@ -41,6 +41,9 @@ pub(crate) struct WireSubmit {
     /// A program that does not know this field finds no records, and refuses the submit.
     #[prost(message, repeated, tag = "8")]
     operations: Vec<WireOperation>,
+    /// Whether a trim of `default`, which is sent as its name alone, accepts a loss.
+    #[prost(bool, tag = "9")]
+    accepts_loss: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -156,6 +159,7 @@ pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> Wi
         request: label.to_bytes(),
         expect_next,
         wait_all: request.wait_all,
+        accepts_loss: is_plain && request.operations().iter().any(|it| it.accepts_loss),
         deadline_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
     }
 }
@@ -180,7 +184,13 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Request), String> {
     let values = (!wire.records.is_empty())
         .then(|| Ok(Operation::of_values(wire.records, wire.expect_next)));
     let operations = wire.operations.into_iter().map(WireOperation::into_operation).chain(values);
-    let request = Request::with_label(label, operations.collect::<Result<_, String>>()?);
+    let operations = operations.collect::<Result<_, String>>()?;
+    let request = match label {
+        RequestId::Trim { before } if wire.accepts_loss => {
+            Request::of([Operation { accepts_loss: true, ..Operation::trim_default(before) }])
+        }
+        _ => Request::with_label(label, operations),
+    };
     Ok((wire.id, Request { client, wait_all: wire.wait_all, ..request }))
 }
 

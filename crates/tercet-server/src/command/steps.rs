@@ -220,8 +220,11 @@ impl Step {
             return Err(ApiError::new(Reason::Invalid, format!("stream {target}: {why}")));
         }
         let operation = self.into_forwarded()?;
-        let operation =
-            if is_change { operation } else { target.operation(stream_id, operation.action) };
+        let accepts_loss = operation.accepts_loss;
+        let operation = match is_change {
+            true => operation,
+            false => Operation { accepts_loss, ..target.operation(stream_id, operation.action) },
+        };
         if let Action::Create(limits) | Action::Configure(limits) = &operation.action {
             check_size_limit(limits.bytes)
                 .map_err(|why| of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)))?;
@@ -234,8 +237,13 @@ impl Step {
     pub(crate) fn into_forwarded(self) -> Result<Operation, ApiError> {
         let (stream, stream_id) = self.stream();
         let stream = Target::parse(stream)?.name;
+        let accepts_loss = matches!(
+            self,
+            Self::Trim(v1::StreamTrim { accept_loss: true, .. })
+                | Self::Change(v1::ChangeStreamRequest { accept_loss: true, .. })
+        );
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
-        Ok(Operation { stream_id, ..Operation::new(stream, action) })
+        Ok(Operation { stream_id, accepts_loss, ..Operation::new(stream, action) })
     }
 
     /// Returns the name and the id of its stream.
@@ -338,6 +346,7 @@ impl Step {
 impl From<&Operation> for Step {
     fn from(operation: &Operation) -> Self {
         let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
+        let accept_loss = operation.accepts_loss;
         let setting = |changes: &SettingChanges, create, group| {
             let changes = changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
             let (stream, changes) = (operation.stream.to_string(), changes.collect());
@@ -371,7 +380,7 @@ impl From<&Operation> for Step {
                     TrimTo::Keep(count) => What::Keep(count),
                     TrimTo::OlderThan(age) => What::OlderThanMs(millis(age)),
                 });
-                return Self::Trim(v1::StreamTrim { stream, stream_id, what });
+                return Self::Trim(v1::StreamTrim { stream, stream_id, what, accept_loss });
             }
             Action::Partition { count, create } => {
                 let (count, create) = (*count, create.map(retention_message));
@@ -412,7 +421,13 @@ impl From<&Operation> for Step {
             Action::Delete => Change::Delete(true),
         };
         let change = Some(change);
-        Self::Change(v1::ChangeStreamRequest { stream, stream_id, change, ..Default::default() })
+        Self::Change(v1::ChangeStreamRequest {
+            stream,
+            stream_id,
+            change,
+            accept_loss,
+            ..Default::default()
+        })
     }
 }
 
@@ -532,7 +547,11 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
             create: Some(Retention { bytes: Some(0), ..Retention::default() }),
         },
     ]
-    .map(|action| Operation { stream_id: Some(6), ..Operation::new(name.clone(), action) })
+    .map(|action| Operation {
+        stream_id: Some(6),
+        accepts_loss: matches!(action, Action::Trim(_) | Action::Configure(_)),
+        ..Operation::new(name.clone(), action)
+    })
     .into()
 }
 

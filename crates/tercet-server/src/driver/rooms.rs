@@ -1,5 +1,5 @@
 //! Warns when a table of the catalog is nearly full, when it refuses a client, when compaction lacks room, and
-//! when a transaction holds readers back or a queue is blocked.
+//! when a transaction holds readers back, or a queue is blocked or holds retention back.
 
 use std::cell::RefCell;
 use std::ops::Bound;
@@ -45,7 +45,7 @@ fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String
         _ if version < VERSION_GROUPS => "tercet upgrade makes more room",
         Table::Streams => "delete those that are not needed (tercet stream delete)",
         Table::Offsets => {
-            "delete those of idle consumers (tercet consumer prune --idle 7d, or a shorter time)"
+            "delete those of consumers that are gone (tercet groups, then tercet consumer prune --idle 7d --name-prefix TEXT)"
         }
         Table::Producers => {
             "keep Kafka producers open instead of making new ones; idle ones go within ten minutes"
@@ -147,7 +147,9 @@ impl Driver<'_> {
         });
         let outrun =
             self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);
-        let throttled = self.replica.throttled();
+        // A topic that is held back counts as throttled, and has a sentence of its own.
+        let is_held = self.cleaning.backlog.is_some_and(|backlog| backlog.is_held);
+        let throttled = if is_held { Vec::new() } else { self.replica.throttled() };
         let slowed = throttled.first().map(|stream| {
             let others = if throttled.len() > 1 {
                 format!(" (and {} more)", throttled.len() - 1)
@@ -162,8 +164,30 @@ impl Driver<'_> {
             .chain(obstacle)
             .chain(outrun.map(|(stream, _)| describe_outrun(stream)))
             .chain(slowed)
+            .chain(self.describe_backlog())
             .chain(long)
             .chain(blocked)
+    }
+
+    /// Names the queue for which a topic exceeds its limits, and the remedies.
+    fn describe_backlog(&self) -> Option<String> {
+        let backlog = self.cleaning.backlog?;
+        let effect = match backlog.is_held {
+            true => "Its writers are held back, so that it does not fill the disk",
+            false => "Its writers will be held back before it fills the disk",
+        };
+        let describe = |catalog: &Catalog| {
+            let (queue, seq) = catalog.awaited_job(backlog.stream_id)?;
+            let (topic, partition) = catalog.name_of(backlog.stream_id)?.split();
+            Some(format!(
+                "the queue {} has not finished job {seq} of partition {partition}, so the topic {topic} is over \
+                 its limit with {}. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
+                 give up jobs with tercet trim --accept-loss",
+                quoted(queue.as_str()),
+                show_size(backlog.bytes),
+            ))
+        };
+        self.replica.inspect(describe).ok()?
     }
 
     pub(super) fn log_pass(&mut self) {

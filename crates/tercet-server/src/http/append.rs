@@ -187,6 +187,9 @@ struct StreamTrim {
     before: Option<u64>,
     keep: Option<u64>,
     older_than_ms: Option<u64>,
+    /// Also removes a queue's unfinished jobs, and the live keys of a topic that is only compacted.
+    #[serde(default)]
+    accept_loss: bool,
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "stream_id")]
     stream_id: Option<u64>,
@@ -345,14 +348,14 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
         note: change.note.unwrap_or_default(),
         stream_id: change.stream_id,
     };
-    let trim = |StreamTrim { stream, before, keep, older_than_ms, stream_id }| {
+    let trim = |StreamTrim { stream, before, keep, older_than_ms, accept_loss, stream_id }| {
         let what = match (before, keep, older_than_ms) {
             (Some(seq), None, None) => Some(What::Before(seq)),
             (None, Some(count), None) => Some(What::Keep(count)),
             (None, None, Some(ms)) => Some(What::OlderThanMs(ms)),
             _ => None,
         };
-        v1::StreamTrim { stream, stream_id, what }
+        v1::StreamTrim { stream, stream_id, what, accept_loss }
     };
     operations_of(
         appends.into_iter().map(append).collect(),

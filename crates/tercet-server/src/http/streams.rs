@@ -134,6 +134,10 @@ pub(crate) struct LimitParams {
     /// The number of partitions, from 1 to 1000. None can be removed.
     #[serde(default, deserialize_with = "params::number")]
     partitions: Option<u64>,
+    /// Lets a topic that is only compacted get a limit, which deletes live keys.
+    #[serde(default, rename = "accept-loss", deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    accept_loss: bool,
     /// The request fails unless the stream exists with this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
@@ -165,6 +169,7 @@ impl LimitParams {
             change,
             compaction,
             partitions: self.partitions.map(params::saturated),
+            accept_loss: self.accept_loss,
             ..request_for(stream, self.stream_id)
         })
     }

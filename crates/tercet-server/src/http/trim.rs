@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
-use tercet_replica::{Action, TrimTo};
+use tercet_replica::{Action, Operation, TrimTo};
 
 use super::params::{self, NoBody, OfStream, RecordParams};
 use super::records::{Wait, submission_of};
@@ -30,6 +30,10 @@ pub(crate) struct TrimParams {
     #[serde(default, deserialize_with = "params::text")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
     older_than: Option<String>,
+    /// Also removes a queue's unfinished jobs, and the live keys of a topic that is only compacted.
+    #[serde(default, deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    accept_loss: bool,
     /// How long the node may try; at most an hour. The default is `limits.deadline`.
     #[serde(default, deserialize_with = "params::timeout")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
@@ -86,9 +90,11 @@ pub(crate) async fn trim(
     let begun = Instant::now();
     let deadline = context.deadline(params.timeout);
     let Some((stream, StreamTrimParams { stream_id })) = named else {
-        return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
+        let first_seq = context.node.trim_with(trim_of(to), params.accept_loss, deadline).await?;
+        return Ok(Json(Trimmed { first_seq }));
     };
-    let trim = vec![stream.operation(stream_id, Action::Trim(to))];
+    let trim = stream.operation(stream_id, Action::Trim(to));
+    let trim = vec![Operation { accepts_loss: params.accept_loss, ..trim }];
     let submission = submission_of(&headers, trim, Wait::Quorum, deadline)?;
     Ok(Json(Trimmed { first_seq: context.change(submission, begun).await? }))
 }

@@ -317,11 +317,14 @@ impl Client {
     async fn trim(&self, (stream, offset): (Name, i64), deadline: Instant) -> Result<u64, Refusal> {
         check_time(deadline)?;
         let name = stream.clone();
-        let is_protected = self.node().inspect(true, deadline, move |catalog| {
+        let found = self.node().inspect(true, deadline, move |catalog| {
             let topic = catalog.id_of(name.as_str()).and_then(|_| catalog.topic(name.split().0))?;
-            Some(only_compacts(topic.retention, &topic.settings))
+            let has_queue = catalog.has_queue_for(topic.name.as_str());
+            Some((only_compacts(topic.retention, &topic.settings), has_queue))
         });
-        if is_protected.await.map_err(refusal_of)?.ok_or_else(no_such_partition)? {
+        let (keeps_keys, has_queue) =
+            found.await.map_err(refusal_of)?.ok_or_else(no_such_partition)?;
+        if keeps_keys {
             return Err(self.logged(Code::PolicyViolation.because(format!(
                 "the stream {stream} keeps the latest record of each key: to delete records, set \
                  cleanup.policy=compact,delete"
@@ -332,6 +335,9 @@ impl Client {
             0.. => TrimTo::Before(offset.cast_unsigned() + 1),
             _ => return Err(Code::OffsetOutOfRange.because("an offset is not negative")),
         };
-        Ok(self.change(vec![Operation::new(stream, Action::Trim(to))], deadline).await? - 1)
+        // As in Kafka, this overtakes the share groups that Kafka's clients have created.
+        let trim =
+            Operation { accepts_loss: !has_queue, ..Operation::new(stream, Action::Trim(to)) };
+        Ok(self.change(vec![trim], deadline).await? - 1)
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn refusal_of(error: ApiError) -> Refusal {
         Reason::Trimmed | Reason::Future => Code::OffsetOutOfRange,
         Reason::TooLarge => Code::MessageTooLarge,
         Reason::Invalid => Code::InvalidRequest,
-        Reason::TooMany | Reason::UpgradeNeeded => Code::PolicyViolation,
+        Reason::TooMany | Reason::UpgradeNeeded | Reason::StillNeeded => Code::PolicyViolation,
         Reason::Forbidden | Reason::Unauthenticated => Code::TopicAuthorizationFailed,
         Reason::Overloaded | Reason::DiskFull | Reason::Repairing | Reason::Internal => {
             Code::KafkaStorageError

@@ -49,6 +49,7 @@ pub(crate) const fn status_of(reason: Reason) -> StatusCode {
         | Reason::UpgradeNeeded
         | Reason::Exists
         | Reason::Recreated
+        | Reason::StillNeeded
         | Reason::NoQuorumAfter => StatusCode::CONFLICT,
         Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Reason::Future => StatusCode::RANGE_NOT_SATISFIABLE,

@@ -104,13 +104,20 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
             (of_operation(&[R::Conflict, R::TooLarge, R::TooMany, R::Partitioned]), &[415])
         }
         "appendAtomically" => (
-            of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany, R::Partitioned]),
+            of_operation(&[
+                R::Conflict,
+                R::Future,
+                R::TooLarge,
+                R::TooMany,
+                R::Partitioned,
+                R::StillNeeded,
+            ]),
             &[415],
         ),
         "readStreamRecords" => {
             (of_reading(&[R::Recreated, R::Future, R::Trimmed, R::Partitioned]), &[406])
         }
-        "trimStreamRecords" => (of_operation(&[R::Partitioned, R::Future]), &[]),
+        "trimStreamRecords" => (of_operation(&[R::Partitioned, R::Future, R::StillNeeded]), &[]),
         "listStreams" | "listTopics" | "listGroups" | "listQueues" => {
             (vec![R::NotLeader, R::Deadline, R::Repairing], &[])
         }
@@ -128,7 +135,8 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
             (of_operation(&[R::Conflict, R::Exists, R::TooMany, R::TooLarge]), &[])
         }
         "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
-        "configureStream" | "compactStream" => (of_operation(&[R::TooMany]), &[]),
+        "configureStream" => (of_operation(&[R::TooMany, R::StillNeeded]), &[]),
+        "compactStream" => (of_operation(&[R::TooMany]), &[]),
         "deleteStream" => (of_operation(&[]), &[]),
         "storePosition" => {
             (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany, R::Partitioned]), &[])
@@ -139,7 +147,7 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
         }
         "readRecords" => (vec![R::NotLeader, R::Deadline, R::Future, R::Trimmed], &[406]),
         "getTail" | "transferLeadership" => (vec![R::NotLeader, R::Deadline], &[]),
-        "trimRecords" => (of_change(&[R::Future]), &[]),
+        "trimRecords" => (of_change(&[R::Future, R::StillNeeded]), &[]),
         "revokeClient" => (of_change(&[]), &[]),
         "changeMember" => {
             let taken = [R::SlotTaken, R::AddressTaken, R::TooMany, R::NotAMember, R::StillAlive];

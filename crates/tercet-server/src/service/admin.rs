@@ -62,12 +62,24 @@ impl NodeHandle {
     ///
     /// # Errors
     /// - `FUTURE` if the log is to begin after the next sequence number.
+    /// - `STILL_NEEDED` if a queue has not finished those records.
     /// - `OVERLOADED` while a part of the leader's log is corrupt, or if it has to remember too many
     ///   requests of the last ten minutes: try again later.
     /// - `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn trim(&self, what: v1::Trim, deadline: Instant) -> Result<u64, ApiError> {
-        let trim = submit::trim(self, what, false, deadline);
-        Ok(self.operate(format!("delete {}", which_records(what)), trim).await?.first_seq)
+        self.trim_with(what, false, deadline).await
+    }
+
+    /// Does the same. With `accepts_loss`, it also removes unfinished jobs.
+    pub(crate) async fn trim_with(
+        &self,
+        what: v1::Trim,
+        accepts_loss: bool,
+        deadline: Instant,
+    ) -> Result<u64, ApiError> {
+        let trim = submit::trim(self, what, accepts_loss, false, deadline);
+        let audited = format!("delete {}{}", which_records(what), loss_text(accepts_loss));
+        Ok(self.operate(audited, trim).await?.first_seq)
     }
 
     /// Changes a member. The call returns when the change is committed. It can be repeated, and
@@ -177,6 +189,11 @@ pub(crate) fn which_records(what: v1::Trim) -> String {
         v1::Trim::Keep(count) => format!("all records but {count}"),
         v1::Trim::OlderThanMs(ms) => format!("the records that are older than {} s", ms / 1000),
     }
+}
+
+/// Returns the end of the audit event of a trim or a change of limits.
+pub(crate) const fn loss_text(accepts_loss: bool) -> &'static str {
+    if accepts_loss { ", and accepts the loss of jobs and keys" } else { "" }
 }
 
 /// Checks a request to change a member.

@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, Catalog, Command, Name, Operation, Placed, QueueAction, Retention, Submitted, TrimTo,
-    plain,
+    Action, Command, Name, Operation, Placed, QueueAction, Retention, Submitted, TrimTo, plain,
 };
 use tercet_text::{shortened, visible};
 
-use super::admin::which_records;
+use super::admin::{loss_text, which_records};
 use super::counts::Counter;
 use super::intake::is_linearizable;
 use super::{Context, tombstones};
@@ -74,11 +73,7 @@ impl Context {
             right_for(action).map_or(Ok(()), |right| self.allow(right, stream))?;
         }
         let audited = self.audit_texts(operations);
-        let trims = operations
-            .iter()
-            .filter(|it| matches!(it.action, Action::Trim(_)) && !it.stream.is_default());
-        let (trimmed, deadline) =
-            (Vec::from_iter(trims.map(|it| it.stream.clone())), submission.deadline);
+        let accepts_loss = operations.iter().any(|it| it.accepts_loss);
         // This trim works at any version of the cluster, and leaves a plain log plain.
         let trim = plain::as_trim(operations).filter(|_| !submission.request.wait_all);
         let (count, is_plain) =
@@ -86,16 +81,20 @@ impl Context {
         let request = async {
             let Some(to) = trim else { return self.submit_routed(submission, taken, begun).await };
             let Submission { deadline, never_forward, .. } = submission;
-            Box::pin(super::submit::trim(&self.node, trim_of(to), never_forward, deadline)).await
+            Box::pin(super::submit::trim(
+                &self.node,
+                trim_of(to),
+                accepts_loss,
+                never_forward,
+                deadline,
+            ))
+            .await
         };
         let done = match audited.is_empty() {
             true => request.await,
             // Boxed, because this case is rare and would make the future of every append larger.
             false => Box::pin(self.node.operate(audited.join(", "), request)).await,
         };
-        if done.is_ok() && !trimmed.is_empty() {
-            Box::pin(self.warn_of_lost_keys(trimmed, deadline)).await;
-        }
         // A leader answers a plain request as the service `Log` does, which knows no streams.
         match done {
             Ok(done) if [count, 2 * count].contains(&done.results.len()) => Ok(done),
@@ -158,29 +157,6 @@ impl Context {
                 if expect_seq.is_some() || !is_by_tool())
         };
         operations.iter().filter(|it| !is_commit(it)).filter_map(audit_text).collect()
-    }
-
-    /// Warns of the trimmed streams that would have kept the latest record of each key for ever.
-    async fn warn_of_lost_keys(&self, trimmed: Vec<Name>, deadline: Instant) {
-        let look = move |catalog: &Catalog| {
-            let keeps_keys = |name: &&Name| {
-                catalog.partitions_of(name.split().0).first().is_some_and(|it| {
-                    it.retention == Retention::default()
-                        && it.compaction.as_ref().is_some_and(|it| it.settings.is_some())
-                })
-            };
-            Vec::from_iter(trimmed.iter().filter(keeps_keys).cloned())
-        };
-        // The trim has happened, so its answer must not fail.
-        for name in self.node.inspect(false, deadline, look).await.unwrap_or_default() {
-            let warning = format!(
-                "the stream {name} is compacted, and a trim also deletes the latest record of a key: to \
-                 delete only older ones, compact it"
-            );
-            // A call with many requests has no place for warnings.
-            tracing::warn!("{warning}");
-            super::warnings::warn(warning);
-        }
     }
 
     /// Carries out an atomic request, and returns what became of its appends and trims.
@@ -324,7 +300,8 @@ fn right_for(action: &Action) -> Option<Right> {
 }
 
 /// Returns the words for the audit event of an operator's action.
-fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
+fn audit_text(Operation { stream, action, accepts_loss, .. }: &Operation) -> Option<String> {
+    let loss = loss_text(*accepts_loss);
     Some(match action {
         Action::Append { .. }
         | Action::Produce { .. }
@@ -358,7 +335,7 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
             format!("change the settings of the topic {stream} ({})", visible(&shortened(&changes)))
         }
         Action::Trim(to) => {
-            format!("delete {} in the stream {stream}", which_records(trim_of(*to)))
+            format!("delete {} in the stream {stream}{loss}", which_records(trim_of(*to)))
         }
         Action::Partition { count, create: None } => {
             format!("give the stream {stream} {count} partitions")
@@ -373,7 +350,7 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
                 value => Some(format!("{name}={value}")),
             };
             let limits = Vec::from_iter(limits.into_iter().filter_map(limit)).join(" ");
-            format!("change the limits of the stream {stream} ({limits})")
+            format!("change the limits of the stream {stream} ({limits}){loss}")
         }
         Action::Delete => format!("delete the stream {stream}"),
     })

@@ -158,6 +158,7 @@ pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result
 pub(crate) async fn trim(
     node: &NodeHandle,
     what: Trim,
+    accepts_loss: bool,
     never_forward: bool,
     deadline: Instant,
 ) -> Result<Submitted, ApiError> {
@@ -174,8 +175,8 @@ pub(crate) async fn trim(
         }
     };
     // With a number, the trim can be repeated without a name, and leaders of all releases understand it.
-    let submit = Submission::of([Operation::trim_default(before)], RequestName::None, deadline)
-        .with(false, never_forward);
+    let trim = Operation { accepts_loss, ..Operation::trim_default(before) };
+    let submit = Submission::of([trim], RequestName::None, deadline).with(false, never_forward);
     match repeat(node, &submit, Instant::now(), &mut false).await {
         Err(mut error) if error.reason == Reason::Conflict => {
             error.reason = Reason::Future;

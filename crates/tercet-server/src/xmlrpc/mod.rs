@@ -527,6 +527,7 @@ const fn code_of(reason: Reason) -> i32 {
         Reason::Exists => 30,
         Reason::Recreated => 31,
         Reason::Repairing => 32,
+        Reason::StillNeeded => 33,
         Reason::Partitioned => 34,
         Reason::Internal | _ => 16,
     }

@@ -142,6 +142,7 @@ pub const RARE_WITH_GROUPS: &[&str] = &[
     "an abandoned group emptied",
     "a group deleted",
     "an idle group swept",
+    "an idle group kept for its records",
     "a classic group converted",
     "a group converted back",
     "a partition given up",
@@ -153,6 +154,7 @@ pub const RARE_WITH_GROUPS: &[&str] = &[
 pub const RARE_WITH_COMPACTION: &[&str] = &[
     "a batch stored with its compression",
     "a record without a key refused",
+    "a trim or a limit refused for what is needed",
     "a pass complete",
     "a pass of several entries",
     "a pass ended before the tail",
@@ -190,6 +192,7 @@ pub const RARE_WITH_QUEUES: &[&str] = &[
     "a job revived",
     "a cursor passed a hole",
     "a waiting job removed",
+    "retention stopped at an unfinished job",
     "a job accepted after its record was gone",
 ];
 

@@ -115,7 +115,7 @@ fn a_read_of_the_last_records_counts_again_when_a_trim_removes_the_base() {
     };
     let begun = pending.read();
     cluster.set(100..130).unwrap();
-    cluster.ask(vec![on("t", Action::Trim(TrimTo::Before(105)))]).unwrap();
+    cluster.ask(vec![accepting_loss(on("t", Action::Trim(TrimTo::Before(105))))]).unwrap();
     cluster.settle();
     let page = cluster.world.replica(node(1)).unwrap().read_page(begun).unwrap();
     assert_eq!(Vec::from_iter(page.records.iter().map(|it| it.seq)), Vec::from_iter(121..=130));

@@ -152,7 +152,9 @@ fn a_stream_with_wide_gaps_expires_once_it_is_open() {
         cluster.finds(&seqs, end);
         cluster.ask(vec![step(ImportAction::Finish(vec![end]))]).unwrap();
         cluster.settle();
-        cluster.finds(&[], end);
+        // A limit of records counts no gaps.
+        let kept = usize::from(limits == by_count);
+        cluster.finds(&seqs[seqs.len() - kept..], end);
     }
 }
 

@@ -35,7 +35,7 @@ impl Producer {
 }
 
 impl Cluster {
-    fn with_streams(config: WorldConfig, streams: &[&str]) -> Self {
+    pub(super) fn with_streams(config: WorldConfig, streams: &[&str]) -> Self {
         let mut cluster = Self::new(config);
         let create = |stream: &&str| on(stream, Action::Create(Retention::default()));
         cluster.ask(streams.iter().map(create).collect()).unwrap();

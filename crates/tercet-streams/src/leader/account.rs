@@ -131,6 +131,11 @@ impl Sizes {
         }
     }
 
+    /// Returns by how much records can grow until the disks are nearly full, if the cleaner keeps up.
+    pub(crate) const fn room_for_records(&self) -> u64 {
+        self.usable(self.spare).saturating_add(self.freeable).saturating_sub(self.reserved())
+    }
+
     pub(crate) const fn takes_small_entries(&self) -> bool {
         self.room >= self.reserved() - self.lendable() / 2
     }

@@ -13,6 +13,7 @@
 //!
 //! This file has the decisions on streams. Each other table of the catalog has its own `decisions.rs`.
 
+mod needs;
 mod records;
 
 use std::cmp::Ordering;
@@ -180,6 +181,7 @@ impl<'a> Draft<'a> {
         find_cut: &FindCut<'_>,
     ) -> Result<(), Refusal> {
         let first_new_id = self.catalog().next_id;
+        let tables = self.tables_configured_by(operations);
         for (at, operation) in operations.iter().enumerate() {
             let Operation { stream, stream_id, action, .. } = operation;
             let refuse = &Refusal::of(stream);
@@ -266,7 +268,7 @@ impl<'a> Draft<'a> {
                     ))
                 }
                 (Some((id, _)), Action::Trim(to)) => {
-                    Ok(self.trim(id, find_cut(self.catalog(), id, *to)?))
+                    self.trim_for(operation, id, find_cut(self.catalog(), id, *to)?)
                 }
                 (Some((id, _)), Action::Compact) => {
                     Ok(self.want_pass(stream, find_cut).map(|()| id)?)
@@ -301,7 +303,7 @@ impl<'a> Draft<'a> {
         for Operation { stream, .. } in operations.iter().filter(is_setting) {
             self.check_limits(stream).map_err(Refusal::of(stream))?;
         }
-        Ok(())
+        tables.into_iter().try_for_each(|topic| self.check_keys_stay(topic))
     }
 
     /// Trims a stream or its base, unless it begins later already. Returns its first sequence number.

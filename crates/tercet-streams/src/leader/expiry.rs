@@ -7,19 +7,23 @@
 //! ```text
 //!  Idle ── a stream is due ──► Searching ── the job has found cuts ──► Applying ──► Idle
 //! ```
+//! A cut never passes an unfinished job. `backlog.rs` keeps such a stream from filling the disks.
 
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_wal::DiskFile;
 
 use super::compactor::allowance;
+use super::counts::Counts;
 use super::draft::Draft;
 use super::view::View;
-use crate::catalog::{Base, Cut, Extent};
+use crate::catalog::{Base, Cut, Extent, Stream, Unfinished, Waiters};
 use crate::cuts::{cut_at, earliest, find_plain};
 use crate::format::{Span, millis};
 use crate::index::{Bounds, Index, Lookup};
-use crate::{DEFAULT_ID, Retention};
+use crate::{ConsumerName, DEFAULT_ID, Retention};
 
 /// The time between two checks of all streams.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -34,6 +38,9 @@ pub(crate) struct Expiry<F> {
     /// When the next round begins, and at which id.
     check_at: Duration,
     next_id: u64,
+    pub(crate) counts: Counts<F>,
+    /// The streams whose limits would delete unfinished jobs, by their ids, each with the queue that is furthest behind.
+    pub(crate) waiting: BTreeMap<u64, ConsumerName>,
 }
 
 #[derive(Debug)]
@@ -47,7 +54,13 @@ enum Stage<F> {
 
 impl<F: DiskFile> Expiry<F> {
     pub(crate) const fn new() -> Self {
-        Self { stage: Stage::Idle, check_at: Duration::ZERO, next_id: 0 }
+        Self {
+            stage: Stage::Idle,
+            check_at: Duration::ZERO,
+            next_id: 0,
+            counts: Counts::new(),
+            waiting: BTreeMap::new(),
+        }
     }
 
     /// Begins a round, if one is due.
@@ -59,43 +72,27 @@ impl<F: DiskFile> Expiry<F> {
         {
             return;
         }
-        // As in a plain log, a limit of size keeps the newest segment.
-        let bytes = node.retention.bytes.map(|bytes| bytes.max(view.sizes.segment));
-        let of_default = Retention { bytes, ..node.retention };
+        if self.next_id == 0 {
+            self.waiting.retain(|id, _| catalog.get(*id).is_some());
+            self.counts.prune(catalog);
+        }
+        // With a gap, the search could miss a batch, and cut too much.
+        let index = index.filter(|index| index.is_complete());
+        let waiters = LazyCell::new(|| Waiters::of(catalog));
         let mut streams = catalog.by_id(self.next_id);
         let searches = streams.by_ref().take(SCANNED_MAX).filter_map(|(id, stream)| {
-            // An import follows the trims of its source instead.
-            if stream.is_importing() {
+            let Some(excess) = self.excess_of(view, id, stream) else {
+                self.waiting.remove(&id);
+                return None;
+            };
+            let job = waiters.first_in(id).filter(|job| job.seq < excess.extent.next_seq);
+            let Cut { first_seq, oldest_ms, .. } = excess.extent.cut;
+            // Without the age of the first record, only a search can say whether the stream is due.
+            if let Some(job) = job.filter(|job| job.seq == first_seq && oldest_ms > 0) {
+                self.waiting.insert(id, job.queue.clone());
                 return None;
             }
-            let (retention, base) = (stream.extent.retention, stream.base());
-            let limits = if id == DEFAULT_ID { of_default } else { retention };
-            // The base goes first. The next round sees whether a part of the tail must follow.
-            let (extent, bounds) = match base {
-                Some(base) => {
-                    let extent = catalog.extent(base.id);
-                    let mut limits = limits_of_base(&limits, &stream.extent);
-                    if let Some(room @ 1..) = &mut limits.bytes {
-                        *room = room.saturating_add(allowance(view, base.id));
-                    }
-                    (extent, bounds_of(base.id, &extent, &limits, node.log_ms)?)
-                }
-                None => (stream.extent, bounds_of(id, &stream.extent, &limits, node.log_ms)?),
-            };
-            // With a gap, the search could miss a batch, and cut too much.
-            let index = index.filter(|index| index.is_complete())?;
-            let of_newest =
-                Bounds { seq: bounds.seq.max(extent.next_seq - 1), bytes_before: 0, ..bounds };
-            let keeps_newest = catalog.setting(&stream.name, "retention.bytes").is_some()
-                && extent.next_seq == stream.extent.next_seq;
-            Some(Search {
-                subject: Subject { id, retention, base },
-                bounds,
-                extent,
-                plain: find_plain(catalog, view.log, bounds).ok()?,
-                lookup: index.lookup(bounds),
-                newest: keeps_newest.then(|| index.lookup(of_newest)),
-            })
+            Search::new(view, index?, id, excess, job)
         });
         let searches: Vec<_> = searches.take(STREAMS_MAX).collect();
         (self.next_id, self.check_at) = match streams.next() {
@@ -104,27 +101,68 @@ impl<F: DiskFile> Expiry<F> {
         };
         self.stage = match searches.is_empty() {
             true => Stage::Idle,
-            false => Stage::Searching(Some(ExpiryJob { searches, cuts: Vec::new() })),
+            false => {
+                Stage::Searching(Some(ExpiryJob { searches, cuts: Vec::new(), waits: Vec::new() }))
+            }
         };
+    }
+
+    /// Returns the part of a stream that may exceed its limits.
+    fn excess_of(&mut self, view: &View<'_>, id: u64, stream: &Stream) -> Option<Excess> {
+        // An import follows the trims of its source instead.
+        if stream.is_importing() {
+            return None;
+        }
+        let mut limits = stream.extent.retention;
+        if id == DEFAULT_ID {
+            limits = view.node.retention;
+            // As in a plain log, a limit of size keeps the newest segment.
+            limits.bytes = limits.bytes.map(|bytes| bytes.max(view.sizes.segment));
+        }
+        if let Some(limit) = limits.records {
+            limits.records = Some(self.counts.numbers_for(view.catalog, id, stream, limit));
+        }
+        let Some(base) = stream.base() else {
+            let bounds = bounds_of(id, &stream.extent, &limits, view.node.log_ms)?;
+            return Some(Excess { extent: stream.extent, bounds });
+        };
+        // The base goes first. The next round sees whether a part of the tail must follow.
+        let extent = view.catalog.extent(base.id);
+        let mut limits = limits_of_base(&limits, &stream.extent);
+        if let Some(room @ 1..) = &mut limits.bytes {
+            *room = room.saturating_add(allowance(view, base.id));
+        }
+        Some(Excess { extent, bounds: bounds_of(base.id, &extent, &limits, view.node.log_ms)? })
     }
 
     pub(crate) const fn take_job(&mut self) -> Option<ExpiryJob<F>> {
         if let Stage::Searching(job) = &mut self.stage { job.take() } else { None }
     }
 
-    pub(crate) fn end_job(&mut self) {
+    pub(crate) fn end_job(&mut self, job: &mut ExpiryJob<F>) {
+        for (id, queue) in job.waits.drain(..) {
+            match queue {
+                Some(queue) => self.waiting.insert(id, queue),
+                None => self.waiting.remove(&id),
+            };
+        }
         self.stage = Stage::Idle;
     }
 
     /// Adds the cuts that a job has found to the draft of the next entry.
     pub(crate) fn add_cuts(&mut self, job: ExpiryJob<F>, draft: &mut Draft<'_>) {
-        for (Subject { id, retention, base }, cut) in job.cuts {
-            // Since the search began, an operator may have raised the limits, or a pass have shrunk the stream.
-            let now =
-                draft.catalog().get(id).map(|stream| (stream.extent.retention, stream.base()));
-            if now == Some((retention, base)) {
-                draft.trim(id, cut);
-            }
+        // Since the search began, an operator may have raised the limits or reset a queue, or a pass have shrunk
+        // the stream.
+        let catalog = draft.catalog();
+        let waiters = Waiters::of(catalog);
+        let mut cuts = job.cuts;
+        cuts.retain(|(subject, cut)| {
+            let now = catalog.get(subject.id).map(|it| (it.extent.retention, it.base()));
+            now == Some((subject.retention, subject.base))
+                && waiters.first_in(subject.id).is_none_or(|job| cut.first_seq <= job.seq)
+        });
+        for (subject, cut) in cuts {
+            draft.trim(subject.id, cut);
         }
         self.stage = Stage::Applying(draft.catalog().index() + 1);
     }
@@ -143,6 +181,8 @@ pub(crate) struct ExpiryJob<F> {
     searches: Vec<Search<F>>,
     /// The results: each stream with the cut that its limits ask for.
     pub(super) cuts: Vec<(Subject, Cut)>,
+    /// The id of each stream, with the queue that keeps it from its limits, if one does.
+    waits: Vec<(u64, Option<ConsumerName>)>,
 }
 
 /// A stream as it was when its search began.
@@ -153,26 +193,92 @@ pub(super) struct Subject {
     base: Option<Base>,
 }
 
+/// The batches of a stream or of its base, with the bounds that the first one must reach.
+#[derive(Clone, Copy, Debug)]
+struct Excess {
+    extent: Extent,
+    bounds: Bounds,
+}
+
 #[derive(Debug)]
 struct Search<F> {
     subject: Subject,
-    bounds: Bounds,
     extent: Extent,
-    plain: Option<Span>,
-    lookup: Lookup<F>,
+    by_limits: Probe<F>,
     /// Finds the newest batch, if that stays whatever its size.
     newest: Option<Lookup<F>>,
+    /// Finds the first unfinished job, which belongs to this queue.
+    by_jobs: Option<(Probe<F>, ConsumerName)>,
+}
+
+/// The search for one cut.
+#[derive(Debug)]
+struct Probe<F> {
+    bounds: Bounds,
+    plain: Option<Span>,
+    lookup: Lookup<F>,
+}
+
+impl<F: DiskFile> Probe<F> {
+    fn new(view: &View<'_>, index: &Index<F>, bounds: Bounds) -> Option<Self> {
+        let plain = find_plain(view.catalog, view.log, bounds).ok()?;
+        Some(Self { bounds, plain, lookup: index.lookup(bounds) })
+    }
+
+    /// Returns the cut, or `None` if the index is corrupt. `otherwise` counts if no batch reaches the bounds.
+    fn run(self, extent: &Extent, otherwise: Option<Lookup<F>>) -> Option<Cut> {
+        let mut rows = self.lookup.run().ok()?;
+        if let Some(otherwise) = otherwise.filter(|_| rows.is_empty()) {
+            rows = otherwise.run().ok()?;
+        }
+        let span = earliest(self.plain, rows.first().map(|row| row.span));
+        Some(cut_at(span, self.bounds, extent))
+    }
+}
+
+impl<F: DiskFile> Search<F> {
+    fn new(
+        view: &View<'_>,
+        index: &Index<F>,
+        id: u64,
+        Excess { extent, bounds }: Excess,
+        job: Option<Unfinished<'_>>,
+    ) -> Option<Self> {
+        let stream = view.catalog.get(id)?;
+        let keeps_newest = view.catalog.setting(&stream.name, "retention.bytes").is_some()
+            && extent.next_seq == stream.extent.next_seq;
+        let of_newest =
+            Bounds { seq: bounds.seq.max(extent.next_seq - 1), bytes_before: 0, ..bounds };
+        let by_jobs = match job {
+            Some(job) => {
+                let of_job = Bounds { stream: bounds.stream, seq: job.seq, ..Bounds::default() };
+                Some((Probe::new(view, index, of_job)?, job.queue.clone()))
+            }
+            None => None,
+        };
+        Some(Self {
+            subject: Subject { id, retention: stream.extent.retention, base: stream.base() },
+            extent,
+            by_limits: Probe::new(view, index, bounds)?,
+            newest: keeps_newest.then(|| index.lookup(of_newest)),
+            by_jobs,
+        })
+    }
 }
 
 impl<F: DiskFile> ExpiryJob<F> {
     pub(crate) fn run(&mut self) {
-        for Search { subject, bounds, extent, plain, lookup, newest } in self.searches.drain(..) {
-            let rows = match (lookup.run(), newest) {
-                (Ok(rows), Some(newest)) if rows.is_empty() => newest.run(),
-                (rows, _) => rows,
-            };
-            let Ok(rows) = rows else { return };
-            let cut = cut_at(earliest(plain, rows.first().map(|row| row.span)), bounds, &extent);
+        for Search { subject, extent, by_limits, newest, by_jobs } in self.searches.drain(..) {
+            let Some(mut cut) = by_limits.run(&extent, newest) else { return };
+            let mut waits_for = None;
+            if let Some((probe, queue)) = by_jobs
+                && probe.bounds.seq < cut.first_seq
+            {
+                let Some(before_job) = probe.run(&extent, None) else { return };
+                cut = before_job;
+                waits_for = Some(queue);
+            }
+            self.waits.push((subject.id, waits_for));
             if cut.is_after(extent.cut) {
                 self.cuts.push((subject, cut));
             }

@@ -5,6 +5,7 @@
 //!                  ──► routing.rs       first, if the request names a topic with several partitions
 //!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and ends late transactions and leases
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
+//!                  ──► backlog.rs       holds back writers where that must wait for a queue
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
 //!                  ──► compactor/       entries with the latest record of each key
 //!                  ──► plain_trims.rs   in the place of these three, while the log is plain
@@ -13,10 +14,12 @@
 //! when it is elected again: its last entries may have been truncated in between.
 
 pub(crate) mod account;
+pub(crate) mod backlog;
 pub(crate) mod census;
 pub(crate) mod cleaner;
 pub(crate) mod compactor;
 pub(crate) mod copies;
+pub(crate) mod counts;
 pub(crate) mod draft;
 pub(crate) mod expiry;
 mod plain_sizes;
@@ -34,17 +37,20 @@ use std::time::Duration;
 use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 
 pub use self::account::Followers;
+pub use self::backlog::Backlog;
+use self::backlog::Backlogs;
 use self::census::Census;
 use self::cleaner::Cleaner;
 use self::compactor::{Compactor, Input, Pass};
 pub use self::compactor::{KEYS_MAX, Obstacle, PassReport};
+use self::counts::{CountJob, Counts};
 use self::draft::{Draft, FindCut, Tip};
 use self::expiry::{Expiry, ExpiryJob};
 pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
 pub use self::status::CleaningStatus;
 pub use self::sweep::LEASE_GRACE;
 pub use self::throttle::Hold;
-use self::throttle::{Backlog, Throttle};
+use self::throttle::{Arrears, Throttle};
 pub use self::view::NodeView;
 use self::view::View;
 use crate::catalog::{Catalog, Cut, Feature};
@@ -83,6 +89,7 @@ pub(crate) struct Leader<F> {
     pub(crate) census: Census<F>,
     compactor: Compactor<F>,
     pub(crate) throttle: Throttle,
+    backlogs: Backlogs,
     sweep_at: Duration,
     /// Since when it has swept without a break; `None` before its first sweep.
     serves_since: Option<Duration>,
@@ -119,6 +126,7 @@ impl<F: DiskFile> Streams<F> {
                 census,
                 compactor,
                 throttle: Throttle::default(),
+                backlogs: Backlogs::default(),
                 sweep_at: Duration::ZERO,
                 serves_since: None,
             }
@@ -186,7 +194,11 @@ impl<F: DiskFile> Streams<F> {
         // The search for a cut needs the rest of this struct.
         let mut tip = self.leader.as_mut().and_then(|it| it.tip.take()).expect("it has caught up");
         let proposal = self.decide_on(wal, &mut tip, lead, origin, write);
-        self.leader.as_mut().expect("it leads").tip = Some(tip);
+        let leader = self.leader.as_mut().expect("it leads");
+        if let Ok(Proposal::Entry(entry)) = &proposal {
+            leader.backlogs.note_proposed(&tip.catalog, write, entry.bytes() as u64);
+        }
+        leader.tip = Some(tip);
         proposal
     }
 
@@ -209,7 +221,9 @@ impl<F: DiskFile> Streams<F> {
             return Ok(Proposal::Trim { last, corrupt: None });
         }
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
+        let backlogs = &self.leader.as_ref().expect("it leads").backlogs;
         if routing::is_needed(&tip.catalog, write) {
+            backlogs.check(&tip.catalog, write)?;
             return routing::entry(tip, lead, origin, write, &find_cut).map(Proposal::Entry);
         }
         let stream = || {
@@ -218,6 +232,10 @@ impl<F: DiskFile> Streams<F> {
         let draft = draft(tip, lead, origin, write, &find_cut)?;
         if let (Some(original), Write::Batch { append, .. }) = (draft.repeats, write) {
             self.check_retry(wal, original, append)?;
+        }
+        // A repeated batch is in its stream already.
+        if draft.repeats.is_none() {
+            backlogs.check(draft.catalog(), write)?;
         }
         let entry = draft.finish();
         entry
@@ -310,13 +328,15 @@ impl<F: DiskFile> Streams<F> {
         }
         let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
         leader.expiry.plan(&view, index);
+        let tip = leader.tip.as_ref().map_or(view.catalog, |tip| &tip.catalog);
+        leader.backlogs.plan(node.now, tip, &leader.expiry.waiting, sizes);
         let awaits_cleaning =
             sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
         let may_await_pass = catalog.version().has(Feature::Compaction)
             && index.is_some_and(|index| leader.compactor.plan(&view, index, awaits_cleaning));
         leader.throttle.plan(
             sizes,
-            Backlog { cleaning: awaits_cleaning, unread_bytes, passes: may_await_pass },
+            Arrears { cleaning: awaits_cleaning, unread_bytes, passes: may_await_pass },
         );
         if let Some(index) =
             index.filter(|_| node.has_lost_entry || leader.cleaner.is_short_of_space(&view))
@@ -338,9 +358,9 @@ impl<F: DiskFile> Streams<F> {
         &mut self,
         wal: &Wal<D>,
         lead: &Lead,
-        job: ExpiryJob<F>,
+        mut job: ExpiryJob<F>,
     ) -> Option<Proposal> {
-        self.leader.as_mut()?.expiry.end_job();
+        self.leader.as_mut()?.expiry.end_job(&mut job);
         if job.cuts.is_empty() || !self.catch_up(wal, lead).ok()? {
             return None;
         }
@@ -348,6 +368,19 @@ impl<F: DiskFile> Streams<F> {
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), lead);
         expiry.add_cuts(job, &mut draft);
         draft.finish().ok().map(Proposal::Entry)
+    }
+
+    /// Goes on counting the records of a stream with holes. Returns the count if it needs the disk.
+    pub(crate) fn begin_count_job<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+        now: Duration,
+    ) -> Option<Box<CountJob<F>>> {
+        // The read needs the rest of this struct.
+        let mut counts = std::mem::replace(&mut self.leader.as_mut()?.expiry.counts, Counts::new());
+        let job = counts.take_job(now, &self.catalog, |reading| self.find(wal, reading));
+        self.leader.as_mut()?.expiry.counts = counts;
+        job
     }
 
     /// Returns the pass of a compaction with the input for its next job, if that is due.

@@ -73,7 +73,9 @@ fn route(catalog: &Catalog, operation: &Operation) -> Result<Vec<Operation>, Par
         Action::Append { records, expect_next: None } => topic.append(records, &operation.reach),
         action @ (Action::Trim(TrimTo::Keep(0) | TrimTo::OlderThan(_))
         | Action::Position { next_seq: None, expect_seq: None, .. }) => {
-            Ok((0..topic.partitions).map(|number| topic.step(number, action.clone())).collect())
+            let accepts_loss = operation.accepts_loss;
+            let step = |number| Operation { accepts_loss, ..topic.step(number, action.clone()) };
+            Ok((0..topic.partitions).map(step).collect())
         }
         Action::Append { .. } | Action::Trim(_) | Action::Position { .. } => {
             Err(PartitionRefusal::Unnamed { topic: topic.name, partitions: topic.partitions })

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tercet_wal::{Disk, DiskFile, FreeSpace, Wal};
 
-use super::{Followers, Leader, Obstacle, PassReport, Write};
+use super::{Backlog, Followers, Leader, Obstacle, PassReport, Write};
 use crate::format::{BATCH_BYTES_MIN, OVERHEAD_BYTES};
 use crate::{Name, Streams};
 
@@ -34,6 +34,8 @@ pub struct CleaningStatus {
     pub remedy_bytes: u64,
     /// The most that such records count for in the sizes of their streams.
     pub remedy_counted_bytes: u64,
+    /// The largest topic whose retention waits for a queue, if this node leads.
+    pub backlog: Option<Backlog>,
 }
 
 impl<F: DiskFile> Streams<F> {
@@ -94,6 +96,7 @@ impl<F: DiskFile> Streams<F> {
             reserve_bytes,
             remedy_bytes,
             remedy_counted_bytes: remedy_bytes.saturating_add(batches * OVERHEAD_BYTES),
+            backlog: self.leader.as_ref().and_then(|leader| leader.backlogs.largest()),
         }
     }
 

@@ -8,7 +8,7 @@
 //! ```
 //! As with Kafka's quotas, a client only sees a slower broker, and its requests keep their order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_wal::{Disk, DiskFile, Wal};
 
@@ -46,7 +46,7 @@ struct Debt {
 
 /// The work that writers may have to wait for.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Backlog {
+pub(super) struct Arrears {
     /// Whether space is tight and the cleaner can free some.
     pub(super) cleaning: bool,
     /// The applied bytes that the catalog has not read. Readers and retention wait for them.
@@ -55,7 +55,7 @@ pub(super) struct Backlog {
     pub(super) passes: bool,
 }
 
-impl Backlog {
+impl Arrears {
     /// Returns whether all named streams run into debt.
     const fn concerns_all(&self) -> bool {
         self.cleaning || self.unread_bytes > UNREAD_MAX
@@ -68,16 +68,16 @@ pub(crate) struct Throttle {
     debts: BTreeMap<u64, Debt>,
     /// These two are as of the last tick.
     sizes: Sizes,
-    backlog: Backlog,
+    arrears: Arrears,
 }
 
 impl Throttle {
     /// Takes the situation of a tick. Debts that no work would repay are dropped.
-    pub(super) fn plan(&mut self, sizes: Sizes, backlog: Backlog) {
-        (self.sizes, self.backlog) = (sizes, backlog);
+    pub(super) fn plan(&mut self, sizes: Sizes, arrears: Arrears) {
+        (self.sizes, self.arrears) = (sizes, arrears);
         // The search for due streams has not seen what the catalog still has to read.
-        let has_passes = backlog.passes || backlog.unread_bytes > 0;
-        self.debts.retain(|_, debt| backlog.concerns_all() || debt.awaits_pass && has_passes);
+        let has_passes = arrears.passes || arrears.unread_bytes > 0;
+        self.debts.retain(|_, debt| arrears.concerns_all() || debt.awaits_pass && has_passes);
     }
 
     fn burst(&self) -> u64 {
@@ -90,19 +90,19 @@ impl Throttle {
 
     /// Records that a pass of a topic had nothing to do. It may wait for the very transaction whose answers are held.
     pub(super) fn note_needless_pass(&mut self, topic: u64) {
-        if !self.backlog.concerns_all() {
+        if !self.arrears.concerns_all() {
             self.debts.remove(&topic);
         }
     }
 
     pub(crate) fn note_catalog(&mut self, read_bytes: u64) {
-        if self.backlog.unread_bytes > UNREAD_MAX {
+        if self.arrears.unread_bytes > UNREAD_MAX {
             self.repay(read_bytes / TIGHT_PART);
         }
     }
 
     pub(crate) fn note_cleaning(&mut self, read_bytes: u64) {
-        if self.backlog.cleaning {
+        if self.arrears.cleaning {
             self.repay(read_bytes / TIGHT_PART);
         }
     }
@@ -144,7 +144,7 @@ impl<F: DiskFile> Streams<F> {
         let Leader { throttle, compactor, tip, .. } = self.leader.as_mut()?;
         // A fast writer can be far ahead of the applied catalog.
         let catalog = &tip.as_ref()?.catalog;
-        let (burst, concerns_all) = (throttle.burst(), throttle.backlog.concerns_all());
+        let (burst, concerns_all) = (throttle.burst(), throttle.arrears.concerns_all());
         if !concerns_all && !compactor.has_streams {
             return None;
         }
@@ -181,14 +181,14 @@ impl<F: DiskFile> Streams<F> {
         write: &Write<'_>,
     ) -> Option<Name> {
         let Leader { throttle, compactor, tip, .. } = self.leader.as_ref()?;
-        let (Throttle { debts, sizes, backlog }, catalog) = (throttle, &tip.as_ref()?.catalog);
+        let (Throttle { debts, sizes, arrears }, catalog) = (throttle, &tip.as_ref()?.catalog);
         if debts.is_empty() && !compactor.has_streams {
             return None;
         }
         // The pass over a debt can need as much space again.
         let debt_max = (sizes.room_until_tight() / 2).max(2 * throttle.burst());
         let is_excessive = |debt: &Debt| {
-            debt.left > debt_max && (debt.awaits_pass || backlog.cleaning && sizes.is_nearly_full())
+            debt.left > debt_max && (debt.awaits_pass || arrears.cleaning && sizes.is_nearly_full())
         };
         let is_overgrown = |name: &Name| {
             compactor::is_held_back(catalog, name)
@@ -206,10 +206,11 @@ impl<F: DiskFile> Streams<F> {
         targets(catalog, write).find(is_outrun).map(|(name, _)| name.clone())
     }
 
-    /// Returns the topics whose writers this leader slows.
+    /// Returns the topics whose writers this leader slows, or holds back for a queue.
     pub fn throttled(&self) -> Vec<Name> {
-        let Some(Leader { throttle, .. }) = &self.leader else { return Vec::new() };
+        let Some(Leader { throttle, backlogs, .. }) = &self.leader else { return Vec::new() };
         let slowed = throttle.debts.iter().filter(|(_, debt)| debt.left > throttle.burst());
-        slowed.filter_map(|(id, _)| self.catalog.topic_name(*id).cloned()).collect()
+        let ids = BTreeSet::from_iter(slowed.map(|(id, _)| *id).chain(backlogs.held()));
+        ids.into_iter().filter_map(|id| self.catalog.topic_name(id).cloned()).collect()
     }
 }

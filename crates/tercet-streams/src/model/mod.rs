@@ -44,7 +44,7 @@ pub use self::queue::{
     QueueRefusal, QueueSettings, QueueTotals, Verdict,
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
-pub use self::refusal::{PartitionRefusal, StreamError, StreamRefusal};
+pub use self::refusal::{Need, PartitionRefusal, StreamError, StreamRefusal};
 pub use self::results::{Appended, Placed};
 pub use self::transaction::{
     Connection, Isolation, PendingOffset, PendingOffsets, ProducerEpoch, TRANSACTION_TIMEOUT_MAX,

@@ -30,6 +30,8 @@ pub struct Operation {
     pub reach: Reach,
     /// The step.
     pub action: Action,
+    /// Whether a trim or a limit may delete what is [still needed](super::Need).
+    pub accepts_loss: bool,
 }
 
 /// The step of an [`Operation`].
@@ -138,7 +140,7 @@ pub enum TrimTo {
 impl Operation {
     /// Returns an operation for whichever stream has this name.
     pub const fn new(stream: Name, action: Action) -> Self {
-        Self { stream, stream_id: None, reach: Reach::Stream, action }
+        Self { stream, stream_id: None, reach: Reach::Stream, accepts_loss: false, action }
     }
 
     /// Returns a step of a queue that is for no single partition.

@@ -75,6 +75,21 @@ pub enum StreamRefusal {
         /// The number of the first record that is left.
         first_seq: u64,
     },
+    /// A trim or a new limit would delete what is still needed.
+    #[error("{}", describe_need(.need, *.first_seq))]
+    StillNeeded {
+        /// Who needs it.
+        need: Need,
+        /// The first record that is needed. A trim before it loses nothing.
+        first_seq: u64,
+    },
+    /// The topic exceeds its limits for the sake of this queue, and further records would fill the disks.
+    #[error(
+        "it takes no records for now, because it is over its limit and would fill the disk. The queue {0} has \
+         not finished the oldest jobs: run its workers (tercet queue show), or give up jobs with tercet trim \
+         --accept-loss"
+    )]
+    Backlog(ConsumerName),
     /// The catalog has no room for another stream.
     #[error(
         "the cluster has as many streams as it may have, or as this client may create: delete some \
@@ -193,6 +208,15 @@ pub enum PartitionRefusal {
     Unsearched,
 }
 
+/// The reason why records must stay.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Need {
+    /// They are unfinished jobs of this queue.
+    Jobs(ConsumerName),
+    /// Their topic is only compacted, so each may be the latest record of its key.
+    Keys,
+}
+
 impl StreamRefusal {
     /// Returns whether a batch that is refused for this lets later ones of its connection pass. A Kafka producer has
     /// all its partitions on one connection, and a deleted topic or a batch that is too large must not stop the others.
@@ -207,6 +231,21 @@ impl StreamRefusal {
                 | Self::Invalid(_)
                 | Self::Transaction(_)
         )
+    }
+}
+
+fn describe_need(need: &Need, first_seq: u64) -> String {
+    let otherwise = "or accept the loss with --accept-loss (in a program: accept_loss)";
+    match need {
+        Need::Jobs(queue) => format!(
+            "the queue {queue} has unfinished jobs from record {first_seq} on: trim with --before \
+             {first_seq}, {otherwise}"
+        ),
+        Need::Keys => format!(
+            "it keeps the latest record of each key, and this would delete live keys from record \
+             {first_seq} on: remove replaced records with tercet stream compact, delete keys with \
+             tombstones, {otherwise}"
+        ),
     }
 }
 

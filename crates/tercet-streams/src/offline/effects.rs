@@ -5,9 +5,9 @@ use std::ops::Range;
 use tercet_wal::Entry;
 
 use super::Replay;
-use crate::TransactionPhase;
 use crate::catalog::{ImportChange, PassStep, QueueChange, TransactionChange};
 use crate::format::{Body, Change, Receipt, has_new_records};
+use crate::{ConsumerName, TransactionPhase};
 
 /// The effects of one entry on the streams.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -97,6 +97,15 @@ impl Replay {
             actions: changes.chain(batches).chain(plain).collect(),
         }
     }
+}
+
+/// Returns the groups that a leader's sweep removes in an entry.
+pub fn swept_groups(entry: &Entry) -> Vec<ConsumerName> {
+    let removed = |(_, change)| {
+        let Change::Consumer(name, rest) = change else { return None };
+        rest.is_none_or(|consumer| consumer.group.is_none()).then_some(name)
+    };
+    Body::of(entry).unwrap_or_default().changes().filter_map(removed).collect()
 }
 
 fn appends(stream: &str, seqs: Range<u64>) -> String {

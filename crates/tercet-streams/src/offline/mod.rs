@@ -6,6 +6,6 @@ mod replay;
 mod salvage;
 mod undecided;
 
-pub use self::effects::EntryEffects;
+pub use self::effects::{EntryEffects, swept_groups};
 pub use self::replay::{Replay, batches_of, copied_values};
 pub use self::salvage::{StreamLoss, salvage};

@@ -155,6 +155,7 @@ impl Draw {
             stream_id: self.rarely(Self::number),
             reach: Reach::Stream,
             action: action(self),
+            accepts_loss: true,
         }
     }
 

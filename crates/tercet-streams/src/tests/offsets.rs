@@ -100,6 +100,7 @@ fn a_group_with_a_pending_offset_is_not_idle() {
     let mut pair = Pair::with_streams();
     pair.run("a", commit("g", None, 3, "")).unwrap();
     pair.send("t", "a", 5);
+    pair.run("a", Action::Trim(TrimTo::Keep(0))).unwrap();
     pair.log_ms += 2000;
     assert!(!pair.sweep(Some(SECOND)));
     assert_eq!(pair.run("default", require_idle("g", 1, true)).err(), Some(StreamRefusal::NotIdle));
@@ -130,6 +131,8 @@ fn an_idle_group_leaves_the_consumer_of_the_same_name() {
         pair.run("a", commit("g", None, 2, "")).unwrap();
         pair.log_ms += 2000;
         if is_swept {
+            assert!(!pair.sweep(Some(SECOND)), "its record remains");
+            pair.run("a", Action::Trim(TrimTo::Keep(0))).unwrap();
             assert!(pair.sweep(Some(SECOND)));
         } else {
             pair.run("default", require_idle("g", 1000, true)).unwrap();
@@ -164,7 +167,11 @@ fn a_group_with_a_long_name_expires_in_several_entries() {
     let (mut pair, name) = (Pair::with_streams(), "n".repeat(CONSUMER_BYTES_MAX));
     pair.run("b", position(&name)).unwrap();
     for stream in (0..600).map(|number| format!("s{number}")) {
-        pair.decide(&[on(&stream, append(1, 0)), on(&stream, commit(&name, None, 1, ""))]).unwrap();
+        pair.decide(&[
+            on(&stream, Action::Create(Retention::default())),
+            on(&stream, commit(&name, None, 1, "")),
+        ])
+        .unwrap();
     }
     pair.log_ms += 2000;
     while pair.sweep(Some(SECOND)) {}

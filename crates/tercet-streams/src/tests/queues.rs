@@ -302,7 +302,8 @@ fn holes_are_passed_and_trimmed_jobs_are_counted() {
         (take(X, 2), Ok("1..3 X 1, 3")),
         (ack(X, 1..2, Release(None)), Ok("1..2 waiting 1, 2..3 X 1, 3")),
     ]);
-    pair.run("a", Action::Trim(TrimTo::Keep(0))).unwrap();
+    let trim = on("a", Action::Trim(TrimTo::Keep(0)));
+    pair.decide(&[Operation { accepts_loss: true, ..trim }]).unwrap();
     assert_eq!((&*pair.jobs_after(0), pair.queue().totals().lost), ("2..3 X 1, 3", 5));
     // The read is from before the trim.
     pair.play(&[(take(Y, 6), Ok("2..3 X 1, 7")), (ack(X, 2..3, Accept), Ok("7"))]);

@@ -52,7 +52,7 @@ tercet group skip fraud --topic payments --partition 3 --offset 149593   (safe t
     Skip(SkipArgs),
     /// Delete groups with their offsets, and print their names; a group with members is not deleted
     #[command(after_help = "Examples:\n  tercet group delete fraud\n  \
-tercet group delete --idle 7d --dry-run\n  tercet group delete --idle 7d --prefix test-")]
+tercet group delete --idle 7d --dry-run\n  tercet group delete --prefix test-")]
     Delete(DeleteGroupsArgs),
 }
 
@@ -104,15 +104,16 @@ pub(crate) struct SkipArgs {
 #[derive(ClapArgs, Debug)]
 pub(crate) struct DeleteGroupsArgs {
     /// Names of the groups
-    #[arg(required_unless_present = "idle", conflicts_with_all = ["idle", "prefix", "dry_run"])]
+    #[arg(required_unless_present_any = ["idle", "prefix"], conflicts_with_all = ["idle", "prefix", "dry_run"])]
     pub(crate) names: Vec<String>,
-    /// All Kafka groups that have had no members and have stored no offset for this long, such as 7d
+    /// All Kafka groups that have had no members and have stored no offset for this long, such as 7d.
+    /// Without --prefix, only those whose records are gone
     #[arg(long, value_name = "TIME", value_parser = parse_idle)]
     pub(crate) idle: Option<Duration>,
-    /// With --idle: only the groups whose names begin with this
-    #[arg(long, value_name = "TEXT")]
+    /// The Kafka groups without members whose names begin with this
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) prefix: Option<String>,
-    /// With --idle: print the names, and delete nothing
+    /// With --idle or --prefix: print the names, and delete nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

@@ -183,6 +183,9 @@ pub(crate) struct TrimArgs {
     /// Age from which values go, such as 7d; it does not pass while no node runs
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["before", "keep"])]
     pub(crate) older_than: Option<Duration>,
+    /// Also delete a queue's unfinished jobs, and the live keys of a topic that is only compacted
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }

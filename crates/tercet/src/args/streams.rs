@@ -110,6 +110,9 @@ pub(crate) struct StreamLimits {
     /// Age before which compaction removes no record [default: 0]
     #[arg(long, value_name = "TIME", value_parser = parse_with_unit)]
     pub(crate) compaction_lag: Option<Duration>,
+    /// Let a stream that is only compacted get a limit, which deletes live keys
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }
@@ -138,14 +141,21 @@ tercet consumer set billing end --stream orders   (skips all that is there)")]
     },
     /// Delete the offset of a consumer; it then begins with the first record that is left
     Delete(ConsumerOf),
-    /// Delete the offsets of all consumers and Kafka groups that are idle, and print their names
+    /// Delete the offsets of idle consumers and Kafka groups, and print their names; an offset whose
+    /// records remain goes only if its consumer is named
     #[command(after_help = "Examples:\n  tercet consumer prune --idle 7d --dry-run\n  \
-tercet consumer prune --idle 7d")]
+tercet consumer prune --idle 1h --name-prefix test-")]
     Prune(PruneArgs),
 }
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct PruneArgs {
+    /// Only these consumers, even if their records remain
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) names: Vec<String>,
+    /// Only the consumers whose names begin with this, even if their records remain
+    #[arg(long, value_name = "TEXT", conflicts_with = "names", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name_prefix: Option<String>,
     /// How long a consumer must have stored no offset and had no members, such as 7d
     #[arg(long, value_name = "TIME", value_parser = parse_idle)]
     pub(crate) idle: Duration,

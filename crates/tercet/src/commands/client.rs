@@ -15,7 +15,6 @@ use tercet_replica::{Name, unescape_value};
 use tercet_server::Security;
 use tercet_text::show_time;
 
-use super::queues::{lost_jobs, warn_of_lost_jobs};
 use super::submit_lines::{self, Syntax};
 use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure};
@@ -251,27 +250,21 @@ pub(crate) fn submit_sentence(done: &v1::SubmitResponse) -> String {
 }
 
 /// The leader cannot count the last records among aborted ones, so a read does.
-async fn trim_stream(stream: &StreamHandle, what: Trim) -> Result<u64, ApiError> {
-    match (stream.trim(what).await, what) {
+async fn trim_stream(
+    stream: &StreamHandle,
+    what: Trim,
+    accepts_loss: bool,
+) -> Result<u64, ApiError> {
+    let trim = async |stream: &StreamHandle, what| match accepts_loss {
+        true => stream.trim_accepting_loss(what).await,
+        false => stream.trim(what).await,
+    };
+    match (trim(stream, what).await, what) {
         (Err(error), Trim::Keep(count)) if error.reason == Reason::Invalid => {
-            let reader = stream.read(Start::Last(count)).await?;
-            reader.stream().trim(Trim::Before(reader.position())).await
+            let reader = stream.follow(Start::Last(count)).await?;
+            trim(reader.stream(), Trim::Before(reader.position())).await
         }
         (result, _) => result,
-    }
-}
-
-/// Warns if a trimmed stream would have kept the latest record of each key for ever.
-async fn warn_of_lost_keys(stream: &StreamHandle) {
-    if let Ok(info) = stream.info().await
-        && info.compaction.is_some_and(|compaction| compaction.enabled)
-        && info.retention.unwrap_or_default() == v1::Retention::default()
-    {
-        output::note(&format!(
-            "warning: the stream {} is compacted, and a trim also deletes the latest record of a key: to \
-             delete only older ones, use tercet stream compact",
-            info.name
-        ));
     }
 }
 
@@ -285,16 +278,12 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
             Trim::OlderThanMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
         }
     };
-    let lost = lost_jobs(&client, args.stream.as_deref().unwrap_or("default")).await;
     let first = match &args.stream {
-        Some(name) => trim_stream(&client.stream(name), what).await,
+        Some(name) => trim_stream(&client.stream(name), what, args.accept_loss).await,
+        None if args.accept_loss => trim_stream(&client.stream(""), what, true).await,
         None => client.trim(what).await,
     };
     let first = first.map_err(|error| change_failure(&error))?;
-    warn_of_lost_jobs(&client, args.stream.as_deref().unwrap_or("default"), lost).await;
-    if let Some(name) = &args.stream {
-        warn_of_lost_keys(&client.stream(name)).await;
-    }
     if json {
         output::line(json!({ "first_seq": first }).to_string())?;
     } else {

@@ -128,7 +128,7 @@ fn kafka_in_words(options: &KafkaOptions) -> String {
         ),
     };
     let offsets = options.offsets_retention.map_or("never expire".to_owned(), |time| {
-        format!("of an idle group expire after {}", spelled(time))
+        format!("of an idle group expire after {}, once their records are gone", spelled(time))
     });
     format!("kafka: {topics}; offsets {offsets}")
 }

@@ -238,16 +238,25 @@ pub(super) async fn note_restart(client: &Client, group: &str) {
     }
 }
 
+fn has_records(offset: &v1::GroupOffset) -> bool {
+    let held = offset.first_seq..offset.end_seq;
+    offset.next_seq.is_some_and(|seq| super::prune::has_records_at(seq, held))
+}
+
 async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {
     let DeleteGroupsArgs { mut names, idle, prefix, dry_run, nodes } = args;
     let client = open(&nodes)?;
     let mut consumers = 0;
+    let mut spared = 0;
+    let is_named = prefix.is_some();
+    let idle = idle.or(is_named.then_some(Duration::ZERO));
     if let Some(idle) = idle {
         for group in list(&client, prefix, None).await? {
             let why = "this cluster does not know since when a group is idle: install this program on all \
                        nodes, and run tercet upgrade";
             let so_far = Duration::from_millis(group.idle_ms.ok_or_else(|| Failure::new(1, why))?);
             match (group.state == "Empty" && so_far >= idle, group.kafka) {
+                (true, true) if !is_named && group.offsets.iter().any(has_records) => spared += 1,
                 (true, true) => names.push(group.name),
                 // Without members, a consumer that waits for records looks like one that is gone.
                 (true, false) => consumers += 1,
@@ -283,9 +292,15 @@ async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {
     if let Some(next) = names.next() {
         output::note(&format!("note: the groups from {} on were not tried", cell(&next)));
     }
+    if spared > 0 {
+        output::note(&format!(
+            "kept {} whose records remain: name those that are gone, or give --prefix",
+            count(spared, "idle group")
+        ));
+    }
     if consumers > 0 {
         output::note(&format!(
-            "note: --idle leaves {} outside of Kafka groups, which may still be running: name them, or use \
+            "note: this leaves {} outside of Kafka groups, which may still be running: name them, or use \
              `tercet consumer prune`",
             count(consumers, "idle consumer")
         ));

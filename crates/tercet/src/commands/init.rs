@@ -14,14 +14,11 @@ use crate::output::{self, Failure};
 /// machine have the next ones.
 const PORTS: (usize, usize) = (7101, 7201);
 
-/// The settings for Kafka's clients. The two that are set are off by default, so that an upgrade deletes no
-/// offsets, and sends no client a codec that it lacks.
+/// The settings for Kafka's clients. The one that is set is off by default, so that an upgrade sends no client
+/// a codec that it lacks.
 const KAFKA: &str = r#"
 # For Kafka's clients. A node serves them if it has kafka_listen under [node], or --kafka-listen.
 [kafka]
-# The offsets of a consumer group expire when it has had no member and no commit for so long, as in
-# Kafka. Without this line, they are kept until you delete the group.
-offsets_retention = "7d"
 # Consumers get a batch with the compression of its producer, as from Kafka. Without this line, the
 # nodes decompress it for them, which is slower, but suits a client that lacks the codec.
 serve_compressed = true

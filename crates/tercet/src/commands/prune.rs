@@ -1,6 +1,9 @@
 //! `tercet consumer prune`: deletes the offsets of the consumers and groups that are idle.
+//!
+//! A consumer of a quiet stream looks idle while it runs. So an offset whose records remain goes only by its name.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::json;
@@ -18,19 +21,52 @@ const REQUEST_MAX: usize = 100;
 /// An offset with its stream.
 type Offset<'a> = (&'a v1::StreamInfo, &'a v1::ConsumerInfo);
 
+/// The consumers that the command names. If it names none, it is for all.
+struct Selection {
+    names: Vec<String>,
+    prefix: Option<String>,
+}
+
+impl Selection {
+    const fn is_for_all(&self) -> bool {
+        self.names.is_empty() && self.prefix.is_none()
+    }
+
+    fn contains(&self, consumer: &str) -> bool {
+        self.is_for_all()
+            || self.names.iter().any(|name| name == consumer)
+            || self.prefix.as_ref().is_some_and(|prefix| consumer.starts_with(prefix))
+    }
+}
+
+/// Returns whether an offset is a place among the records of a stream that holds these.
+pub(super) fn has_records_at(next_seq: u64, held: Range<u64>) -> bool {
+    !held.is_empty() && next_seq >= held.start
+}
+
 pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
-    let PruneArgs { idle, prefix, dry_run, nodes } = args;
+    let PruneArgs { names, name_prefix, idle, prefix, dry_run, nodes } = args;
+    let selection = Selection { names, prefix: name_prefix };
     let (client, mut options) = (open(&nodes)?, ListOptions::default());
     let prefix = prefix.unwrap_or_default();
     (options.prefix, options.with_idle) = (prefix.clone(), true);
     let streams = client.streams_with(options).await.map_err(|error| read_failure(&error))?;
     let mut due: Vec<Offset<'_>> = Vec::new();
+    let mut spared = 0;
     for stream in &streams {
-        for consumer in &stream.consumers {
+        for consumer in stream.consumers.iter().filter(|it| selection.contains(&it.name)) {
             let why = "this cluster does not know since when a consumer is idle: install this program \
                        on all nodes, and run tercet upgrade";
             let idle_ms = consumer.idle_ms.ok_or_else(|| Failure::new(1, why))?;
-            due.extend((Duration::from_millis(idle_ms) > idle).then_some((stream, consumer)));
+            if Duration::from_millis(idle_ms) <= idle {
+                continue;
+            }
+            let is_needed = has_records_at(consumer.next_seq, stream.first_seq..stream.next_seq);
+            if is_needed && selection.is_for_all() {
+                spared += 1;
+            } else {
+                due.push((stream, consumer));
+            }
         }
     }
     due.sort_by_key(|(_, consumer)| &consumer.name);
@@ -49,7 +85,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
             }
         }
     }
-    let negative = prune_negative(&client, idle, &prefix, dry_run).await?;
+    let negative = prune_negative(&client, &selection, idle, &prefix, dry_run).await?;
     let also = if negative.is_empty() { "" } else { ", and their negative offsets" };
     for name in negative {
         if names.insert(name.clone()) && !json {
@@ -58,13 +94,20 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     }
     if json {
         output::line(
-            json!({ "consumers": names, "offsets": offsets, "dry_run": dry_run }).to_string(),
+            json!({ "consumers": names, "offsets": offsets, "spared": spared, "dry_run": dry_run })
+                .to_string(),
         )?;
         return Ok(0);
     }
     let (offsets, consumers) = (count(offsets, "offset"), count(names.len() as u64, "consumer"));
     let (verb, idle) = (if dry_run { "would delete" } else { "deleted" }, show_duration(idle));
     output::note(&format!("{verb} {offsets} of {consumers} idle for more than {idle}{also}"));
+    if spared > 0 {
+        output::note(&format!(
+            "kept {} whose records remain: name the consumers that are gone, or give --name-prefix",
+            count(spared, "idle offset")
+        ));
+    }
     Ok(0)
 }
 
@@ -72,6 +115,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
 /// group lists the topic, without a position.
 async fn prune_negative(
     client: &Client,
+    selection: &Selection,
     idle: Duration,
     prefix: &str,
     dry_run: bool,
@@ -83,7 +127,8 @@ async fn prune_negative(
         Vec::new()
     });
     let mut names = Vec::new();
-    for group in groups.iter().filter(|it| Duration::from_millis(it.idle_ms()) > idle) {
+    let idle_groups = groups.iter().filter(|it| Duration::from_millis(it.idle_ms()) > idle);
+    for group in idle_groups.filter(|it| selection.contains(&it.name)) {
         for topic in group.offsets.chunk_by(|a, b| a.topic == b.topic) {
             let places =
                 topic.iter().map(|it| (client.stream(&it.topic).partition(it.partition), 0));

@@ -198,6 +198,7 @@ fn settings_of(
     let mut settings = StreamSettings::default();
     (settings.retention, settings.compaction) = (retention, compaction);
     settings.partitions = flags.partitions;
+    settings.accept_loss = flags.accept_loss;
     settings
 }
 
@@ -304,7 +305,7 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
         Some(Place::End) => Some(info.stable_seq.unwrap_or(info.next_seq)),
         Some(Place::Since(time)) => {
             time.note.iter().for_each(|note| output::note(note));
-            let reader = stream.with_id(info.id).read(Start::SinceMs(time.ms)).await;
+            let reader = stream.with_id(info.id).follow(Start::SinceMs(time.ms)).await;
             Some(reader.map_err(|error| read_failure(&error))?.position())
         }
     };

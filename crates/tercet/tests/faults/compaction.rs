@@ -107,8 +107,8 @@ fn the_command_line_compacts_a_stream() {
                     "4\n\n6\n",
                 ),
                 (
-                    "tercet trim --stream t --keep 3 >/dev/null; tercet read --stream t",
-                    "warning: the stream t is compacted[..]\n4\n\n6\n",
+                    "tercet trim --stream t --keep 3 --accept-loss >/dev/null; tercet read --stream t",
+                    "4\n\n6\n",
                 ),
                 (
                     "tercet stream set t --no-compact; tercet submit --stream t x",
@@ -216,7 +216,7 @@ fn readers_and_counts_are_right_among_holes() {
         for seq in [20_000, 20_001, 20_002] {
             ensure!(reader.next().await?.map(|it| it.seq) == Some(seq));
         }
-        stream.trim(Trim::Before(10_500)).await?;
+        stream.trim_accepting_loss(Trim::Before(10_500)).await?;
         ensure!(stream.info().await?.record_count() == 12);
         refused(stream.read(Start::Seq(10_000)).await, Reason::Trimmed).map(drop)
     });

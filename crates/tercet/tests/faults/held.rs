@@ -1,1 +1,64 @@
-//! Retention waits for unfinished jobs, and holds back the writers of a topic that outgrows its limit.
+//! Retention waits for a queue, and the writers of its topic are held back before the disks fill.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tercet_client::Reason;
+
+use crate::cleaning::SMALL;
+use crate::disks::SmallDisk;
+use crate::foreign::expect_of;
+use crate::operator::{at, says, soon};
+use crate::{not_run, on_three, on_three_with};
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn an_age_limit_deletes_only_finished_jobs() {
+    on_three("an_age_limit_deletes_only_finished_jobs", 1, |cluster, _| {
+        let setup = "tercet stream create jobs --retention-age 1s && tercet queue create q --topic jobs && \
+                     tercet submit --stream jobs a b c";
+        expect_of(cluster, &[(setup, "[...]")])?;
+        let nodes = at(cluster, &[1, 2, 3]);
+        let explain = format!("explain {nodes}");
+        soon(|| says(&explain, 0, "The queue \"q\" has not finished job 1"))?;
+        says(&format!("queue work q --until-empty {nodes} -- cat"), 0, "abc")?;
+        soon(|| {
+            ensure!(cluster.run(cluster.client().stream("jobs").info())?.first_seq == 4);
+            ensure!(!says(&explain, 0, "healthy")?.contains("queue"));
+            Ok(())
+        })
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_backlog_stops_its_writers_and_no_others() {
+    const NAME: &str = "a_backlog_stops_its_writers_and_no_others";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(NAME, 1, &SMALL, |cluster, _| {
+        let disks = (1..=3).map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20));
+        let _disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
+        let setup = "tercet stream create jobs --partitions 2 --retention-size 1MiB && tercet queue create q --topic jobs && \
+                     tercet submit --stream first a b && tercet queue create earlier --topic first";
+        expect_of(cluster, &[(setup, "[...]")])?;
+        let client = cluster.client();
+        let append = |stream: &str| {
+            let request = client.atomic().append(&client.stream(stream), [vec![b'x'; 200 << 10]]);
+            cluster.run(request.timeout(Duration::from_secs(3)).send())
+        };
+        let refusal = (0..200).find_map(|_| append("jobs").err()).context("all are taken")?;
+        let names_queue = refusal.message.contains("The queue q has not finished");
+        ensure!(refusal.reason == Reason::Overloaded && names_queue, "{refusal}");
+        append("other")?;
+
+        let nodes = at(cluster, &[1, 2, 3]);
+        soon(|| says(&format!("explain {nodes}"), 0, "Its writers are held back"))?;
+        says(&format!("queue work earlier --until-empty --results jobs {nodes} -- cat"), 0, "")?;
+        says(&format!("queue work q --until-empty {nodes} -- wc -c"), 0, "204800")?;
+        soon(|| Ok(append("jobs")?))?;
+        says(&format!("queue show q --json {nodes}"), 0, "\"lost\":0").map(drop)
+    });
+}

@@ -197,6 +197,7 @@ fn only_the_offsets_of_an_idle_group_expire() {
         says(&format!("read --stream t --consumer native {}", at(cluster, &[leader])), 0, "a")?;
         let response = ask(&addresses[leader - 1], commit("idle", 1))?;
         ensure!(response.ends_with(&[0, 0]), "the commit gets {response:?}");
+        cluster.run(topic.trim(tercet_client::v1::Trim::Keep(0)))?;
         eventually(|| {
             let info = cluster.run(topic.info())?;
             let positions = [info.position("idle"), info.position("native")];

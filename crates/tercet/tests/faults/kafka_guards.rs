@@ -1,18 +1,16 @@
 //! The requests that Kafka refuses in order to protect records and settings.
 
 use anyhow::ensure;
-use tercet_client::v1::streams_client::StreamsClient;
-use tercet_client::v1::{self, stream_trim::What};
 
 use crate::kafka::{Target, has_clients};
 use crate::operator::{at, says};
 use crate::secrets::init;
-use crate::{await_logged, http, on_three, on_three_with};
+use crate::{on_three, on_three_with};
 
 #[test]
 #[ignore = "run by cargo xtask test"]
-fn a_compacted_topic_refuses_delete_records_and_warns_of_a_trim() {
-    let name = "a_compacted_topic_refuses_delete_records_and_warns_of_a_trim";
+fn a_compacted_topic_refuses_delete_records_and_trims() {
+    let name = "a_compacted_topic_refuses_delete_records_and_trims";
     if !has_clients(name) {
         return;
     }
@@ -31,31 +29,11 @@ fn a_compacted_topic_refuses_delete_records_and_warns_of_a_trim() {
             "confluent.ask('delete_records', confluent.kafka.TopicPartition('prices', 1, 0))";
         target.refuses(second, "POLICY_VIOLATION")?;
         target.call("confluent.delete_records('quotes', -1)")?;
-        ensure!((first_seq("prices")?, first_seq("quotes")?) == (1, 9));
+        ensure!((first_seq("prices:0")?, first_seq("quotes:0")?) == (1, 9));
 
-        let follower = cluster.await_leader()? % 3 + 1;
-        let (address, warning) = (cluster.address(follower), "the latest record of a key");
-        for (topic, warns) in [("prices", true), ("prices:1", true), ("quotes", false)] {
-            let request = format!("DELETE /v1/streams/{topic}/records?keep=7");
-            let answer = http(&address, &request, "text/plain", "")?;
-            ensure!(answer.contains(warning) == warns, "{topic}: {answer}");
-        }
-        let answer = cluster.run(async {
-            let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"))?
-                .connect()
-                .await?;
-            let trim = v1::StreamTrim {
-                stream: "prices".into(),
-                stream_id: None,
-                what: Some(What::Keep(6)),
-            };
-            let request = v1::AppendRequest { trims: vec![trim], ..Default::default() };
-            anyhow::Ok(StreamsClient::new(channel).append(request).await?)
-        })?;
-        ensure!(answer.metadata().contains_key("tercet-warning") && first_seq("prices")? == 3);
-        await_logged(cluster, follower, warning, 3)?;
-        says(&format!("trim --stream prices --keep 5 {}", at(cluster, &[1, 2, 3])), 0, warning)
-            .map(drop)
+        let nodes = at(cluster, &[1, 2, 3]);
+        says(&format!("trim --stream prices --keep 0 {nodes}"), 1, "STILL_NEEDED")?;
+        says(&format!("trim --stream quotes --keep 0 {nodes}"), 0, "").map(drop)
     });
 }
 

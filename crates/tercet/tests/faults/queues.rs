@@ -111,10 +111,7 @@ fn no_retry_repeats_a_job_that_is_done() {
             ),
             ("tercet queue retry q", "retried 0 dead letters\n"),
             (&reject(4), ""),
-            (
-                "tercet trim --stream jobs --before 2",
-                "warning: the queue other has lost 1 job [..]\n[..]\n",
-            ),
+            ("tercet trim --stream jobs --before 2 --accept-loss", "jobs begins with record 2\n"),
             (
                 "tercet queue retry q",
                 "retried 1 dead letter\nwarning: skipped 1 [..]other readers[..]\n",
@@ -263,10 +260,7 @@ fn a_queue_on_full_disks_says_so_and_goes_on_after_a_deletion() {
         while !cluster.run(fill().timeout(Duration::from_secs(2)).send()).is_err_and(is_full) {}
         let leader = at(cluster, &[cluster.await_leader()?]);
         let cases = [
-            (
-                "tercet trim --stream jobs --before 2",
-                "warning: the queue q has lost 1 job that no worker has done\njobs begins with record 2\n",
-            ),
+            ("tercet trim --stream jobs --before 2 --accept-loss", "jobs begins with record 2\n"),
             (
                 &format!(
                     "mkfifo said; tercet queue work q {leader} --results out --until-empty -- cat 2> said & \

@@ -44,10 +44,13 @@ fn offsets_fill_their_room_and_are_pruned() {
                 ),
                 ("tercet consumer prune --idle 7d", "deleted 0 offsets of 0 consumers [..]\n"),
                 (
-                    "tercet consumer prune --idle 1ms --prefix s --dry-run | wc -l",
+                    "tercet consumer prune --idle 1ms --prefix s --name-prefix 0 --dry-run | wc -l",
                     &said("would delete"),
                 ),
-                ("tercet consumer prune --idle 1ms --prefix s | wc -l", &said("deleted")),
+                (
+                    "tercet consumer prune --idle 1ms --prefix s --name-prefix 0 | wc -l",
+                    &said("deleted"),
+                ),
                 ("tercet streams other", "[...]\nkept [..]\n"),
             ],
         )?;

@@ -67,7 +67,7 @@ fn a_search_finds_what_a_read_finds() {
         for has_holes in [false, true] {
             if has_holes {
                 set_lag(&stream, 0).await?;
-                stream.trim(v1::Trim::Before(777)).await?;
+                stream.trim_accepting_loss(v1::Trim::Before(777)).await?;
                 ensure!(compact(&stream).await?.record_count() < 5003);
             }
             let mut all = records(&stream, Start::First).await?;
@@ -128,9 +128,9 @@ fn a_key_that_a_compaction_moves_during_the_search_is_found() {
         ensure!(rest.iter().map(|(_, record)| record.value()).eq([b"hit again"]), "{rest:?}");
 
         // A trim can have the same effect. Another topic of this name is not searched at all.
-        stream.trim(v1::Trim::Keep(3)).await?;
+        stream.trim_accepting_loss(v1::Trim::Keep(3)).await?;
         ensure!(finish(client, search.clone()).await? == found);
-        stream.trim(v1::Trim::Keep(0)).await?;
+        stream.trim_accepting_loss(v1::Trim::Keep(0)).await?;
         ensure!(finish(client, search.clone()).await?.is_empty());
         stream.delete().await?;
         stream.append(["other"]).await?;

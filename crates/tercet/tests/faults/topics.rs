@@ -67,7 +67,7 @@ fn a_topic_is_one_thing_on_the_command_line() {
             ("tercet group delete --idle 1h", "deleted 0 groups\n"),
             (
                 "tercet group delete --idle 0s",
-                "note: --idle leaves 1 idle consumer [..]\ndeleted 0 groups\n",
+                "note: this leaves 1 idle consumer [..]\ndeleted 0 groups\n",
             ),
             (
                 "tercet group delete typo c",
@@ -146,7 +146,8 @@ fn each_node_shows_the_members_of_a_group_and_moves_it_only_without_them() {
         second.expect("got ")?;
         ensure!(second.said.ends_with("got 6\n"), "{}", second.said);
         drop(second);
-        soon(|| says(&format!("group delete --idle 0s {follower}"), 0, "deleted 1 group"))?;
+        soon(|| says(&format!("group delete --idle 0s {follower}"), 0, "kept 1 idle group"))?;
+        says(&format!("group delete --prefix g {follower}"), 0, "deleted 1 group")?;
         says(&format!("groups g {follower}"), 1, "NOT_FOUND")?;
 
         // A group can be placed before its first start.

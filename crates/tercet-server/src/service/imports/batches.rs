@@ -82,16 +82,18 @@ impl Part {
         if fits { Ok(checked) } else { Err(ImportError::Corrupt) }
     }
 
-    /// Returns the operations that follow the trim of the source, if the stream reaches that far.
-    fn trim(&self) -> Option<[Operation; 2]> {
+    /// Returns the operations that follow the trim of the source, if the stream reaches that far. Like retention,
+    /// they wait for unfinished jobs.
+    fn trim(&self, catalog: &Catalog) -> Option<[Operation; 2]> {
         let (first_offset, next_seq) = (self.rest.first_offset, self.result.next_offset + 1);
-        let trim = Action::Trim(TrimTo::Before(first_offset + 1));
+        let job_seq = catalog.awaited_job(self.rest.stream_id).map_or(u64::MAX, |(_, seq)| seq);
+        let trim = Action::Trim(TrimTo::Before(job_seq.min(first_offset + 1)));
+        // The source has deleted these keys, too.
+        let trim = Operation { accepts_loss: true, ..Operation::new(self.stream.clone(), trim) };
         // The empty append fails if the import is finished.
         let guard =
             ImportedPart { first_seq: next_seq, batches: Vec::new(), next_seq, caught_up: None };
-        (1..next_seq)
-            .contains(&first_offset)
-            .then(|| [Operation::new(self.stream.clone(), trim), self.append(guard)])
+        (1..next_seq).contains(&first_offset).then(|| [trim, self.append(guard)])
     }
 }
 
@@ -189,7 +191,13 @@ impl Context {
             answers.push(submit(operations));
         }
         let mut parts = Vec::from_iter(parts.done.into_iter().chain(parts.waiting));
-        let trims = Vec::from_iter(parts.iter().filter_map(Part::trim));
+        let mut trims = Vec::new();
+        // Without the catalog, the trims are left to the next request.
+        if parts.iter().any(|part| part.rest.first_offset > 0)
+            && let Ok(catalog) = self.node.inspect(false, deadline, Catalog::clone).await
+        {
+            trims.extend(parts.iter().filter_map(|part| part.trim(&catalog)));
+        }
         answers.extend(trims.chunks(OPERATIONS_MAX / 2).map(|it| submit(it.concat())));
         let outcomes = futures_util::future::join_all(answers).await;
         match outcomes.into_iter().enumerate().find_map(|(at, it)| Some((at, it.err()?))) {

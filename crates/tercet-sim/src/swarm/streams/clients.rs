@@ -511,6 +511,7 @@ const fn rare_refusal(why: &SubmitError) -> Option<&'static str> {
         StreamRefusal::UpgradeNeeded => Some("a setting or a name refused before the upgrade"),
         StreamRefusal::BatchTooLarge { .. } => Some("a batch refused for its size"),
         StreamRefusal::KeyMissing => Some("a record without a key refused"),
+        StreamRefusal::StillNeeded { .. } => Some("a trim or a limit refused for what is needed"),
         StreamRefusal::Importing => Some("an append refused during an import"),
         _ => None,
     }

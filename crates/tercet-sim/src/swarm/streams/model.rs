@@ -8,6 +8,7 @@
 pub(super) mod compaction;
 mod groups;
 mod imports;
+mod needs;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use tercet_replica::{
 
 use self::compaction::{OpenPass, Passes};
 use self::groups::Group;
+pub(super) use self::needs::{OpenJobs, STILL_NEEDED};
 use self::transactions::{Parts, Transactor};
 
 /// An offset that only Kafka's clients see.
@@ -156,6 +158,8 @@ pub(super) struct Stream {
     pub(super) wanted_seq: u64,
     pub(super) parts: Parts,
     pub(super) import: Option<ImportInfo>,
+    /// The jobs that its queue has not finished, if it has one.
+    pub(super) jobs: Option<Rc<OpenJobs>>,
 }
 
 impl Stream {
@@ -174,6 +178,7 @@ impl Stream {
             wanted_seq,
             parts,
             import: None,
+            jobs: None,
         }
     }
 
@@ -255,7 +260,7 @@ impl Stream {
             .map(TrimTo::OlderThan)
             .map(|to| self.cut_among_holes(to, self.cut(list, to, log_ms)));
         // A limit of records keeps all survivors or none.
-        let by_count = limits.records.map(|count| self.cut(list, TrimTo::Keep(count), log_ms));
+        let by_count = limits.records.map(|count| self.cut_before(list, self.first_of_last(count)));
         let by_count = by_count.filter(|cut| *cut >= self.horizon());
         let by_size = |size: fn(&Batch) -> u64| {
             let mut left = limits.bytes?;
@@ -376,6 +381,7 @@ impl State {
                 self.producers.entry(sequence.producer).or_insert(false);
             }
         }
+        let tables = self.tables_configured_by(operations);
         let execute = |(at, operation): (usize, &Operation)| {
             let refuse = |why| StreamError { stream: operation.stream.clone(), why };
             if is_invalid(operation, &operations[..at]) {
@@ -404,7 +410,7 @@ impl State {
             Some(it) => {
                 Err(StreamError { stream: it.stream.clone(), why: StreamRefusal::Invalid("") })
             }
-            None => Ok(outcomes),
+            None => self.check_keys_stay(&tables).map(|()| outcomes),
         }
     }
 
@@ -585,6 +591,9 @@ impl State {
             Action::Trim(to) => {
                 let list = lists.get(list).unwrap_or(&empty);
                 let cut = stream.cut_among_holes(*to, stream.cut(list, *to, log_ms));
+                if !operation.accepts_loss {
+                    stream.check_unneeded(cut.0)?;
+                }
                 stream.first = (stream.first.0.max(cut.0), stream.first.1.max(cut.1));
                 return Ok(Outcome::Trimmed(stream.first.0, stream.first.1));
             }

@@ -4,6 +4,7 @@
 //! them out itself, and keeps the state after each entry. An answer names its entry, so it has one right value.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,11 +16,12 @@ use tercet_replica::{
     StreamInfo, StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo, Unlisted,
     VERSION_GROUPS, VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
 };
+use tercet_streams::{Need, swept_groups};
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
 use super::delivery::Delivery;
 use super::extended::{Extension, Initiative};
-use super::model::{List, Outcome, State, Stream, size_of_batch};
+use super::model::{List, Outcome, STILL_NEEDED, State, Stream, size_of_batch};
 use super::queues::history::History;
 use super::time::TrueTime;
 use super::transactions::intents::Intents;
@@ -313,7 +315,7 @@ impl Oracle {
         if let Some(history) = &mut self.queue_history {
             let label = records_of(entry).ok().map(|logged| Label(logged.client, logged.request));
             let request = label.and_then(|label| self.requests.get(&label));
-            history.take(entry, request.map_or(&[], Request::operations), &state, watch)?;
+            history.take(entry, request.map_or(&[], Request::operations), &mut state, watch)?;
         }
         self.entries.push((header.term, header.time_ms, state));
         Ok(())
@@ -422,8 +424,7 @@ impl Oracle {
         }
         if own.removes_consumer {
             watch.count("an idle group swept");
-            let idle = state.idle_groups(self.group_retention, log_ms);
-            idle.iter().for_each(|group| state.expire_group(group));
+            self.sweep_groups(entry, state, watch)?;
         } else if own.trims {
             watch.count("a trim by retention");
             for stream in state.streams.values_mut() {
@@ -434,6 +435,24 @@ impl Oracle {
                     watch.count("an importing stream kept beyond its limits");
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Removes the groups that an entry names. Each must be idle, and may have no offset whose records remain.
+    fn sweep_groups(&self, entry: &Entry, state: &mut State, watch: &mut Watch) -> Found {
+        let (index, log_ms) = (entry.header.index, entry.header.time_ms);
+        let idle = state.idle_groups(self.group_retention, log_ms);
+        let swept = swept_groups(entry);
+        for group in &swept {
+            let is_needed = state.streams.values().any(|it| it.has_records_for(group, it.first.1));
+            ensure(idle.contains(group) && !is_needed, Invariant::Durability, || {
+                format!("entry {index} removes {group}, which is in use or whose records remain")
+            })?;
+            state.expire_group(group);
+        }
+        if swept.len() < idle.len() {
+            watch.count("an idle group kept for its records");
         }
         Ok(())
     }
@@ -533,15 +552,22 @@ impl Oracle {
     /// Checks that retention and the sweep have deleted all that they must, `idle_ms` after the last entry.
     pub(super) fn check_expired(&self, infos: &[StreamInfo], idle_ms: u64) -> Found {
         let log_ms = self.entry(self.index()).1 + idle_ms;
-        let idle = self.latest().idle_groups(self.group_retention, log_ms);
+        let mut idle = self.latest().idle_groups(self.group_retention, log_ms);
+        let is_needed = |group: &ConsumerName| {
+            let streams = &self.latest().streams;
+            infos.iter().any(|info| streams[&info.name].has_records_for(group, info.first_seq))
+        };
+        idle.retain(|group| !is_needed(group));
         ensure(idle.is_empty(), Invariant::Liveness, || format!("a sweep must remove {idle:?}"))?;
         let late = self.latest().late_transactions(log_ms);
         ensure(late.is_empty(), Invariant::Liveness, || format!("a sweep must abort {late:?}"))?;
         infos.iter().filter(|_| self.since.is_some()).try_for_each(|info| {
             let stream = &self.latest().streams[&info.name];
-            let least = self.kept(stream, log_ms).0;
+            let done_before = stream.done_before(info.first_seq);
+            let least = self.kept(stream, log_ms).0.min(done_before);
             // A base may exceed the limit by its growth and by a merged batch.
-            let is_too_large = info.first_seq < stream.horizon().min(stream.next - 1)
+            let is_too_large = info.first_seq
+                < stream.horizon().min(stream.next - 1).min(done_before)
                 && stream.limits.bytes.is_some_and(|limit| info.bytes > 2 * limit)
                 && !stream.settings.contains_key(super::model::RETENTION_BYTES);
             ensure(!info.compaction.is_some_and(|it| it.is_pending), Invariant::Liveness, || {
@@ -710,6 +736,41 @@ impl Oracle {
         appended.filter(|stream| list_at(*first, *stream) != list_at(index, *stream)).collect()
     }
 
+    /// Returns whether a stream's retention may have waited for jobs after an entry.
+    fn may_wait_at(&self, index: u64, name: &Name) -> bool {
+        self.state_at(index).streams.get(name).is_some_and(|stream| {
+            stream.limits != Retention::default()
+                && stream.done_before(stream.first.0) < stream.next
+        })
+    }
+
+    /// Returns whether a request has a trim that may be refused for this need after one of these entries. Where
+    /// it would cut is known only within bounds.
+    fn may_be_needed(
+        &self,
+        request: &Request,
+        name: &Name,
+        (need, seq): (&Need, u64),
+        mut indexes: RangeInclusive<u64>,
+    ) -> bool {
+        let may_pass = |operation: &Operation| {
+            let Action::Trim(to) = operation.action else { return false };
+            let is_safe = matches!(to, TrimTo::Before(before) if before <= seq);
+            operation.stream == *name && !operation.accepts_loss && !is_safe
+        };
+        // An earlier step of the request may have changed the stream.
+        let is_alone = request.operations().iter().filter(|it| it.stream == *name).count() == 1;
+        let is_needed_at = |index| {
+            let Some(stream) = self.state_at(index).streams.get(name) else { return false };
+            let mut firsts = stream.first.0..=stream.first.1;
+            match need {
+                Need::Keys => stream.keeps_keys() && firsts.contains(&seq),
+                Need::Jobs(_) => firsts.any(|first| stream.done_before(first) == seq),
+            }
+        };
+        request.operations().iter().any(may_pass) && (!is_alone || indexes.any(is_needed_at))
+    }
+
     #[allow(clippy::wildcard_enum_match_arm, reason = "only some refusals have details to drop")]
     fn check_refusal(&self, name: &Label, why: SubmitError, from: u64, last: u64) -> Found {
         let refused = match why {
@@ -726,6 +787,19 @@ impl Oracle {
             StreamRefusal::TooLarge { limit, .. } => StreamRefusal::TooLarge { bytes: 0, limit },
             // The model has no connections. The client repeats such a request, so it can only cost time.
             StreamRefusal::Transaction(TransactionRefusal::OldConnection) => return Ok(()),
+            StreamRefusal::StillNeeded { need, first_seq } => {
+                let request = &self.requests[name];
+                if self.may_be_needed(request, &refused.stream, (&need, first_seq), from..=last) {
+                    return Ok(());
+                }
+                STILL_NEEDED
+            }
+            // The model has no disks. Only a stream with a limit and open jobs can have a backlog.
+            StreamRefusal::Backlog(_)
+                if (0..=last).any(|index| self.may_wait_at(index, &refused.stream)) =>
+            {
+                return Ok(());
+            }
             why => why,
         };
         let (refused, request) = (StreamError { why, ..refused }, &self.requests[name]);

@@ -270,7 +270,13 @@ impl Requests {
             95..98 => Action::Configure(limits(&mut self.random)),
             _ => Action::Delete,
         };
-        Operation { stream_id: self.id(oracle, found), ..Operation::new(stream, action) }
+        let deletes = matches!(action, Action::Trim(_) | Action::Configure(_));
+        let accepts_loss = deletes && self.random.chance(60);
+        Operation {
+            stream_id: self.id(oracle, found),
+            accepts_loss,
+            ..Operation::new(stream, action)
+        }
     }
 
     /// Draws a request. Without `uses_streams` it is a plain one.

@@ -86,7 +86,7 @@ fn keys_beyond_the_map_take_one_pass_if_the_disk_has_room_for_them() {
     let mut cluster = Cluster::with_table(config, &[]);
     [0..100, 20..40].into_iter().for_each(|keys| cluster.set(keys).unwrap());
     cluster.compact();
-    cluster.ask(vec![on("t", Action::Trim(TrimTo::Before(3)))]).unwrap();
+    cluster.ask(vec![accepting_loss(on("t", Action::Trim(TrimTo::Before(3))))]).unwrap();
     [10..30, 90..110, 95..100].into_iter().for_each(|keys| cluster.set(keys).unwrap());
     cluster.compact();
     cluster.holds((3..=10).chain(41..=90).chain(111..=145).chain(151..=165));

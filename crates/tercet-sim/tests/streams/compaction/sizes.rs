@@ -64,7 +64,7 @@ impl Cluster {
 
     fn limit_size(&mut self, bytes: u64) {
         let limits = Retention { bytes: Some(bytes), ..Retention::default() };
-        self.ask(vec![on("t", Action::Configure(limits))]).unwrap();
+        self.ask(vec![accepting_loss(on("t", Action::Configure(limits)))]).unwrap();
         self.settle();
     }
 }
@@ -77,7 +77,7 @@ fn a_pass_copies_unchanged_batches_between_holes() {
     cluster.compact();
     assert!(cluster.batches() == [1, 3, 4].map(|at| before[at].clone()));
     cluster.holds((6..=10).chain(16..=25));
-    cluster.ask(vec![on("t", Action::Trim(TrimTo::Keep(13)))]).unwrap();
+    cluster.ask(vec![accepting_loss(on("t", Action::Trim(TrimTo::Keep(13))))]).unwrap();
     cluster.put([99], 1);
     cluster.compact();
     assert!(cluster.batches()[1..3] == before[3..]);

@@ -264,7 +264,7 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Removes the groups that are idle, and the members whose record is lost.
+    /// Removes the groups that are idle and whose records are gone, and the members whose record is lost.
     pub(super) fn sweep_groups(&mut self, Sweep { node, lost, .. }: &Sweep<'_>) {
         let catalog = self.catalog();
         let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
@@ -284,8 +284,8 @@ impl<'a> Draft<'a> {
                 (!has_settings).then_some(EMPTY_KEPT)
             }?;
             let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
-            let is_due =
-                idle > kept && catalog.transactions.pending.streams_of(name).next().is_none();
+            let has_pending = || catalog.transactions.pending.streams_of(name).next().is_some();
+            let is_due = idle > kept && !has_pending() && !catalog.needs_group(name);
             is_due.then(|| (name.clone(), None))
         });
         for (name, emptied) in due.take(SWEPT_MAX).collect::<Vec<_>>() {

@@ -152,13 +152,6 @@ impl Consumers {
         Self { rows: SharedMap::default(), usage: Usage::new(Table::Offsets, version) }
     }
 
-    /// Returns whether a group without members has offsets. Only those can expire.
-    pub(crate) fn has_idle_offsets(&self) -> bool {
-        let is_empty =
-            |row: &&Row| row.consumer.group.is_some() && row.consumer.members().is_none();
-        self.rows.values().filter(is_empty).any(Row::has_group_offsets)
-    }
-
     /// Returns the encoded size of a consumer with its offsets.
     pub(crate) fn bytes_of(&self, name: &ConsumerName) -> usize {
         self.rows.get(name).map_or(0, |row| self.row_bytes(name, row))

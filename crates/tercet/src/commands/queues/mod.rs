@@ -2,11 +2,10 @@
 
 mod work;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::json;
-use tercet_client::{Client, QueueHandle, v1};
+use tercet_client::{QueueHandle, v1};
 use tercet_text::show_duration;
 
 use super::client::open;
@@ -16,39 +15,8 @@ use super::streams::table;
 use crate::args::{NamedQueue, Place, QueueCommand, QueueSettingArgs, QueuesArgs};
 use crate::output::{self, Failure, change_failure, read_failure};
 
-/// How long a trim waits for the counts of queues.
-const LOST_TIMEOUT: Duration = Duration::from_secs(1);
-
 fn handle(queue: &NamedQueue) -> anyhow::Result<QueueHandle> {
     Ok(open(&queue.nodes)?.queue(&queue.name))
-}
-
-/// Returns how many jobs each queue of a stream has lost to trims. A failure must not hinder a trim.
-pub(super) async fn lost_jobs(client: &Client, stream: &str) -> BTreeMap<String, u64> {
-    let topic = stream.split(':').next().map(str::to_owned);
-    let list = client.queues(v1::ListQueuesRequest { topic, ..Default::default() });
-    let queues = tokio::time::timeout(LOST_TIMEOUT, list).await.into_iter().flatten().flatten();
-    queues.map(|queue| (queue.name, queue.lost)).collect()
-}
-
-/// Warns of the jobs that a trim has deleted. `before` is the result of [`lost_jobs`].
-pub(super) async fn warn_of_lost_jobs(
-    client: &Client,
-    stream: &str,
-    before: BTreeMap<String, u64>,
-) {
-    if before.is_empty() {
-        return;
-    }
-    for (queue, lost) in lost_jobs(client, stream).await {
-        if let Some(old) = before.get(&queue).filter(|old| **old < lost) {
-            let jobs = count(lost - old, "job");
-            output::note(&format!(
-                "warning: the queue {} has lost {jobs} that no worker has done",
-                cell(&queue)
-            ));
-        }
-    }
 }
 
 /// Prints all queues, or one.

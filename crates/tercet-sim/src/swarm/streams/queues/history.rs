@@ -2,7 +2,8 @@
 //! whether the entry's request is a reason for it. It knows no runs, windows or claims.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
+use std::rc::Rc;
 use std::time::Duration;
 
 use tercet_raft::{Invariant, Violation};
@@ -13,7 +14,7 @@ use tercet_replica::{
 use tercet_wal::Entry;
 
 use crate::swarm::run::Found;
-use crate::swarm::streams::model::State;
+use crate::swarm::streams::model::{OpenJobs, State};
 use crate::swarm::streams::oracle::ensure;
 use crate::swarm::watch::Watch;
 
@@ -29,6 +30,8 @@ enum Job {
 pub(super) struct Partition {
     pub(super) stream: Name,
     settings: QueueSettings,
+    /// The first record that the stream holds, and the next one.
+    seqs: Range<u64>,
     pub(super) cursor: u64,
     pub(super) pending: BTreeMap<u64, (u16, JobState)>,
 }
@@ -43,6 +46,10 @@ impl Partition {
             None if seq < self.cursor => Job::Done,
             None => Job::New,
         }
+    }
+
+    fn open_jobs(&self) -> OpenJobs {
+        OpenJobs { pending: self.pending.keys().copied().collect(), cursor: self.cursor }
     }
 
     /// Returns a job after an attempt has failed.
@@ -68,9 +75,10 @@ pub(super) fn partitions_in(catalog: &Catalog) -> Partitions {
             let pending =
                 jobs.flat_map(|run| run.seqs.clone().map(|seq| (seq, (run.deliveries, run.state))));
             let (settings, cursor, pending) = (queue.settings(), own.cursor(), pending.collect());
+            let seqs = stream.first_seq..stream.next_seq;
             (
                 (queue.name.clone(), stream.id),
-                Partition { stream: stream.name, settings, cursor, pending },
+                Partition { stream: stream.name, seqs, settings, cursor, pending },
             )
         })
     });
@@ -238,7 +246,7 @@ impl History {
         &mut self,
         entry: &Entry,
         operations: &[Operation],
-        state: &State,
+        state: &mut Rc<State>,
         watch: &mut Watch,
     ) -> Found {
         let (term, index, log_ms) = (entry.header.term, entry.header.index, entry.header.time_ms);
@@ -250,12 +258,17 @@ impl History {
         let acquired = Acquired::from_results(&results);
         for (key @ (queue, id), now) in &self.partitions {
             let Some(before) = old.get(key) else { continue };
+            check_trim(before, now, operations, watch).map_err(|seq| {
+                let facts = format!("entry {index} deletes the unfinished job {seq} of {key:?}");
+                Violation::new(Invariant::Durability, facts)
+            })?;
             let action = operations.iter().find_map(|operation| {
                 let Action::Queue(name, action) = &operation.action else { return None };
                 (name == queue && operation.stream_id.is_none_or(|own| own == *id))
                     .then_some(&**action)
             });
-            if matches!(action, Some(QueueAction::Reset(_))) || before == now && action.is_none() {
+            let is_same = before.cursor == now.cursor && before.pending == now.pending;
+            if matches!(action, Some(QueueAction::Reset(_))) || is_same && action.is_none() {
                 continue;
             }
             ensure(before.cursor <= now.cursor, Invariant::Monotonicity, || {
@@ -284,8 +297,46 @@ impl History {
                 }
             }
         }
+        self.tell_model(state);
         Ok(())
     }
+
+    /// Gives each stream of the model the jobs that are open in it. No stream has two queues.
+    fn tell_model(&self, state: &mut Rc<State>) {
+        let jobs_in = |name: &Name| {
+            self.partitions.values().find(|it| it.stream == *name).map(Partition::open_jobs)
+        };
+        for name in Vec::from_iter(state.streams.keys().cloned()) {
+            let jobs = jobs_in(&name);
+            if state.streams[&name].jobs.as_deref() != jobs.as_ref() {
+                let stream = Rc::make_mut(state).streams.get_mut(&name).expect("it was listed");
+                stream.jobs = jobs.map(Rc::new);
+            }
+        }
+    }
+}
+
+/// Checks that an entry deletes no unfinished job, unless its request accepts that. The error is such a job.
+fn check_trim(
+    before: &Partition,
+    now: &Partition,
+    operations: &[Operation],
+    watch: &mut Watch,
+) -> Result<(), u64> {
+    if now.seqs.start == before.seqs.start {
+        return Ok(());
+    }
+    let job = before.open_jobs().first_from(before.seqs.start);
+    let accepts_loss = |it: &Operation| {
+        it.stream == now.stream && it.accepts_loss && matches!(it.action, Action::Trim(_))
+    };
+    if job < now.seqs.start && !operations.iter().any(accepts_loss) {
+        return Err(job);
+    }
+    if job == now.seqs.start && job < before.seqs.end && operations.is_empty() {
+        watch.count("retention stopped at an unfinished job");
+    }
+    Ok(())
 }
 
 /// Returns the jobs that a step names.

@@ -1,0 +1,86 @@
+//! What is still needed: unfinished jobs, live keys, and offsets whose records remain.
+//!
+//! The first record of a stream is known only within bounds, so the model refuses only what it is sure of.
+//! `queues/history.rs` checks each trim against the jobs exactly.
+
+use std::collections::BTreeSet;
+
+use tercet_replica::{
+    Action, ConsumerName, Name, Operation, Retention, StreamError, StreamRefusal,
+};
+use tercet_streams::Need;
+
+use super::{NEGATIVE_OFFSET, State, Stream};
+
+/// The jobs that a queue has not finished in one stream.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct OpenJobs {
+    pub(crate) pending: BTreeSet<u64>,
+    /// All records from this one on are new.
+    pub(crate) cursor: u64,
+}
+
+impl OpenJobs {
+    /// Returns the first of them in a stream that begins at `first`. It may be beyond the end.
+    pub(crate) fn first_from(&self, first: u64) -> u64 {
+        self.pending.range(first..).next().map_or(self.cursor.max(first), |seq| *seq)
+    }
+}
+
+/// The model's one refusal for all that is needed.
+pub(crate) const STILL_NEEDED: StreamRefusal =
+    StreamRefusal::StillNeeded { need: Need::Keys, first_seq: 0 };
+
+impl Stream {
+    pub(crate) fn keeps_keys(&self) -> bool {
+        self.is_compacted() && self.limits == Retention::default()
+    }
+
+    /// Returns the number before which retention may trim, if the stream begins at `first`.
+    pub(crate) fn done_before(&self, first: u64) -> u64 {
+        self.jobs.as_ref().map_or(u64::MAX, |jobs| jobs.first_from(first))
+    }
+
+    /// Checks that a trim before this record may be one that deletes nothing which is needed.
+    pub(super) fn check_unneeded(&self, seq: u64) -> Result<(), StreamRefusal> {
+        let safe = if self.keeps_keys() { self.first.1 } else { self.done_before(self.first.1) };
+        if seq > safe { Err(STILL_NEEDED) } else { Ok(()) }
+    }
+
+    /// Returns the first of the last so many committed records, or 0 if there are fewer.
+    pub(super) fn first_of_last(&self, count: u64) -> u64 {
+        let mut committed =
+            (1..self.stable(self.first.0)).rev().filter(|seq| !self.is_aborted(*seq));
+        committed.nth(usize::try_from(count - 1).expect("few")).unwrap_or(0)
+    }
+
+    /// Returns whether a group's offset is a place among the records, if the stream begins at `first`.
+    pub(crate) fn has_records_for(&self, group: &ConsumerName, first: u64) -> bool {
+        let offset = self.consumers.get(group).filter(|_| self.of_groups.contains(group));
+        first < self.next
+            && offset.is_some_and(|it| it.next_seq != NEGATIVE_OFFSET && it.next_seq >= first)
+    }
+}
+
+impl State {
+    /// Returns the streams that are only compacted, and whose limits these operations change.
+    pub(super) fn tables_configured_by(&self, operations: &[Operation]) -> Vec<Name> {
+        let is_for_table = |operation: &&Operation| {
+            matches!(operation.action, Action::Configure(_))
+                && !operation.accepts_loss
+                && self.streams.get(&operation.stream).is_some_and(Stream::keeps_keys)
+        };
+        operations.iter().filter(is_for_table).map(|it| it.stream.clone()).collect()
+    }
+
+    /// Checks that none of these streams is compacted and has a limit.
+    pub(super) fn check_keys_stay(&self, tables: &[Name]) -> Result<(), StreamError> {
+        let loses_keys = |name: &&Name| {
+            self.streams.get(*name).is_some_and(|it| it.is_compacted() && !it.keeps_keys())
+        };
+        match tables.iter().find(loses_keys) {
+            Some(name) => Err(StreamError { stream: name.clone(), why: STILL_NEEDED }),
+            None => Ok(()),
+        }
+    }
+}

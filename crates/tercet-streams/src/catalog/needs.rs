@@ -1,0 +1,119 @@
+//! What is still needed: unfinished jobs, live keys, and offsets whose records remain. Nothing deletes these as a
+//! side effect, and the catalog alone says which they are.
+//!
+//! ```text
+//!  seq   1  2  3  4  5  6 │ 7  8
+//!        ·  ·  h  ·  w  · │ new        · done   h held   w waiting
+//!              ▲ the first unfinished job: only 1 and 2 may go
+//! ```
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::{Catalog, OffsetInfo, QueueInfo, Stream};
+use crate::{Compaction, ConsumerName, QueueSettings, Retention};
+
+/// The first job of a stream that some queue has not finished.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unfinished<'a> {
+    pub(crate) queue: &'a ConsumerName,
+    /// Its record, which the stream holds.
+    pub(crate) seq: u64,
+}
+
+/// The queues that retention waits for, by their topics. A share group that a Kafka client has created is not among
+/// them: as in Kafka, retention overtakes it.
+#[derive(Debug)]
+pub(crate) struct Waiters<'a> {
+    catalog: &'a Catalog,
+    by_topic: BTreeMap<&'a str, Vec<QueueInfo<'a>>>,
+}
+
+impl<'a> Waiters<'a> {
+    pub(crate) fn of(catalog: &'a Catalog) -> Self {
+        let mut by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for queue in catalog.queues_from(Bound::Unbounded) {
+            if let Some(topic) = own_topic(queue) {
+                by_topic.entry(topic).or_default().push(queue);
+            }
+        }
+        Self { catalog, by_topic }
+    }
+
+    /// Returns the job at which retention must stop in the stream with an id.
+    pub(crate) fn first_in(&self, id: u64) -> Option<Unfinished<'a>> {
+        let (topic, _) = self.catalog.get(id)?.name.split();
+        let queues = self.by_topic.get(topic)?;
+        self.catalog.first_unfinished_of(queues.iter().copied(), id)
+    }
+}
+
+/// Returns the topic for which a queue was created. A share group of Kafka's clients has none.
+fn own_topic(queue: QueueInfo<'_>) -> Option<&str> {
+    queue.stored_settings().get(QueueSettings::TOPIC).map(String::as_str)
+}
+
+impl Catalog {
+    /// Returns whether a queue was created for a topic.
+    pub fn has_queue_for(&self, topic: &str) -> bool {
+        self.queues_from(Bound::Unbounded).any(|queue| own_topic(queue) == Some(topic))
+    }
+
+    /// Returns the queue at whose job retention must stop in the stream with an id, and the number of that job.
+    pub fn awaited_job(&self, id: u64) -> Option<(&ConsumerName, u64)> {
+        Waiters::of(self).first_in(id).map(|job| (job.queue, job.seq))
+    }
+
+    /// Returns the first unfinished job of any queue or share group in the stream with an id.
+    pub(crate) fn first_unfinished(&self, id: u64) -> Option<Unfinished<'_>> {
+        let (topic, _) = self.get(id)?.name.split();
+        let reads_it =
+            |queue: &QueueInfo<'_>| queue.has_cursor(id) || own_topic(*queue) == Some(topic);
+        self.first_unfinished_of(self.queues_from(Bound::Unbounded).filter(reads_it), id)
+    }
+
+    fn first_unfinished_of<'a>(
+        &self,
+        queues: impl Iterator<Item = QueueInfo<'a>>,
+        id: u64,
+    ) -> Option<Unfinished<'a>> {
+        let held = self.seqs_of(self.get(id)?);
+        let first_of = |queue: QueueInfo<'a>| {
+            let partition = queue.partition(id);
+            // A job can stay pending after its record was given up.
+            let pending = partition.runs_in(held.clone()).next();
+            let first_new = partition.cursor().max(held.start);
+            Unfinished { queue: queue.name, seq: pending.map_or(first_new, |run| run.seqs.start) }
+        };
+        queues.map(first_of).filter(|job| job.seq < held.end).min_by_key(|job| job.seq)
+    }
+
+    /// Returns whether a stream's topic is only compacted, and so promises to keep the latest record of each key.
+    pub(crate) fn keeps_keys(&self, stream: &Stream) -> bool {
+        stream.extent.retention == Retention::default() && self.has_only_compact_policy(stream)
+    }
+
+    /// Returns whether the stored policy of a stream's topic has `compact`, and not `delete`.
+    pub(crate) fn has_only_compact_policy(&self, stream: &Stream) -> bool {
+        let policy = self.setting(&stream.name, Compaction::POLICY).unwrap_or_default();
+        self.policy_of(stream).is_some() && policy.split(',').all(|item| item != "delete")
+    }
+
+    /// Returns whether a group has an offset whose records remain. Without it, the group would skip or repeat them.
+    pub(crate) fn needs_group(&self, name: &ConsumerName) -> bool {
+        let has_records = |offset: OffsetInfo<'_>| {
+            let held = self.seqs_of(&self.streams[&offset.stream_id]);
+            let is_position = crate::offset_of_seq(offset.next_seq) >= 0;
+            offset.is_of_group && is_position && !held.is_empty() && offset.next_seq >= held.start
+        };
+        self.consumer(name.as_str()).is_some_and(|group| group.positions().any(has_records))
+    }
+
+    /// Returns whether some group has offsets that only wait for their time to expire.
+    pub(crate) fn has_expiring_offsets(&self) -> bool {
+        self.consumers.rows.iter().any(|(name, row)| {
+            let is_empty = row.consumer.group.as_ref().is_some_and(|it| it.members.is_none());
+            is_empty && row.has_group_offsets() && !self.needs_group(name)
+        })
+    }
+}

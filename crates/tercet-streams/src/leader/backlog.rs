@@ -1,0 +1,144 @@
+//! Holds back the writers of a topic whose retention waits for a queue, before that topic fills the disks for all.
+//!
+//! *Room* is the space that records can still take. A topic over its limits may grow until it is as large as that.
+//! Requests that finish jobs may then take half of the rest. Without them, workers that write their results to
+//! such a topic could never finish the jobs for which it, or the next topic of a chain, is waiting.
+//!
+//! ```text
+//!  size of the topic   ── limit ── all writers ── room ── results and dead letters ── half of the room left ── none
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::account::Sizes;
+use super::{Refusal, Write};
+use crate::catalog::Catalog;
+use crate::{Action, ConsumerName, Operation, QueueAction, StreamRefusal, Verdict};
+
+/// The time between two measurements of the topics.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// A topic that exceeds its limits, because a queue has not finished its oldest jobs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Backlog {
+    /// The id of a partition in which retention waits.
+    pub stream_id: u64,
+    /// The size of the topic.
+    pub bytes: u64,
+    /// Whether its writers are refused.
+    pub is_held: bool,
+}
+
+#[derive(Debug)]
+struct Topic {
+    stream_id: u64,
+    queue: ConsumerName,
+    /// Its size at the end of the log.
+    bytes: u64,
+    /// Its size when the hold began.
+    held_at: Option<u64>,
+}
+
+/// The topics with a backlog, by the id of each one's partition 0.
+#[derive(Default, Debug)]
+pub(crate) struct Backlogs {
+    topics: BTreeMap<u64, Topic>,
+    /// The bytes that records can still take, at the end of the log.
+    room: u64,
+    /// The growth that is allowed to results, however small the room is.
+    allowance_min: u64,
+    plan_at: Duration,
+}
+
+impl Backlogs {
+    /// Takes the situation of a tick. `waiting` has the streams in which retention waits, each with its queue.
+    pub(crate) fn plan(
+        &mut self,
+        now: Duration,
+        tip: &Catalog,
+        waiting: &BTreeMap<u64, ConsumerName>,
+        sizes: Sizes,
+    ) {
+        if now < self.plan_at {
+            return;
+        }
+        self.plan_at = now + INTERVAL;
+        self.room = sizes.room_for_records();
+        self.allowance_min = sizes.segment / 4;
+        let before = std::mem::take(&mut self.topics);
+        for (&stream_id, queue) in waiting {
+            let Some(stream) = tip.get(stream_id) else { continue };
+            let Some(topic_id) = tip.id_of(stream.name.split().0) else { continue };
+            if self.topics.contains_key(&topic_id) {
+                continue;
+            }
+            let partitions = tip.partitions(&stream.name).into_iter().filter_map(|id| tip.get(id));
+            let bytes = partitions.map(|partition| tip.bytes_of(partition)).sum();
+            let earlier = before.get(&topic_id).and_then(|topic| topic.held_at);
+            let held_at = (bytes >= self.room).then(|| earlier.unwrap_or(bytes));
+            self.topics.insert(topic_id, Topic { stream_id, queue: queue.clone(), bytes, held_at });
+        }
+    }
+
+    /// Checks that no topic of a request holds it back.
+    pub(crate) fn check(&self, tip: &Catalog, write: &Write<'_>) -> Result<(), Refusal> {
+        if self.topics.is_empty() {
+            return Ok(());
+        }
+        let finishes_jobs = write.operations().iter().any(finishes_jobs);
+        for (append, topic_id) in appends_of(tip, write) {
+            let Some(topic) = self.topics.get(&topic_id) else { continue };
+            let Some(held_at) = topic.held_at else { continue };
+            let growth = topic.bytes.saturating_sub(held_at);
+            if !finishes_jobs || growth >= self.room.max(self.allowance_min) {
+                let why = StreamRefusal::Backlog(topic.queue.clone());
+                return Err(Refusal::of(&append.stream)(why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the entry of a request, because a burst is faster than the next measurement.
+    pub(crate) fn note_proposed(&mut self, tip: &Catalog, write: &Write<'_>, bytes: u64) {
+        if self.topics.is_empty() {
+            return;
+        }
+        self.room = self.room.saturating_sub(bytes);
+        let share = bytes / appends_of(tip, write).count().max(1) as u64;
+        for (_, topic_id) in appends_of(tip, write) {
+            let Some(topic) = self.topics.get_mut(&topic_id) else { continue };
+            topic.bytes += share;
+            if topic.bytes >= self.room {
+                topic.held_at.get_or_insert(topic.bytes);
+            }
+        }
+    }
+
+    /// Returns the ids of the topics whose writers are refused.
+    pub(crate) fn held(&self) -> impl Iterator<Item = u64> {
+        self.topics.iter().filter(|(_, topic)| topic.held_at.is_some()).map(|(id, _)| *id)
+    }
+
+    /// Returns the largest backlog. If any topic is held, this one is.
+    pub(crate) fn largest(&self) -> Option<Backlog> {
+        let topic = self.topics.values().max_by_key(|it| (it.held_at.is_some(), it.bytes))?;
+        let is_held = topic.held_at.is_some();
+        Some(Backlog { stream_id: topic.stream_id, bytes: topic.bytes, is_held })
+    }
+}
+
+/// Returns the operations of a request that have records, each with the id of its topic.
+fn appends_of<'a>(tip: &Catalog, write: &Write<'a>) -> impl Iterator<Item = (&'a Operation, u64)> {
+    let appends = write.operations().iter().filter(|operation| operation.record_count() > 0);
+    appends.filter_map(|append| Some((append, tip.id_of(append.stream.split().0)?)))
+}
+
+/// Returns whether an operation accepts a job, or ends a dead one.
+fn finishes_jobs(operation: &Operation) -> bool {
+    let Action::Queue(_, step) = &operation.action else { return false };
+    if let QueueAction::Acknowledge(_, verdicts) = &**step {
+        return verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Accept);
+    }
+    matches!(**step, QueueAction::GiveUp(_))
+}

@@ -1,0 +1,144 @@
+//! Finds where a limit of records cuts a stream with holes. Aborts and imports take numbers that have no records,
+//! so only a read can count:
+//!
+//! ```text
+//!  seq    1  2  3  4  5  6  7       a limit of 3, and x is aborted
+//!         a  b  c  x  x  x  d       the last three begin at 2, and not at 5
+//! ```
+//! Later records only move that place on, so an old count is still safe. One count runs at a time, and a rest follows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tercet_wal::DiskFile;
+
+use crate::catalog::{Catalog, Stream};
+use crate::{FoundRecords, PendingRecords, ReadError, Reading, Start};
+
+/// The rest after a count is so many times its duration.
+const REST_TIMES: u32 = 10;
+
+/// What a count is for: the last `limit` committed records of a stream, before `stable_seq`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Question {
+    id: u64,
+    limit: u64,
+    stable_seq: u64,
+}
+
+/// A count in progress.
+#[derive(Debug)]
+pub(crate) struct CountJob<F> {
+    question: Question,
+    begun_at: Duration,
+    step: Step<F>,
+}
+
+#[derive(Debug)]
+enum Step<F> {
+    Find(Box<Reading>),
+    Read(PendingRecords<F>),
+    Gone,
+}
+
+impl<F: DiskFile> CountJob<F> {
+    pub(crate) fn run(&mut self) {
+        if let Step::Read(pending) = std::mem::replace(&mut self.step, Step::Gone) {
+            self.step = Step::Find(Box::new(pending.read()));
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Counts<F> {
+    /// The last count of each stream, with the first record that it keeps.
+    answers: BTreeMap<u64, (Question, u64)>,
+    /// The counts that are due. The streams take turns.
+    due: BTreeMap<u64, Question>,
+    last_id: u64,
+    /// The count is here between two of its jobs.
+    paused: Option<Box<CountJob<F>>>,
+    rests_until: Duration,
+}
+
+impl<F: DiskFile> Counts<F> {
+    pub(crate) const fn new() -> Self {
+        Self {
+            answers: BTreeMap::new(),
+            due: BTreeMap::new(),
+            last_id: 0,
+            paused: None,
+            rests_until: Duration::ZERO,
+        }
+    }
+
+    /// Returns how many of a stream's last numbers must stay, so that it keeps `limit` committed records.
+    pub(crate) fn numbers_for(
+        &mut self,
+        catalog: &Catalog,
+        id: u64,
+        stream: &Stream,
+        limit: u64,
+    ) -> u64 {
+        // An open transaction may still be aborted, so its records do not count yet.
+        let stable_seq = catalog.stable_seq(id, stream);
+        let highest_seq = stable_seq.saturating_sub(limit);
+        let next_seq = stream.extent.next_seq;
+        if stream.holes_seq() <= highest_seq || highest_seq <= catalog.seqs_of(stream).start {
+            self.answers.remove(&id);
+            return next_seq - highest_seq;
+        }
+        let question = Question { id, limit, stable_seq };
+        let answer = self.answers.get(&id).filter(|(asked, _)| asked.limit == limit);
+        if answer.is_none_or(|(asked, _)| *asked != question) {
+            self.due.insert(id, question);
+        }
+        next_seq.saturating_sub(answer.map_or(0, |(_, first_seq)| *first_seq))
+    }
+
+    /// Forgets the streams that are deleted.
+    pub(crate) fn prune(&mut self, catalog: &Catalog) {
+        self.answers.retain(|id, _| catalog.get(*id).is_some());
+    }
+
+    /// Goes on with the present count or the next one. Returns it if it needs the disk.
+    pub(crate) fn take_job(
+        &mut self,
+        now: Duration,
+        catalog: &Catalog,
+        find: impl FnOnce(Reading) -> Result<FoundRecords<F>, ReadError>,
+    ) -> Option<Box<CountJob<F>>> {
+        let mut job = self.paused.take().or_else(|| self.begin(now, catalog))?;
+        let Step::Find(reading) = std::mem::replace(&mut job.step, Step::Gone) else { return None };
+        match find(*reading) {
+            Ok(FoundRecords::OnDisk(pending)) => {
+                job.step = Step::Read(pending);
+                return Some(job);
+            }
+            Ok(FoundRecords::All(page)) => {
+                self.answers.insert(job.question.id, (job.question, page.resume_seq));
+                self.due.remove(&job.question.id);
+            }
+            // Nothing is deleted without a count, and the next round asks again.
+            Err(_) => {}
+        }
+        self.rests_until = now + now.saturating_sub(job.begun_at) * REST_TIMES;
+        None
+    }
+
+    pub(crate) fn end_job(&mut self, job: Box<CountJob<F>>) {
+        self.paused = Some(job);
+    }
+
+    fn begin(&mut self, now: Duration, catalog: &Catalog) -> Option<Box<CountJob<F>>> {
+        if now < self.rests_until {
+            return None;
+        }
+        let (&id, _) = self.due.range(self.last_id + 1..).chain(&self.due).next()?;
+        self.last_id = id;
+        let question = self.due.remove(&id)?;
+        let name = catalog.get(id)?.name.clone();
+        let reading = Reading::of(name, Some(id), Start::Last(question.limit), 0, 0);
+        Some(Box::new(CountJob { question, begun_at: now, step: Step::Find(Box::new(reading)) }))
+    }
+}
