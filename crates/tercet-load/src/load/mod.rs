@@ -521,7 +521,7 @@ impl Submits {
         let load = self.load.clone();
         match load.named.clone() {
             Some(stream) => {
-                load.stream(connection, pace, sink, Appends { submits: self, stream }).await
+                load.stream(connection, pace, sink, Appends { submits: self, stream }).await;
             }
             None => load.stream(connection, pace, sink, self).await,
         }
