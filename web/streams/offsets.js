@@ -53,9 +53,6 @@ export const resetGroup = group => ({
       change,
       question: [
         moves(offsets),
-        'since' in params &&
-          Date.parse(params.since) > Date.now() &&
-          h('p', null, 'That time is in the future: all records from before it are skipped.'),
         to === 'end' &&
           h(
             'p',
@@ -136,14 +133,15 @@ export const setOffset = (group, { topic, partition, next_seq, first_seq, end_se
  * @param {Offset} one
  * @returns {Task}
  */
-export const skipRecord = (group, { stream, topic, partition, next_seq, first_seq }) => ({
+export const skipRecord = (group, { topic, partition, next_seq, first_seq }) => ({
   title: 'Skip this record',
   submit: 'Try again',
   values: {},
   async plan(_, nodes, signal) {
     const start = { from: Math.max(next_seq ?? 0, first_seq), limit: 1 }
+    const path = pathOf('streams', `${topic}:${partition}`)
     /** @type {Page} */
-    const { records, stream_id } = await read(nodes, `${pathOf('streams', stream)}/records`, start, signal)
+    const { records, stream_id } = await read(nodes, `${path}/records`, start, signal)
     // Without a record, the node says why there is none.
     const from = records[0]?.seq ?? start.from
     const { change, offsets } = await preview(

@@ -3,6 +3,7 @@ import { h } from '../vendor/preact.js'
 import { bytesOf, position } from './format.js'
 import { labelled } from './form.js'
 import { button, link } from './parts.js'
+import { ofStream } from './place.js'
 /** @import { Topic } from './api.js' */
 /** @import { Fields, Task, Values } from './form.js' */
 /** @import { Place } from './place.js' */
@@ -36,8 +37,11 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
   plan(values) {
     const { key, value = '', isNull } = values
     const hash = key ? murmur2(bytesOf(key)) & 0x7fffffff : Math.floor(Math.random() * partitions.length)
-    const partition = Number(values.partition || hash) % partitions.length
-    const { name: stream, id } = partitions[partition]
+    const chosen = Number(values.partition || hash) % partitions.length
+    // The node finds the partitions that have the key, which another hash may have chosen.
+    const deletesKey = isNull && key && !values.partition && partitions.length > 1
+    const { name: stream, id } = partitions[chosen]
+    const target = deletesKey ? { stream: name } : { stream, stream_id: id }
     const headers = headerNumbers(values)
       .map(i => ({ name: values[`name${i}`] ?? '', value: values[`value${i}`] ?? '' }))
       .filter(header => header.name || header.value)
@@ -50,7 +54,7 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
       change: {
         method: 'POST',
         path: 'append',
-        body: { appends: [{ stream, stream_id: id, records: [record] }] },
+        body: { appends: [{ ...target, records: [record] }] },
       },
       question:
         isNull &&
@@ -59,17 +63,20 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
         h(
           'p',
           null,
-          'This topic is compacted, so a tombstone deletes the records with its key in that partition.',
+          `This topic is compacted, so a tombstone deletes the records with its key${values.partition ? ' in that partition' : ''}.`,
         ),
       confirm: 'Produce the tombstone',
-      result: ({ appends: [{ first_seq: seq }] }) => ({
-        said: [
-          `Produced to partition ${partition} at `,
-          link({ screen: 'topic', name, partition, from: [seq], record: [partition, seq] }, position(seq)),
-          '.',
-        ],
-        place: { screen: 'topic', name, partition: shown === undefined ? undefined : partition, follow },
-      }),
+      result({ appends: [{ stream, first_seq: seq }] }) {
+        const { partition } = ofStream(stream)
+        return {
+          said: [
+            `Produced to partition ${partition} at `,
+            link({ screen: 'topic', name, partition, from: [seq], record: [partition, seq] }, position(seq)),
+            '.',
+          ],
+          place: { screen: 'topic', name, partition: shown === undefined ? undefined : partition, follow },
+        }
+      },
     }
   },
 })

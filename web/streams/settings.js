@@ -137,6 +137,11 @@ export function difference(old, values) {
     warnings.push(
       'Compaction deletes all but the latest record of each key, and refuses records without a key.',
     )
+  const hasLimit = (/** @type {Values} */ of) => LIMITS.some(({ field }) => of[field])
+  if (old.compact && !hasLimit(old) && hasLimit(values)) {
+    params['accept-loss'] = true
+    warnings.push('This topic is compacted. A limit also deletes the latest record of a key, and so the key.')
+  }
   const partitions = numberOf('Partitions', values.partitions, true)
   if (partitions < Number(old.partitions) || partitions > PARTITIONS_MAX)
     throw new Failure(`Partitions: enter ${old.partitions} to ${PARTITIONS_MAX}`)

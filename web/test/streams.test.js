@@ -7,7 +7,6 @@ import { ceiling, stretches } from '../streams/graph.js'
 import { indented, pieces } from '../streams/json.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
 import { Failure, Nodes } from '../streams/nodes.js'
-import { resetGroup } from '../streams/offsets.js'
 import { partly, stateOf } from '../streams/parts.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
 import { difference } from '../streams/settings.js'
@@ -343,15 +342,4 @@ test('a stable group looks fine only if its lag is known to be young', () => {
   assert.deepEqual(shown(9000, 2000), { class: 'state Stable', children: 'Stable' })
   assert.deepEqual(shown(1, 1_800_000), { class: 'state behind', children: 'Stable, behind' })
   assert.deepEqual(shown(1, null), { class: 'state ', children: 'Stable' })
-})
-
-test('the preview of a reset says that its time is in the future', async () => {
-  const nodes = { ask: async () => ({ body: { offsets: [] } }) }
-  for (const [time, isNoted] of [
-    ['2962-12-30', true],
-    ['5m', false],
-  ]) {
-    const { question } = await resetGroup({ name: 'g' }).plan({ to: 'time', time }, nodes)
-    assert.equal(JSON.stringify(question).includes('in the future'), isNoted)
-  }
 })

@@ -80,7 +80,7 @@ impl PeerVersions {
         self.0.remove(&peer);
     }
 
-    fn of(&self, peer: NodeId, now: Time) -> Option<Versions> {
+    pub(crate) fn of(&self, peer: NodeId, now: Time) -> Option<Versions> {
         let (versions, at) = self.0.get(&peer)?;
         (now.since(*at) < ANNOUNCEMENT_HOLDS).then_some(*versions)
     }

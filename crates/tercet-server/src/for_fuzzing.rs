@@ -194,7 +194,7 @@ pub(crate) fn answer(command: Command) {
             reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
         }
         Command::View { reply, .. } => {
-            let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };
+            let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned(), purged_seq: None };
             let default = StreamInfo {
                 stable_seq: NEXT_SEQ,
                 aborted_seq: 0,

@@ -427,7 +427,13 @@ fn a_full_cluster_accepts_records_after_a_deletion() {
         }
         cluster.check("goes", 1);
         let (consumer, note) = ("reader".parse().unwrap(), String::new());
-        let position = Action::Position { consumer, next_seq: Some(2), expect_seq: None, note };
+        let position = Action::Position {
+            consumer,
+            next_seq: Some(2),
+            expect_seq: None,
+            note,
+            purged_seq: None,
+        };
         assert!(cluster.ask(vec![on("kept", position)]).is_ok(), "a position may use the reserve");
         cluster.delete("goes");
         cluster.settle();
@@ -457,7 +463,8 @@ fn a_position_on_default_needs_no_reserve() {
         cluster.world.disk(id).limit_free_bytes(reserve + 3 * SEGMENT_BYTES);
     }
     let (consumer, note) = ("reader".parse().unwrap(), String::new());
-    let position = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
+    let position =
+        Action::Position { consumer, next_seq: Some(1), expect_seq: None, note, purged_seq: None };
     cluster.ask(vec![on("default", position)]).unwrap();
     cluster.settle();
     assert_eq!(cluster.cleaning().reserve_bytes, 0);
@@ -485,7 +492,8 @@ fn recover_from_a_node_that_is_filled(seed: u64) -> bool {
     cluster.churn(20 + count(10), &KEPT);
     let next_seq = Some(cluster.written["quiet"].len() as u64 + 1);
     let (consumer, note) = ("reader".parse().unwrap(), String::new());
-    let position = Action::Position { consumer, next_seq, expect_seq: None, note };
+    let position =
+        Action::Position { consumer, next_seq, expect_seq: None, note, purged_seq: None };
     cluster.ask(vec![on("quiet", position)]).unwrap();
     cluster.churn(10, &[]);
     start(&mut cluster.world, survivor);
@@ -566,7 +574,10 @@ fn fill_the_catalog(version: u32) -> (usize, usize) {
     let create = |number| on(&long(number), Action::Create(Retention::default()));
     let position = |number, next_seq| {
         let (consumer, note) = (long(number).parse().unwrap(), "n".repeat(NOTE_BYTES_MAX));
-        on("default", Action::Position { consumer, next_seq, expect_seq: None, note })
+        on(
+            "default",
+            Action::Position { consumer, next_seq, expect_seq: None, note, purged_seq: None },
+        )
     };
     let mut fill = |operation: &dyn Fn(usize) -> Operation| {
         let (mut count, mut refused) = (0, None);

@@ -14,9 +14,12 @@ pub use encoding::{
     BOM, NotText, decode, decode_as, has_bom, read_file, read_file_lossy, variable,
 };
 pub use lines::{LineError, Lines};
-pub use time::{Time, interpret_time, parse_time, show_time, suspect_age_millis, suspect_millis};
+pub use time::{
+    Time, interpret_time, interpret_zoned_time, parse_time, show_time, suspect_age_millis,
+    suspect_millis,
+};
 pub use units::{
-    parse_duration, parse_size, show_binary_size, show_duration, show_size, suspect_size,
+    parse_duration, parse_size, parse_size_limit, show_binary_size, show_duration, show_size,
 };
 pub use value::{parse_hex, read_number, show_hex, show_protobuf, split_schema_id};
 pub use visible::{shortened, visible, visible_json, visible_lines};

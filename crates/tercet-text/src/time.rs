@@ -27,6 +27,39 @@ pub fn interpret_time(text: &str, now: SystemTime) -> Result<Time, String> {
     if let Ok(ms) = parse_time(text) {
         return Ok(Time { ms, note: None });
     }
+    let Abbreviated { ms, has_zone } = parse_abbreviated(text, now)?;
+    let advice =
+        if has_zone { "" } else { " (UTC); for another zone, add its offset, such as +01:00" };
+    let note = format!("\"{}\" is taken as {}{advice}", visible(text.trim()), show_time(ms));
+    Ok(Time { ms, note: Some(note) })
+}
+
+/// Parses what [`interpret_time`] does, for a request that changes something. The text must have its zone.
+///
+/// # Errors
+/// Returns a sentence that quotes the text.
+pub fn interpret_zoned_time(text: &str, now: SystemTime) -> Result<u64, String> {
+    if let Ok(ms) = parse_time(text) {
+        return Ok(ms);
+    }
+    let Abbreviated { ms, has_zone } = parse_abbreviated(text, now)?;
+    if !has_zone {
+        return Err(format!(
+            "\"{}\" has no zone: write {} for UTC, or add an offset such as +01:00",
+            visible(text.trim()),
+            show_time(ms)
+        ));
+    }
+    Ok(ms)
+}
+
+/// A time that is not written in full. Without a zone, it is in UTC.
+struct Abbreviated {
+    ms: u64,
+    has_zone: bool,
+}
+
+fn parse_abbreviated(text: &str, now: SystemTime) -> Result<Abbreviated, String> {
     let (shown, upper) = (visible(text.trim()), text.trim().to_ascii_uppercase());
     let (day, rest) = upper.split_at(upper.find(' ').unwrap_or(upper.len()));
     let now = u64::try_from(now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis());
@@ -40,19 +73,16 @@ pub fn interpret_time(text: &str, now: SystemTime) -> Result<Time, String> {
         let zone_alone = || parse(&format!("{day}T00:00 {}{zone}", rest.trim_start()));
         parse(&format!("{day}{rest}{zone}")).or_else(zone_alone)
     };
-    let (ms, advice) = match (read(""), read("Z")) {
-        (Some(ms), _) => (ms, ""),
-        (None, Some(ms)) => (ms, " (UTC); for another zone, add its offset, such as +01:00"),
-        (None, None) => {
-            return Err(format!(
-                "\"{shown}\" is not a time such as 2026-12-24, 2026-12-24T18:00:00Z or 2026-12-24T19:00+01:00"
-            ));
-        }
-    };
-    Ok(Time { ms, note: Some(format!("\"{shown}\" is taken as {}{advice}", show_time(ms))) })
+    match (read(""), read("Z")) {
+        (Some(ms), _) => Ok(Abbreviated { ms, has_zone: true }),
+        (None, Some(ms)) => Ok(Abbreviated { ms, has_zone: false }),
+        (None, None) => Err(format!(
+            "\"{shown}\" is not a time such as 2026-12-24, 2026-12-24T18:00:00Z or 2026-12-24T19:00+01:00"
+        )),
+    }
 }
 
-/// Returns a warning if milliseconds since 1970 are probably something else: they are before March 1973
+/// Says why, if milliseconds since 1970 are probably something else: they are before March 1973
 /// or after the year 2286. A number below 1000 passes, because it is a way to say "the beginning".
 pub fn suspect_millis(ms: u64) -> Option<String> {
     let advice = match ms {
@@ -63,17 +93,17 @@ pub fn suspect_millis(ms: u64) -> Option<String> {
         _ => return None,
     };
     let time = if ms > MS_MAX { "after the year 9999".to_owned() } else { show_time(ms) };
-    Some(format!("{ms} is taken as milliseconds since 1970, which is {time}: {advice}"))
+    Some(format!("{ms} milliseconds since 1970 is {time}: {advice}"))
 }
 
-/// Returns a warning if an age in milliseconds probably counts seconds: it is no whole second, or it would be
+/// Says why, if an age in milliseconds probably counts seconds: it is no whole second, or it would be
 /// whole days and is no whole minute.
 pub fn suspect_age_millis(ms: u64) -> Option<String> {
     let is_odd =
         !ms.is_multiple_of(1000) || ms.is_multiple_of(86_400) && !ms.is_multiple_of(60_000);
     (is_odd && ms <= 366 * 86_400).then(|| {
         let age = crate::show_duration(Duration::from_millis(ms));
-        format!("{ms} is taken as milliseconds, which is {age}: if it counts seconds, multiply it by 1000")
+        format!("{ms} milliseconds is {age}: if it counts seconds, multiply it by 1000")
     })
 }
 
@@ -128,6 +158,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_change_needs_a_time_with_its_zone() {
+        let read = |text| interpret_zoned_time(text, UNIX_EPOCH);
+        for text in ["1970-01-02T00:00Z", "1970-01-02 UTC", "1970-01-02 01:00 +01:00"] {
+            assert_eq!(read(text), Ok(DAY_MS), "{text}");
+        }
+        for text in ["1970-01-01", "1970-01-01 00:00", "today"] {
+            let why = read(text).unwrap_err();
+            assert!(why.contains(&format!("no zone: write {} for UTC", show_time(0))), "{why}");
+        }
+    }
 
     #[test]
     fn the_usual_spellings_mean_the_same() {

@@ -88,20 +88,28 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     size.map(|size| size.0).ok_or_else(bad)
 }
 
-/// Returns a warning for a size without a unit that is so small that the unit was probably forgotten, and for
-/// a point that may separate thousands.
-pub fn suspect_size(text: &str) -> Option<String> {
-    if let Some((whole, rest)) = text.trim().split_once('.')
+/// Parses a size above which records are deleted. It refuses a number so small that its unit was probably
+/// forgotten, and a point that may separate thousands.
+///
+/// # Errors
+/// Returns a sentence with the exact spelling of each meaning.
+pub fn parse_size_limit(text: &str) -> Result<u64, String> {
+    let bytes = parse_size(text)?;
+    let text = text.trim();
+    if let Some((whole, rest)) = text.split_once('.')
         && matches!(whole.parse(), Ok(1..1000_u16))
         && rest.bytes().take_while(u8::is_ascii_digit).count() == 3
     {
-        let size = show_size(parse_size(text).ok()?);
-        return Some(format!(
-            "the size {whole}.{rest} is {size}: for thousands, write {whole}{rest}"
+        return Err(format!(
+            "the point in {text} may separate thousands: write {whole}{rest} for that, or {bytes}B for a fraction"
         ));
     }
-    let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..1_000_000).contains(bytes))?;
-    Some(format!("the size {bytes} has no unit, so it is {bytes} bytes: megabytes are {bytes}MB"))
+    if matches!(text.parse(), Ok(1..1_000_000_u64)) {
+        return Err(format!(
+            "the size {bytes} has no unit: write {bytes}B, or {bytes}MB for megabytes"
+        ));
+    }
+    Ok(bytes)
 }
 
 /// Returns a duration in the words of [`parse_duration`], such as `6months` or `1h 30m`.
@@ -199,12 +207,14 @@ mod tests {
     #[test]
     fn a_doubtful_size_names_its_cause() {
         assert!(parse_size("1,024MB").unwrap_err().contains("the comma is ambiguous"));
-        assert!(suspect_size("500").unwrap().contains("it is 500 bytes"));
-        assert!(suspect_size("1.000MB").unwrap().ends_with("is 1 MB: for thousands, write 1000MB"));
-        assert_eq!(
-            ["500B", "1000000", "none", "1.5GB", "0.125GB"].into_iter().find_map(suspect_size),
-            None
+        assert!(
+            parse_size_limit("500").unwrap_err().ends_with("write 500B, or 500MB for megabytes")
         );
+        let why = parse_size_limit("1.000MB").unwrap_err();
+        assert!(why.ends_with("write 1000MB for that, or 1000000B for a fraction"), "{why}");
+        for text in ["500B", "1000000", "1.5GB", "0.125GB", "0"] {
+            assert_eq!(parse_size_limit(text), parse_size(text), "{text}");
+        }
     }
 
     proptest! {

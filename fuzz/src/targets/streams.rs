@@ -172,7 +172,13 @@ fn seeds() -> Vec<Vec<u8>> {
     let consumer = "c".parse().expect("a name");
     node.change(
         "a",
-        Action::Position { consumer, next_seq: Some(2), expect_seq: None, note: "n".to_owned() },
+        Action::Position {
+            consumer,
+            next_seq: Some(2),
+            expect_seq: None,
+            note: "n".to_owned(),
+            purged_seq: None,
+        },
     );
     let young = log_of(&disk);
     node.clean();

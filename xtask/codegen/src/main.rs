@@ -48,11 +48,12 @@ const SENT_AS_JSON: [&str; 39] = [
     "RetryDeadLettersResponse",
 ];
 /// Their fields that are left out instead of being null.
-const OPTIONAL_IN_JSON: [&str; 7] = [
+const OPTIONAL_IN_JSON: [&str; 8] = [
     "SubmitResponse.key_held_s",
     "SubmitResponse.stream",
     "AppendResponse.key_held_s",
     "ConsumerInfo.idle_ms",
+    "ConsumerInfo.purged_seq",
     "StreamInfo.stable_seq",
     "StreamInfo.aborted_seq",
     "StreamInfo.import_finished",

@@ -81,6 +81,7 @@ pub struct SubmitResponse {
     pub key_held_s: ::core::option::Option<u64>,
     /// The partition that has the records, if their key has sent them to another one than the first.
     #[prost(string, optional, tag = "8")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -258,6 +259,9 @@ pub struct PositionChange {
     /// If set, the stream must have this id.
     #[prost(uint64, optional, tag = "6")]
     pub stream_id: ::core::option::Option<u64>,
+    /// The `purged_seq` of the first message that the consumer has read since it resumed. The default is the present one.
+    #[prost(uint64, optional, tag = "7")]
+    pub purged_seq: ::core::option::Option<u64>,
 }
 /// The removal of the oldest records of a stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -312,6 +316,10 @@ pub struct AppendRequest {
     pub timeout_ms: u32,
     #[prost(message, repeated, tag = "10")]
     pub acks: ::prost::alloc::vec::Vec<Acknowledgement>,
+    /// Says that each number has the unit of its field. Otherwise an age that looks like seconds is
+    /// refused with INVALID.
+    #[prost(bool, tag = "11")]
+    pub exact_units: bool,
 }
 /// The sequence numbers that records got in a stream.
 #[derive(serde::Serialize)]
@@ -588,6 +596,11 @@ pub struct ConsumerInfo {
     #[prost(uint64, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_ms: ::core::option::Option<u64>,
+    /// Send this in `ReadRecordsRequest` when the consumer resumes. Only a compacted stream has it, and only from
+    /// version 6 of the cluster on.
+    #[prost(uint64, optional, tag = "6")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purged_seq: ::core::option::Option<u64>,
 }
 /// A change of a stream other than `default`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -615,6 +628,10 @@ pub struct ChangeStreamRequest {
     /// Without it, such a change fails with STILL_NEEDED.
     #[prost(bool, tag = "11")]
     pub accept_loss: bool,
+    /// Says that each number has the unit of its field. Otherwise an age that looks like seconds and a size below 1 MB are
+    /// refused with INVALID.
+    #[prost(bool, tag = "12")]
+    pub exact_units: bool,
     #[prost(oneof = "change_stream_request::Change", tags = "2, 3, 4")]
     pub change: ::core::option::Option<change_stream_request::Change>,
 }

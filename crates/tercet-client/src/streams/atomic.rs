@@ -100,6 +100,13 @@ impl<'a> AtomicRequest<'a> {
         appends.is_empty() && positions.is_empty() && trims.is_empty() && acks.is_empty()
     }
 
+    /// Says that the age of each trim counts milliseconds. Otherwise one that looks like seconds, such as 3600, is
+    /// refused with [`Reason::Invalid`](crate::Reason::Invalid).
+    pub const fn exact_units(mut self) -> Self {
+        self.request.exact_units = true;
+        self
+    }
+
     /// Stores or deletes the position of a consumer of a stream.
     pub fn position(mut self, stream: &StreamHandle, position: Position) -> Self {
         self.request.positions.push(v1::PositionChange {
@@ -189,6 +196,13 @@ impl Position {
     /// [`Reason::Conflict`](crate::Reason::Conflict).
     pub fn expecting(mut self, stored: Option<u64>) -> Self {
         self.0.expect_seq = Some(stored.unwrap_or(0));
+        self
+    }
+
+    /// Adds the [`Reader::purged_seq`](super::Reader::purged_seq) with which the consumer's read has begun. Without
+    /// it, the position counts all tombstones that are gone by now as known.
+    pub const fn with_purged_seq(mut self, purged_seq: u64) -> Self {
+        self.0.purged_seq = Some(purged_seq);
         self
     }
 

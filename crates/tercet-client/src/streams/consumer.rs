@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{AtomicRequest, Position, Reader, Start, StreamHandle};
+use super::{AtomicRequest, Position, ReadOptions, Reader, Start, StreamHandle};
 use crate::error::{ApiError, Outcome, Reason};
 use crate::retry::jittered;
 use crate::v1;
@@ -55,6 +55,8 @@ pub struct ConsumerOffset {
     stream: StreamHandle,
     name: String,
     stored: Option<u64>,
+    /// The tombstones before this number were gone when the consumer began, so it does not miss them.
+    purged_seq: Option<u64>,
     /// The offset of a store that may have taken effect without an answer.
     in_doubt: Option<u64>,
 }
@@ -188,7 +190,8 @@ impl Consumer {
 
     async fn resume(&mut self) -> Result<&mut Reader, ApiError> {
         if self.reading.is_none() {
-            let offset = ConsumerOffset::new(&self.stream, &self.stream.info().await?, &self.name);
+            let mut offset =
+                ConsumerOffset::new(&self.stream, &self.stream.info().await?, &self.name);
             self.stream = offset.stream.clone();
             if self.has_offset && offset.stored.is_none() {
                 let why = format!(
@@ -200,7 +203,8 @@ impl Consumer {
                 return Err(ApiError::new(Reason::NotFound, why));
             }
             self.has_offset = offset.stored.is_some();
-            let reader = self.stream.follow(offset.start()).await?;
+            let reader =
+                offset.read(ReadOptions { follow: true, ..ReadOptions::default() }).await?;
             self.reading = Some((offset, reader));
         }
         Ok(&mut self.reading.as_mut().expect("it was just set").1)
@@ -228,8 +232,14 @@ fn may_pass(error: &ApiError) -> bool {
 impl ConsumerOffset {
     /// Returns the offset of a consumer, as this description of the stream has it.
     pub fn new(stream: &StreamHandle, info: &v1::StreamInfo, name: &str) -> Self {
-        let (stream, stored) = (stream.with_id(info.id), info.position(name));
-        Self { stream, name: name.to_owned(), stored, in_doubt: None }
+        let known = info.consumers.iter().find(|consumer| consumer.name == name);
+        Self {
+            stream: stream.with_id(info.id),
+            name: name.to_owned(),
+            stored: known.map(|consumer| consumer.next_seq),
+            purged_seq: known.and_then(|consumer| consumer.purged_seq),
+            in_doubt: None,
+        }
     }
 
     /// Returns the next record that the consumer reads, if it has stored an offset.
@@ -240,6 +250,19 @@ impl ConsumerOffset {
     /// Returns the place at which the consumer goes on.
     pub fn start(&self) -> Start {
         self.stored.map_or(Start::First, Start::Seq)
+    }
+
+    /// Begins a read at [`Self::start`].
+    ///
+    /// # Errors
+    /// As [`StreamHandle::read_with`]. [`Reason::Trimmed`] also if compaction has removed a tombstone that the
+    /// consumer has not got.
+    pub async fn read(&mut self, options: ReadOptions) -> Result<Reader, ApiError> {
+        let options = ReadOptions { purged_seq: self.purged_seq, ..options };
+        let reader = self.stream.read_with(self.start(), options).await?;
+        // A later value would not do. It could cover a tombstone that the reader has fetched and not returned.
+        self.purged_seq = Some(reader.purged_seq());
+        Ok(reader)
     }
 
     /// Stores a new offset. After an error or a cancellation, the call can be repeated with the same one.
@@ -261,7 +284,10 @@ impl ConsumerOffset {
         }
         // The call may be cancelled with its request in flight.
         let earlier = self.in_doubt.replace(next_seq);
-        let position = Position::at(&self.name, next_seq).expecting(self.stored);
+        let mut position = Position::at(&self.name, next_seq).expecting(self.stored);
+        if let Some(purged_seq) = self.purged_seq {
+            position = position.with_purged_seq(purged_seq);
+        }
         if let Err(error) = request.position(&self.stream, position).send().await {
             let is_own = earlier == Some(next_seq) && self.is_moved(&error);
             if !(is_own && error.next_seq == earlier) {

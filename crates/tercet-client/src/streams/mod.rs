@@ -86,11 +86,14 @@ pub struct StreamSettings {
     pub partitions: Option<u32>,
     /// Whether a topic that is only compacted may get a limit, which deletes live keys.
     pub accept_loss: bool,
+    /// Says that the limits count milliseconds and bytes. Otherwise an age that looks like seconds and a size below
+    /// 1 MB are refused with [`Reason::Invalid`].
+    pub exact_units: bool,
 }
 
 impl StreamSettings {
     const fn of(retention: v1::Retention, compaction: Option<v1::Compaction>) -> Self {
-        Self { retention, compaction, partitions: None, accept_loss: false }
+        Self { retention, compaction, partitions: None, accept_loss: false, exact_units: false }
     }
 }
 
@@ -415,14 +418,17 @@ impl StreamHandle {
     async fn change(
         &self,
         change: fn(v1::Retention) -> Change,
-        StreamSettings { retention, compaction, partitions, accept_loss }: StreamSettings,
+        settings: StreamSettings,
         stream_id: Option<u64>,
     ) -> Result<u64, ApiError> {
+        let StreamSettings { retention, compaction, partitions, accept_loss, exact_units } =
+            settings;
         let request = v1::ChangeStreamRequest {
             change: Some(change(retention)),
             compaction,
             partitions,
             accept_loss,
+            exact_units,
             ..self.change_request(stream_id)
         };
         let done = self.client.write(request, SubmitOptions::default()).await?;

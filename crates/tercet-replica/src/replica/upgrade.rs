@@ -14,6 +14,11 @@ impl<D: Disk> Replica<D> {
         Versions { cluster: self.identity.version, program: self.config.version_max }
     }
 
+    /// Returns the newest version that a peer's program speaks, if the peer has announced it lately.
+    pub fn program_version_of(&self, peer: NodeId, now: Time) -> Option<u32> {
+        Some(self.log()?.peer_versions.of(peer, now)?.program)
+    }
+
     /// Raises the version of the cluster to the newest one that this node speaks, if it leads and every
     /// member speaks it. The call can be repeated.
     ///

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
-use tercet_client::{ApiError, from_detail, to_detail};
+use tercet_client::{ApiError, Reason, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{
-    Action, ClientName, LiveKey, OPERATIONS_MAX, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4,
-    Reach, Request, RequestId, StreamError, StreamRefusal, Submitted, VERSION_GROUPS,
-    VERSION_KAFKA_4, plain,
+    Action, Catalog, ClientName, LiveKey, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
+    PARTITIONS_MAX_V4, Reach, Request, RequestId, StreamError, StreamRefusal, Submitted,
+    VERSION_GROUPS, VERSION_KAFKA_4, plain,
 };
 
 use super::steps::Step;
@@ -144,6 +144,24 @@ pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError
     Some(super::stream_error(&StreamError { stream, why: StreamRefusal::UpgradeNeeded }))
 }
 
+/// The first version whose programs know that a bare name means the whole topic.
+pub(crate) const VERSION_WHOLE_TOPICS: u32 = 6;
+
+/// Refuses a request that a leader with an older program would carry out on the first partition alone.
+pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Option<ApiError> {
+    let needs_routing = |operation: &&Operation| {
+        let records = operation.records();
+        let has_no_key = !records.is_empty() && records.iter().all(|record| record.key.is_none());
+        operation.reach != Reach::Stream && !has_no_key && catalog.has_partitions(&operation.stream)
+    };
+    let topic = &request.operations().iter().find(needs_routing)?.stream;
+    let why = format!(
+        "the leader runs an older program, which takes the topic for its first partition: name a partition, such \
+         as {topic}:0, or install this program on all nodes"
+    );
+    Some(super::of_stream(topic, ApiError::new(Reason::UpgradeNeeded, why)))
+}
+
 /// Plain values and trims of `default` go in the form that leaders of all releases understand.
 pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> WireSubmit {
     let (label, plain) = (request.label(), plain::as_append(request.operations()));
@@ -241,8 +259,6 @@ pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
 
 #[cfg(test)]
 mod tests {
-    use tercet_client::Reason;
-
     use super::*;
 
     #[test]

@@ -199,8 +199,13 @@ mod tests {
             NewRecord { time_ms: Some(u64::MAX), key: Some(Bytes::new()), ..Bytes::new().into() };
         let name = "n".repeat(249);
         let (next_seq, expect_seq, note) = (Some(u64::MAX), Some(u64::MAX), "n".repeat(255));
-        let position =
-            Action::Position { consumer: name.parse().unwrap(), next_seq, expect_seq, note };
+        let position = Action::Position {
+            consumer: name.parse().unwrap(),
+            next_seq,
+            expect_seq,
+            note,
+            purged_seq: None,
+        };
         for operation in [
             append(&name, vec![record; 9]),
             append(&name, vec![small; 10_000]),

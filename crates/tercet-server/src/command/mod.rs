@@ -17,6 +17,7 @@ pub(crate) mod steps;
 mod submission;
 mod target;
 pub(crate) mod transactions;
+pub(crate) mod units;
 mod view;
 
 use std::sync::{Arc, Weak};

@@ -12,7 +12,6 @@ use tercet_replica::{
     Action, Compaction, ConsumerName, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation,
     QueueAction, Retention, SettingChanges, TrimTo,
 };
-use tercet_text::suspect_age_millis;
 
 use super::{Target, of_stream};
 use crate::config::APPEND_BYTES_MIN;
@@ -268,7 +267,14 @@ impl Step {
                 let records: Result<_, _> = records.into_iter().map(record).collect();
                 append_of(records.map_err(|error| invalid(&error.to_string()))?, expect_next)?
             }
-            Self::Position(v1::PositionChange { consumer, next_seq, expect_seq, note, .. }) => {
+            Self::Position(v1::PositionChange {
+                consumer,
+                next_seq,
+                expect_seq,
+                note,
+                purged_seq,
+                ..
+            }) => {
                 if note.len() > NOTE_BYTES_MAX {
                     let why =
                         format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
@@ -282,6 +288,7 @@ impl Step {
                     next_seq,
                     expect_seq,
                     note,
+                    purged_seq,
                 }
             }
             Self::Trim(trim) => Action::Trim(match trim.what {
@@ -364,13 +371,14 @@ impl From<&Operation> for Step {
                 let (records, expect_next) = (records.collect(), *expect_next);
                 return Self::Append(Appending { stream, records, expect_next, stream_id });
             }
-            Action::Position { consumer, next_seq, expect_seq, note } => {
+            Action::Position { consumer, next_seq, expect_seq, note, purged_seq } => {
                 return Self::Position(v1::PositionChange {
                     stream,
                     consumer: consumer.to_string(),
                     next_seq: *next_seq,
                     expect_seq: *expect_seq,
                     note: note.clone(),
+                    purged_seq: *purged_seq,
                     stream_id,
                 });
             }
@@ -440,34 +448,6 @@ pub(crate) fn check_size_limit(bytes: Option<u64>) -> Result<(), String> {
     ))
 }
 
-/// Returns the warnings for limits and ages that arrived as bare numbers, and probably have another unit.
-pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
-    let (age, bytes) = match action {
-        Action::Create(limits)
-        | Action::CreateWith(limits, _)
-        | Action::Configure(limits)
-        | Action::Partition { create: Some(limits), .. } => (limits.age, limits.bytes),
-        Action::Trim(TrimTo::OlderThan(age)) => (Some(*age), None),
-        Action::Append { .. }
-        | Action::Produce { .. }
-        | Action::Commit { .. }
-        | Action::Settings(_)
-        | Action::Compact
-        | Action::RequireIdle { .. }
-        | Action::GroupSettings(..)
-        | Action::Queue(..)
-        | Action::Import(_)
-        | Action::Position { .. }
-        | Action::Trim(_)
-        | Action::Partition { .. }
-        | Action::Delete => (None, None),
-    };
-    let age =
-        age.and_then(|age| suspect_age_millis(millis(age))).map(|why| format!("the age {why}"));
-    let bytes = bytes.filter(|bytes| (1..1_000_000).contains(bytes));
-    age.into_iter().chain(bytes.map(|bytes| format!("the limit of size is only {bytes} bytes")))
-}
-
 /// Checks the name of a consumer. It is any text, but an empty one is more likely a mistake.
 pub(crate) fn consumer_name(text: &str) -> Result<ConsumerName, ApiError> {
     let name = if text.is_empty() { Err("a name is not empty".to_owned()) } else { text.parse() };
@@ -527,7 +507,13 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Trim(TrimTo::Keep(0)),
         Action::Trim(TrimTo::OlderThan(age)),
         Action::Append { records: vec![full, NewRecord::default()], expect_next: Some(3) },
-        Action::Position { consumer, next_seq: Some(4), expect_seq: Some(0), note },
+        Action::Position {
+            consumer,
+            next_seq: Some(4),
+            expect_seq: Some(0),
+            note,
+            purged_seq: Some(9),
+        },
         Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,

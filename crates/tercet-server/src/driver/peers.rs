@@ -158,6 +158,14 @@ impl Driver<'_> {
             let _ = reply.send(Err(error).into());
             return;
         }
+        let program = self.replica.program_version_of(peer, self.now());
+        if program.is_some_and(|version| version < forward::VERSION_WHOLE_TOPICS)
+            && let Ok(Some(error)) =
+                self.replica.inspect(|catalog| forward::beyond_first_partition(request, catalog))
+        {
+            let _ = reply.send(Err(error).into());
+            return;
+        }
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
         let is_cut = self.desk.lab.is_cut(peer);
         if !is_cut && self.links.send_frame(peer, Kind::Forward, &message) {

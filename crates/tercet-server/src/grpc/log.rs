@@ -154,5 +154,12 @@ async fn tail(mut call: Call) -> Reply {
 async fn trim(mut call: Call) -> Reply {
     // A request without a field is the number 0 of an early client: it removes nothing.
     let what = call.request::<v1::TrimRequest>().await?.what.unwrap_or(v1::Trim::Before(0));
+    if let v1::Trim::OlderThanMs(ms) = what
+        && let Some(why) = tercet_text::suspect_age_millis(ms)
+    {
+        let advice =
+            "If the number is meant as it is, trim default in an atomic request with exact_units";
+        return Err(invalid(format!("the age {why}. {advice}")).into());
+    }
     answer(v1::TrimResponse { first_seq: call.context.node.trim(what, call.deadline()).await? })
 }

@@ -11,11 +11,11 @@ use tercet_replica::{Start, StreamRecord};
 use super::calls::{Call, Reply, answer, description, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};
 use crate::command::steps::{header_message, operations_of_change};
-use crate::command::{Page, Source, Submission, Target, memory_of_operations};
+use crate::command::{Page, Source, Submission, Target, memory_of_operations, units};
 use crate::config::Limits;
 use crate::security::Right;
 use crate::service::intake::{is_linearizable, known};
-use crate::service::operations::{operations_of, warn_of_units};
+use crate::service::operations::operations_of;
 use crate::service::queues::acknowledgements;
 use crate::service::{Context, Cursor, Format, Mode};
 
@@ -34,6 +34,7 @@ fn submission_of(
     let wait_all = known::<v1::Wait>("wait", request.wait)? == v1::Wait::All;
     let acks = acknowledgements(&context.node.client, &request.acks)?;
     let operations = operations_of(appends, request.positions, request.trims, acks)?;
+    units::check(&operations, request.exact_units)?;
     Ok(Submission::of(operations, name, deadline).with(wait_all, request.never_forward))
 }
 
@@ -111,8 +112,9 @@ async fn change_stream(mut call: Call) -> Reply {
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let name = request_of(&request.key, request.in_session.as_ref())?;
+    let exact_units = request.exact_units;
     let operations = operations_of_change(request)?;
-    operations.iter().for_each(warn_of_units);
+    units::check(&operations, exact_units)?;
     let stream_id = call.context.change(Submission::of(operations, name, call.deadline()), begun);
     answer(v1::ChangeStreamResponse { stream_id: stream_id.await?, knows_compaction: true })
 }

@@ -21,15 +21,14 @@ use super::json;
 use super::params::{self, Params};
 use super::path::Named;
 use super::records::{Wait, submission_of};
-use crate::command::invalid;
 use crate::command::steps::{Append, name_of};
+use crate::command::{invalid, units};
 use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
 use crate::service::Context;
 use crate::service::operations::operations_of;
 use crate::service::queues::acknowledgements;
-use crate::service::warnings::warn;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,6 +57,9 @@ struct AppendRequest {
     trims: Vec<StreamTrim>,
     #[serde(default, deserialize_with = "objects")]
     acks: Vec<Acknowledgement>,
+    /// Says that each `time_ms` and `older_than_ms` counts milliseconds, also one that looks like another unit.
+    #[serde(default)]
+    exact_units: bool,
 }
 
 /// What a worker says of jobs, by their sequence numbers. It fails unless the lease holds all of them.
@@ -120,9 +122,11 @@ struct StreamAppend {
     records: Vec<Record>,
     /// The request fails unless the first record gets this number.
     #[serde(default, deserialize_with = "expect_next")]
+    #[cfg_attr(test, schema(nullable = false))]
     expect_next: Option<u64>,
     /// The request fails unless the stream exists with this id.
     #[serde(default, deserialize_with = "stream_id")]
+    #[cfg_attr(test, schema(nullable = false))]
     stream_id: Option<u64>,
 }
 
@@ -170,11 +174,15 @@ struct PositionChange {
     next_seq: Option<u64>,
     /// The request fails unless this position is stored now. 0 stands for none.
     #[serde(default, deserialize_with = "expect_seq")]
+    #[cfg_attr(test, schema(nullable = false))]
     expect_seq: Option<u64>,
     /// A text of up to 255 bytes that is stored with the position.
     note: Option<String>,
+    /// The `purged_seq` of the first page that the consumer has read since it resumed. The default is the present one.
+    purged_seq: Option<u64>,
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "stream_id")]
+    #[cfg_attr(test, schema(nullable = false))]
     stream_id: Option<u64>,
 }
 
@@ -192,6 +200,7 @@ struct StreamTrim {
     accept_loss: bool,
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "stream_id")]
+    #[cfg_attr(test, schema(nullable = false))]
     stream_id: Option<u64>,
 }
 
@@ -257,19 +266,18 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Op
     T::deserialize(from).map(Some)
 }
 
-/// Reads a condition. A null is none, though it often comes from a variable that means "nothing is stored".
+/// Reads a condition. A null is refused: it could mean "no condition", or "nothing is stored".
 fn condition<'de, D: Deserializer<'de>>(
     from: D,
     field: &str,
     advice: &str,
 ) -> Result<Option<u64>, D::Error> {
-    let number = Option::deserialize(from)?;
-    if number.is_none() {
-        warn(format!(
-            "{field} is null, which means no condition: {advice}, or leave the field out"
-        ));
-    }
-    Ok(number)
+    let ambiguous = || {
+        D::Error::custom(format!(
+            "{field} is null: {advice}, or leave the field out for no condition"
+        ))
+    };
+    Option::deserialize(from)?.ok_or_else(ambiguous).map(Some)
 }
 
 fn expect_seq<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
@@ -323,7 +331,7 @@ fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
 
 /// Returns the operations in the body of a client's request.
 fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, ApiError> {
-    let AppendRequest { appends, positions, trims, acks } = object_in(body)?;
+    let AppendRequest { appends, positions, trims, acks, exact_units } = object_in(body)?;
     // An empty name is more likely a variable that is not set than a wish for `default`.
     let names =
         appends.iter().map(|item| &item.stream).chain(positions.iter().map(|item| &item.stream));
@@ -331,8 +339,10 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
         name_of("stream", name)?;
     }
     let mut records = appends.iter().flat_map(|append| &append.records);
-    if let Some(why) = records.find_map(|record| tercet_text::suspect_millis(record.time_ms?)) {
-        warn(format!("time_ms: {why}"));
+    if let Some(why) = records.find_map(|record| tercet_text::suspect_millis(record.time_ms?))
+        && !exact_units
+    {
+        return Err(units::doubtful(&format!("time_ms: {why}")));
     }
     let append = |StreamAppend { stream, records, expect_next, stream_id }| Append {
         stream,
@@ -347,6 +357,7 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
         expect_seq: change.expect_seq,
         note: change.note.unwrap_or_default(),
         stream_id: change.stream_id,
+        purged_seq: change.purged_seq,
     };
     let trim = |StreamTrim { stream, before, keep, older_than_ms, accept_loss, stream_id }| {
         let what = match (before, keep, older_than_ms) {
@@ -357,12 +368,14 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
         };
         v1::StreamTrim { stream, stream_id, what, accept_loss }
     };
-    operations_of(
+    let operations = operations_of(
         appends.into_iter().map(append).collect(),
         positions.into_iter().map(position).collect(),
         trims.into_iter().map(trim).collect(),
         acknowledgements(client, &Vec::from_iter(acks.into_iter().map(Into::into)))?,
-    )
+    )?;
+    units::check(&operations, exact_units)?;
+    Ok(operations)
 }
 
 /// Append to several streams, move positions, trim and acknowledge jobs, atomically
@@ -459,30 +472,31 @@ mod tests {
     }
 
     #[test]
-    fn a_null_condition_and_a_time_in_another_unit_get_a_warning() {
-        let of =
-            |body: String| crate::service::warnings::collect(|| parse(body.as_bytes()).unwrap());
+    fn a_null_condition_and_a_time_in_another_unit_are_refused() {
         let position = |more: &str| {
-            of(format!(r#"{{"positions":[{{"stream":"a","consumer":"c","next_seq":2{more}}}]}}"#))
+            format!(r#""positions":[{{"stream":"a","consumer":"c","next_seq":2{more}}}]"#)
         };
         let append = |time_ms: u64, more: &str| {
             let records = json!([{"value": "", "time_ms": time_ms}]);
-            of(format!(r#"{{"appends":[{{"stream":"a","records":{records}{more}}}]}}"#))
+            format!(r#""appends":[{{"stream":"a","records":{records}{more}}}]"#)
         };
+        let of = |fields: &str| parse(format!("{{{fields}}}").as_bytes());
         let now_ms = 1_798_135_200_000;
-        for ((_, warnings), says) in [
-            (position(r#","expect_seq":null"#), "null, which means no condition: send 0"),
-            (position(r#","stream_id":null"#), "stream_id is null"),
-            (append(now_ms, r#","expect_next":null"#), "expect_next is null"),
-            (append(now_ms / 1000, ""), " seconds"),
-            (of(r#"{"trims":[{"stream":"a","older_than_ms":3600}]}"#.into()), "the age 3600"),
-            (append(now_ms * 1_000_000, ""), "nanoseconds"),
+        let trim = r#""trims":[{"stream":"a","older_than_ms":3600}]"#.to_owned();
+        for (fields, says, is_of_units) in [
+            (position(r#","expect_seq":null"#), "expect_seq is null: send 0", false),
+            (position(r#","stream_id":null"#), "stream_id is null", false),
+            (append(now_ms, r#","expect_next":null"#), "expect_next is null", false),
+            (append(now_ms / 1000, ""), " seconds", true),
+            (append(now_ms * 1_000_000, ""), "nanoseconds", true),
+            (trim, "the age 3600", true),
         ] {
-            assert!(matches!(&warnings[..], [one] if one.contains(says)), "{says}: {warnings:?}");
+            let why = of(&fields).unwrap_err().message;
+            assert!(why.contains(says) && why.contains("exact_units") == is_of_units, "{why}");
+            assert_eq!(of(&format!(r#"{fields},"exact_units":true"#)).is_ok(), is_of_units);
         }
-        assert_eq!(position(r#","expect_seq":null"#).0, position("").0);
-        for (_, warnings) in [position(""), position(r#","expect_seq":0"#), append(now_ms, "")] {
-            assert!(warnings.is_empty(), "{warnings:?}");
+        for fields in [position(""), position(r#","expect_seq":0"#), append(now_ms, "")] {
+            of(&fields).unwrap();
         }
     }
 
@@ -552,7 +566,7 @@ mod tests {
             };
             let headers = json!([{"name": name, "value": written(&of_header)}]);
             let record = json!({"value": written(&value), "key": written(&key), "headers": headers, "time_ms": time_ms});
-            let body = json!({"appends": [{"stream": "a", "records": [record]}]}).to_string().into_bytes();
+            let body = json!({"appends": [{"stream": "a", "records": [record]}], "exact_units": true}).to_string().into_bytes();
             let headers = vec![Header { name, value: of_header }].into();
             let operations = parse(&body).unwrap();
             prop_assert_eq!(operations[0].records(), [Record { value, key, headers, time_ms }]);

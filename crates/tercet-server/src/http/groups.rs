@@ -119,7 +119,7 @@ pub(crate) struct ResetParams {
     #[cfg_attr(test, param(inline))]
     to: Option<End>,
     /// Moves to the first record whose time is this or later: RFC 3339, a date, or milliseconds since 1970.
-    #[serde(default, deserialize_with = "params::time")]
+    #[serde(default, deserialize_with = "params::exact_time")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "2026-12-24T18:00:00Z"))]
     since: Option<u64>,
     /// The topic. The default is all in which the group has an offset.

@@ -13,7 +13,9 @@ use serde::de::value::{Error, MapDeserializer};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tercet_client::ApiError;
-use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis, suspect_size};
+use tercet_text::{
+    interpret_time, interpret_zoned_time, parse_duration, parse_size_limit, suspect_millis,
+};
 
 use super::path::stream_in;
 use crate::command::{Listing, Order, Target, invalid, quoted};
@@ -190,17 +192,13 @@ pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::
     })
 }
 
-/// Parses `older-than`. It needs a unit, because records are deleted by it. Only on the route that release
-/// 0.1.1 had does a bare number mean seconds, as it did then.
-pub(super) fn age(text: &str, is_of_log: bool) -> Result<Duration, ApiError> {
-    let parsed = match text.parse::<u64>() {
-        Ok(seconds @ 1..) if is_of_log => {
-            warn(format!("older-than has no unit, so it is {seconds} seconds: write {seconds}s"));
-            parse_duration(&format!("{seconds}s"))
-        }
-        _ => parse_duration(text),
-    };
-    parsed.map_err(|why| invalid(format!("the parameter older-than: {why}")))
+/// Parses `older-than`. It needs a unit, because records are deleted by it.
+pub(super) fn age(text: &str) -> Result<Duration, ApiError> {
+    parse_duration(text).map_err(|why| {
+        let advice =
+            text.parse::<u64>().map_or(String::new(), |seconds| format!(", as in {seconds}s"));
+        invalid(format!("the parameter older-than: {why}{advice}"))
+    })
 }
 
 /// Reads a time, a date, or milliseconds since 1970.
@@ -209,13 +207,7 @@ pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D:
         let (ms, note) = if let Ok(ms) = text.parse() {
             (ms, suspect_millis(ms))
         } else {
-            let read = |text: &str| interpret_time(text, SystemTime::now());
-            // The `+` of a zone arrives as a space, unless the client has escaped it.
-            let with_plus = || {
-                let (time, zone) = text.rsplit_once(' ')?;
-                read(&format!("{time}+{zone}")).ok()
-            };
-            let time = read(text).or_else(|why| with_plus().ok_or(why))?;
+            let time = with_plus(text, interpret_time)?;
             (time.ms, time.note)
         };
         if let Some(note) = note {
@@ -223,6 +215,31 @@ pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D:
         }
         Ok(ms)
     })
+}
+
+/// Reads the time to which a request moves offsets. What [`time`] would warn of is refused.
+pub(super) fn exact_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    with(from, |text| match text.parse() {
+        Ok(ms) => match suspect_millis(ms) {
+            Some(why) => {
+                Err(format!("{why}. If that time is meant, send it as a text with its zone"))
+            }
+            None => Ok(ms),
+        },
+        Err(_) => with_plus(text, interpret_zoned_time),
+    })
+}
+
+/// Reads a time. The `+` of its zone arrives as a space, unless the client has escaped it.
+fn with_plus<T>(text: &str, read: fn(&str, SystemTime) -> Result<T, String>) -> Result<T, String> {
+    let now = SystemTime::now();
+    let restored = || {
+        let (time, zone) = text.rsplit_once(' ')?;
+        read(&format!("{time}+{zone}"), now).ok()
+    };
+    // In `2026-12-24 18:00` the last word is no zone.
+    let is_valid = interpret_time(text, now).is_ok();
+    read(text, now).or_else(|why| restored().filter(|_| !is_valid).ok_or(why))
 }
 
 /// Reads a limit of retention. The result is 0 for `none`. The number 0 is refused, because it could mean
@@ -247,12 +264,7 @@ pub(super) fn age_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64
 }
 
 pub(super) fn size_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    limit(from, |text| {
-        if let Some(warning) = suspect_size(text) {
-            warn(warning);
-        }
-        parse_size(text)
-    })
+    limit(from, parse_size_limit)
 }
 
 pub(super) fn count_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
@@ -300,10 +312,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_log_takes_an_age_without_a_unit() {
-        let (read, warnings) = collect(|| age("86400", true));
-        assert_eq!((read, warnings.len()), (Ok(Duration::from_hours(24)), 1));
-        assert_eq!(collect(|| age("1d", true)), (Ok(Duration::from_hours(24)), Vec::new()));
-        assert!(age("86400", false).unwrap_err().message.ends_with("it needs a unit"));
+    fn a_change_takes_no_time_that_needs_a_guess() {
+        let read = |text| exact_time(StrDeserializer::<Error>::new(text));
+        for text in ["1798135200000", "2026-12-24T19:00 01:00", "2026-12-24T18:00Z"] {
+            assert_eq!(read(text), Ok(Some(1_798_135_200_000)), "{text}");
+        }
+        for text in ["2026-12-24 18:00", "2026-12-24", "1798135200", "20261224"] {
+            assert!(read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_age_needs_a_unit() {
+        assert_eq!(age("1d"), Ok(Duration::from_hours(24)));
+        assert!(age("86400").unwrap_err().message.ends_with("it needs a unit, as in 86400s"));
     }
 }

@@ -189,7 +189,7 @@ pub(crate) struct SettingParams {
     #[cfg_attr(test, param(inline))]
     from: Option<End>,
     /// A new queue begins at the first record whose time is this or later.
-    #[serde(default, deserialize_with = "params::time")]
+    #[serde(default, deserialize_with = "params::exact_time")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "2026-12-24T18:00:00Z"))]
     since: Option<u64>,
     /// How long a worker holds a job unless it renews the lease. The default is 30 s.
@@ -299,7 +299,7 @@ pub(crate) struct ResetParams {
     #[cfg_attr(test, param(inline))]
     to: Option<End>,
     /// Moves to the first record whose time is this or later.
-    #[serde(default, deserialize_with = "params::time")]
+    #[serde(default, deserialize_with = "params::exact_time")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "2026-12-24T18:00:00Z"))]
     since: Option<u64>,
     /// How long the node may try; at most an hour. The default is `limits.deadline`.

@@ -239,6 +239,7 @@ mod tests {
             next_seq: 5001,
             bytes: n,
             consumers: vec![ConsumerInfo {
+                purged_seq: None,
                 name: "c\"\n\x1b".to_owned(),
                 lag: 5001 - n,
                 ..Default::default()

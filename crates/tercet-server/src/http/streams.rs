@@ -342,6 +342,9 @@ pub(crate) struct StoreParams {
     /// A text of up to 255 bytes that is stored with the position.
     #[serde(default, deserialize_with = "params::text")]
     note: Option<String>,
+    /// The `purged_seq` of the first page that the consumer has read since it resumed. The default is the present one.
+    #[serde(default, deserialize_with = "params::number")]
+    purged_seq: Option<u64>,
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
@@ -371,6 +374,7 @@ pub(crate) async fn store_position(
         next_seq: params.next_seq,
         expect_seq: params.expect_seq,
         note: params.note.unwrap_or_default(),
+        purged_seq: params.purged_seq,
         stream_id: params.stream_id,
     });
     let deadline = context.deadline(params.timeout);
@@ -410,6 +414,13 @@ pub(crate) async fn delete_position(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    let params = StoreParams { next_seq: None, expect_seq, note: None, stream_id, timeout };
+    let params = StoreParams {
+        next_seq: None,
+        expect_seq,
+        note: None,
+        purged_seq: None,
+        stream_id,
+        timeout,
+    };
     store_position(context, name, consumer, Params(params), headers, NoBody).await
 }

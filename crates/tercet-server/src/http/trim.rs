@@ -75,7 +75,7 @@ pub(crate) async fn trim(
     _: NoBody,
 ) -> Result<Json<Trimmed>, Problem> {
     headers::absent(&headers, "Expect-Next")?;
-    let age = params.older_than.map(|text| params::age(&text, named.is_none())).transpose()?;
+    let age = params.older_than.map(|text| params::age(&text)).transpose()?;
     let to = match (params.before, params.keep, age) {
         (Some(before), None, None) => TrimTo::Before(before),
         (None, Some(count), None) => TrimTo::Keep(count),

@@ -18,7 +18,7 @@ use super::{
     Client, distinct, no_such_partition, partitions, remove_repeated_partitions, with_values,
 };
 use crate::command::Submission;
-use crate::command::steps::suspect_units;
+use crate::command::units::suspects;
 use crate::security::Right;
 use crate::service::settings::{Facts, Plan, Stored, only_compacts};
 
@@ -99,8 +99,8 @@ impl Client {
     ) -> Result<u64, Refusal> {
         check_time(deadline)?;
         for Operation { stream, action, .. } in &operations {
-            // Kafka's responses have no room for a warning.
-            for warning in suspect_units(action) {
+            // Kafka's settings have fixed units, and its responses no room for a warning.
+            for warning in suspects(action) {
                 tracing::warn!(
                     "a Kafka client at {} sets the limits of {stream}: {warning}",
                     self.from

@@ -53,9 +53,16 @@ impl<'a> Counter<'a> {
     /// Returns the message for a stream.
     pub(super) async fn describe(&mut self, mut info: StreamInfo) -> v1::StreamInfo {
         let mut consumers = Vec::with_capacity(info.consumers.len());
-        for (name, Position { next_seq, note }) in std::mem::take(&mut info.consumers) {
+        for (name, Position { next_seq, note, purged_seq }) in std::mem::take(&mut info.consumers) {
             let (name, lag) = (name.to_string(), self.records_from(&info, next_seq).await);
-            consumers.push(v1::ConsumerInfo { name, next_seq, idle_ms: None, lag, note });
+            consumers.push(v1::ConsumerInfo {
+                name,
+                next_seq,
+                idle_ms: None,
+                lag,
+                note,
+                purged_seq,
+            });
         }
         v1::StreamInfo {
             name: info.name.to_string(),
@@ -123,7 +130,7 @@ mod tests {
         );
         let offset = (
             "\u{1}".repeat(32_000).parse().unwrap(),
-            Position { next_seq: 1, note: String::new() },
+            Position { next_seq: 1, note: String::new(), purged_seq: None },
         );
         let stream = Catalog::plain(0, 1).list("").next().unwrap();
         let streams = vec![StreamInfo { consumers: vec![offset; 15], ..stream }; 100];

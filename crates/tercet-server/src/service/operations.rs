@@ -49,15 +49,11 @@ pub(crate) fn operations_of(
             "a request has one append, position or trim at least, or an acknowledgement",
         ));
     }
-    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation().inspect(warn_of_units)))
+    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation()))
         .chain(appends.into_iter().map(Append::into_operation))
         .chain(positions.into_iter().map(|change| Step::Position(change).into_operation()))
         .chain(acks.into_iter().map(Ok))
         .collect()
-}
-
-pub(crate) fn warn_of_units(operation: &Operation) {
-    crate::command::steps::suspect_units(&operation.action).for_each(super::warnings::warn);
 }
 
 impl Context {

@@ -21,6 +21,17 @@ use crate::command::steps::{consumer_name, group_name, name_of};
 use crate::command::{Source, Submission, invalid, of_stream, quoted, stream_error};
 use crate::security::{Right, now_ms};
 
+/// How far a client's clock may be ahead when it asks for the records from now on.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
+/// Refuses to move offsets to a time that has not come. They would skip all that is there, and nothing that follows.
+pub(super) fn refuse_future(time_ms: u64) -> Result<(), ApiError> {
+    if time_ms <= now_ms().saturating_add(CLOCK_TOLERANCE_MS) {
+        return Ok(());
+    }
+    Err(invalid(format!("{} is in the future: to skip all records, say end", show_time(time_ms))))
+}
+
 impl Context {
     /// Moves the offsets of a group. The route has checked the right to operate, which holds for all streams
     /// that the client may read.
@@ -45,10 +56,8 @@ impl Context {
                 return Err(invalid("say where the group goes: first, end, or since a time"));
             }
         };
-        if let Start::Since(time_ms) = start
-            && time_ms > now_ms()
-        {
-            warn(format!("{} is in the future: the group skips all records", show_time(time_ms)));
+        if let Start::Since(time_ms) = start {
+            refuse_future(time_ms)?;
         }
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
@@ -301,6 +310,6 @@ fn position(
     expect_seq: Option<u64>,
 ) -> Operation {
     let (consumer, note) = (group.name.clone(), String::new());
-    let action = Action::Position { consumer, next_seq, expect_seq, note };
+    let action = Action::Position { consumer, next_seq, expect_seq, note, purged_seq: None };
     Operation { stream_id: Some(stream.id), ..Operation::new(stream.name.clone(), action) }
 }

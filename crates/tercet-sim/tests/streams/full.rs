@@ -29,6 +29,7 @@ impl Cluster {
     /// Stores offsets so many times. Returns the first refusal, with the number of commits before it.
     fn commit(&mut self, stream: &str, times: usize) -> Option<(usize, SubmitError)> {
         let position = |at: u32| Action::Position {
+            purged_seq: None,
             consumer: "c".parse().unwrap(),
             next_seq: Some(1),
             expect_seq: None,

@@ -159,7 +159,10 @@ impl Player {
                 let next_seq = Some(offset.parse::<u64>().unwrap() + 1);
                 self.operate(vec![
                     on("default", Action::RequireIdle { group, idle, deletes, prefixes }),
-                    on(stream, Action::Position { consumer, next_seq, expect_seq, note }),
+                    on(
+                        stream,
+                        Action::Position { consumer, next_seq, expect_seq, note, purged_seq: None },
+                    ),
                 ])
             }
             ["wait", seconds, "s"] => {

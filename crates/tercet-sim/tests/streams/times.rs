@@ -77,8 +77,13 @@ fn only_offsets_that_can_expire_keep_a_quiet_log_moving() {
         last(&cluster.world) != before
     };
     let (name, next_seq, note) = (|text: &str| text.parse().unwrap(), Some(1), String::new);
-    let position =
-        Action::Position { consumer: name("c"), next_seq, expect_seq: None, note: note() };
+    let position = Action::Position {
+        consumer: name("c"),
+        next_seq,
+        expect_seq: None,
+        note: note(),
+        purged_seq: None,
+    };
     cluster.ask(vec![on("default", position)]).unwrap();
     assert!(!grows(&mut cluster), "the position of a consumer never expires");
     let commit = Action::Commit {

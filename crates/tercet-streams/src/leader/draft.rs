@@ -252,8 +252,12 @@ impl<'a> Draft<'a> {
                 }
                 (Some((id, _)), Action::Import(step)) => self.step_import((id, stream), step),
                 (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
-                (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
-                    self.position(id, consumer, next_seq.map(|seq| (seq, &**note)), *expect_seq)
+                (
+                    Some((id, _)),
+                    Action::Position { consumer, next_seq, expect_seq, note, purged_seq },
+                ) => {
+                    let new = next_seq.map(|seq| (seq, &**note));
+                    self.position(id, consumer, new, *expect_seq, *purged_seq)
                 }
                 (Some((_, Extent { next_seq, .. })), Action::Trim(TrimTo::Before(before)))
                     if *before > next_seq =>

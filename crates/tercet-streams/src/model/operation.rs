@@ -76,6 +76,9 @@ pub enum Action {
         expect_seq: Option<u64>,
         /// A text of at most [`NOTE_BYTES_MAX`] bytes.
         note: String,
+        /// The [`purged_seq`](CompactionInfo::purged_seq) that the consumer has seen. `None` stands for the
+        /// present one. It is stored from cluster version 6 on.
+        purged_seq: Option<u64>,
     },
     /// Fails if a group or a consumer is in use, so that an operator's request moves nobody's offsets while
     /// they read. Its stream is `default`, whose id is the result. It needs cluster version 4.
@@ -279,4 +282,7 @@ pub struct Position {
     pub next_seq: u64,
     /// The text that was stored with it.
     pub note: String,
+    /// The consumer has missed a tombstone if the stream's [`purged_seq`](CompactionInfo::purged_seq) exceeds both
+    /// this and `next_seq`. It is `None` without compaction, and before cluster version 6.
+    pub purged_seq: Option<u64>,
 }

@@ -30,7 +30,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let action = prop_oneof![
         4 => (records(), number()).prop_map(|(records, expect_next)| Action::Append { records, expect_next }),
         2 => (consumer(), number(), number(), ".{0,2}").prop_map(|(consumer, next_seq, expect_seq, note)| {
-            Action::Position { consumer, next_seq, expect_seq, note }
+            Action::Position { consumer, next_seq, expect_seq, note, purged_seq: None }
         }),
         2 => (consumer(), number(), ".{0,2}").prop_map(|(group, next_seq, note)| {
             Action::Commit { group, generation: None, next_seq, leader_epoch: (next_seq == Some(2)).then_some(7), note }
@@ -113,7 +113,8 @@ proptest! {
 #[test]
 fn an_entry_fits_though_it_lists_its_changes_before_its_batches() {
     let (consumer, note) = ("c".parse().unwrap(), String::new());
-    let at_end = Action::Position { consumer, next_seq: Some(3), expect_seq: None, note };
+    let at_end =
+        Action::Position { consumer, next_seq: Some(3), expect_seq: None, note, purged_seq: None };
     for then in [at_end, Action::Delete] {
         let mut pair = Pair::new();
         pair.decide(&[on("a", append(2, 0)), on("a", then)]).unwrap();

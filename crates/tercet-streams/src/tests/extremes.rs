@@ -135,7 +135,7 @@ impl Draw {
         let trims = [TrimTo::Before(number), TrimTo::Keep(number), TrimTo::OlderThan(age)];
         match self.0.below(11) {
             0 => self.append(),
-            1 => Action::Position { consumer: group, next_seq, expect_seq, note },
+            1 => Action::Position { consumer: group, next_seq, expect_seq, note, purged_seq: None },
             2 => Action::Commit { group, generation, next_seq, note, leader_epoch },
             3 => Action::RequireIdle { group, idle: age, deletes, prefixes: Vec::new() },
             4 => Action::Partition { count, create: self.maybe(Self::limits) },

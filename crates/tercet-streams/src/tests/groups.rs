@@ -85,7 +85,8 @@ fn an_operator_moves_or_deletes_only_a_group_that_is_unused() {
     pair.store("g", 1, b"members").unwrap();
     pair.run("a", commit("g", Some(1), 7, "")).unwrap();
     let (consumer, note) = ("g".parse().unwrap(), String::new());
-    let to_first = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
+    let to_first =
+        Action::Position { consumer, next_seq: Some(1), expect_seq: None, note, purged_seq: None };
     let reset = [on("default", require_idle("g", 0, false)), on("a", to_first)];
     let offset = |pair: &Pair| Some(pair.follower.consumer("g")?.position("a")?.next_seq);
     assert_eq!(pair.decide(&reset).err(), Some(StreamRefusal::HasMembers));
@@ -132,7 +133,7 @@ pub(super) fn commit(group: &str, generation: Option<i32>, next_seq: u64, note: 
 
 pub(super) fn position(consumer: &str) -> Action {
     let (consumer, note) = (consumer.parse().unwrap(), String::new());
-    Action::Position { consumer, next_seq: Some(1), expect_seq: None, note }
+    Action::Position { consumer, next_seq: Some(1), expect_seq: None, note, purged_seq: None }
 }
 
 fn set(name: &str, value: &str) -> Action {

@@ -54,7 +54,7 @@ impl Pair {
 
 fn deletion() -> Action {
     let (consumer, note) = ("g".parse().unwrap(), String::new());
-    Action::Position { consumer, next_seq: None, expect_seq: None, note }
+    Action::Position { consumer, next_seq: None, expect_seq: None, note, purged_seq: None }
 }
 
 #[test]
@@ -116,8 +116,17 @@ fn a_negative_offset_is_no_position() {
     assert_eq!(pair.offsets(), [Some(EARLIEST), None]);
     assert!(pair.follower.list("").all(|it| it.consumers.is_empty()));
     let (consumer, note) = ("g".parse().unwrap(), String::new());
-    pair.run("a", Action::Position { consumer, next_seq: Some(1), expect_seq: Some(0), note })
-        .unwrap();
+    pair.run(
+        "a",
+        Action::Position {
+            consumer,
+            next_seq: Some(1),
+            expect_seq: Some(0),
+            note,
+            purged_seq: None,
+        },
+    )
+    .unwrap();
 }
 
 #[test]

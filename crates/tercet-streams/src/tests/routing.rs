@@ -93,7 +93,7 @@ fn a_number_or_a_count_needs_one_partition() {
         Action::Append { records: vec![NewRecord::default()], expect_next: Some(1) },
         Action::Trim(TrimTo::Before(1)),
         Action::Trim(TrimTo::Keep(5)),
-        Action::Position { consumer, next_seq: Some(1), expect_seq: None, note },
+        Action::Position { consumer, next_seq: Some(1), expect_seq: None, note, purged_seq: None },
     ] {
         let why = route(&mut pair, &[on_topic("orders", action)]).unwrap_err();
         assert!(why.to_string().ends_with("from orders:0 to orders:3"), "{why}");

@@ -67,7 +67,9 @@ fn parse_until(text: &str) -> Result<GivenUntil, String> {
             .then(|| format!("{seq} is taken as the number of a record, not as a time"));
         return Ok(GivenUntil { end: Until::Record(seq), note });
     }
-    tercet_text::interpret_time(text, SystemTime::now())
-        .map(|time| GivenUntil { end: Until::Time(time.ms), note: time.note })
-        .map_err(|why| format!("{why}, and not the number of a record"))
+    let now = SystemTime::now();
+    tercet_text::interpret_time(text, now)
+        .map_err(|why| format!("{why}, and not the number of a record"))?;
+    let ms = tercet_text::interpret_zoned_time(text, now)?;
+    Ok(GivenUntil { end: Until::Time(ms), note: None })
 }

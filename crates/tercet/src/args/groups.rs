@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 
-use super::streams::{parse_consumer, parse_idle, parse_offset, parse_place};
+use super::streams::{parse_consumer, parse_idle, parse_offset, parse_place, parse_since};
 use super::{Nodes, Place};
 
 #[derive(ClapArgs, Debug)]
@@ -121,7 +121,11 @@ pub(crate) struct DeleteGroupsArgs {
 }
 
 /// Its error does not offer a sequence number, which a reset refuses.
-pub(super) fn parse_reset(text: &str) -> Result<Place, &'static str> {
-    parse_place(text)
-        .map_err(|_| "give first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m")
+pub(super) fn parse_reset(text: &str) -> Result<Place, String> {
+    parse_place(text).map_err(|why| match parse_since(text) {
+        Ok(_) => why,
+        Err(_) => {
+            "give first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m".to_owned()
+        }
+    })
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args as ClapArgs, Subcommand, ValueEnum};
 use tercet_client::v1;
-use tercet_text::{Time, interpret_time, parse_duration, parse_size, show_time, suspect_size};
+use tercet_text::{Time, interpret_time, interpret_zoned_time, parse_duration, show_time};
 
 use super::Nodes;
 
@@ -89,7 +89,7 @@ pub(crate) struct StreamLimits {
     pub(crate) age_ms: Option<u64>,
     /// Size above which the oldest records are deleted, such as 10GiB, or none
     #[arg(long = "retention-size", value_name = "SIZE", value_parser = parse_size_limit)]
-    pub(crate) bytes: Option<SizeLimit>,
+    pub(crate) bytes: Option<u64>,
     /// Number of the latest records to keep, or none
     #[arg(long = "retention-records", value_name = "N", value_parser = parse_count_limit)]
     pub(crate) records: Option<u64>,
@@ -115,13 +115,6 @@ pub(crate) struct StreamLimits {
     pub(crate) accept_loss: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
-}
-
-/// A limit of size, with a warning if its unit may have been forgotten.
-#[derive(Clone, Debug)]
-pub(crate) struct SizeLimit {
-    pub(crate) bytes: u64,
-    pub(crate) warning: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -202,7 +195,8 @@ pub(crate) struct ConsumerOf {
 pub(crate) enum Place {
     First,
     Seq(u64),
-    Since(Time),
+    /// A time in milliseconds since 1970.
+    Since(u64),
     End,
 }
 
@@ -212,11 +206,24 @@ pub(super) fn parse_place(text: &str) -> Result<Place, String> {
         ("first" | "start" | "earliest", _) => Ok(Place::First),
         ("end" | "latest", _) => Ok(Place::End),
         (_, Ok(seq @ 1..)) => Ok(Place::Seq(seq)),
-        (_, Err(_)) if let Ok(time) = parse_since(text) => Ok(Place::Since(time)),
+        (_, Err(_)) if parse_since(text).is_ok() => parse_past(text).map(Place::Since),
         _ => Err("a position is a sequence number from 1, or first, or end, or a time such as \
                   2026-12-24T18:00Z, or an age such as 15m"
             .to_owned()),
     }
+}
+
+/// Parses the time or the age to which an offset moves. Nothing in it is guessed.
+fn parse_past(text: &str) -> Result<u64, String> {
+    if parse_duration(text).is_ok() {
+        return Ok(parse_since(text)?.ms);
+    }
+    let now = SystemTime::now();
+    let ms = interpret_zoned_time(text, now)?;
+    if UNIX_EPOCH + Duration::from_millis(ms) > now {
+        return Err(format!("{} is in the future: to skip all records, say end", show_time(ms)));
+    }
+    Ok(ms)
 }
 
 /// Parses an offset of Kafka, and returns its sequence number.
@@ -245,8 +252,8 @@ fn parse_age_limit(text: &str) -> Result<u64, String> {
     })
 }
 
-fn parse_size_limit(text: &str) -> Result<SizeLimit, String> {
-    Ok(SizeLimit { bytes: parse_limit(text, parse_size)?, warning: suspect_size(text) })
+fn parse_size_limit(text: &str) -> Result<u64, String> {
+    parse_limit(text, tercet_text::parse_size_limit)
 }
 
 fn parse_count_limit(text: &str) -> Result<u64, String> {
@@ -298,7 +305,6 @@ mod tests {
 
     #[test]
     fn only_the_word_none_removes_a_limit() {
-        let parse_size_limit = |text: &str| parse_size_limit(text).map(|limit| limit.bytes);
         for parse in [parse_age_limit, parse_size_limit, parse_count_limit] {
             assert_eq!(["none", "None"].map(parse), [Ok(0), Ok(0)]);
             for text in ["0", "", "-1", "never"] {
@@ -323,6 +329,14 @@ mod tests {
             assert!(matches!(parse_place(text), Ok(Place::First)), "{text}");
         }
         assert!(matches!(parse_place("End"), Ok(Place::End)));
+    }
+
+    #[test]
+    fn an_offset_moves_to_no_time_that_needs_a_guess() {
+        assert!(matches!(parse_place("1970-01-02T00:00Z"), Ok(Place::Since(86_400_000))));
+        assert!(matches!(parse_place("15m"), Ok(Place::Since(_))));
+        assert!(parse_place("2001-12-30").unwrap_err().contains("has no zone"));
+        assert!(parse_place("2962-12-30T00:00Z").unwrap_err().ends_with("say end"));
     }
 
     #[test]

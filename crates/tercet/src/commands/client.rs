@@ -13,7 +13,7 @@ use tercet_client::{
 };
 use tercet_replica::{Name, unescape_value};
 use tercet_server::Security;
-use tercet_text::show_time;
+use tercet_text::{show_time, suspect_age_millis};
 
 use super::submit_lines::{self, Syntax};
 use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
@@ -153,7 +153,7 @@ async fn send(
 ) -> anyhow::Result<u8> {
     if is_tombstone {
         let tombstone = target.template.clone();
-        return print_result(target.stream().append_with([tombstone], options).await, "", json);
+        return print_result(target.stream().append_with([tombstone], options).await, json);
     }
     if texts.iter().any(|value| value == "-") {
         if texts.len() > 1 {
@@ -166,16 +166,8 @@ async fn send(
         let syntax = if is_escaped { Syntax::Escaped } else { Syntax::Raw };
         return submit_lines::run(target, options, syntax, json).await;
     }
-    // Word processors turn the two hyphens of a flag into a dash.
-    let is_flag = |rest: &str| rest.starts_with(|letter: char| letter.is_ascii_lowercase());
-    if let Some(value) = texts.iter().find(|it| it.strip_prefix(['–', '—']).is_some_and(is_flag))
-    {
-        output::note(&format!(
-            "warning: \"{value}\" is submitted as a value: a flag begins with two hyphens"
-        ));
-    }
-    // Other tools take the name of the stream first.
-    let first = texts.first().filter(|_| target.stream.is_none() && texts.len() > 1).cloned();
+    refuse_pasted_flag(&texts)?;
+    refuse_leading_stream(target, &texts).await?;
     let may_mean_record_key =
         options.key.is_some() && target.stream.is_some() && target.template.key.is_none();
     let value = |text: String| value_of(text.into_bytes(), is_escaped);
@@ -186,21 +178,42 @@ async fn send(
             "note: --key is the idempotency key of the request; the key of a record is --record-key",
         );
     }
-    let code = print_result(result, if first.is_some() { "; stream default" } else { "" }, json)?;
-    if let Some(name) = first.filter(|it| !it.contains(':') && it.parse::<Name>().is_ok())
-        && is_stream(&target.client, &name).await
-    {
-        output::note(&format!(
-            "warning: \"{name}\" was appended to default as a value: to append to that stream, use --stream {name}"
-        ));
-    }
-    Ok(code)
+    print_result(result, json)
 }
 
-/// It is only for a warning, so an error counts as no.
-async fn is_stream(client: &Client, name: &str) -> bool {
-    let stream = client.stream(name);
-    matches!(tokio::time::timeout(CONNECT, stream.partition_count()).await, Ok(Ok(1..)))
+/// Word processors turn the two hyphens of a flag into a dash. After `--` there are only values.
+fn refuse_pasted_flag(texts: &[String]) -> Result<(), Failure> {
+    if std::env::args_os().any(|argument| argument == "--") {
+        return Ok(());
+    }
+    let mut after_dashes = texts.iter().filter_map(|text| text.strip_prefix(['–', '—']));
+    let Some(name) = after_dashes.find(|rest| rest.starts_with(|c: char| c.is_ascii_lowercase()))
+    else {
+        return Ok(());
+    };
+    let why = format!(
+        "a value begins with a dash, as a flag does that a word processor has changed: write --{name} with two \
+         hyphens, or put -- before the values"
+    );
+    Err(Failure::new(2, why))
+}
+
+/// Other tools take the name of the stream as the first argument.
+async fn refuse_leading_stream(target: &Target, texts: &[String]) -> Result<(), Failure> {
+    let [name, _, ..] = texts else { return Ok(()) };
+    if target.stream.is_some() || name.parse::<Name>().is_err() {
+        return Ok(());
+    }
+    let topic = target.client.stream(name.split(':').next().unwrap_or_default());
+    // A client that may not ask, or a node that cannot say, must still be able to submit.
+    let Ok(Ok(1..)) = tokio::time::timeout(CONNECT, topic.partition_count()).await else {
+        return Ok(());
+    };
+    let why = format!(
+        "the first value is the name of a stream: write --stream {name} to append to that, or --stream default \
+         to append \"{name}\" as a value"
+    );
+    Err(Failure::new(2, why))
 }
 
 /// Returns the value that a text stands for.
@@ -216,18 +229,13 @@ pub(super) fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes>
     })
 }
 
-/// Prints the sequence numbers of a submit. `remark` ends the parenthesis after them.
-fn print_result(
-    result: Result<Submitted, ApiError>,
-    remark: &str,
-    json: bool,
-) -> anyhow::Result<u8> {
+/// Prints the sequence numbers of a submit.
+fn print_result(result: Result<Submitted, ApiError>, json: bool) -> anyhow::Result<u8> {
     let done = result.map_err(|error| api_failure(&error))?;
     if json {
         output::receipt(&serde_json::to_string(&done.response)?)?;
     } else {
-        let sentence = submit_sentence(&done.response);
-        output::receipt(&format!("{}{remark})", sentence.trim_end_matches(')')))?;
+        output::receipt(&submit_sentence(&done.response))?;
     }
     Ok(0)
 }
@@ -255,9 +263,15 @@ async fn trim_stream(
     what: Trim,
     accepts_loss: bool,
 ) -> Result<u64, ApiError> {
-    let trim = async |stream: &StreamHandle, what| match accepts_loss {
-        true => stream.trim_accepting_loss(what).await,
-        false => stream.trim(what).await,
+    let trim = async |stream: &StreamHandle, what| {
+        // The flag of an age had its unit.
+        let request = stream.client().atomic().exact_units();
+        let request = match accepts_loss {
+            true => request.trim_accepting_loss(stream, what),
+            false => request.trim(stream, what),
+        };
+        let done = request.send().await?;
+        Ok::<_, ApiError>(done.trims.first().expect("a trim has a result").first_seq)
     };
     match (trim(stream, what).await, what) {
         (Err(error), Trim::Keep(count)) if error.reason == Reason::Invalid => {
@@ -278,9 +292,13 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
             Trim::OlderThanMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
         }
     };
+    let has_odd_age = matches!(what, Trim::OlderThanMs(ms) if suspect_age_millis(ms).is_some());
     let first = match &args.stream {
         Some(name) => trim_stream(&client.stream(name), what, args.accept_loss).await,
-        None if args.accept_loss => trim_stream(&client.stream(""), what, true).await,
+        // Only the service of streams can be told either.
+        None if args.accept_loss || has_odd_age => {
+            trim_stream(&client.stream(""), what, args.accept_loss).await
+        }
         None => client.trim(what).await,
     };
     let first = first.map_err(|error| change_failure(&error))?;

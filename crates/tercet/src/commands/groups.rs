@@ -191,10 +191,7 @@ async fn reset(args: ResetArgs, json: bool) -> anyhow::Result<u8> {
         None => None,
         Some(Place::First) => Some(To::First(true)),
         Some(Place::End) => Some(To::End(true)),
-        Some(Place::Since(time)) => {
-            time.note.iter().for_each(|note| output::note(note));
-            Some(To::SinceMs(time.ms))
-        }
+        Some(Place::Since(time_ms)) => Some(To::SinceMs(time_ms)),
         Some(Place::Seq(_)) => {
             let why = "a number is a place in one partition: give first, end or a time, or \
                        --topic NAME --partition N --offset OFFSET";

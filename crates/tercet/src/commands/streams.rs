@@ -174,14 +174,8 @@ pub(super) fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
     if parts.is_empty() { "-".to_owned() } else { parts.join(", ") }
 }
 
-/// Returns the limits that a command names, and prints their warning.
-fn retention_of(limits: &StreamLimits) -> v1::Retention {
-    let size = limits.bytes.as_ref();
-    if let Some(warning) = size.and_then(|size| size.warning.as_ref()) {
-        output::note(&format!("warning: {warning}"));
-    }
-    let bytes = size.map(|size| size.bytes);
-    v1::Retention { age_ms: limits.age_ms, bytes, records: limits.records }
+const fn retention_of(limits: &StreamLimits) -> v1::Retention {
+    v1::Retention { age_ms: limits.age_ms, bytes: limits.bytes, records: limits.records }
 }
 
 fn without_zeros(v1::Retention { age_ms, bytes, records }: v1::Retention) -> v1::Retention {
@@ -199,6 +193,8 @@ fn settings_of(
     (settings.retention, settings.compaction) = (retention, compaction);
     settings.partitions = flags.partitions;
     settings.accept_loss = flags.accept_loss;
+    // The flags had their units.
+    settings.exact_units = true;
     settings
 }
 
@@ -303,9 +299,8 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
         Some(Place::First) => Some(info.first_seq),
         Some(Place::Seq(seq)) => Some(seq),
         Some(Place::End) => Some(info.stable_seq.unwrap_or(info.next_seq)),
-        Some(Place::Since(time)) => {
-            time.note.iter().for_each(|note| output::note(note));
-            let reader = stream.with_id(info.id).follow(Start::SinceMs(time.ms)).await;
+        Some(Place::Since(time_ms)) => {
+            let reader = stream.with_id(info.id).follow(Start::SinceMs(time_ms)).await;
             Some(reader.map_err(|error| read_failure(&error))?.position())
         }
     };

@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tercet_client::{ApiError, Outcome, Reason, SubmitOptions, v1};
 use tercet_replica::partition_of;
-use tercet_text::{BOM, LineError, Lines, suspect_millis};
+use tercet_text::{BOM, LineError, Lines};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -283,7 +283,7 @@ impl Sender<'_> {
         {
             why += &format!(
                 "\na record keeps its partition: give {} as many partitions as the source has (`tercet \
-                 stream create` or `set`, with --partitions), or merge them with `jq -c 'del(.partition)'`",
+                 stream create` or `set`, with --partitions), or place them by their keys with `jq -c 'del(.partition)'`",
                 topic.name()
             );
         }
@@ -297,7 +297,6 @@ struct Input {
     syntax: Syntax,
     /// The warnings that were printed.
     warned: Vec<&'static str>,
-    has_warned_of_time: bool,
 }
 
 impl Input {
@@ -310,7 +309,7 @@ impl Input {
             Syntax::Json => 8,
         };
         let lines = Lines::new(stdin, VALUE_BYTES_MAX * growth);
-        Self { lines, syntax, warned: Vec::new(), has_warned_of_time: false }
+        Self { lines, syntax, warned: Vec::new() }
     }
 
     /// Waits for a line, and returns it with those that follow at once. If no more can follow, it also
@@ -347,6 +346,12 @@ impl Input {
     /// Returns the record of the last line, unless that is a blank line of JSON.
     fn parse(&mut self, text: Vec<u8>) -> anyhow::Result<Option<Line>> {
         let number = self.lines.count();
+        if self.syntax == Syntax::Raw && number == 1 && is_dumped_record(&text) {
+            anyhow::bail!(
+                "it is a record of `read --json`: add --from-json to restore it. To append such lines as \
+                 values, double their backslashes and add --escaped"
+            );
+        }
         if self.syntax != Syntax::Json {
             let record = value_of(text, self.syntax == Syntax::Escaped)?.into();
             return Ok(Some(Line { number, record, partition: None }));
@@ -356,12 +361,6 @@ impl Input {
         }
         let (record, partition) =
             parse_record(str::from_utf8(&text)?).map_err(anyhow::Error::msg)?;
-        if !self.has_warned_of_time
-            && let Some(why) = record.time_ms.and_then(suspect_millis)
-        {
-            self.has_warned_of_time = true;
-            output::note(&format!("warning: line {number}: `time_ms` {why}"));
-        }
         Ok(Some(Line { number, record, partition }))
     }
 
@@ -391,12 +390,6 @@ impl Input {
         if self.lines.count() == 1 && is_wide() {
             self.warn("may be text in UTF-16, and is appended as bytes. If so, save it as UTF-8");
         }
-        if self.lines.count() == 1
-            && line.starts_with(br#"{"seq":"#)
-            && str::from_utf8(&line).is_ok_and(|line| parse_record(line).is_ok())
-        {
-            self.warn("looks like a record of `read --json`, and is appended as a value. --from-json restores the record");
-        }
         Ok(Some(line))
     }
 
@@ -407,6 +400,11 @@ impl Input {
             output::note(&format!("warning: line {} {what}", self.lines.count()));
         }
     }
+}
+
+fn is_dumped_record(line: &[u8]) -> bool {
+    line.starts_with(br#"{"seq":"#)
+        && str::from_utf8(line).is_ok_and(|line| parse_record(line).is_ok())
 }
 
 /// Returns the bytes of a record, as `limits.value` counts them.

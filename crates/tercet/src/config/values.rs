@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::uri::Authority;
 use tercet_server::KafkaListener;
-use tercet_text::{parse_duration, parse_size, show_size};
+use tercet_text::{parse_duration, parse_size_limit, show_size};
 
 /// Parses an address to listen on. A host name stands for its first IPv4 address, or else for its
 /// first address.
@@ -125,7 +125,7 @@ pub(crate) fn parse_retention_age(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn parse_retention_size(text: &str) -> Result<u64, String> {
-    retention(text, parse_size)
+    retention(text, parse_size_limit)
 }
 
 pub(crate) fn parse_retention_records(text: &str) -> Result<u64, String> {

@@ -63,7 +63,7 @@ fn a_restore_keeps_numbers_keys_and_revocations() {
             ("tercet inspect b --entries", "[...] appends records 2 to 4 of default\n[...]"),
             (
                 "tercet restore b --data x --until 2001-02-03",
-                "[..] taken as 2001-02-03T00:00:00.000Z[..]\nerror: [..]\n[exit 2]",
+                "error: [..]no zone: write 2001-02-03T00:00:00.000Z for UTC[...][exit 2]",
             ),
             ("tercet restore b --data x --until 3", "error: [..]take 1 or 4\n[exit 2]"),
             ("test ! -e x", ""),

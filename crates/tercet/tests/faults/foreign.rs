@@ -177,7 +177,7 @@ fn http_requests_mean_what_they_say() {
                 ),
                 (
                     "curl -sS -X DELETE \"$R?older-than=86400\"",
-                    r#"{"first_seq":1,"warnings":["older-than has no unit[..]"]}"#,
+                    &refused(400, "it needs a unit, as in 86400s"),
                 ),
                 (
                     "curl -sSf \"$N/v1/status?t=1&t=2\"",

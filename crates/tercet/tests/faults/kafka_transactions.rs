@@ -422,8 +422,9 @@ fn a_group_and_a_neighbours_consumer_share_a_name() {
         // A pending offset alone keeps a neighbour out, and a consumer does not.
         kafka.run("begin(p, 'two'); send_offset(p, 'h', 'a.t', 8)")?;
         b.text("DELETE /v1/groups/h", &[], 404)?;
-        let late = b.text("POST /v1/groups/i/reset?since=2962-12-30&topic=b.t", &[], 200)?;
+        let late = b.text("POST /v1/groups/i/reset?since=2962-12-30T00:00Z&topic=b.t", &[], 400)?;
         ensure!(late.contains("is in the future"), "{late}");
+        b.text("POST /v1/groups/i/reset?to=end&topic=b.t", &[], 200)?;
         a.text("POST /v1/groups/i/reset?to=first&topic=a.t", &[], 200).map(drop)
     });
 }

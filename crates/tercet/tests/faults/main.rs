@@ -32,6 +32,7 @@ mod documents;
 mod erasure;
 mod exactly_once;
 mod foreign;
+mod guesses;
 mod held;
 mod importing;
 mod inconsistent;

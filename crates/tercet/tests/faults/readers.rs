@@ -134,12 +134,22 @@ fn a_reader_that_resumes_behind_a_removed_tombstone_fails() {
         gets(&address, read_on, 200, "\"key\":\"b\"")?;
         let event_id = event_id_at(&url, "\"key\":\"a\"")?;
         resume_events(&url, &event_id, &["200 OK", "\"key\":\"b\""])?;
-        expect_of(cluster, &[("tercet read t --consumer c --limit 1", "1\n")])?;
+        let page = "tercet read t --consumer pages --limit 1";
+        let first = "tercet read t --consumer c --limit 1";
+        expect_of(cluster, &[(first, "1\n"), (page, "1\n"), (page, "2\n"), (page, "last\n")])?;
+        for key in ["a", "b"] {
+            let mut restarted = cluster.run(stream.consumer("rust"))?.with_page_size(1);
+            ensure!(cluster.run(restarted.next_page())?[0].key() == key.as_bytes());
+            ensure!(cluster.run(restarted.commit())?);
+        }
 
         // But they all hold `a`.
         cluster.run(delete_and_purge(&stream, "a"))?;
         let resumed = cluster.run(stream.read_with(Start::Seq(2), options));
         ensure!(refused(resumed, Reason::Trimmed)?.is_missed_tombstone());
+        ensure!(
+            refused(cluster.run(stream.consumer("rust")), Reason::Trimmed)?.is_missed_tombstone()
+        );
         gets(&address, read_on, 410, "compaction has removed tombstones")?;
         resume_events(&url, &event_id, &["410 Gone", "TRIMMED"])?;
         let stopped =

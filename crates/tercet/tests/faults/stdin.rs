@@ -138,10 +138,7 @@ fn what_read_prints_as_json_is_appended_again() {
                 ("tercet read t --json >t.json; tercet read u --json | cmp - t.json", ""),
                 ("tercet read --stream u:119", "119\n239\n359\n479\n599\n"),
                 (&copy("t --limit 3", "u:7"), "ok: 3 values, 6 to 8\n"),
-                (
-                    &typed(r#"{"value":"x"}"#, "u"),
-                    "note: [..]120 partitions: a line without `partition` goes there\nok: 1 value[..] 6 to 6\n",
-                ),
+                (&typed(r#"{"value":"x"}"#, "u"), "ok: 1 value[..] 6 to 6\n"),
                 (
                     &copy("t --limit 3", "one"),
                     "error: line 2: [..]\na record keeps its partition[..]\n1 line was acknowledged[..]\n[exit 1]",
@@ -161,7 +158,7 @@ fn what_read_prints_as_json_is_appended_again() {
                 ),
                 (
                     "tercet submit --stream e - <records",
-                    &format!("warning: line 1 looks like a record[..]--from-json[..]\n{four}"),
+                    "error: [..]line 1: it is a record[..]--from-json[..]\n0 lines[..]\n[exit 2]",
                 ),
             ],
         )

@@ -87,7 +87,7 @@ fn streams_on_the_command_line() {
 fn streams_are_created_configured_and_deleted() {
     on_three("streams_are_created_configured_and_deleted", 1, |cluster, _| {
         let create = "tercet stream create s --retention-age 7d --retention-size 1MiB";
-        let tiny = "warning: [..]\nerror: [..]10 bytes would delete all records[..]\n[exit 1]";
+        let tiny = "error: [..]10 bytes would delete all records[..]\n[exit 1]";
         expect_of(
             cluster,
             &[
@@ -103,11 +103,11 @@ fn streams_are_created_configured_and_deleted() {
                     "tercet stream set s --retention-age none --retention-records 5",
                     "the limits of s are set (retention: 1 MiB, 5 records)\n",
                 ),
-                ("tercet stream set s --retention-size 10", tiny),
-                ("tercet stream create u --retention-size 10", tiny),
+                ("tercet stream set s --retention-size 10B", tiny),
+                ("tercet stream create u --retention-size 10B", tiny),
                 (
-                    "tercet stream create u --retention-size 500",
-                    "warning: the size 500 has no unit[..]\nthe stream u exists (retention: 500 B)\n",
+                    "tercet stream create u --retention-size 500B",
+                    "the stream u exists (retention: 500 B)\n",
                 ),
                 (
                     "tercet stream set u --retention-size 1,5GB",

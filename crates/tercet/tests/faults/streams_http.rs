@@ -133,7 +133,7 @@ fn a_stream_behaves_as_the_log_does_over_http() {
             "GET /v1/streams/a/records?since=soon",
             "GET /v1/streams/a/records?lats=1",
             "POST /v1/streams/a/records?record_key=%E9",
-            "GET /v1/streams/a:0/records",
+            "GET /v1/streams/a:00/records",
             "GET /v1/records?last=1",
             "PUT /v1/streams/a?retention_records=0",
             "PUT /v1/streams/a/consumers/c",
@@ -395,11 +395,10 @@ fn the_least_size_of_a_stream_holds_one_append() {
     with_curl("the_least_size_of_a_stream_holds_one_append", |cluster, _, follower| {
         let port = Port::of(cluster, follower);
         port.text("PUT /v1/streams/a?retention_size=312B", &[], 400)?;
-        let created = port.text("PUT /v1/streams/a?retention_size=313", &[], 200)?;
-        ensure!(created.contains(r#""warnings":["the size 313 has no unit"#), "{created}");
+        port.text("PUT /v1/streams/a?retention_size=313B", &[], 200)?;
         let append = r#"{"appends":[{"stream":"a","records":[{"value":null}]}]}"#;
         port.text("POST /v1/append", &["-d", append], 200)?;
-        port.text("PATCH /v1/streams/a?retention_size=100", &[], 400)?;
+        port.text("PATCH /v1/streams/a?retention_size=100B", &[], 400)?;
         let kept = json!({"bytes": 313, "retention": {"bytes": 313}});
         port.json("GET /v1/streams/a", &[], 200, kept)?;
         port.text("PATCH /v1/streams/a?retention_size=None", &[], 200).map(drop)

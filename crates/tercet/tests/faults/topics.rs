@@ -80,7 +80,8 @@ fn a_topic_is_one_thing_on_the_command_line() {
             ("tercet group delete p 2>/dev/null", "p\n"),
             ("tercet topics list", "error: there is no topic list: `tercet topics`[..]\n[exit 1]"),
             ("tercet groups --json", "{\"groups\":[]}\n"),
-            ("tercet submit t x", "ok: 1 to 2 ([..]; stream default)\nwarning: [..]--stream t\n"),
+            ("tercet submit t x", "error: [..]write --stream t to append to that[..]\n[exit 2]"),
+            ("tercet submit --stream default t x", &appended("1 to 2")),
             ("tercet submit --stream t:2 x", &appended(3)),
         ];
         expect(cluster.dir(), &cluster.addresses(), &cases)

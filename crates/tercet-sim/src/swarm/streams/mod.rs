@@ -378,7 +378,13 @@ impl SimulationRun<'_> {
             let (consumer, note) = ("late".parse().expect("a name"), "n".repeat(250));
             let commit = self.new_request(
                 &filler,
-                Action::Position { consumer, next_seq: Some(1), expect_seq: None, note },
+                Action::Position {
+                    consumer,
+                    next_seq: Some(1),
+                    expect_seq: None,
+                    note,
+                    purged_seq: None,
+                },
             );
             if !self.ask_leader(&commit, |why| *why == SubmitError::DiskFull)? {
                 break;

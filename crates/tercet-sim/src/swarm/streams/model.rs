@@ -229,8 +229,17 @@ impl Stream {
         self.of_groups.remove(consumer);
         self.of_groups.extend(next_seq.filter(|_| is_of_group).map(|_| consumer.clone()));
         self.consumers.remove(consumer);
-        let new = next_seq.map(|next_seq| Position { next_seq, note: note.to_owned() });
+        let new =
+            next_seq.map(|next_seq| Position { next_seq, note: note.to_owned(), purged_seq: None });
         self.consumers.extend(new.map(|new| (consumer.clone(), new)));
+    }
+
+    /// Lets a new offset remember the removed tombstones ahead of it that its consumer knew of.
+    fn note_purged_seq(&mut self, consumer: &ConsumerName, seen: Option<u64>) {
+        let known = seen.unwrap_or(u64::MAX).min(self.passes.purged_seq);
+        if let Some(position) = self.consumers.get_mut(consumer) {
+            position.purged_seq = Some(known).filter(|known| *known > position.next_seq);
+        }
     }
 
     /// Returns where a trim before this record cuts. `default` keeps whole requests.
@@ -317,6 +326,8 @@ pub(super) struct State {
     pub(super) is_extended: bool,
     /// The same for version 5.
     pub(super) is_upgraded: bool,
+    /// The same for version 6.
+    pub(super) has_purged_offsets: bool,
     /// The number of streams that have ever been created.
     pub(super) list_count: usize,
     /// The known producers, and whether each must begin with 0 in a stream that has no batch of it. That
@@ -333,6 +344,7 @@ impl State {
             transactors: BTreeMap::new(),
             is_extended: false,
             is_upgraded: false,
+            has_purged_offsets: false,
             list_count: 1,
             producers: BTreeMap::new(),
         }
@@ -550,7 +562,7 @@ impl State {
                 }
                 return Ok(outcome);
             }
-            Action::Position { consumer, next_seq: wanted, expect_seq, note } => {
+            Action::Position { consumer, next_seq: wanted, expect_seq, note, purged_seq } => {
                 let old = stream.consumers.get(consumer).map(|old| old.next_seq);
                 let position = old.filter(|seq| *seq != NEGATIVE_OFFSET).unwrap_or(0);
                 if expect_seq.is_some_and(|expected| expected != position) {
@@ -562,6 +574,9 @@ impl State {
                 let is_reset =
                     self.groups.contains_key(consumer) && stream.of_groups.contains(consumer);
                 stream.set_offset(consumer, *wanted, note, is_reset || !self.is_extended);
+                if self.has_purged_offsets {
+                    stream.note_purged_seq(consumer, *purged_seq);
+                }
                 stream.parts.supersede(consumer, wanted.is_none());
                 if wanted.is_some() {
                     self.note_offset(consumer, false, log_ms);

@@ -277,6 +277,7 @@ impl Oracle {
             ensure(self.version > VERSION_KAFKA_4, Invariant::NodeState, || {
                 format!("entry {} upgrades the catalog to version 6 too early", header.index)
             })?;
+            Rc::make_mut(&mut state).has_purged_offsets = true;
         }
         if header.kind == KIND_CATALOG {
             ensure(
@@ -627,7 +628,10 @@ impl Oracle {
             return Ok(());
         }
         for (info, stream) in infos.iter().zip(state.streams.values()) {
-            let consumers = info.consumers.iter().map(|(name, position)| (name, position));
+            let mut positions = info.consumers.clone();
+            // A description says 0 where an offset stores none.
+            positions.iter_mut().for_each(|(_, it)| _ = it.purged_seq.take_if(|seq| *seq == 0));
+            let consumers = positions.iter().map(|(name, position)| (name, position));
             let is_same = (info.next_seq, info.retention) == (stream.next, stream.limits)
                 && info.import.as_deref() == stream.import.as_ref()
                 && info.stable_seq == stream.stable(info.first_seq)

@@ -259,6 +259,7 @@ impl Requests {
                     next_seq: self.random.chance(85).then(|| self.seq_in(found)),
                     expect_seq: self.random.chance(50).then(|| self.about(old)),
                     note: self.any(&["", "a note"]).to_owned(),
+                    purged_seq: self.random.chance(50).then(|| self.seq_in(found)),
                 }
             }
             80..84 => Action::Trim(TrimTo::Before(self.seq_in(found))),
@@ -317,8 +318,13 @@ impl Requests {
         let prefixes = Vec::from_iter(self.random.chance(30).then(|| stream.split().0.to_owned()));
         let check = Action::RequireIdle { group: group.clone(), idle, deletes, prefixes };
         let next_seq = Some(self.seq_in(oracle.latest().streams.get(&stream)));
-        let reset =
-            Action::Position { consumer: group, next_seq, expect_seq: None, note: String::new() };
+        let reset = Action::Position {
+            consumer: group,
+            next_seq,
+            expect_seq: None,
+            note: String::new(),
+            purged_seq: None,
+        };
         let reset = (!deletes).then(|| Operation::new(stream, reset));
         [Operation::new(Name::default_stream(), check)].into_iter().chain(reset).collect()
     }

@@ -35,8 +35,14 @@ impl<'a> Draft<'a> {
         consumer: &ConsumerName,
         new: NewOffset<'_>,
         expect_seq: Option<u64>,
+        purged_seq: Option<u64>,
     ) -> Result<u64, StreamRefusal> {
         let stream = self.catalog().get(id).expect("the stream was looked up");
+        let present = stream.compacted().outcome.purged_seq;
+        let purged_seq = match self.version().has(Feature::PurgedOffsets) {
+            true => purged_seq.map_or(present, |seen| seen.min(present)),
+            false => 0,
+        };
         let (old, next_seq) = (stream.offset(consumer), stream.extent.next_seq);
         let position = old.filter(|old| old.is_position()).map_or(0, |old| old.next_seq);
         if expect_seq.is_some_and(|expected| expected != position) {
@@ -49,7 +55,9 @@ impl<'a> Draft<'a> {
         let is_group = self.consumer(consumer).is_some_and(|it| it.group.is_some());
         let is_of_group = !self.version().has(Feature::Groups)
             || is_group && old.is_some_and(|old| old.is_of_group);
-        let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, None, is_of_group));
+        let new = new.map(|(next_seq, note)| {
+            Offset::new(next_seq, note, None, is_of_group).with_purged_seq(purged_seq)
+        });
         self.offset(id, consumer, new, false)
     }
 
@@ -64,7 +72,7 @@ impl<'a> Draft<'a> {
     ) -> Result<u64, StreamRefusal> {
         if !self.version().has(Feature::Groups) {
             // Version 3 cannot store a negative offset.
-            return self.position(id, name, new.filter(|it| offset_of_seq(it.0) >= 0), None);
+            return self.position(id, name, new.filter(|it| offset_of_seq(it.0) >= 0), None, None);
         }
         self.check_generation(name, generation)?;
         self.offset(

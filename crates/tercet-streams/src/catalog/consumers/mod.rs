@@ -16,8 +16,8 @@ use bytes::{Buf as _, BufMut as _};
 
 pub(crate) use self::offset::Offset;
 use super::{
-    Catalog, CatalogTable, Checked, Edit, SharedMap, Stream, StreamEdit, Table, Usage, Version,
-    require,
+    Catalog, CatalogTable, Checked, Edit, Feature, SharedMap, Stream, StreamEdit, Table, Usage,
+    Version, require,
 };
 use crate::format::{
     get_client, get_long_text, get_number, get_settings, get_varint, put_count, put_long_text,
@@ -393,7 +393,11 @@ impl CatalogTable for ConsumerTable {
             listed += streams.len();
         }
         let offsets = catalog.by_id(0).flat_map(|(_, stream)| &stream.offsets);
-        let stored = offsets.filter(|(_, offset)| offset.next_seq > 0).count();
+        let has_purged_seqs = catalog.version().has(Feature::PurgedOffsets);
+        let is_sound = |offset: &Offset| {
+            offset.next_seq > 0 && (has_purged_seqs || offset.purged_seq().is_none())
+        };
+        let stored = offsets.filter(|(_, offset)| is_sound(offset)).count();
         require(stored == listed, "the consumers do not list their offsets")
     }
 

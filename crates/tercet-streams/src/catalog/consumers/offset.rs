@@ -2,31 +2,55 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-use crate::format::{get_utf8, get_varint, put_varint, varint_bytes};
+use crate::format::{get_number, get_utf8, get_varint, put_varint, varint_bytes};
 use crate::{NOTE_BYTES_MAX, Position};
+
+/// The flag of an encoded offset that has a `purged_seq`. It lies above the length of any note.
+const HAS_PURGED_SEQ: u64 = 1 << 20;
 
 /// The position of a consumer in a stream. There may be some 100,000, so it is small.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Offset {
     pub(crate) next_seq: u64,
-    /// Its note and its leader epoch. Most offsets have neither.
-    extra: Option<Box<(String, Option<u32>)>>,
+    extra: Option<Box<Extra>>,
     /// Whether a group may have committed it. Cluster version 3 does not say, so then it is true.
     pub(crate) is_of_group: bool,
 }
 
+/// What most offsets do not have.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+struct Extra {
+    note: String,
+    leader_epoch: Option<u32>,
+    purged_seq: Option<u64>,
+}
+
 impl Offset {
     pub(crate) fn new(next_seq: u64, note: &str, epoch: Option<u32>, is_of_group: bool) -> Self {
-        let extra = (!note.is_empty() || epoch.is_some()).then(|| (note.to_owned(), epoch).into());
+        let extra = Extra { note: note.to_owned(), leader_epoch: epoch, purged_seq: None };
+        let extra = (extra != Extra::default()).then(|| Box::new(extra));
         Self { next_seq, extra, is_of_group }
     }
 
+    /// Notes that the tombstones before `purged_seq` were gone when the consumer began. It never saw the values
+    /// that they deleted, so it does not miss them. Those before the offset do not matter.
+    pub(crate) fn with_purged_seq(mut self, purged_seq: u64) -> Self {
+        if purged_seq > self.next_seq {
+            self.extra.get_or_insert_default().purged_seq = Some(purged_seq);
+        }
+        self
+    }
+
     pub(crate) fn note(&self) -> &str {
-        self.extra.as_ref().map_or("", |extra| &extra.0)
+        self.extra.as_ref().map_or("", |extra| &extra.note)
     }
 
     pub(crate) fn leader_epoch(&self) -> Option<u32> {
-        self.extra.as_ref()?.1
+        self.extra.as_ref()?.leader_epoch
+    }
+
+    pub(crate) fn purged_seq(&self) -> Option<u64> {
+        self.extra.as_ref()?.purged_seq
     }
 
     /// Returns whether it names a record. A negative offset of Kafka does not, and other protocols see none.
@@ -34,25 +58,29 @@ impl Offset {
         crate::offset_of_seq(self.next_seq) >= 0
     }
 
-    pub(crate) fn position(&self) -> Position {
-        Position { next_seq: self.next_seq, note: self.note().to_owned() }
+    /// Describes it. `has_purged_seq` says whether the lack of one means that the consumer knows of no removal.
+    pub(crate) fn position(&self, has_purged_seq: bool) -> Position {
+        let purged_seq = has_purged_seq.then(|| self.purged_seq().unwrap_or(0));
+        Position { next_seq: self.next_seq, note: self.note().to_owned(), purged_seq }
     }
 
     /// Returns whether cluster version 3 can store it.
     pub(crate) fn is_simple(&self) -> bool {
         let fits = self.note().len() <= NOTE_BYTES_MAX && self.next_seq < u64::MAX / 2;
-        fits && self.is_of_group && self.leader_epoch().is_none()
+        fits && self.is_of_group && self.leader_epoch().is_none() && self.purged_seq().is_none()
     }
 
     fn length_and_flags(&self) -> u64 {
         let has_epoch = self.leader_epoch().is_some();
-        (self.note().len() as u64) << 2 | u64::from(has_epoch) << 1 | u64::from(self.is_of_group)
+        let flags = u64::from(has_epoch) << 1 | u64::from(self.is_of_group);
+        self.purged_seq().map_or(0, |_| HAS_PURGED_SEQ) | (self.note().len() as u64) << 2 | flags
     }
 
     /// Returns the length of its encoding.
     pub(crate) fn bytes(&self) -> usize {
         let epoch = self.leader_epoch().map_or(0, |_| 4);
-        8 + varint_bytes(self.length_and_flags()) + self.note().len() + epoch
+        let purged_seq = self.purged_seq().map_or(0, |_| 8);
+        8 + varint_bytes(self.length_and_flags()) + self.note().len() + epoch + purged_seq
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -60,12 +88,19 @@ impl Offset {
         put_varint(out, self.length_and_flags());
         out.put_slice(self.note().as_bytes());
         self.leader_epoch().into_iter().for_each(|epoch| out.put_u32_le(epoch));
+        self.purged_seq().into_iter().for_each(|seq| out.put_u64_le(seq));
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (next_seq, length_and_flags) = (rest.try_get_u64_le().ok()?, get_varint(rest)?);
-        let note = get_utf8(rest, usize::try_from(length_and_flags >> 2).ok()?)?;
+        let note =
+            get_utf8(rest, usize::try_from((length_and_flags & !HAS_PURGED_SEQ) >> 2).ok()?)?;
         let epoch = (length_and_flags & 2 != 0).then(|| rest.try_get_u32_le()).transpose().ok()?;
-        Some(Self::new(next_seq, note, epoch, length_and_flags & 1 != 0))
+        let offset = Self::new(next_seq, note, epoch, length_and_flags & 1 != 0);
+        if length_and_flags & HAS_PURGED_SEQ == 0 {
+            return Some(offset);
+        }
+        let purged_seq = get_number(rest).filter(|seq| *seq > next_seq)?;
+        Some(offset.with_purged_seq(purged_seq))
     }
 }

@@ -49,6 +49,8 @@ pub(crate) enum Feature {
     Creations,
     /// A producer's window has the checksums of its batches.
     BatchChecksums,
+    /// An offset knows which tombstones its consumer cannot miss.
+    PurgedOffsets,
 }
 
 impl Version {
@@ -66,7 +68,7 @@ impl Version {
             | Feature::ManyPartitions
             | Feature::Queues
             | Feature::Imports => Self::Five,
-            Feature::Creations | Feature::BatchChecksums => Self::Six,
+            Feature::Creations | Feature::BatchChecksums | Feature::PurgedOffsets => Self::Six,
         }
     }
 
@@ -83,6 +85,9 @@ impl Version {
     /// Checks that this version can store a change.
     pub(super) fn check_change(self, change: &Change) -> Checked {
         self.check(match change {
+            Change::Offset(_, Some(offset)) if offset.purged_seq().is_some() => {
+                Feature::PurgedOffsets
+            }
             Change::Offset(name, Some(offset)) if !name.is_simple() || !offset.is_simple() => {
                 Feature::Groups
             }

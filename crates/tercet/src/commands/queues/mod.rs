@@ -118,10 +118,7 @@ fn start_of(place: Place) -> Result<v1::QueueStart, Failure> {
     Ok(match place {
         Place::First => v1::QueueStart::default(),
         Place::End => v1::QueueStart { end: true, since_ms: None },
-        Place::Since(time) => {
-            time.note.iter().for_each(|note| output::note(note));
-            v1::QueueStart { end: false, since_ms: Some(time.ms) }
-        }
+        Place::Since(time_ms) => v1::QueueStart { end: false, since_ms: Some(time_ms) },
         Place::Seq(_) => {
             return Err(Failure::new(
                 2,

@@ -237,12 +237,14 @@ impl Printer {
         if let Some(name) = &what.consumer {
             let info = stream.info().await.map_err(|error| read_failure(&error))?;
             let found = offset.insert(ConsumerOffset::new(&stream, &info, name));
-            what.options.purged_seq = found.stored().map(|_| 0);
             (stream, what.start) = (stream.with_id(info.id), found.start());
         }
         let can_do_with_values = what.is_plain() && what.forms.key_as.is_none();
         what.options.values_only = can_do_with_values && !format.is_json();
-        let mut reader = stream.read_with(what.start, what.options).await;
+        let mut reader = match &mut offset {
+            Some(offset) => offset.read(what.options).await,
+            None => stream.read_with(what.start, what.options).await,
+        };
         // A node without streams has only values.
         if can_do_with_values
             && format.is_json()

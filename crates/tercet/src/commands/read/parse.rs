@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tercet_client::v1;
 use tercet_replica::{PARTITIONS_MAX, unescape_value};
-use tercet_text::shortened;
+use tercet_text::{parse_time, shortened, suspect_millis};
 
 /// Returns the record of a line and its partition, or else the cause and the remedy.
 pub(crate) fn parse_record(line: &str) -> Result<(v1::NewRecord, Option<u32>), String> {
@@ -41,12 +41,29 @@ pub(crate) fn parse_record(line: &str) -> Result<(v1::NewRecord, Option<u32>), S
     let headers = (headers.into_iter().flatten().zip(1..))
         .map(|(it, number)| header(it).map_err(|why| format!("header {number}: {why}")))
         .collect::<Result<_, _>>()?;
-    let time_ms = field(line.time_ms, "time_ms", "a whole number of milliseconds since 1970")?;
+    let time_ms = time_of(&line)?;
     let partition = field(line.partition, "partition", "a whole number from 0")?;
     if partition.is_some_and(|number| number >= PARTITIONS_MAX) {
         return Err(format!("no topic has this `partition`: write one below {PARTITIONS_MAX}"));
     }
     Ok((v1::NewRecord { value, key: bytes(line.key, "key")?, headers, time_ms }, partition))
+}
+
+/// Returns the time of a record. A number that looks like another unit counts only in a line of `tercet read`.
+fn time_of(line: &Line<'_>) -> Result<Option<u64>, String> {
+    let text: Option<String> = field(line.time, "time", "a text such as \"2026-12-24T18:00:00Z\"")?;
+    let number = field(line.time_ms, "time_ms", "a whole number of milliseconds since 1970")?;
+    match (text, number) {
+        (Some(_), Some(_)) => Err("a record has one time: remove `time` or `time_ms`".to_owned()),
+        (Some(text), None) => parse_time(&text).map(Some),
+        (None, Some(ms))
+            if line.seq.is_none()
+                && let Some(why) = suspect_millis(ms) =>
+        {
+            Err(format!("`time_ms`: {why}. If that time is meant, write it as a text in `time`"))
+        }
+        (None, number) => Ok(number),
+    }
 }
 
 const HEADER: &str = r#"{"name":"by","value":"post"}"#;
@@ -60,12 +77,12 @@ struct Line<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
     key: Option<&'a RawValue>,
     headers: Option<&'a RawValue>,
+    time: Option<&'a RawValue>,
     time_ms: Option<&'a RawValue>,
     partition: Option<&'a RawValue>,
     tombstone: Option<&'a RawValue>,
     // The stream numbers its records anew, and the others only show the key and the value again.
-    #[serde(rename = "seq")]
-    _seq: Option<IgnoredAny>,
+    seq: Option<IgnoredAny>,
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
     key_decoded: Option<IgnoredAny>,
@@ -276,6 +293,8 @@ mod tests {
             (r#"{"value":"a","headers":{"by":"post"}}"#, "write a list"),
             (r#"{"value":"a","headers":[["by","post"]]}"#, "header 1: it is not a JSON object"),
             (r#"{"value":"a","headers":[{"key":"by"}]}"#, "header 1: unknown field `key`"),
+            (r#"{"value":"a","time_ms":1798135200}"#, "write it as a text in `time`"),
+            (r#"{"value":"a","time":"2026-12-24"}"#, "is not a time with its zone"),
             (r#"{"value":"a","time_ms":1.5}"#, "`time_ms` is 1.5: write a whole number"),
             (r#"{"value":"a","partition":-1}"#, "`partition` is -1"),
             (r#"{"value":"a","partition":1000}"#, "below 1000"),
