@@ -130,7 +130,7 @@ export function listTopics(nodes, { prefix, contains, after, sort, skip }, signa
  * @param {Nodes} nodes
  * @param {string} name
  * @param {AbortSignal} signal
- * @returns {Promise<{body: Topic, generation: string | undefined}>}
+ * @returns {Promise<{body: Topic, generation?: string, generationId?: string}>}
  */
 export const getTopic = async (nodes, name, signal) =>
   nodes.ask(pathOf('topics', name), LOCAL, signal).catch(

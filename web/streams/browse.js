@@ -23,6 +23,8 @@ export class OpenTopic {
   #greatest = []
   /** @type {string | undefined} */
   #generation
+  /** @type {string | undefined} */
+  #generationId
   /** @type {Search | undefined} */
   #search
 
@@ -38,15 +40,25 @@ export class OpenTopic {
   }
 
   /**
+   * Two restores of one backup have the same generation, and only its id tells them apart.
+   * @param {string | undefined} generationId
+   */
+  #checkLog(generationId) {
+    this.#generationId ??= generationId
+    if (generationId && generationId !== this.#generationId) throw new Failure('', 409, 'WRONG_CLUSTER')
+  }
+
+  /**
    * Fails if the name has come to mean other records since the first call.
    * @param {AbortSignal} signal
    */
   async describe(signal) {
-    const { body, generation } = await getTopic(this.#nodes, this.#name, signal)
+    const { body, generation, generationId } = await getTopic(this.#nodes, this.#name, signal)
     signal.throwIfAborted()
     const { id } = body.partitions[0]
     if (generation && generation !== (this.#generation ??= generation))
       throw new Failure('', 409, 'WRONG_CLUSTER')
+    this.#checkLog(generationId)
     if (id !== (this.#partitions[0]?.id ?? id)) throw new Failure('', 409, 'RECREATED')
     // A node that lags may not know the latest partitions.
     Object.assign(this.#partitions, body.partitions)
@@ -169,11 +181,12 @@ export class OpenTopic {
   async #page(partition, params, signal) {
     const { name, id } = this.#partitions[partition]
     const pinned = { ...LOCAL, stream_id: id, generation: this.#generation }
-    const { body } = await this.#nodes.ask(
+    const { body, generationId } = await this.#nodes.ask(
       `${pathOf('streams', name)}/records`,
       { ...pinned, ...params },
       signal,
     )
+    this.#checkLog(generationId)
     // The node sends a JSON value twice.
     for (const record of body.records) delete record.json
     return body

@@ -66,8 +66,9 @@ export function searchFooter(search, state, actions, source) {
   const [{ value } = { value: undefined }] = records
   const found = `${grouped(records.length)} found${earlier > 0 ? `, after ${grouped(earlier)} on earlier pages` : ''}.`
   const latest = value === null ? 'A tombstone has deleted this key.' : 'This is the key’s latest value.'
+  const verdict = search.heldBack > 0 ? 'This is the key’s last record before the open transaction.' : latest
   const outcome = isFinished
-    ? `${place.latest && records.length > 0 ? latest : found} ${search.heldBack > 0 ? '' : `The whole ${whole(state)} was searched.`}`
+    ? `${place.latest && records.length > 0 ? verdict : found} ${search.heldBack > 0 ? '' : `The whole ${whole(state)} was searched.`}`
     : `${place.latest ? '' : found} ${isFull ? 'The page is full.' : 'Stopped.'}`
   return h(
     'footer',

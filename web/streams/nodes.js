@@ -75,7 +75,7 @@ export class Nodes {
    * @param {AbortSignal} signal
    * @param {AbortSignal} turn ends the request as one without an answer
    * @param {{method?: string, body?: string, headers?: Record<string, string>}} request
-   * @returns {Promise<{text: string, generation: string | undefined}>}
+   * @returns {Promise<{text: string, generation?: string, generationId?: string}>}
    */
   async askNode(id, path, signal, turn = signal, request = {}) {
     const { isOfNode, home } = this.#visit
@@ -95,7 +95,9 @@ export class Nodes {
       const text = await response.text()
       if (!response.ok) throw failureOf(response, text)
       this.#failed.delete(id)
-      return { text, generation: response.headers.get('tercet-generation') ?? undefined }
+      const generation = response.headers.get('tercet-generation') ?? undefined
+      const generationId = response.headers.get('tercet-generation-id') ?? undefined
+      return { text, generation, generationId }
     } catch (error) {
       signal.throwIfAborted()
       const failure = error instanceof Failure ? error : new Failure(`n${id} does not answer.`, 0, '', true)
@@ -146,7 +148,7 @@ export class Nodes {
    * @param {AbortSignal} signal
    * @param {Parameters<Nodes['askNode']>[4]} request
    * @param {Failure[]} failures gets that of each node
-   * @returns {Promise<{body: any, generation: string | undefined}>}
+   * @returns {Promise<{body: any, generation?: string, generationId?: string}>}
    */
   async #round(path, signal, request, failures) {
     const leader = leaders(this.#visit.cluster)[0]?.id
@@ -156,9 +158,9 @@ export class Nodes {
     for (const id of this.ids.toSorted((a, b) => rank(a) - rank(b))) {
       try {
         const turn = (this.#turns[id] ??= new AbortController()).signal
-        const { text, generation } = await this.askNode(id, path, signal, turn, request)
+        const { text, ...log } = await this.askNode(id, path, signal, turn, request)
         this.source = id
-        return { body: JSON.parse(text), generation }
+        return { body: JSON.parse(text), ...log }
       } catch (error) {
         if (!(error instanceof Failure)) throw error
         failures.push(error)

@@ -262,6 +262,9 @@ pub struct PositionChange {
     /// The `purged_seq` of the first message that the consumer has read since it resumed. The default is the present one.
     #[prost(uint64, optional, tag = "7")]
     pub purged_seq: ::core::option::Option<u64>,
+    /// Also changes an offset of a Kafka group that has members. Without it, that fails with CONFLICT.
+    #[prost(bool, tag = "8")]
+    pub force: bool,
 }
 /// The removal of the oldest records of a stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

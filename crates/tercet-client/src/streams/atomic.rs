@@ -206,6 +206,12 @@ impl Position {
         self
     }
 
+    /// Lets the change also apply to an offset of a Kafka group that has members. Their next commit undoes it.
+    pub const fn forced(mut self) -> Self {
+        self.0.force = true;
+        self
+    }
+
     /// Adds a text of up to 255 bytes, which is stored with the position.
     pub fn with_note(mut self, note: impl Into<String>) -> Self {
         self.0.note = note.into();

@@ -240,6 +240,7 @@ impl Step {
             self,
             Self::Trim(v1::StreamTrim { accept_loss: true, .. })
                 | Self::Change(v1::ChangeStreamRequest { accept_loss: true, .. })
+                | Self::Position(v1::PositionChange { force: true, .. })
         );
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
         Ok(Operation { stream_id, accepts_loss, ..Operation::new(stream, action) })
@@ -379,6 +380,7 @@ impl From<&Operation> for Step {
                     expect_seq: *expect_seq,
                     note: note.clone(),
                     purged_seq: *purged_seq,
+                    force: accept_loss,
                     stream_id,
                 });
             }

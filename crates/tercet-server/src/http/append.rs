@@ -358,6 +358,7 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
         note: change.note.unwrap_or_default(),
         stream_id: change.stream_id,
         purged_seq: change.purged_seq,
+        force: false,
     };
     let trim = |StreamTrim { stream, before, keep, older_than_ms, accept_loss, stream_id }| {
         let what = match (before, keep, older_than_ms) {

@@ -375,13 +375,12 @@ pub(crate) async fn store_position(
         expect_seq: params.expect_seq,
         note: params.note.unwrap_or_default(),
         purged_seq: params.purged_seq,
+        force: false,
         stream_id: params.stream_id,
     });
-    let deadline = context.deadline(params.timeout);
-    let changed =
-        carry_out(&context, vec![step.into_operation()?], &headers, params.timeout).await?;
-    context.warn_of_members(consumer, &name.name, deadline).await;
-    Ok(changed)
+    let operation = step.into_operation()?;
+    context.refuse_members(consumer, &name.name, context.deadline(params.timeout)).await?;
+    carry_out(&context, vec![operation], &headers, params.timeout).await
 }
 
 #[derive(Deserialize)]

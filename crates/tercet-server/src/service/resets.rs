@@ -15,7 +15,6 @@ use tercet_text::show_time;
 
 use super::groups::{Group, rights_of};
 use super::topics::{no_such_partition, no_such_topic};
-use super::warnings::warn;
 use super::{Context, Cursor, Mode};
 use crate::command::steps::{consumer_name, group_name, name_of};
 use crate::command::{Source, Submission, invalid, of_stream, quoted, stream_error};
@@ -201,25 +200,24 @@ impl Context {
         Ok(v1::DeleteGroupResponse {})
     }
 
-    /// Warns if a position was changed in a stream that the members of a group with this name read.
-    pub(crate) async fn warn_of_members(
+    /// Refuses to change a position in a stream that the members of a group with this name read. The leader sees
+    /// that only once they have committed there.
+    pub(crate) async fn refuse_members(
         &self,
         name: ConsumerName,
         stream: &Name,
         deadline: Instant,
-    ) {
+    ) -> Result<(), ApiError> {
         let own = name.clone();
         let members = move |catalog: &Catalog| catalog.consumer(own.as_str())?.group()?.members;
         if let Ok(Some(_)) = self.node.inspect(false, deadline, members).await
             && let Ok(group) = self.find_group(name, false, deadline).await
             && group.reads(stream.split().0)
         {
-            warn(format!(
-                "the group {} has members, whose next commit undoes this: stop them first, or give \
-                 this consumer another name",
-                quoted(group.name.as_str())
-            ));
+            let why = StreamRefusal::HasMembers;
+            return Err(stream_error(&StreamError { stream: stream.clone(), why }));
         }
+        Ok(())
     }
 
     /// Returns `None` if the name is taken, also by a group that the client may not see.

@@ -257,6 +257,9 @@ impl<'a> Draft<'a> {
                     Action::Position { consumer, next_seq, expect_seq, note, purged_seq },
                 ) => {
                     let new = next_seq.map(|seq| (seq, &**note));
+                    if !operation.accepts_loss {
+                        self.check_no_members(id, consumer).map_err(refuse)?;
+                    }
                     self.position(id, consumer, new, *expect_seq, *purged_seq)
                 }
                 (Some((_, Extent { next_seq, .. })), Action::Trim(TrimTo::Before(before)))

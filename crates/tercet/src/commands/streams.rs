@@ -305,6 +305,7 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
         }
     };
     let position = next_seq.map_or(Position::deleted(&name), |seq| Position::at(&name, seq));
+    let position = if consumer.force { position.forced() } else { position };
     let request = client.atomic().position(&stream.with_id(info.id), position);
     request.send().await.map_err(|error| change_failure(&error))?;
     if next_seq.is_some() && info.position(&name).is_none() {

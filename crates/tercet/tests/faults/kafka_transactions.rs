@@ -399,17 +399,14 @@ fn a_group_and_a_neighbours_consumer_share_a_name() {
         let (a, b) = (port_of("a")?, port_of("b")?);
         a.text("POST /v1/streams/a.t/records", &["-d", "x"], 200)?;
         b.text("POST /v1/streams/b.t/records", &["-d", "x"], 200)?;
-        let warns = |port: &Port, stream| {
-            let request = format!("PUT /v1/streams/{stream}/consumers/g?next_seq=2");
-            port.text(&request, &["-i"], 200).map(|said| said.contains("has members"))
-        };
+        let store = |stream| format!("PUT /v1/streams/{stream}/consumers/g?next_seq=2");
         for step in [
             "c = consumer('g'); c.subscribe(['a.t']); [c.poll(0.1) for _ in iter(lambda: len(c.assignment()), 1)]",
             "p = producer('p'); begin(p, 'one'); send_offset(p, 'g', 'a.t', 7)",
             "commit(p)",
         ] {
             kafka.run(step)?;
-            ensure!(!warns(&b, "b.t")?);
+            b.text(&store("b.t"), &[], 200)?;
             b.text("POST /v1/groups/g/reset?to=first", &[], 200)?;
             let own = json!({"kafka": false, "members": [], "offsets": [{"stream": "b.t", "next_seq": 1}]});
             b.json("GET /v1/groups/g", &[], 200, own)?;
@@ -417,7 +414,10 @@ fn a_group_and_a_neighbours_consumer_share_a_name() {
             b.text("GET /v1/groups/g", &[], 404)?;
         }
         kafka.run("same(offset_of('g', 'a.t'), 7)")?;
-        ensure!(warns(&a, "a.t")?);
+        ensure!(a.text(&store("a.t"), &[], 412)?.contains("has members"));
+        let position = r#"{"positions":[{"stream":"a.t","consumer":"g","next_seq":2}]}"#;
+        ensure!(a.text("POST /v1/append", &["-d", position], 412)?.contains("has members"));
+        kafka.run("same(offset_of('g', 'a.t'), 7)")?;
 
         // A pending offset alone keeps a neighbour out, and a consumer does not.
         kafka.run("begin(p, 'two'); send_offset(p, 'h', 'a.t', 8)")?;

@@ -137,6 +137,11 @@ fn each_node_shows_the_members_of_a_group_and_moves_it_only_without_them() {
             says(&format!("group delete g {node}"), 1, "the group has members")?;
             says(&format!("consumer set g first --stream=t:0 {node}"), 1, "--force")?;
         }
+        says(
+            &format!("consumer set g first --stream=t:0 --force {}", at(cluster, &[1])),
+            0,
+            "goes on",
+        )?;
         drop(first);
         let follower = at(cluster, &[cluster.await_leader()? % 3 + 1]);
         soon(|| {

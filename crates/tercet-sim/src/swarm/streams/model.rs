@@ -563,6 +563,10 @@ impl State {
                 return Ok(outcome);
             }
             Action::Position { consumer, next_seq: wanted, expect_seq, note, purged_seq } => {
+                let has_members = self.groups.get(consumer).is_some_and(|it| it.members.is_some());
+                if has_members && stream.of_groups.contains(consumer) && !operation.accepts_loss {
+                    return Err(StreamRefusal::HasMembers);
+                }
                 let old = stream.consumers.get(consumer).map(|old| old.next_seq);
                 let position = old.filter(|seq| *seq != NEGATIVE_OFFSET).unwrap_or(0);
                 if expect_seq.is_some_and(|expected| expected != position) {

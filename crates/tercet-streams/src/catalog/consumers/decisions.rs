@@ -28,6 +28,17 @@ impl<'a> Draft<'a> {
         self.catalog().consumers.rows.get(name).map(|row| &row.consumer)
     }
 
+    /// Checks that an offset does not belong to a group with members. They would undo a change, or skip records.
+    pub(crate) fn check_no_members(
+        &self,
+        id: u64,
+        name: &ConsumerName,
+    ) -> Result<(), StreamRefusal> {
+        let has_members = self.consumer(name).is_some_and(|it| it.members().is_some());
+        let is_theirs = self.stream(id).offset(name).is_some_and(|offset| offset.is_of_group);
+        if has_members && is_theirs { Err(StreamRefusal::HasMembers) } else { Ok(()) }
+    }
+
     /// Stores the offset of a consumer that is no member of a group.
     pub(crate) fn position(
         &mut self,
