@@ -40,6 +40,7 @@ fn expect_code(address: &str, batch: &[u8], codes: &[Code]) -> anyhow::Result<()
 fn a_retry_across_a_deletion_is_refused() {
     on_three("a_retry_across_a_deletion_is_refused", 1, |cluster, _| {
         let load = "tercet submit --stream orders --key order-1 paid";
+        let routed = "tercet submit --stream users --record-key k1 --key user-1 Ada";
         let refused =
             |reason| format!("error: stream orders: it was deleted [..]({reason}, [...][exit 4]");
         let post = "curl -sS -o /dev/null -w '%{http_code}' -H 'idempotency-key: order-1' \
@@ -57,6 +58,10 @@ fn a_retry_across_a_deletion_is_refused() {
                 (load, &refused("RECREATED")),
                 (post, "409"),
                 ("tercet submit --stream orders --key order-1b paid", &appended(2)),
+                ("tercet stream create users --partitions 4", "[...]"),
+                (&format!("{routed}; {routed}"), "[...]by an earlier request[...]"),
+                ("tercet stream delete users; tercet stream create users --partitions 4", "[...]"),
+                (routed, "error: [..](RECREATED, [...][exit 4]"),
                 ("tercet clean", "[...]"),
             ],
         )?;
