@@ -71,7 +71,7 @@ fn check_goes_on(cluster: &mut Cluster, is_open_committed: bool) -> anyhow::Resu
             ("tercet --json groups billing", "[..]\"note\":\"a note[..]\n"),
             ("tercet read --stream ledger", ledger),
             ("tercet read --stream job", "j1\nj2\nj3\n"),
-            ("tercet streams", "[...]\ncodecs [..] 1 GiB [...]\nlate [..] 1000 records [...]"),
+            ("tercet streams", "[...]\ncodecs:0 [..] 1 GiB [...]\nlate [..] 1000 records [...]"),
             ("tercet --json read --stream table", &table.concat()),
             ("tercet read --stream table --consumer 'my worker' --limit 1", "b2\n"),
             ("tercet stream compact table", "table is compacted to 4 records [..]\n"),
