@@ -100,7 +100,7 @@ mod tests {
             ("retention_age = 7", "\"7\" is not a duration"),
             ("retention_age = \"1us\"", "an age of 1µs would delete all records"),
             ("retention_size = 0", "0 would delete all records"),
-            ("retention_size = 10", "a limit of 10 bytes would delete all records"),
+            ("retention_size = \"10B\"", "a limit of 10 bytes would delete all records"),
             ("initial_rebalance_delay = \"1h\"", "consumers would give up"),
             ("transaction_timeout_max = 0", "the limit for the timeouts of transactions"),
             ("offsets_retention = 0", "0 would delete offsets at once"),

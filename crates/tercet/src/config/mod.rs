@@ -666,7 +666,7 @@ size = "10GiB"
             (value, "connections = 0", "23: 0 would allow nothing"),
             (value, "deadline = \"0s\"", "23: 0 would allow nothing"),
             (value, "inflight = 0", "23: 0 would allow nothing"),
-            ("\"10GiB\"", "10", "28: only whole files of the log are deleted"),
+            ("\"10GiB\"", "\"10B\"", "28: only whole files of the log are deleted"),
             ("\"10GiB\"", "\"None\"", "28: for no limit, leave this out"),
         ] {
             let errors = errors(&FILE.replace(old, new));
