@@ -497,14 +497,11 @@ impl Oracle {
                     )
                 })
             }
+            // A stream that is older than version 6 passes for the one that had its name before. The leader may
+            // know of such a stream that is never committed.
+            Seen::Remembered(..) if !self.knows_creations => Ok(()),
             Seen::Remembered(name, index) => {
-                // A stream that is older than version 6 passes for the one that had its name before.
-                let streams = &self.entry(index).2.streams;
-                let is_noticed = |it: &&Name| {
-                    self.knows_creations
-                        || !streams.contains_key(&it.partition(0).expect("each topic has it"))
-                };
-                let deleted = self.deleted_streams(&name, index).into_iter().find(is_noticed);
+                let deleted = self.deleted_streams(&name, index).pop();
                 ensure(deleted.is_none(), Invariant::Durability, || {
                     format!(
                         "{name:?} was acknowledged again, and {deleted:?} was deleted by entry {index}"
