@@ -6,7 +6,7 @@ import atexit
 import ssl
 import weakref
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Iterator, TypeVar
+from typing import TYPE_CHECKING, Iterator, TypeVar, overload
 
 from . import aio
 from ._arguments import instance
@@ -450,12 +450,12 @@ class Batch(_Held):
 
     Its methods and its `with` block are those of a `Job`, in one request for all its jobs that are
     not acknowledged yet. If a loop over it ends early, the job at which it has stopped and the
-    later ones are released instead of accepted.
+    later ones are released instead of accepted, as are the jobs that the program has not taken.
     """
 
     def __init__(self, core: aio.Batch) -> None:
         super().__init__(core)
-        self._jobs = [Job(it) for it in core]
+        self._jobs = [Job(it) for it in core._jobs]
 
     def __len__(self) -> int:
         return len(self._jobs)
@@ -463,8 +463,19 @@ class Batch(_Held):
     def __iter__(self) -> Iterator[Job]:
         return self._core._loops.over(self._jobs)
 
-    def __getitem__(self, index: int) -> Job:
-        return self._jobs[index]
+    def __reversed__(self) -> Iterator[Job]:
+        return self._core._loops.backwards(self._jobs)
+
+    @overload
+    def __getitem__(self, index: int) -> Job: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> list[Job]: ...
+
+    def __getitem__(self, index: int | slice) -> Job | list[Job]:
+        if isinstance(index, slice):
+            return self._core._loops.part(self._jobs, index)
+        return self._core._loops.item(self._jobs, index)
 
 
 class Atomic:

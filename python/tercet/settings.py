@@ -8,14 +8,17 @@ from typing import Any, Mapping, TypedDict
 
 from ._arguments import age_ms, count, instance, text
 
+# A smaller number was probably meant in another unit, and would delete nearly all records.
+_BARE_SIZE_MIN = 1_000_000
+
 
 class Settings(TypedDict, total=False):
     """The keywords of `Topic.create` and `Topic.configure`. `None` means no limit."""
 
     partitions: int
     retention_age: timedelta | None
-    retention_size: int | None
-    """In bytes, for each partition."""
+    retention_size: int | str | None
+    """For each partition: bytes from 1,000,000 on, or a size with its unit, such as `"500B"`."""
     retention_records: int | None
     """For each partition."""
     compact: bool
@@ -127,7 +130,21 @@ def _encode(name: str, value: Any) -> str:
         return "true" if instance(name, value, bool, "bool") else "false"
     if name in ("partitions", "retention_records"):
         return str(count(name, value))
-    return f"{count(name, value)}B" if name == "retention_size" else f"{age_ms(name, value)}ms"
+    return _size(name, value) if name == "retention_size" else f"{age_ms(name, value)}ms"
+
+
+def _size(name: str, value: int | str) -> str:
+    if isinstance(value, str):
+        if not (value[:1].isdigit() and value[-1].isalpha()):
+            example = f"{value}B" if value.isdigit() else "10GiB"
+            raise ValueError(f'{name} needs a number and a unit, such as "{example}": {value!r}')
+        return value
+    if 0 < count(name, value) < _BARE_SIZE_MIN:
+        raise ValueError(
+            f'{name}={value} would keep only {value} bytes: give the unit, as in "{value}MB", '
+            f'or "{value}B" if you mean that'
+        )
+    return f"{value}B"
 
 
 def _encode_of_queue(name: str, value: Any) -> str:

@@ -1,5 +1,6 @@
 """Readers and consumers of compacted streams miss no value and no deletion."""
 
+import shlex
 from datetime import timedelta
 
 import pytest
@@ -25,6 +26,10 @@ def compact(cluster, stream, is_done):
         return is_done([record.seq for record in stream.read(last=10_000)])
 
     eventually(has_effect)
+
+
+def follow_advice(cluster, error):
+    run(*shlex.split(error.message.split("`")[1]), url=cluster.url)
 
 
 def test_a_read_includes_the_record_that_has_replaced_an_unread_one(shared, stream, source):
@@ -59,10 +64,25 @@ def test_a_consumer_that_has_missed_a_tombstone_fails_until_it_is_reset(shared, 
     stream.append([NewRecord(None, key="gone"), NewRecord("b", key="kept")])
     compact(shared, stream, lambda seqs: seqs == [3])
     for consumer in [running, source.consumer("table")]:
-        with fails("TRIMMED", match="removed a tombstone"):
+        with fails("TRIMMED", match="removed a tombstone") as caught:
             consumer.next_page()
-    run("tercet", "consumer", "set", "table", "first", "--stream", stream.name, url=shared.url)
+    follow_advice(shared, caught.value)
     assert values(source.consumer("table").next_page()) == [b"b"]
+
+
+def test_the_advice_for_a_missed_tombstone_rewinds_all_partitions(shared, stream, topic):
+    topic.configure(partitions=2)
+    first, second = topic.partitions()
+    first.append("a", key="gone")
+    second.append("other", key="other")
+    consumer = topic.consumer("table")
+    consumer.commit(list(consumer.records(wait=0))[-1])
+    first.append([NewRecord(None, key="gone"), NewRecord("b", key="kept")])
+    compact(shared, first, lambda seqs: seqs == [3])
+    with fails("TRIMMED") as caught:
+        list(consumer.records(wait=0))
+    follow_advice(shared, caught.value)
+    assert sorted(values(topic.consumer("table").records(wait=0))) == [b"b", b"other"]
 
 
 def test_a_new_consumer_has_missed_nothing_between_its_restarts(shared, stream, source):

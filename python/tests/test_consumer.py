@@ -285,15 +285,43 @@ def fail_at_b(record):
     ],
     ids=["loop", "bulk"],
 )
-def test_a_finally_does_not_commit_failed_work(stream, work):
+@pytest.mark.parametrize("has_results", [False, True])
+def test_a_finally_does_not_commit_failed_work(client, stream, work, has_results):
     stream.append(["a", "b"])
+    results = client.atomic().append(f"{stream.name}.results", "result")
     mailer = stream.consumer("mailer")
     with pytest.raises(RuntimeError, match="pass the last record that is done"):
         try:
             work(mailer.next_page())
         finally:
-            mailer.commit()
+            if has_results:
+                mailer.commit_with(results)
+            else:
+                mailer.commit()
     assert stream.consumer("mailer").offset is None
+
+
+def test_an_except_commits_a_named_record_with_its_dead_letter(client, stream):
+    stream.append("b")
+    mailer = stream.consumer("mailer")
+    (mail,) = mailer.next_page()
+    try:
+        fail_at_b(mail)
+    except OSError:
+        mailer.commit_with(client.atomic().append(f"{stream.name}.dead", mail.value), mail)
+    assert mailer.offset == 2
+
+
+def test_a_page_that_a_reversed_loop_has_left_is_not_committed(stream):
+    stream.append(list("abc"))
+    mailer = stream.consumer("mailer")
+    page = mailer.next_page()
+    assert next(reversed(page)).seq == 3
+    with pytest.raises(RuntimeError, match="stopped at record 3"):
+        mailer.commit()
+    assert values(reversed(page)) == [b"c", b"b", b"a"]
+    mailer.commit()
+    assert mailer.offset == 4
 
 
 def test_results_are_not_stored_without_their_records_after_a_rewind(client, stream):

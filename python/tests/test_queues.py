@@ -121,6 +121,45 @@ def test_results_are_not_accepted_for_jobs_that_a_loop_has_left(client, stream, 
     assert (counts(queue), values(out.read())) == ((2, 0, 0, 1), [b"a"])
 
 
+@pytest.mark.parametrize(
+    ("work", "left"),
+    [
+        (lambda batch: any(it.seq == 3 for it in reversed(batch)), [1, 2, 3]),
+        (lambda batch: values(reversed(batch)), []),
+        (lambda batch: values(batch[:2]), [3, 4]),
+        (lambda batch: values(batch[::2]), [2, 4]),
+        (lambda batch: values(batch[:2]) + values(batch[2:]), []),
+        (lambda batch: any(it.seq == 3 for it in batch[1:]), [1, 3, 4]),
+        (lambda batch: (any(it.seq == 2 for it in batch), values(batch[2:])), [2]),
+        (lambda batch: batch[-1].value, [1, 2, 3]),
+        (lambda batch: [batch[index].value for index in range(len(batch))], []),
+    ],
+)
+@pytest.mark.parametrize("accepts", [False, True], ids=["block", "accept"])
+def test_a_batch_releases_the_jobs_that_were_not_reached(stream, queue, work, left, accepts):
+    queue.configure(retry_delay=LONG)
+    stream.append(list("abcd"))
+    with take(queue, 4) as batch:
+        work(batch)
+        if accepts:
+            batch.accept()
+    assert counts(queue) == (len(left), 0, 0, 4 - len(left))
+    assert [it.seq for it in queue.acquire(4, wait=0)] == left
+
+
+def test_only_a_call_accepts_a_batch_of_which_no_job_was_taken(stream, queue, caplog):
+    queue.configure(retry_delay=LONG)
+    stream.append(list("abc"))
+    with take(queue, 3):
+        pass
+    assert counts(queue) == (3, 0, 0, 0)
+    assert "call accept()" in caplog.text
+    with take(queue, 3) as batch:
+        batch[0].accept()
+        batch.accept()
+    assert counts(queue) == (0, 0, 0, 3)
+
+
 def test_a_whole_loop_after_a_search_finishes_a_batch(stream, queue):
     stream.append(list("abc"))
     with take(queue, 3) as batch:

@@ -234,7 +234,12 @@ def test_ctrl_c_ends_a_wait_and_leaves_the_client_usable(shared, stream):
 
 def test_times_and_sizes_are_never_taken_for_another_unit(client, stream):
     early = datetime(1975, 1, 1, tzinfo=timezone.utc) - timedelta(days=1000)
-    topic = client.topic(stream.name).create(retention_size=5000)
+    topic = client.topic(stream.name)
+    for change in [topic.create, topic.configure]:
+        for size in [5000, "5000"]:
+            with pytest.raises(ValueError, match='"5000B"'):
+                change(retention_size=size)
+    topic.create(retention_size="5000B")
     stream.append("a", time=early)
     assert [it.time for it in stream.read(since=early)] == [early]
     assert client.queue(stream.name).create(stream.name, start=early).describe().waiting == 1
@@ -254,8 +259,9 @@ def test_a_read_does_not_end_early_at_an_open_transaction(shared, stream):
     stream.append("behind")
     hasty = shared.client(timeout=2)
     for source in [hasty.stream(stream.name), hasty.topic(stream.name)]:
-        with fails("DEADLINE", match="behind an open transaction"):
+        with fails("DEADLINE", match="behind an open transaction") as caught:
             list(source.read())
+        assert "behind an open transaction" in repr(caught.value)
         assert values(source.consumer("c").records(wait=0)) == [b"first"]
     producer.commit_transaction(TIMEOUT)
     assert values(stream.read()) == [b"first", b"open", b"behind"]

@@ -9,6 +9,7 @@ A commit that names no record is refused if there is a sign that the work on one
 from __future__ import annotations
 
 from itertools import islice
+from shlex import quote
 from typing import AsyncIterator
 
 from .._arguments import instance, text
@@ -101,11 +102,6 @@ class Consumer:
             await self._commit_record(record)
             return
         marks = self._marks_after_pages()
-        if self._returned and self._pages.has_exception():
-            raise RuntimeError(
-                "after an exception, pass the last record that is done to the commit: the work on "
-                "the page may have failed"
-            )
         while marks:
             some = _first_of(marks)
             await self._store_or_rewind(self._nothing(), some)
@@ -158,7 +154,15 @@ class Consumer:
             stream_id=stream_id,
             purged_seq=start.purged_seq if start else None,
             partition=None if self._topic is None else partition,
+            reset_command=self._reset_command(partition),
         )
+
+    def _reset_command(self, partition: int) -> str:
+        """A program that discards what it has read needs all of its partitions again."""
+        name = quote(self.name)
+        if self._topic is not None:
+            return f"tercet group reset {name} first --topic {quote(self._topic)}"
+        return f"tercet consumer set {name} first --stream {quote(self._offsets[partition].stream)}"
 
     def _forget_pages(self) -> None:
         self._pages = Pages()
@@ -229,6 +233,11 @@ class Consumer:
             raise RuntimeError(
                 f"a loop over a page of {self.name} has stopped at record {unfinished[0].seq}: "
                 "pass the last record that is done to the commit, or let next_page repeat the page"
+            )
+        if self._returned and self._pages.has_exception():
+            raise RuntimeError(
+                "after an exception, pass the last record that is done to the commit: the work on "
+                "the page may have failed"
             )
         marks = {}
         for partition, reader in enumerate(self._source.readers):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from datetime import datetime, timedelta
-from typing import Iterator, TypeVar
+from typing import Iterator, TypeVar, overload
 
 from .._arguments import age_ms, instance
 from .._transport import Json
@@ -30,14 +30,14 @@ class Held:
 
     async def accept(self) -> None:
         """Says that the work is done."""
-        await self._accept_done(self._unfinished(may_be_in_loop=True))
+        await self._accept_done(self._unfinished(is_call=True))
 
     async def accept_with(self, atomic: Atomic) -> list[Appended]:
         """Does the same as `accept`, in one request with `atomic`: both happen, or neither."""
         instance("atomic", atomic, Atomic, "from client.atomic()")
-        if unfinished := self._unfinished(may_be_in_loop=True):
+        if unfinished := self._unfinished(is_call=True):
             raise RuntimeError(
-                f"a loop over the batch has stopped at job {unfinished[0].seq}, so the results may "
+                f"the work on the batch has stopped at job {unfinished[0].seq}, so the results may "
                 "lack some jobs: finish the loop, or release those jobs first"
             )
         return await self._acknowledge("accept", {}, atomic)
@@ -67,7 +67,7 @@ class Held:
             return True
         try:
             if self._open() and error is None:
-                await self._accept_done(self._unfinished(may_be_in_loop=False))
+                await self._accept_done(self._unfinished(is_call=False))
             elif self._open():
                 await self.release()
         except Error as failure:
@@ -83,27 +83,34 @@ class Held:
     def _open(self) -> list[Claim]:
         return [it for it in self._claims if not it.is_acknowledged]
 
-    def _unfinished(self, *, may_be_in_loop: bool) -> list[Claim]:
-        """Returns the open jobs from the one on at which a loop over the batch has stopped."""
-        index = self._loops.stopped_at()
-        if index is None:
-            return []
+    def _untaken(self) -> list[Claim]:
+        """Returns the open jobs that the program has never got."""
+        return []
+
+    def _unfinished(self, *, is_call: bool) -> list[Claim]:
+        """Returns the open jobs that a loop has not gone past, or that the program never got."""
         # Within the loop, an acceptance at the last job is for work that is done.
-        is_at_end = self._loops.is_running_at(len(self._claims) - 1)
-        if may_be_in_loop and is_at_end and sys.exc_info()[1] is None:
-            return []
-        return [it for it in self._claims[index:] if not it.is_acknowledged]
+        is_at_end = is_call and self._loops.is_running_at_end() and sys.exc_info()[1] is None
+        seqs = set() if is_at_end else {self._claims[it].seq for it in self._loops.unfinished()}
+        untaken = self._untaken()
+        # A call for jobs of which the program has seen none can only mean them all.
+        if not is_call or len(untaken) < len(self._open()):
+            seqs.update(it.seq for it in untaken)
+        return [it for it in self._open() if it.seq in seqs]
 
     async def _accept_done(self, unfinished: list[Claim]) -> None:
         if not self._lease or not unfinished:
             await self._acknowledge("accept", {})
             return
-        if done := [it for it in self._open() if it.seq < unfinished[0].seq]:
-            await self._lease.acknowledge(done, "accept", {}, None)
-        if unfinished[0] is self._claims[-1]:
+        name = self._lease.name(unfinished)
+        if not self._loops.taken:
+            log.warning("releasing %s, since the block took no job: to skip, call accept()", name)
+        elif self._loops.unfinished() == [len(self._claims) - 1]:
             # `zip(results, batch)` ends like a `break`, and would repeat this job without a word.
-            name = self._lease.name(unfinished)
             log.warning("releasing %s, at which a loop ended: in zip, put the batch first", name)
+        seqs = {it.seq for it in unfinished}
+        if done := [it for it in self._open() if it.seq not in seqs]:
+            await self._lease.acknowledge(done, "accept", {}, None)
         # They have not failed, so they need not wait.
         await self._lease.acknowledge(unfinished, "release", {"delay_ms": 0}, None)
 
@@ -159,5 +166,20 @@ class Batch(Held):
     def __iter__(self) -> Iterator[Job]:
         return self._loops.over(self._jobs)
 
-    def __getitem__(self, index: int) -> Job:
-        return self._jobs[index]
+    def __reversed__(self) -> Iterator[Job]:
+        return self._loops.backwards(self._jobs)
+
+    @overload
+    def __getitem__(self, index: int) -> Job: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> list[Job]: ...
+
+    def __getitem__(self, index: int | slice) -> Job | list[Job]:
+        if isinstance(index, slice):
+            return self._loops.part(self._jobs, index)
+        return self._loops.item(self._jobs, index)
+
+    def _untaken(self) -> list[Claim]:
+        untaken = (it for index, it in enumerate(self._claims) if index not in self._loops.taken)
+        return [it for it in untaken if not it.is_acknowledged]

@@ -7,47 +7,87 @@ asked for the item after the last one has not finished, and so neither has the w
 from __future__ import annotations
 
 import weakref
-from typing import Generic, Iterator, Sequence, TypeVar
+from typing import Generic, Iterator, List, Sequence, TypeVar
 
 _T = TypeVar("_T")
 
 
 class Loops:
-    """The loops over one sequence. A new loop replaces those that the program has left."""
+    """The loops over one sequence. For its items, a new loop replaces those that were left."""
 
     def __init__(self) -> None:
-        self._unfinished: dict[weakref.ref[object], int] = {}
+        # For each loop, the indexes from that of its present item on.
+        self._rests: dict[weakref.ref[object], Sequence[int]] = {}
+        self.taken: set[int] = set()
+        """The indexes of the items that the program has got."""
 
-    def over(self, items: Sequence[_T]) -> Iterator[_T]:
-        return _Loop(self._unfinished, items)
+    def over(self, items: Sequence[_T], order: range | None = None) -> Iterator[_T]:
+        return _Loop(self, items, range(len(items)) if order is None else order)
 
-    def stopped_at(self) -> int | None:
-        """Returns the index of the first item that a loop has taken, and not gone on from."""
-        return min(self._unfinished.values(), default=None)
+    def backwards(self, items: Sequence[_T]) -> Iterator[_T]:
+        return self.over(items, range(len(items))[::-1])
 
-    def is_running_at(self, index: int) -> bool:
-        """Returns whether the program is still within each such loop, at this item."""
-        return all(loop() and at == index for loop, at in self._unfinished.items())
+    def item(self, items: Sequence[_T], index: int) -> _T:
+        item = items[index]
+        self.taken.add(index % len(items))
+        return item
+
+    def part(self, items: Sequence[_T], indexes: slice) -> list[_T]:
+        order = range(len(items))[indexes]
+        self.taken.update(order)
+        return _Part(self, items, order)
+
+    def unfinished(self) -> list[int]:
+        """Returns the indexes that loops have not gone past, in the order of those loops."""
+        rests = list(self._rests.values())
+        return list(dict.fromkeys(index for rest in rests for index in rest))
+
+    def is_running_at_end(self) -> bool:
+        """Returns whether the program is still within each such loop, at its last item."""
+        return all(loop() and len(rest) == 1 for loop, rest in self._rests.items())
+
+    def _replace_left(self, order: range) -> None:
+        for left in [loop for loop in list(self._rests) if loop() is None]:
+            if rest := [index for index in self._rests.pop(left, ()) if index not in order]:
+                self._rests[left] = rest
 
 
 class _Loop(Generic[_T]):
-    def __init__(self, unfinished: dict[weakref.ref[object], int], items: Sequence[_T]) -> None:
-        self._unfinished = unfinished
+    def __init__(self, loops: Loops, items: Sequence[_T], order: range) -> None:
+        self._loops = loops
         self._items = items
-        self._next = 0
+        self._order = order
+        self._steps = 0
         self._name: weakref.ref[object] = weakref.ref(self)
 
     def __iter__(self) -> Iterator[_T]:
         return self
 
     def __next__(self) -> _T:
-        if self._next == 0:
-            for left in [loop for loop in list(self._unfinished) if loop() is None]:
-                self._unfinished.pop(left, None)
-        index = self._next
-        if index >= len(self._items):
-            self._unfinished.pop(self._name, None)
+        if self._steps == 0:
+            self._loops._replace_left(self._order)
+        rest = self._order[self._steps :]
+        if not rest:
+            self._loops._rests.pop(self._name, None)
             raise StopIteration
-        self._unfinished[self._name] = index
-        self._next += 1
-        return self._items[index]
+        self._loops._rests[self._name] = rest
+        self._steps += 1
+        return self._loops.item(self._items, rest[0])
+
+
+class _Part(List[_T]):
+    """A slice whose loops count as loops over the whole, unless the program has changed it."""
+
+    def __init__(self, loops: Loops, items: Sequence[_T], order: range) -> None:
+        self._loops = loops
+        self._items = items
+        self._order = order
+        super().__init__(self._original())
+
+    def __iter__(self) -> Iterator[_T]:
+        if self != self._original():
+            return super().__iter__()
+        return self._loops.over(self._items, self._order)
+
+    def _original(self) -> list[_T]:
+        return [self._items[index] for index in self._order]

@@ -118,6 +118,7 @@ async def explain_deadline(transport: Transport, stream: str, error: Error) -> N
         for it in partitions:
             if it.get("stable_seq") and (stream == topic or it["name"] == stored_name(stream)):
                 error.message = held_back(it["name"])
+                error.args = (error.reason, error.message)  # `repr` shows these.
                 error.stream = it["name"]
                 error.next_seq = it["stable_seq"]
                 return

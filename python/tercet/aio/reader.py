@@ -35,6 +35,7 @@ class Reader(AsyncIterator[Record]):
         stream_id: int | None = None,
         purged_seq: int | None = None,
         partition: int | None = None,
+        reset_command: str | None = None,
     ) -> None:
         self.stream_id = stream_id
         self.has_missed_tombstones = False
@@ -42,6 +43,8 @@ class Reader(AsyncIterator[Record]):
         self._stream = stream
         # The number that the records get, if this is one of the readers of a topic.
         self._partition = partition
+        # What takes the consumer of this reader back to the first record.
+        self._reset_command = reset_command
         self._start = start
         self._follows = follows
         self._buffer: deque[Record] = deque()
@@ -169,9 +172,10 @@ class Reader(AsyncIterator[Record]):
         self.has_missed_tombstones = True
         why = (
             f"compaction has removed a tombstone of {self._stream} that this reader has not got, "
-            "so a deleted key may live on: discard what it has read, and begin at the first record "
-            "(a consumer with `tercet consumer set NAME first`)"
+            "so a deleted key may live on: discard what it has read, and begin at the first record"
         )
+        if self._reset_command:
+            why += f": run `{self._reset_command}`, and make a new consumer"
         error = Error("TRIMMED", why)
         error.stream = stored_name(self._stream)
         return error

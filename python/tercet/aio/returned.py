@@ -97,15 +97,21 @@ class Page(List[Record]):
         self._looped = looped
 
     def __iter__(self) -> Iterator[Record]:
-        records = self[:]
-        for loops in [it for it in self._looped if it.stopped_at() is None]:
-            del self._looped[loops]
-        self._looped[self._loops] = records
-        return self._loops.over(records)
+        return self._loops.over(self._note_loop())
+
+    def __reversed__(self) -> Iterator[Record]:
+        return self._loops.backwards(self._note_loop())
 
     def __reduce__(self) -> tuple[type, tuple[list[Record]]]:
         """A copy, as for another process, is a plain list."""
         return list, (self[:],)
+
+    def _note_loop(self) -> list[Record]:
+        records = self[:]
+        for loops in [it for it in self._looped if not it.unfinished()]:
+            del self._looped[loops]
+        self._looped[self._loops] = records
+        return records
 
 
 class Pages:
@@ -129,11 +135,11 @@ class Pages:
         """Returns the records at which loops have stopped, and those after them in their pages."""
         records = []
         for loops, page in self._looped.items():
-            index = loops.stopped_at()
             # Within the loop, a commit at the last record is for work that is done.
-            is_at_end = loops.is_running_at(len(page) - 1) and not self.has_exception()
-            if index is not None and not is_at_end:
-                records += page[index:]
+            is_at_end = loops.is_running_at_end() and not self.has_exception()
+            if not is_at_end:
+                # The program may have shortened the page between two loops.
+                records += [page[index] for index in loops.unfinished() if index < len(page)]
         return records
 
 
