@@ -91,7 +91,7 @@ impl Subject {
 
     /// Returns the pages per second of reads of the last records, which end before an abort.
     fn read_recent(&self) -> anyhow::Result<f64> {
-        let stream = self.client.stream(TOPIC);
+        let stream = self.client.stream(TOPIC).partition(0);
         self.cluster.run(async {
             let first_seq = stream.info().await?.next_seq - 2 - u64::from(RECENT_RECORDS);
             let begun = Instant::now();

@@ -49,10 +49,11 @@ impl Kind {
     }
 
     fn name(self, partition: u64) -> String {
-        match (partition / PARTITIONS, partition % PARTITIONS) {
-            (topic, 0) => format!("{self:?}-{topic}"),
-            (topic, number) => format!("{self:?}-{topic}:{number}"),
-        }
+        format!("{}:{}", self.topic(partition), partition % PARTITIONS)
+    }
+
+    fn topic(self, partition: u64) -> String {
+        format!("{self:?}-{}", partition / PARTITIONS)
     }
 }
 
@@ -68,7 +69,7 @@ impl Topics {
                 settings.retention.age_ms = (kind == Kind::Expiring).then_some(5_000);
                 settings.compaction = (kind == Kind::Compacted)
                     .then(|| v1::Compaction { enabled: Some(true), ..Default::default() });
-                cluster.run(cluster.client().stream(kind.name(first)).create_with(settings))?;
+                cluster.run(cluster.client().stream(kind.topic(first)).create_with(settings))?;
             }
         }
         Ok(Self([0; 3]))
@@ -77,7 +78,9 @@ impl Topics {
     /// Returns the beginnings of the kept topics.
     pub(super) fn kept() -> Offsets {
         let firsts = Kind::Kept.partitions().filter(|it| it % PARTITIONS == 0);
-        firsts.map(|first| (Kind::Kept.name(first), (0..PARTITIONS).map(|_| 0).collect())).collect()
+        firsts
+            .map(|first| (Kind::Kept.topic(first), (0..PARTITIONS).map(|_| 0).collect()))
+            .collect()
     }
 
     pub(super) fn write(

@@ -19,7 +19,8 @@ pub use time::{
     suspect_millis,
 };
 pub use units::{
-    parse_duration, parse_size, parse_size_limit, show_binary_size, show_duration, show_size,
+    parse_age_limit, parse_duration, parse_size, parse_size_limit, show_binary_size, show_duration,
+    show_size,
 };
 pub use value::{parse_hex, read_number, show_hex, show_protobuf, split_schema_id};
 pub use visible::{shortened, visible, visible_json, visible_lines};

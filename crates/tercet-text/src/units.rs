@@ -96,20 +96,36 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 pub fn parse_size_limit(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text)?;
     let text = text.trim();
-    if let Some((whole, rest)) = text.split_once('.')
-        && matches!(whole.parse(), Ok(1..1000_u16))
-        && rest.bytes().take_while(u8::is_ascii_digit).count() == 3
-    {
-        return Err(format!(
-            "the point in {text} may separate thousands: write {whole}{rest} for that, or {bytes}B for a fraction"
-        ));
-    }
+    refuse_thousands(text, &format!("{bytes}B"))?;
     if matches!(text.parse(), Ok(1..1_000_000_u64)) {
         return Err(format!(
             "the size {bytes} has no unit: write {bytes}B, or {bytes}MB for megabytes"
         ));
     }
     Ok(bytes)
+}
+
+/// Parses an age from which records are deleted. It refuses a point that may separate thousands.
+///
+/// # Errors
+/// Returns a sentence with the exact spelling of each meaning.
+pub fn parse_age_limit(text: &str) -> Result<Duration, String> {
+    let age = parse_duration(text)?;
+    refuse_thousands(text.trim(), &show_duration(age).replace(' ', ""))?;
+    Ok(age)
+}
+
+/// Refuses a number such as `1.000`. `as_fraction` is another spelling of the text, if it is a fraction.
+fn refuse_thousands(text: &str, as_fraction: &str) -> Result<(), String> {
+    if let Some((whole, rest)) = text.split_once('.')
+        && matches!(whole.parse(), Ok(1..1000_u16))
+        && rest.bytes().take_while(u8::is_ascii_digit).count() == 3
+    {
+        return Err(format!(
+            "the point in {text} may separate thousands: write {whole}{rest} for that, or {as_fraction} for a fraction"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns a duration in the words of [`parse_duration`], such as `6months` or `1h 30m`.
@@ -212,6 +228,8 @@ mod tests {
         );
         let why = parse_size_limit("1.000MB").unwrap_err();
         assert!(why.ends_with("write 1000MB for that, or 1000000B for a fraction"), "{why}");
+        let why = parse_age_limit("1.500s").unwrap_err();
+        assert!(why.ends_with("write 1500s for that, or 1s500ms for a fraction"), "{why}");
         for text in ["500B", "1000000", "1.5GB", "0.125GB", "0"] {
             assert_eq!(parse_size_limit(text), parse_size(text), "{text}");
         }

@@ -13,7 +13,7 @@ const [TOPICS, PARTITIONS, GROUPS, RUNS] = [3000, 10, 3000, 9]
 const WIDE = 1000
 
 const topic = n => `topic-${String(n % TOPICS).padStart(4, '0')}`
-const streamsOf = n => range(0, PARTITIONS).map(i => (i ? `${topic(n)}:${i}` : topic(n)))
+const streamsOf = n => range(0, PARTITIONS).map(i => `${topic(n)}:${i}`)
 
 const PLACES = [
   'topics',

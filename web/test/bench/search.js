@@ -23,7 +23,7 @@ async function load(node) {
   for (let from = 0; from < RECORDS; from += BATCH) {
     const partition = (from / BATCH) % PARTITIONS
     const records = range(from, from + BATCH).map(record)
-    await append(node, [{ stream: partition ? `orders:${partition}` : 'orders', records }])
+    await append(node, [{ stream: `orders:${partition}`, records }])
   }
 }
 

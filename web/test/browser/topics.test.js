@@ -154,7 +154,7 @@ test('topics and groups', async context => {
         await page.getByLabel('Compact').check()
         await submit(page, 'Save')
         await has(page, '.question', /2 GiB\. The records beyond.*Compaction deletes.*cannot be removed/)
-        assert.equal((await get('streams/made')).retention.bytes, null)
+        assert.equal((await get('streams/made:0')).retention.bytes, null)
         await submit(page, 'Apply')
         await has(page, '.figures', /Partitions5.*compacted, 7 d, 2 GiB/)
 

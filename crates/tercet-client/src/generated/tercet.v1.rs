@@ -599,8 +599,8 @@ pub struct ConsumerInfo {
     #[prost(uint64, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_ms: ::core::option::Option<u64>,
-    /// Send this in `ReadRecordsRequest` when the consumer resumes. Only a compacted stream has it, and only from
-    /// version 6 of the cluster on.
+    /// Send this in `ReadRecordsRequest` when the consumer resumes. Only a compacted stream has it. It is 0 before
+    /// version 6 of the cluster.
     #[prost(uint64, optional, tag = "6")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub purged_seq: ::core::option::Option<u64>,

@@ -237,7 +237,7 @@ impl ConsumerOffset {
             stream: stream.with_id(info.id),
             name: name.to_owned(),
             stored: known.map(|consumer| consumer.next_seq),
-            purged_seq: known.and_then(|consumer| consumer.purged_seq),
+            purged_seq: known.map(v1::ConsumerInfo::purged_seq),
             in_doubt: None,
         }
     }

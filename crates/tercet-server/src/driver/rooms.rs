@@ -182,7 +182,7 @@ impl Driver<'_> {
             Some(format!(
                 "the queue {} has not finished job {seq} of partition {partition}, so the topic {topic} is over \
                  its limit with {}. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
-                 give up jobs with tercet trim --accept-loss",
+                 give up jobs with tercet trim --stream {topic}:{partition} --keep N --accept-loss",
                 quoted(queue.as_str()),
                 show_size(backlog.bytes),
             ))

@@ -14,7 +14,8 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tercet_client::ApiError;
 use tercet_text::{
-    interpret_time, interpret_zoned_time, parse_duration, parse_size_limit, suspect_millis,
+    interpret_time, interpret_zoned_time, parse_age_limit, parse_duration, parse_size_limit,
+    suspect_millis,
 };
 
 use super::path::stream_in;
@@ -194,7 +195,7 @@ pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::
 
 /// Parses `older-than`. It needs a unit, because records are deleted by it.
 pub(super) fn age(text: &str) -> Result<Duration, ApiError> {
-    parse_duration(text).map_err(|why| {
+    parse_age_limit(text).map_err(|why| {
         let advice =
             text.parse::<u64>().map_or(String::new(), |seconds| format!(", as in {seconds}s"));
         invalid(format!("the parameter older-than: {why}{advice}"))
@@ -260,7 +261,7 @@ fn limit<'de, D: Deserializer<'de>>(
 }
 
 pub(super) fn age_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    limit(from, |text| parse_duration(text).map(crate::command::steps::millis))
+    limit(from, |text| parse_age_limit(text).map(crate::command::steps::millis))
 }
 
 pub(super) fn size_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {

@@ -23,8 +23,18 @@ use crate::security::{Right, now_ms};
 /// How far a client's clock may be ahead when it asks for the records from now on.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
-/// Refuses to move offsets to a time that has not come. They would skip all that is there, and nothing that follows.
-pub(super) fn refuse_future(time_ms: u64) -> Result<(), ApiError> {
+/// The numbers that count seconds from 2001 to 2286. As milliseconds, they are in the first months of 1970.
+const UNIX_SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
+
+/// Checks the time to which offsets move. By a mistake they would repeat all records, or skip them all.
+pub(super) fn check_start_time(time_ms: u64) -> Result<(), ApiError> {
+    if UNIX_SECONDS.contains(&time_ms) {
+        return Err(invalid(format!(
+            "{time_ms} milliseconds since 1970 is {}: if it counts seconds, multiply it by 1000. For all records, \
+             say first",
+            show_time(time_ms)
+        )));
+    }
     if time_ms <= now_ms().saturating_add(CLOCK_TOLERANCE_MS) {
         return Ok(());
     }
@@ -56,7 +66,7 @@ impl Context {
             }
         };
         if let Start::Since(time_ms) = start {
-            refuse_future(time_ms)?;
+            check_start_time(time_ms)?;
         }
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;

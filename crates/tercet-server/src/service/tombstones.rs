@@ -15,7 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_replica::{
-    Catalog, LiveKey, NewRecord, Operation, Reach, Start, StreamInfo, StreamRecord,
+    Catalog, Isolation, LiveKey, NewRecord, Operation, Reach, Start, StreamInfo, StreamRecord,
     librdkafka_partition_of, partition_of,
 };
 
@@ -197,7 +197,7 @@ async fn examine(
     number: u32,
     partitions: u32,
 ) -> Result<Placement, ApiError> {
-    let mut end_seq = stream.stable_seq;
+    let mut end_seq = stream.next_seq;
     loop {
         let placement = node.placements.get(stream.id, partitions);
         if placement.next_seq >= end_seq {
@@ -206,7 +206,7 @@ async fn examine(
         let _turn = node.searches.lock().await;
         // Another request may have gone on meanwhile.
         let mut placement = node.placements.get(stream.id, partitions);
-        let page = read_from(node, stream, placement.next_seq).await?;
+        let page = read_from(node, stream, placement.next_seq, Isolation::Uncommitted).await?;
         for record in page.records.iter().filter(|record| record.value.is_some()) {
             record.key.iter().for_each(|key| placement.note(number, key));
         }
@@ -259,7 +259,7 @@ async fn find_places(
     Ok(places)
 }
 
-/// Returns those of the keys whose latest record in a partition has a value.
+/// Returns those of the keys that have a value in a partition, or get one if an open transaction commits.
 async fn alive_in(
     node: &NodeHandle,
     stream: &StreamInfo,
@@ -267,27 +267,35 @@ async fn alive_in(
 ) -> Result<BTreeSet<Bytes>, ApiError> {
     let mut alive = BTreeSet::new();
     let mut next_seq = stream.first_seq;
-    let mut end_seq = stream.stable_seq;
-    while next_seq < end_seq && !keys.is_empty() {
+    let mut stable_seq = stream.stable_seq;
+    while next_seq < stream.next_seq.max(stable_seq) && !keys.is_empty() {
+        let is_committed = next_seq < stable_seq;
+        let isolation = if is_committed { Isolation::Committed } else { Isolation::Uncommitted };
         let _turn = node.searches.lock().await;
-        let page = read_from(node, stream, next_seq).await?;
+        let page = read_from(node, stream, next_seq, isolation).await?;
         for StreamRecord { key, value, .. } in &page.records {
             let Some(key) = key.as_ref().and_then(|key| keys.get(key)) else { continue };
             if value.is_some() {
                 alive.insert(key.clone());
-            } else {
+            } else if is_committed {
                 alive.remove(key);
             }
         }
         next_seq = page.resume_seq;
-        end_seq = end_seq.max(page.compacted_seq);
+        stable_seq = stable_seq.max(page.compacted_seq);
     }
     Ok(alive)
 }
 
 /// Reads a page from a number on, or from the first record if that is later.
-async fn read_from(node: &NodeHandle, stream: &StreamInfo, seq: u64) -> Result<Page, ApiError> {
-    let cursor = |start| Cursor::new(node.clone(), Source::of(stream), start);
+async fn read_from(
+    node: &NodeHandle,
+    stream: &StreamInfo,
+    seq: u64,
+    isolation: Isolation,
+) -> Result<Page, ApiError> {
+    let cursor =
+        |start| Cursor::new(node.clone(), Source::of(stream), start).with_isolation(isolation);
     match cursor(Start::Seq(seq.max(1))).read(Mode::local()).await {
         Err(error) if error.reason == Reason::Trimmed => {
             cursor(Start::First).read(Mode::local()).await

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tercet_wal::Entry;
 
 use super::consumers::{Offset, Row};
-use super::{Catalog, Feature, Stream, Written, shared};
+use super::{Catalog, Stream, Written, shared};
 use crate::format::{Batch, Body, has_new_records};
 use crate::{ConsumerName, GroupKind, Name, Position, Retention, StreamInfo};
 
@@ -179,10 +179,9 @@ impl Catalog {
     pub fn list(&self, from: &str) -> impl Iterator<Item = StreamInfo> + use<'_> {
         self.by_name(from).map(move |(id, stream)| {
             let info = self.without_consumers(id, stream);
-            let has_purged_seqs =
-                info.compaction.is_some() && self.version().has(Feature::PurgedOffsets);
+            let is_compacted = info.compaction.is_some();
             let position = |(name, offset): &(ConsumerName, Offset)| -> (_, Position) {
-                (name.clone(), offset.position(has_purged_seqs))
+                (name.clone(), offset.position(is_compacted))
             };
             let offsets = stream.offsets.iter().filter(|(_, offset)| offset.is_position());
             StreamInfo { consumers: offsets.map(position).collect(), ..info }

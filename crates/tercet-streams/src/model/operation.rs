@@ -283,6 +283,6 @@ pub struct Position {
     /// The text that was stored with it.
     pub note: String,
     /// The consumer has missed a tombstone if the stream's [`purged_seq`](CompactionInfo::purged_seq) exceeds both
-    /// this and `next_seq`. It is `None` without compaction, and before cluster version 6.
+    /// this and `next_seq`. It is `None` without compaction.
     pub purged_seq: Option<u64>,
 }

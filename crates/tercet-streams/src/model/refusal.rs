@@ -29,7 +29,14 @@ impl StreamError {
 impl fmt::Display for StreamError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { stream, why } = self;
-        if stream.is_internal() { why.fmt(f) } else { write!(f, "stream {stream}: {why}") }
+        if stream.is_internal() {
+            return why.fmt(f);
+        }
+        write!(f, "stream {stream}: {why}")?;
+        if let StreamRefusal::StillNeeded { need, first_seq } = why {
+            write!(f, ": {}", remedy_for_need(need, *first_seq, stream))?;
+        }
+        Ok(())
     }
 }
 
@@ -86,8 +93,8 @@ pub enum StreamRefusal {
     /// The topic exceeds its limits for the sake of this queue, and further records would fill the disks.
     #[error(
         "it takes no records for now, because it is over its limit and would fill the disk. The queue {0} has \
-         not finished the oldest jobs: run its workers (tercet queue show), or give up jobs with tercet trim \
-         --accept-loss"
+         not finished the oldest jobs: run its workers (tercet queue show), or give up jobs by a trim of \
+         this topic with --accept-loss"
     )]
     Backlog(ConsumerName),
     /// The catalog has no room for another stream.
@@ -235,18 +242,24 @@ impl StreamRefusal {
 }
 
 fn describe_need(need: &Need, first_seq: u64) -> String {
-    let otherwise = "or accept the loss with --accept-loss (in a program: accept_loss)";
     match need {
-        Need::Jobs(queue) => format!(
-            "the queue {queue} has unfinished jobs from record {first_seq} on: trim with --before \
-             {first_seq}, {otherwise}"
-        ),
-        Need::Keys => format!(
-            "it keeps the latest record of each key, and this would delete live keys from record \
-             {first_seq} on: remove replaced records with tercet stream compact, delete keys with \
-             tombstones, {otherwise}"
-        ),
+        Need::Jobs(queue) => {
+            format!("the queue {queue} has unfinished jobs from record {first_seq} on")
+        }
+        Need::Keys => {
+            "it keeps the latest record of each key, so this could delete live keys".to_owned()
+        }
     }
+}
+
+/// Says what to do instead. A number is safe only in the partition that has refused.
+fn remedy_for_need(need: &Need, first_seq: u64, stream: &Name) -> String {
+    let (topic, partition) = stream.split();
+    let safe_way = match need {
+        Need::Jobs(_) => format!("trim with --stream {topic}:{partition} --before {first_seq}"),
+        Need::Keys => "free its space with tombstones and tercet stream compact instead".to_owned(),
+    };
+    format!("{safe_way}, or accept the loss with --accept-loss (in a program: accept_loss)")
 }
 
 fn describe_position(consumer: &ConsumerName, position: u64) -> String {

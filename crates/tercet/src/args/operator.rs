@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args as ClapArgs, Subcommand};
 use tercet_server::{ClientName, Right};
-use tercet_text::parse_duration;
 
 use super::{Nodes, PageArgs, ServeArgs};
 use crate::config::{parse_address, parse_cluster, parse_node, parse_timeout};
@@ -181,7 +180,7 @@ pub(crate) struct TrimArgs {
     #[arg(long, value_name = "N", conflicts_with = "before")]
     pub(crate) keep: Option<u64>,
     /// Age from which values go, such as 7d; it does not pass while no node runs
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["before", "keep"])]
+    #[arg(long, value_name = "TIME", value_parser = tercet_text::parse_age_limit, conflicts_with_all = ["before", "keep"])]
     pub(crate) older_than: Option<Duration>,
     /// Also delete a queue's unfinished jobs, and the live keys of a topic that is only compacted
     #[arg(long)]

@@ -165,7 +165,7 @@ pub(crate) struct PruneArgs {
 /// A bare number would count as seconds, and delete nearly everything.
 pub(super) fn parse_idle(text: &str) -> Result<Duration, String> {
     if text.trim().parse::<f64>().is_ok() {
-        return Err(format!("give the unit, such as {}d", text.trim()));
+        return Err(format!("give the unit, such as {0}s or {0}d", text.trim()));
     }
     parse_duration(text)
 }
@@ -244,7 +244,7 @@ fn parse_limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64
 
 fn parse_age_limit(text: &str) -> Result<u64, String> {
     parse_limit(text, |text| {
-        let age = parse_duration(text)?;
+        let age = tercet_text::parse_age_limit(text)?;
         if age.as_millis() == 0 && !age.is_zero() {
             return Err("the least age is 1ms".to_owned());
         }

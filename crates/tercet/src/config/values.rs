@@ -121,7 +121,7 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn parse_retention_age(text: &str) -> Result<Duration, String> {
-    retention(text, parse_duration)
+    retention(text, tercet_text::parse_age_limit)
 }
 
 pub(crate) fn parse_retention_size(text: &str) -> Result<u64, String> {

@@ -86,7 +86,7 @@ fn descriptions_for_slow_clients_wait_for_their_memory() {
             sockets.iter_mut().try_for_each(|socket| socket.write_all(&request))?;
             // Short answers do not wait. Each takes the node through the requests before it.
             for _ in 0..10 {
-                leader.http("GET /v1/streams/t")?;
+                leader.http("GET /v1/streams/t:0")?;
             }
             let taken = metric(cluster, leader.id, "tercet_inflight_bytes")? / 1_048_576.0;
             ensure!(taken <= 70.0, "{what:?}: the answers take {taken} MiB");
@@ -136,7 +136,7 @@ fn a_topic_in_a_request_costs_little_for_each_of_its_partitions() {
         let cuts =
             with_topic(Body::default(), "t", 3, |body, at| body.int(0).long((3 - at).into()));
         leader.ask(Api::DeleteRecords, 0, &cuts.int(1000))?;
-        let first_seq = cluster.run(cluster.client().stream("t").info())?.first_seq;
+        let first_seq = cluster.run(cluster.client().stream("t:0").info())?.first_seq;
         ensure!(first_seq == 2, "only the last offset of a partition counts, not {first_seq}");
         Ok(())
     });

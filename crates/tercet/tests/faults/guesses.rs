@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use tercet_client::v1::{Retention, Trim};
+use tercet_client::v1::reset_group_request::To;
+use tercet_client::v1::{ResetGroupRequest, Retention, Trim};
 use tercet_client::{Reason, StreamSettings};
 
 use crate::foreign::{appended, expect_of};
@@ -37,7 +38,7 @@ fn a_guess_changes_nothing_on_the_command_line_and_over_http() {
                 "curl -sS -X POST \"$N/v1/groups/c/reset?topic=a&since=1798135200\"",
                 &invalid("if it counts seconds"),
             ),
-            ("tercet streams | tr -s ' '", "[..]\ndefault 0 [..]\na 3 1 4 [..] no limit -\n"),
+            ("tercet streams | tr -s ' '", "[..]\na 3 1 4 [..] no limit -\ndefault 0 [..]\n"),
             ("tercet submit -- –stream", &appended(1)),
             (&format!("{old_record} | tercet submit --stream a --from-json"), "ok: [..]\n"),
             ("tercet tail a -n 1 --json | jq .time_ms", "31536000000\n"),
@@ -67,6 +68,14 @@ fn a_number_that_looks_like_another_unit_needs_exact_units() {
             settings.exact_units = true;
             stream.configure_with(settings).await?;
         }
+
+        let in_seconds = ResetGroupRequest {
+            group: "c".to_owned(),
+            topic: Some("a".to_owned()),
+            to: Some(To::SinceMs(1_798_135_200)),
+            ..ResetGroupRequest::default()
+        };
+        refused(client.reset_group(in_seconds).await, Reason::Invalid)?;
 
         let by_age = Trim::OlderThanMs(week);
         refused(stream.trim(by_age).await, Reason::Invalid)?;

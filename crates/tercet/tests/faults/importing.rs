@@ -66,7 +66,9 @@ impl Pair {
             headers: vec![v1::Header { name: "h".to_owned(), value: None }; (number % 3) as usize],
             time_ms: Some(1_700_000_000_000 + number),
         };
-        self.source.run(self.source.client().stream(stream).append(numbers.map(record)))?;
+        let partition =
+            if stream.contains(':') { stream.to_owned() } else { format!("{stream}:0") };
+        self.source.run(self.source.client().stream(partition).append(numbers.map(record)))?;
         Ok(())
     }
 
@@ -87,7 +89,7 @@ fn topics_move_to_another_cluster_while_the_importer_and_both_leaders_are_killed
         pair.there("stream create shop-orders --partitions 2 --retention-age 3d")?;
         pair.there("stream create shop-prices --compact")?;
         pair.append("shop-orders", 0..500, 1)?;
-        pair.there("trim --stream shop-orders --before 101")?;
+        pair.there("trim --stream shop-orders:0 --before 101")?;
         pair.append("shop-prices", 0..500, 1)?;
         pair.there("stream compact shop-prices")?;
         pair.import("plan shop-*", 0, "Nothing stands in the way")?;

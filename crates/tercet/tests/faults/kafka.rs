@@ -151,7 +151,7 @@ impl Drop for Script {
 }
 
 fn stream_of(partition: u64) -> String {
-    if partition == 0 { "orders".to_owned() } else { format!("orders:{partition}") }
+    format!("orders:{partition}")
 }
 
 #[test]
@@ -183,9 +183,9 @@ fn the_command_line_knows_partitions() {
         Target::start(cluster)?.call("confluent.create('orders', 3, {})")?;
         let at = at(cluster, &[cluster.await_leader()?]);
         for (command, code, text) in [
-            ("streams orders", 0, "the first of 3 partitions"),
+            ("streams orders", 0, "orders:2"),
             ("submit 1 --stream orders:2", 0, ""),
-            ("submit 1 --stream orders:0", 1, "partition 0 is a"),
+            ("submit 1 --stream orders:00", 1, "is a:3"),
             ("stream create orders:3", 1, "give it partitions"),
             ("stream delete orders:1", 1, "without its number"),
             ("stream delete orders", 0, "with all 3 partitions"),

@@ -107,6 +107,20 @@ pub(crate) fn with_session(
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_tombstone_finds_its_key_in_an_open_transaction() {
+    with_session("a_tombstone_finds_its_key_in_an_open_transaction", |cluster, s| {
+        s.run("confluent.create('table', 4, {'cleanup.policy': 'compact'})")?;
+        // Tercet's hash sends this key to partition 0, and librdkafka's to 3.
+        s.run("p.begin_transaction(); p.produce('table', '4', 'coffee', 1); p.flush(TIMEOUT)")?;
+        let tombstone = tercet_client::v1::NewRecord::tombstone("coffee");
+        let done = cluster.run(cluster.client().stream("table").append([tombstone]))?;
+        ensure!((done.response.stream(), done.first_seq) == ("table:1", 2), "{done:?}");
+        s.run("commit(p)")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_transaction_outlives_its_leader_and_ends_whole() {
     with_session("a_transaction_outlives_its_leader_and_ends_whole", |cluster, s| {
         s.run("begin(p, 'one', 'a', 'b'); send_offset(p, 'g', 'a', 7)")?;
@@ -432,9 +446,7 @@ fn a_group_and_a_neighbours_consumer_share_a_name() {
 /// Checks that each transfer has one debit and one credit in all partitions, and returns their number.
 fn audit(cluster: &Cluster) -> anyhow::Result<u64> {
     let mut halves = BTreeMap::<u64, Vec<i64>>::new();
-    for stream in
-        ["accounts".to_owned()].into_iter().chain((1..6).map(|it| format!("accounts:{it}")))
-    {
+    for stream in (0..6).map(|it| format!("accounts:{it}")) {
         for value in cluster.run(values(cluster, &stream))? {
             let words = Vec::from_iter(value.split(' '));
             halves.entry(words[0].parse()?).or_default().push(words[2].parse()?);

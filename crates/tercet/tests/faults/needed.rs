@@ -14,14 +14,14 @@ use crate::{http, on_three};
 fn the_command_line_names_the_safe_number_and_the_flag() {
     on_three("the_command_line_names_the_safe_number_and_the_flag", 1, |cluster, _| {
         let for_jobs = "error: stream jobs: the queue q has unfinished jobs from record 3 on: trim with \
-                        --before 3, or accept the loss with --accept-loss [..](STILL_NEEDED, not appended)\n[exit 1]";
+                        --stream jobs:0 --before 3, or accept the loss with --accept-loss [..](STILL_NEEDED, not appended)\n[exit 1]";
         let for_keys = "error: stream prices[..]live keys[..]--accept-loss[..]\n[exit 1]";
         let cases = [
             ("tercet submit --stream jobs a b && tercet queue create q --topic jobs", "[...]"),
             ("tercet queue work q --until-empty -- cat", "ab"),
             ("tercet submit --stream jobs c d e", "[..]\n"),
             ("tercet trim --stream jobs --keep 1", for_jobs),
-            ("tercet trim --stream jobs --before 3", "jobs begins with record 3\n"),
+            ("tercet trim --stream jobs:0 --before 3", "jobs:0 begins with record 3\n"),
             ("tercet trim --stream jobs --keep 1 --accept-loss", "jobs begins with record 5\n"),
             ("tercet stream create prices --compact --partitions 2", "[..]\n"),
             (

@@ -159,7 +159,7 @@ fn a_reader_that_resumes_behind_a_removed_tombstone_fails() {
             &[
                 ("tercet read t --consumer c", stopped),
                 ("tercet read --stream t --consumer c", stopped),
-                ("tercet consumer set c first --stream t >/dev/null", ""),
+                ("tercet group reset c first --topic t >/dev/null 2>&1", ""),
                 ("tercet read t --consumer c", "2\nlast\nlast\n"),
             ],
         )

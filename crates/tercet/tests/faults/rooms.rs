@@ -40,7 +40,7 @@ fn offsets_fill_their_room_and_are_pruned() {
             &[
                 (
                     "tercet consumer prune --idle 7",
-                    "error: [..]give the unit, such as 7d\n[...][exit 2]",
+                    "error: [..]give the unit, such as 7s or 7d\n[...][exit 2]",
                 ),
                 ("tercet consumer prune --idle 7d", "deleted 0 offsets of 0 consumers [..]\n"),
                 (

@@ -148,7 +148,7 @@ fn the_latest_record_of_a_key_is_found_in_any_partition() {
         for (partition, time_ms, expected) in
             [(3, 50, 3), (0, 40, 3), (4, 60, 4), (1, 70, 1), (2, 65, 1), (0, 80, 0)]
         {
-            let name = if partition == 0 { "t".to_owned() } else { format!("t:{partition}") };
+            let name = format!("t:{partition}");
             let record = NewRecord::new("v").with_key("k").with_time_ms(time_ms);
             client.stream(name).append([record.clone(), record.with_key("other")]).await?;
             let search = v1::SearchRequest { latest: true, ..request("t", key("k")) };

@@ -76,13 +76,13 @@ def a_group_goes_on_at_its_offsets():
         assert group in client.groups()
     if hasattr(client, "delete_group"):
         client.delete_group(group)
-        assert http(f"/v1/streams/{topic}")["consumers"] == []
+        assert http(f"/v1/streams/{topic}:0")["consumers"] == []
 
 
 def an_offset_is_found_by_time():
     topic = f"{NAME}.times"
     records = [{"value": "x", "time_ms": time_ms} for time_ms in [1000, 2000, 3000]]
-    http("/v1/append", {"appends": [{"stream": topic, "records": records}]})
+    http("/v1/append", {"appends": [{"stream": topic, "records": records}], "exact_units": True})
     assert [client.offset_at(topic, time_ms) for time_ms in [1, 2000, 2001]] == [0, 1, 2]
 
 
@@ -95,7 +95,7 @@ def topics_are_managed():
     assert http(f"/v1/streams/{topic}:3")["retention"]["age_ms"] == 7200000
     client.produce(topic, [Record(0, None, b"x", [])] * 3)
     client.delete_records(topic, 2)
-    assert http(f"/v1/streams/{topic}")["first_seq"] == 3
+    assert http(f"/v1/streams/{topic}:0")["first_seq"] == 3
     client.delete(topic)
     assert http(f"/v1/streams?prefix={topic}")["streams"] == []
     refused("cleanup.policy|INVALID_CONFIG", client.create, topic, 1, {"cleanup.policy": "shred"})
@@ -138,7 +138,7 @@ def transactions_commit_and_abort():
         client.transact(NAME, topic, records, (group, 10 + turn), turn % 2 == 0)
     assert stored(f"{topic}:1", 1) == [turns[0][1], turns[2][1]]
     if NAME != "kcat":
-        assert http(f"/v1/streams/{topic}/consumers/{group}")["next_seq"] == 13
+        assert http(f"/v1/streams/{topic}:0/consumers/{group}")["next_seq"] == 13
     for is_committed, visible in [(True, turns[::2]), (False, turns)]:
         expected = [record for records in visible for record in records]
         found = client.consume(topic, f"{group}-{is_committed}", len(expected), is_committed)

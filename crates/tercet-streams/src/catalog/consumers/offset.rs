@@ -58,9 +58,8 @@ impl Offset {
         crate::offset_of_seq(self.next_seq) >= 0
     }
 
-    /// Describes it. `has_purged_seq` says whether the lack of one means that the consumer knows of no removal.
-    pub(crate) fn position(&self, has_purged_seq: bool) -> Position {
-        let purged_seq = has_purged_seq.then(|| self.purged_seq().unwrap_or(0));
+    pub(crate) fn position(&self, is_compacted: bool) -> Position {
+        let purged_seq = is_compacted.then(|| self.purged_seq().unwrap_or(0));
         Position { next_seq: self.next_seq, note: self.note().to_owned(), purged_seq }
     }
 

@@ -14,8 +14,10 @@ const KEPT_AFTER: Duration = Duration::from_secs(10 * 60);
 pub(super) async fn create(client: &Client, length: Duration) -> anyhow::Result<NamedStream> {
     let name = format!("tercet-bench-{:016x}", random_u64());
     let age_ms = u64::try_from(length.saturating_add(KEPT_AFTER).as_millis()).ok();
-    let retention = v1::Retention { age_ms, ..v1::Retention::default() };
-    match client.stream(&name).create(retention).await {
+    let mut settings = tercet_client::StreamSettings::default();
+    settings.retention = v1::Retention { age_ms, ..v1::Retention::default() };
+    settings.exact_units = true;
+    match client.stream(&name).create_with(settings).await {
         Ok(id) => Ok(NamedStream { name, id }),
         Err(error) => {
             let code = if error.is_retryable() { 3 } else { 1 };

@@ -145,11 +145,18 @@ impl Selection {
         } else {
             ("records", "go on with those that are left")
         };
+        let word = shell_word(name);
+        let stream = self.stream.as_deref().unwrap_or(DEFAULT_STREAM);
+        let command = match stream.split_once(':') {
+            // A table of the whole topic needs all partitions again.
+            Some((topic, _)) if self.partition.is_some() && error.is_missed_tombstone() => {
+                format!("tercet group reset {word} first --topic {topic}")
+            }
+            Some(_) | None => format!("tercet consumer set {word} first --stream {stream}"),
+        };
         let why = format!(
-            "{}\n{name} has missed {missed}: `tercet consumer set {} first --stream {}` lets it {next_step}",
-            read_failure(error),
-            shell_word(name),
-            self.stream.as_deref().unwrap_or(DEFAULT_STREAM)
+            "{}\n{name} has missed {missed}: `{command}` lets it {next_step}",
+            read_failure(error)
         );
         Failure::new(1, why).into()
     }

@@ -321,7 +321,7 @@ def fill(cluster: Cluster, shop: Shop) -> None:
     assert cluster.compact("prices") == 300
     while shop.committed < ORDERS:
         shop.write(500)
-    for stream in ["orders", "orders:1", "orders:2"]:
+    for stream in ["orders:0", "orders:1", "orders:2"]:
         cluster.command("trim", f"--stream={stream}", f"--before={TRIMMED + 1}")
 
 

@@ -111,6 +111,7 @@ class Counting:
             for stream in self.cluster.http(leader, "/v1/streams")["streams"]:
                 print(stream, file=file)
                 path = f"/v1/streams/{stream['name']}/records?consistency=local"
+                path += f"&stream_id={stream['id']}"
                 for it in self.cluster.http(leader, path)["records"]:
                     print(" ", it["seq"], it.get("key"), it["value"], file=file)
 
