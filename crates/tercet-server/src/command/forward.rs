@@ -203,11 +203,11 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Request), String> {
         .then(|| Ok(Operation::of_values(wire.records, wire.expect_next)));
     let operations = wire.operations.into_iter().map(WireOperation::into_operation).chain(values);
     let operations = operations.collect::<Result<_, String>>()?;
-    let request = match label {
-        RequestId::Trim { before } if wire.accepts_loss => {
-            Request::of([Operation { accepts_loss: true, ..Operation::trim_default(before) }])
-        }
-        _ => Request::with_label(label, operations),
+    let request = if let RequestId::Trim { before } = label {
+        let trim = Operation::trim_default(before);
+        Request::of([Operation { accepts_loss: wire.accepts_loss, ..trim }])
+    } else {
+        Request::with_label(label, operations)
     };
     Ok((wire.id, Request { client, wait_all: wire.wait_all, ..request }))
 }

@@ -204,7 +204,7 @@ fn results_pass_the_hold_within_an_allowance() {
         match (1..next_seq).find_map(&mut finish) {
             None => assert!(all_pass),
             Some((seq, why)) => {
-                assert!(!all_pass && seq > 5 && why == backlog("jobs"), "{seq} {why:?}")
+                assert!(!all_pass && seq > 5 && why == backlog("jobs"), "{seq} {why:?}");
             }
         }
         cluster.write("other", 20, LARGE);

@@ -139,7 +139,7 @@ fn topics_move_to_another_cluster_while_the_importer_and_both_leaders_are_killed
         follower.expect("the import is finished")?;
         ensure!(follower.end()? == Some(0));
 
-        for stream in ["shop-orders", "shop-orders:1", "shop-orders:2"] {
+        for stream in ["shop-orders:0", "shop-orders:1", "shop-orders:2"] {
             pair.check_same(stream)?;
         }
         pair.there("stream compact shop-prices")?;
