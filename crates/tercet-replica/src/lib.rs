@@ -111,9 +111,7 @@ pub use tercet_streams::{
     CaughtUp, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction, ImportError, ImportInfo,
     ImportLimits, ImportedBatch, ImportedPart,
 };
-pub use tercet_streams::{
-    LiveKey, PartitionRefusal, Placed, Reach, librdkafka_partition_of, partition_of,
-};
+pub use tercet_streams::{LiveKey, PartitionRefusal, Placed, Reach, partition_of};
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{
     Upgrade, UpgradeError, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_MAX, VERSION_MIN,

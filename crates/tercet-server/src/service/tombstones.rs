@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_replica::{
     Catalog, Isolation, LiveKey, NewRecord, Operation, Reach, Start, StreamInfo, StreamRecord,
-    librdkafka_partition_of, partition_of,
+    partition_of,
 };
 
 use super::{Cursor, Mode, NodeHandle};
@@ -65,6 +65,13 @@ impl Placement {
         let by_librdkafka = librdkafka_partition_of(key, self.partitions) == number;
         (by_own_hash, by_librdkafka)
     }
+}
+
+/// Returns the partition that librdkafka chooses by default, and with it kcat and confluent-kafka.
+pub(super) fn librdkafka_partition_of(key: &[u8], partitions: u32) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(key);
+    crc.sum() % partitions
 }
 
 /// What a node has learnt of partitions, by their ids.

@@ -38,7 +38,7 @@ pub use self::operation::{
     Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
     Sequence, SettingChanges, StreamInfo, TrimTo,
 };
-pub use self::partitioning::{LiveKey, Reach, librdkafka_partition_of, partition_of};
+pub use self::partitioning::{LiveKey, Reach, partition_of};
 pub use self::queue::{
     Acquired, Acquisition, Holder, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueAction,
     QueueRefusal, QueueSettings, QueueTotals, Verdict,

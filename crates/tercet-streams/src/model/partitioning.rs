@@ -27,13 +27,6 @@ pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 
-/// Returns the partition that librdkafka chooses by default, and with it kcat and confluent-kafka.
-pub fn librdkafka_partition_of(key: &[u8], partitions: u32) -> u32 {
-    let mut crc = flate2::Crc::new();
-    crc.update(key);
-    crc.sum() % partitions
-}
-
 /// Returns MurmurHash2 with Kafka's seed.
 fn murmur2(bytes: &[u8]) -> u32 {
     const FACTOR: u32 = 0x5bd1_e995;
@@ -56,8 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_goes_where_kafkas_clients_send_it() {
+    fn a_key_goes_where_javas_client_sends_it() {
         assert_eq!(partition_of(b"foobar", 1000), 166);
-        assert_eq!(librdkafka_partition_of(b"foobar", 1000), 69);
     }
 }

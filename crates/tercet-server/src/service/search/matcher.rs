@@ -4,10 +4,11 @@ use bytes::Bytes;
 use memchr::memmem::Finder;
 use tercet_client::ApiError;
 use tercet_client::v1::search_request::What;
-use tercet_replica::{StreamRecord, librdkafka_partition_of, partition_of};
+use tercet_replica::{StreamRecord, partition_of};
 use tercet_text::read_number;
 
 use crate::command::invalid;
+use crate::service::tombstones::librdkafka_partition_of;
 
 /// The longest key or text.
 const BYTES_MAX: usize = 4 << 10;
