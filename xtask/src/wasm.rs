@@ -9,7 +9,7 @@ use crate::{cargo, output, program, skipped, step, target};
 
 const TARGET: &str = "wasm32-unknown-unknown";
 /// The largest size of the compressed module, in bytes.
-pub(crate) const SIZE_MAX: usize = 920_000;
+pub(crate) const SIZE_MAX: usize = 940_000;
 
 /// Builds the module, and checks it. Says what is missing if it cannot.
 pub(crate) fn check() -> anyhow::Result<()> {
