@@ -300,6 +300,10 @@ test('topics and groups', async context => {
     const { page, close } = await open(cluster.page, undefined, REFUSALS)
     const json = { reason: 'INVALID', outcome: 'not_appended', detail: 'there is no such path' }
     await page.route(/\/v1\/(topics|groups|permissions)/, route => route.fulfill({ status: 404, json }))
+    // Such a node also takes the name of a topic for its first partition.
+    await page.route(/\/v1\/streams\/payments\?/, route =>
+      route.continue({ url: route.request().url().replace('payments?', 'payments:0?') }),
+    )
     await press(page, 'Console')
     await has(page, '.notice', 'These nodes run an older release.')
     await follow(page, 'payments:2')
