@@ -269,8 +269,13 @@ impl Stream {
             .map(TrimTo::OlderThan)
             .map(|to| self.cut_among_holes(to, self.cut(list, to, log_ms)));
         // A limit of records keeps all survivors or none.
-        let by_count = limits.records.map(|count| self.cut_before(list, self.first_of_last(count)));
-        let by_count = by_count.filter(|cut| *cut >= self.horizon());
+        let cut_before =
+            |seq| Some(self.cut_before(list, seq)).filter(|cut| *cut >= self.horizon());
+        // The cut may be anywhere in the hole between the last record that goes and the first that stays.
+        let least_by_count = limits
+            .records
+            .and_then(|count| cut_before(self.first_of_last(count.saturating_add(1)) + 1));
+        let most_by_count = limits.records.and_then(|count| cut_before(self.first_of_last(count)));
         let by_size = |size: fn(&Batch) -> u64| {
             let mut left = limits.bytes?;
             let is_too_much = |batch: &&Batch| {
@@ -281,7 +286,8 @@ impl Stream {
             let batches = list.batches(self.first.0.max(self.horizon()), self.next);
             batches.iter().rev().find(is_too_much).map(|batch| batch.next)
         };
-        let first = |by_age: Option<u64>, by_size| by_age.max(by_count).max(by_size).unwrap_or(1);
+        let first =
+            |by_age: Option<u64>, by_count, by_size| by_age.max(by_count).max(by_size).unwrap_or(1);
         let is_large = limits.bytes.is_some_and(|limit| self.bytes(list, self.first.0).1 > limit);
         let most = by_size(|batch| batch.bytes.1).max(is_large.then_some(self.horizon()));
         // With this setting the newest batch stays, unless the search for the cut began before it was made.
@@ -291,7 +297,10 @@ impl Stream {
             .filter(|_| self.settings.contains_key(RETENTION_BYTES));
         let least =
             by_size(|batch| batch.bytes.0).min(Some(newest.map_or(u64::MAX, |it| it.first)));
-        (first(by_age.map(|it| it.0), least), first(by_age.map(|it| it.1), most))
+        (
+            first(by_age.map(|it| it.0), least_by_count, least),
+            first(by_age.map(|it| it.1), most_by_count, most),
+        )
     }
 }
 
