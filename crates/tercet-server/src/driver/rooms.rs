@@ -147,8 +147,8 @@ impl Driver<'_> {
         });
         let outrun =
             self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);
-        // A topic that is held back counts as throttled, and has a sentence of its own.
-        let is_held = self.cleaning.backlog.is_some_and(|backlog| backlog.is_held);
+        // A topic that is held back counts as throttled, but it is reported as a problem.
+        let is_held = self.holds_back_writers();
         let throttled = if is_held { Vec::new() } else { self.replica.throttled() };
         let slowed = throttled.first().map(|stream| {
             let others = if throttled.len() > 1 {
@@ -164,13 +164,17 @@ impl Driver<'_> {
             .chain(obstacle)
             .chain(outrun.map(|(stream, _)| describe_outrun(stream)))
             .chain(slowed)
-            .chain(self.describe_backlog())
+            .chain(self.describe_backlog().filter(|_| !is_held))
             .chain(long)
             .chain(blocked)
     }
 
-    /// Names the queue for which a topic exceeds its limits, and the remedies.
-    fn describe_backlog(&self) -> Option<String> {
+    pub(super) fn holds_back_writers(&self) -> bool {
+        self.cleaning.backlog.is_some_and(|backlog| backlog.is_held)
+    }
+
+    /// Names the queue for which a topic cannot shrink, and the remedies.
+    pub(super) fn describe_backlog(&self) -> Option<String> {
         let backlog = self.cleaning.backlog?;
         let effect = match backlog.is_held {
             true => "Its writers are held back, so that it does not fill the disk",
@@ -180,8 +184,8 @@ impl Driver<'_> {
             let (queue, seq) = catalog.awaited_job(backlog.stream_id)?;
             let (topic, partition) = catalog.name_of(backlog.stream_id)?.split();
             Some(format!(
-                "the queue {} has not finished job {seq} of partition {partition}, so the topic {topic} is over \
-                 its limit with {}. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
+                "the queue {} has not finished job {seq} of partition {partition}, so the topic {topic} cannot \
+                 shrink, and has {}. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
                  give up jobs with tercet trim --stream {topic}:{partition} --keep N --accept-loss",
                 quoted(queue.as_str()),
                 show_size(backlog.bytes),

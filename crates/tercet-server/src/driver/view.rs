@@ -155,6 +155,9 @@ impl Driver<'_> {
         } else if self.leads() && !self.replica.full_peers().is_empty() {
             problems.push(format!("{}: the others take the records", self.full_disks()));
         }
+        if self.holds_back_writers() {
+            problems.extend(self.describe_backlog());
+        }
         let has_no_copy = self.replica.raft().is_some_and(|raft| raft.unrepairable().is_some());
         problems.extend(damage(&raft.faulty, has_no_copy || self.stalls.unrepairable.is_some()));
         problems.extend(self.lost_records());

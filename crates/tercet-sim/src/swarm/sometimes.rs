@@ -193,6 +193,7 @@ pub const RARE_WITH_QUEUES: &[&str] = &[
     "a cursor passed a hole",
     "a waiting job removed",
     "retention stopped at an unfinished job",
+    "a pass stopped at an unfinished job",
     "a job accepted after its record was gone",
 ];
 

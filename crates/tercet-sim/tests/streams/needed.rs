@@ -1,4 +1,4 @@
-//! Trims and retention spare unfinished jobs and live keys, and a backlog does not fill the disks.
+//! Trims, retention and compaction spare unfinished jobs and live keys, and a backlog does not fill the disks.
 
 use std::ops::Range;
 
@@ -56,6 +56,32 @@ impl Cluster {
     fn first_kept(&mut self, stream: &str) -> u64 {
         run_ms(&mut self.world, 3_000);
         self.world.replica(node(1)).unwrap().stream(&name(stream)).unwrap().first_seq
+    }
+
+    /// Returns a cluster whose topic `jobs` is compacted within a second.
+    fn with_compacted_jobs(config: WorldConfig) -> Self {
+        let settings = [(Compaction::POLICY, "compact"), ("max.compaction.lag.ms", "500")];
+        let settings = settings.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
+        let mut cluster = Self::with_streams(config, &["other"]);
+        cluster.ask(vec![on("jobs", Action::CreateWith(NO_LIMIT, settings.into()))]).unwrap();
+        cluster
+    }
+
+    /// Appends a batch of values for the one key of `jobs`.
+    fn replace_value(&mut self, count: usize, bytes: usize) -> Result<(), SubmitError> {
+        let record = NewRecord { key: Some("k".into()), ..Bytes::from(vec![0; bytes]).into() };
+        let records = vec![record; count];
+        self.ask(vec![on("jobs", Action::Append { records, expect_next: None })])?;
+        run_ms(&mut self.world, 20);
+        Ok(())
+    }
+
+    /// Returns the numbers of the records in `jobs`, after compaction has had its time.
+    fn records_left(&mut self) -> Vec<u64> {
+        run_ms(&mut self.world, 10_000);
+        let reading = Reading::of(name("jobs"), None, Start::First, usize::MAX, usize::MAX);
+        let page = self.world.replica(node(1)).unwrap().read_page(reading).unwrap();
+        page.records.iter().map(|record| record.seq).collect()
     }
 
     /// Appends large records until one is refused. Returns the refusal, and the number of the next record.
@@ -132,6 +158,56 @@ fn each_limit_waits_for_unfinished_jobs() {
         assert!(cluster.first_kept(stream) >= 19, "{retention:?}");
         assert_eq!(cluster.cleaning().backlog, None);
     }
+}
+
+#[test]
+fn a_pass_waits_for_unfinished_jobs() {
+    let mut cluster = Cluster::with_compacted_jobs(config(77));
+    cluster.create_queue("jobs");
+    for count in [2, 3, 2] {
+        cluster.replace_value(count, 10).unwrap();
+    }
+    assert_eq!(cluster.records_left(), [1, 2, 3, 4, 5, 6, 7]);
+
+    // Job 4 is in the middle of its batch, which stays whole.
+    cluster.acquire("jobs", 1..8);
+    cluster.ask(vec![accept("jobs", 1..4), accept("jobs", 5..8)]).unwrap();
+    cluster.ask(vec![on("jobs", Action::Compact)]).unwrap();
+    assert_eq!(cluster.records_left(), [2, 3, 4, 5, 6, 7]);
+    cluster.ask(vec![accept("jobs", 4..5)]).unwrap();
+    assert_eq!(cluster.records_left(), [7]);
+}
+
+#[test]
+fn a_pass_waits_for_a_job_that_earlier_passes_have_kept() {
+    let mut cluster = Cluster::with_compacted_jobs(config(78));
+    cluster.replace_value(3, 10).unwrap();
+    assert_eq!(cluster.records_left(), [3]);
+    cluster.create_queue("jobs");
+    cluster.replace_value(2, 10).unwrap();
+    assert_eq!(cluster.records_left(), [3, 4, 5]);
+}
+
+#[test]
+fn a_compacted_topic_with_a_backlog_holds_back_its_writers() {
+    let mut cluster = Cluster::with_compacted_jobs(config(79));
+    cluster.create_queue("jobs");
+    cluster.limit_disks(12 << 20);
+    let mut next_seq = 1;
+    let refused = loop {
+        match cluster.replace_value(1, LARGE) {
+            Ok(()) => next_seq += 1,
+            Err(why) => break why,
+        }
+    };
+    assert_eq!(refused, backlog("jobs"));
+    cluster.write("other", 50, LARGE);
+
+    cluster.acquire("jobs", 1..next_seq);
+    cluster.ask(vec![accept("jobs", 1..next_seq)]).unwrap();
+    assert_eq!(cluster.records_left(), [next_seq - 1]);
+    assert_eq!(cluster.cleaning().backlog, None);
+    cluster.replace_value(1, LARGE).unwrap();
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! What is still needed: unfinished jobs, live keys, and offsets whose records remain. Nothing deletes these as a
-//! side effect, and the catalog alone says which they are.
+//! Finds what must not be deleted as a side effect: a queue's unfinished jobs, a compacted topic's keys, and the
+//! offsets of groups that still have records to read. It needs only the catalog, and reads no records.
 //!
 //! ```text
 //!  seq   1  2  3  4  5  6 │ 7  8
@@ -21,8 +21,8 @@ pub(crate) struct Unfinished<'a> {
     pub(crate) seq: u64,
 }
 
-/// The queues that retention waits for, by their topics. A share group that a Kafka client has created is not among
-/// them: as in Kafka, retention overtakes it.
+/// The queues that retention and compaction wait for, by their topics. A share group that a Kafka client has created
+/// is not among them: as in Kafka, they overtake it.
 #[derive(Debug)]
 pub(crate) struct Waiters<'a> {
     catalog: &'a Catalog,
@@ -40,7 +40,7 @@ impl<'a> Waiters<'a> {
         Self { catalog, by_topic }
     }
 
-    /// Returns the job at which retention must stop in the stream with an id.
+    /// Returns the job at which retention and compaction must stop in the stream with an id.
     pub(crate) fn first_in(&self, id: u64) -> Option<Unfinished<'a>> {
         let (topic, _) = self.catalog.get(id)?.name.split();
         let queues = self.by_topic.get(topic)?;
@@ -59,7 +59,7 @@ impl Catalog {
         self.queues_from(Bound::Unbounded).any(|queue| own_topic(queue) == Some(topic))
     }
 
-    /// Returns the queue at whose job retention must stop in the stream with an id, and the number of that job.
+    /// Returns the queue at whose job retention and compaction must stop in a stream, and the number of that job.
     pub fn awaited_job(&self, id: u64) -> Option<(&ConsumerName, u64)> {
         Waiters::of(self).first_in(id).map(|job| (job.queue, job.seq))
     }
@@ -112,7 +112,7 @@ impl Catalog {
     /// Returns whether some group has offsets that only wait for their time to expire.
     pub(crate) fn has_expiring_offsets(&self) -> bool {
         self.consumers.rows.iter().any(|(name, row)| {
-            let is_empty = row.consumer.group.as_ref().is_some_and(|it| it.members.is_none());
+            let is_empty = row.consumer.group.as_ref().is_some_and(|group| group.members.is_none());
             is_empty && row.has_group_offsets() && !self.needs_group(name)
         })
     }

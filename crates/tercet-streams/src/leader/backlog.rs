@@ -1,6 +1,7 @@
-//! Holds back the writers of a topic whose retention waits for a queue, before that topic fills the disks for all.
+//! Holds back the writers of a topic whose retention or compaction waits for a queue, before that topic fills the
+//! disks for all.
 //!
-//! *Room* is the space that records can still take. A topic over its limits may grow until it is as large as that.
+//! *Room* is the space that records can still take. Such a topic may grow until it is as large as that.
 //! Requests that finish jobs may then take half of the rest. Without them, workers that write their results to
 //! such a topic could never finish the jobs for which it, or the next topic of a chain, is waiting.
 //!
@@ -19,10 +20,10 @@ use crate::{Action, ConsumerName, Operation, QueueAction, StreamRefusal, Verdict
 /// The time between two measurements of the topics.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// A topic that exceeds its limits, because a queue has not finished its oldest jobs.
+/// A topic that cannot shrink, because a queue has not finished its oldest jobs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Backlog {
-    /// The id of a partition in which retention waits.
+    /// The id of a partition in which retention or compaction waits.
     pub stream_id: u64,
     /// The size of the topic.
     pub bytes: u64,
@@ -52,12 +53,12 @@ pub(crate) struct Backlogs {
 }
 
 impl Backlogs {
-    /// Takes the situation of a tick. `waiting` has the streams in which retention waits, each with its queue.
-    pub(crate) fn plan(
+    /// Takes the situation of a tick. `waiting` has the ids of the streams that wait, each with its queue.
+    pub(crate) fn plan<'a>(
         &mut self,
         now: Duration,
         tip: &Catalog,
-        waiting: &BTreeMap<u64, ConsumerName>,
+        waiting: impl Iterator<Item = (&'a u64, &'a ConsumerName)>,
         sizes: Sizes,
     ) {
         if now < self.plan_at {
@@ -122,7 +123,8 @@ impl Backlogs {
 
     /// Returns the largest backlog. If any topic is held, this one is.
     pub(crate) fn largest(&self) -> Option<Backlog> {
-        let topic = self.topics.values().max_by_key(|it| (it.held_at.is_some(), it.bytes))?;
+        let topic =
+            self.topics.values().max_by_key(|topic| (topic.held_at.is_some(), topic.bytes))?;
         let is_held = topic.held_at.is_some();
         Some(Backlog { stream_id: topic.stream_id, bytes: topic.bytes, is_held })
     }

@@ -5,7 +5,7 @@
 //!                  ──► routing.rs       first, if the request names a topic with several partitions
 //!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and ends late transactions and leases
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
-//!                  ──► backlog.rs       holds back writers where that must wait for a queue
+//!                  ──► backlog.rs       holds back writers where retention or compaction waits for a queue
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
 //!                  ──► compactor/       entries with the latest record of each key
 //!                  ──► plain_trims.rs   in the place of these three, while the log is plain
@@ -329,7 +329,8 @@ impl<F: DiskFile> Streams<F> {
         let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
         leader.expiry.plan(&view, index);
         let tip = leader.tip.as_ref().map_or(view.catalog, |tip| &tip.catalog);
-        leader.backlogs.plan(node.now, tip, &leader.expiry.waiting, sizes);
+        let waiting = leader.expiry.waiting.iter().chain(&leader.compactor.waiting);
+        leader.backlogs.plan(node.now, tip, waiting, sizes);
         let awaits_cleaning =
             sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
         let may_await_pass = catalog.version().has(Feature::Compaction)

@@ -85,16 +85,16 @@ pub enum StreamRefusal {
     /// A trim or a new limit would delete what is still needed.
     #[error("{}", describe_need(.need, *.first_seq))]
     StillNeeded {
-        /// Who needs it.
+        /// The reason why the records must stay.
         need: Need,
         /// The first record that is needed. A trim before it loses nothing.
         first_seq: u64,
     },
-    /// The topic exceeds its limits for the sake of this queue, and further records would fill the disks.
+    /// Retention or compaction waits for this queue, and further records would fill the disks.
     #[error(
-        "it takes no records for now, because it is over its limit and would fill the disk. The queue {0} has \
-         not finished the oldest jobs: run its workers (tercet queue show), or give up jobs by a trim of \
-         this topic with --accept-loss"
+        "it takes no records for now, because it would fill the disk. The queue {0} has not finished the \
+         oldest jobs, so they cannot be deleted: run its workers (tercet queue show), or give up jobs by a \
+         trim of this topic with --accept-loss"
     )]
     Backlog(ConsumerName),
     /// The catalog has no room for another stream.

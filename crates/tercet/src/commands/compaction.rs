@@ -4,14 +4,16 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tercet_client::{ApiError, Client, Reason, v1};
-use tercet_text::{show_duration, show_size};
+use tercet_text::{show_duration, show_size, visible};
 
 use super::stored_streams::count;
 use crate::args::StreamLimits;
-use crate::output::{Failure, change_failure, read_failure};
+use crate::output::{self, Failure, change_failure, read_failure};
 
 /// How often the command asks whether the pass is complete.
 const POLL: Duration = Duration::from_millis(100);
+/// After this time, the command looks for a queue that delays the pass.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Returns the compaction that the flags name, if they name any of it.
 pub(super) fn named_in(flags: &StreamLimits) -> Option<v1::Compaction> {
@@ -69,7 +71,12 @@ pub(super) async fn run(
         return Ok((object, format!("the leader compacts {name} in the background")));
     };
     let began = Instant::now();
+    let mut has_looked_for_queue = false;
     let after = loop {
+        if began.elapsed() >= PATIENCE && !has_looked_for_queue {
+            has_looked_for_queue = true;
+            note_awaited_queue(client, name).await;
+        }
         match Totals::of(client, name).await {
             Ok(totals) if stream_id.is_some_and(|id| id != totals.stream_id) => {
                 let why = format!("{name} was deleted and created again meanwhile");
@@ -115,6 +122,19 @@ pub(super) async fn run(
         json!({ "stream": name, "complete": true, "records": records, "bytes": bytes }),
         format!("{name} is compacted to {}{earlier}{young}", after.text()),
     ))
+}
+
+/// Names a queue of the topic that has unfinished jobs, if there is one.
+async fn note_awaited_queue(client: &Client, name: &str) {
+    let topic = name.split_once(':').map_or(name, |(topic, _)| topic);
+    let request = v1::ListQueuesRequest { topic: Some(topic.to_owned()), ..Default::default() };
+    let queues = client.queues(request).await.unwrap_or_default();
+    if let Some(queue) = queues.iter().find(|queue| queue.waiting + queue.held > 0) {
+        output::note(&format!(
+            "the pass waits until the queue {} has finished the jobs that it has now: see tercet queue show",
+            visible(&queue.name)
+        ));
+    }
 }
 
 /// The sums over the partitions of a stream.

@@ -1,4 +1,4 @@
-//! Retention waits for a queue, and the writers of its topic are held back before the disks fill.
+//! Retention and compaction wait for a queue, and the writers of its topic are held back before the disks fill.
 
 use std::time::Duration;
 
@@ -32,6 +32,23 @@ fn an_age_limit_deletes_only_finished_jobs() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn compaction_deletes_only_finished_jobs() {
+    on_three("compaction_deletes_only_finished_jobs", 1, |cluster, _| {
+        let waits = "[...]the pass waits until the queue q has finished[...][exit 4]";
+        let cases = [
+            ("tercet submit --stream jobs --record-key same a b c", "[..]\n"),
+            ("tercet queue create q --topic jobs && tercet stream set jobs --compact", "[...]"),
+            ("tercet stream compact jobs --timeout 2s", waits),
+            ("tercet queue work q --until-empty -- cat", "abc"),
+            ("tercet stream compact jobs >/dev/null && tercet read --stream jobs", "[...]c\n"),
+            ("tercet read --stream jobs | wc -l", "1\n"),
+        ];
+        expect_of(cluster, &cases)
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_backlog_stops_its_writers_and_no_others() {
     const NAME: &str = "a_backlog_stops_its_writers_and_no_others";
     let probe = tempfile::tempdir().expect("a directory");
@@ -55,7 +72,7 @@ fn a_backlog_stops_its_writers_and_no_others() {
         append("other")?;
 
         let nodes = at(cluster, &[1, 2, 3]);
-        soon(|| says(&format!("explain {nodes}"), 0, "Its writers are held back"))?;
+        soon(|| says(&format!("explain {nodes}"), 2, "Its writers are held back"))?;
         says(&format!("queue work earlier --until-empty --results jobs {nodes} -- cat"), 0, "")?;
         says(&format!("queue work q --until-empty {nodes} -- wc -c"), 0, "204800")?;
         soon(|| Ok(append("jobs")?))?;

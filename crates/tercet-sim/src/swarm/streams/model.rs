@@ -298,8 +298,8 @@ impl Stream {
         let least =
             by_size(|batch| batch.bytes.0).min(Some(newest.map_or(u64::MAX, |it| it.first)));
         (
-            first(by_age.map(|it| it.0), least_by_count, least),
-            first(by_age.map(|it| it.1), most_by_count, most),
+            first(by_age.map(|bounds| bounds.0), least_by_count, least),
+            first(by_age.map(|bounds| bounds.1), most_by_count, most),
         )
     }
 }
@@ -572,7 +572,8 @@ impl State {
                 return Ok(outcome);
             }
             Action::Position { consumer, next_seq: wanted, expect_seq, note, purged_seq } => {
-                let has_members = self.groups.get(consumer).is_some_and(|it| it.members.is_some());
+                let has_members =
+                    self.groups.get(consumer).is_some_and(|group| group.members.is_some());
                 if has_members && stream.of_groups.contains(consumer) && !operation.accepts_loss {
                     return Err(StreamRefusal::HasMembers);
                 }

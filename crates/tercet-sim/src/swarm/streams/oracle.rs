@@ -329,7 +329,8 @@ impl Oracle {
         load: &Load,
         watch: &mut Watch,
     ) -> Found {
-        let (index, log_ms) = (entry.header.index, entry.header.time_ms);
+        let index = entry.header.index;
+        let log_ms = entry.header.time_ms;
         let wrong =
             |facts| Violation::new(Invariant::ExactlyOnce, format!("entry {index} {facts}"));
         let logged = records_of(entry).map_err(|error| wrong(error.to_string()))?;
@@ -446,7 +447,8 @@ impl Oracle {
         let idle = state.idle_groups(self.group_retention, log_ms);
         let swept = swept_groups(entry);
         for group in &swept {
-            let is_needed = state.streams.values().any(|it| it.has_records_for(group, it.first.1));
+            let is_needed =
+                state.streams.values().any(|stream| stream.has_records_for(group, stream.first.1));
             ensure(idle.contains(group) && !is_needed, Invariant::Durability, || {
                 format!("entry {index} removes {group}, which is in use or whose records remain")
             })?;
@@ -568,9 +570,12 @@ impl Oracle {
                 < stream.horizon().min(stream.next - 1).min(done_before)
                 && stream.limits.bytes.is_some_and(|limit| info.bytes > 2 * limit)
                 && !stream.settings.contains_key(super::model::RETENTION_BYTES);
-            ensure(!info.compaction.is_some_and(|it| it.is_pending), Invariant::Liveness, || {
-                format!("a pass must run: {info:?}")
-            })?;
+            let is_pending = info.compaction.is_some_and(|compaction| compaction.is_pending);
+            ensure(
+                !is_pending || stream.request_waits_for_job(info.first_seq),
+                Invariant::Liveness,
+                || format!("a pass must run: {info:?}"),
+            )?;
             let is_expired = info.first_seq >= least && !is_too_large;
             ensure(is_expired || stream.is_importing(), Invariant::Liveness, || {
                 format!("retention must delete all before {least}: {info:?}")
@@ -729,19 +734,23 @@ impl Oracle {
         let first = self.done.get(name).and_then(|entries| entries.keys().next());
         let Some(first) = first.filter(|first| **first <= index) else { return Vec::new() };
         let operations = self.requests[name].operations();
-        if operations.iter().any(|it| it.action == Action::Delete) {
+        if operations.iter().any(|operation| operation.action == Action::Delete) {
             return Vec::new();
         }
-        let list_at = |index, stream| self.entry(index).2.streams.get(stream).map(|it| it.list);
-        let appended = operations.iter().filter(|it| it.record_count() > 0).map(|it| &it.stream);
+        let list_at =
+            |index, stream| self.entry(index).2.streams.get(stream).map(|found| found.list);
+        let appended = operations
+            .iter()
+            .filter(|append| append.record_count() > 0)
+            .map(|append| &append.stream);
         appended.filter(|stream| list_at(*first, *stream) != list_at(index, *stream)).collect()
     }
 
     /// Returns whether a stream's retention may have waited for jobs after an entry.
     fn may_wait_at(&self, index: u64, name: &Name) -> bool {
         self.state_at(index).streams.get(name).is_some_and(|stream| {
-            stream.limits != Retention::default()
-                && stream.done_before(stream.first.0) < stream.next
+            let shrinks = stream.limits != Retention::default() || stream.is_compacted();
+            shrinks && stream.done_before(stream.first.0) < stream.next
         })
     }
 
@@ -760,7 +769,8 @@ impl Oracle {
             operation.stream == *name && !operation.accepts_loss && !is_safe
         };
         // An earlier step of the request may have changed the stream.
-        let is_alone = request.operations().iter().filter(|it| it.stream == *name).count() == 1;
+        let is_alone =
+            request.operations().iter().filter(|operation| operation.stream == *name).count() == 1;
         let is_needed_at = |index| {
             let Some(stream) = self.state_at(index).streams.get(name) else { return false };
             let mut firsts = stream.first.0..=stream.first.1;
@@ -795,7 +805,7 @@ impl Oracle {
                 }
                 STILL_NEEDED
             }
-            // The model has no disks. Only a stream with a limit and open jobs can have a backlog.
+            // The model has no disks. Only a stream with open jobs, and a limit or compaction, can have a backlog.
             StreamRefusal::Backlog(_)
                 if (0..=last).any(|index| self.may_wait_at(index, &refused.stream)) =>
             {

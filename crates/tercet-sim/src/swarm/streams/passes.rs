@@ -50,6 +50,10 @@ pub(super) fn apply(
                             .any(|seq| stream.is_aborted(seq)),
                         "a pass across an abort",
                     ),
+                    (
+                        horizon < stream.next && horizon == stream.done_before(stream.first.1),
+                        "a pass stopped at an unfinished job",
+                    ),
                     (pass.first < stream.first.0, "a trim during a pass"),
                     (purged_seq > stream.passes.purged_seq, "a tombstone removed"),
                 ];

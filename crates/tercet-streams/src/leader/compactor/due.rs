@@ -2,14 +2,16 @@
 //!
 //! | cause | condition |
 //! | --- | --- |
-//! | a request | the horizon is before the number that was asked for |
+//! | a request | the horizon is before the number that was asked for, and the jobs up to there are finished |
 //! | size | the tail is as large as the base, and has a megabyte or is old. So each new byte is copied about once |
 //! | time | the tail is older than the greatest lag, or tombstones have had their retention |
 
 use std::time::Duration;
 
 use super::pass::Subject;
-use crate::catalog::{Catalog, Stream};
+use crate::catalog::{Catalog, Stream, Unfinished};
+use crate::format::millis;
+use crate::index::Bounds;
 use crate::{Compaction, Name};
 
 /// The cause of a pass, from the least urgent on.
@@ -58,6 +60,7 @@ impl<'a> Subject<'a> {
         catalog: &Catalog,
         (id, stream): (u64, &'a Stream),
         settings: Compaction,
+        job: Option<Unfinished<'a>>,
     ) -> Self {
         Self {
             id,
@@ -67,8 +70,26 @@ impl<'a> Subject<'a> {
             base_bytes: catalog.bytes_of(stream) - stream.extent.live_bytes(),
             tail: stream.extent,
             stable_seq: catalog.stable_seq(id, stream),
+            job,
             outcome: stream.compacted().outcome,
         }
+    }
+
+    /// Returns the bounds of the batches at which a pass must stop, at a log time.
+    pub(super) fn stops(&self, log_ms: u64) -> Vec<Bounds> {
+        let of_tail = Bounds { stream: self.id, seq: self.tail.cut.first_seq, ..Bounds::default() };
+        let mut stops = Vec::new();
+        if self.stable_seq < self.tail.next_seq {
+            stops.push(Bounds { seq: self.stable_seq, ..of_tail });
+        }
+        if let Some(job) = self.job {
+            stops.push(Bounds { seq: job.seq.max(of_tail.seq), ..of_tail });
+        }
+        if !self.settings.min_lag.is_zero() {
+            let young_ms = log_ms.saturating_sub(millis(self.settings.min_lag));
+            stops.push(Bounds { log_ms: young_ms, ..of_tail });
+        }
+        stops
     }
 
     /// Returns the most urgent cause for a pass at a log time, and the size that it needs of the tail.
@@ -83,7 +104,9 @@ impl<'a> Subject<'a> {
             Some(_) => Some(0),
             None => (has_tail && age >= max_lag).then_some(1),
         };
-        if has_tail && wanted_seq > self.tail.cut.first_seq {
+        // Otherwise each finished job would cause another pass.
+        let waits_for_job = self.job.is_some_and(|job| job.seq < wanted_seq);
+        if has_tail && wanted_seq > self.tail.cut.first_seq && !waits_for_job {
             Some((Cause::Request, for_time.unwrap_or(1)))
         } else if has_tail && self.tail.live_bytes() >= bytes_min {
             Some((Cause::Size, for_time.unwrap_or(bytes_min)))

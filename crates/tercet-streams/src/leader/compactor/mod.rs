@@ -15,6 +15,7 @@
 //! 6. A pass needs room for a second base. Records must leave it that (`account.rs`), so it can free a full disk.
 //! 7. The horizon never passes an open transaction. Aborted records neither stay nor replace others.
 //! 8. A batch keeps its codec, and what a pass adds to a stream does not count against its size limit.
+//! 9. The horizon never passes a queue's unfinished job. `backlog.rs` keeps such a stream from filling the disks.
 
 mod due;
 mod growth;
@@ -24,6 +25,7 @@ mod pass;
 mod spill;
 mod writer;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -40,10 +42,10 @@ use super::NodeView;
 use super::account::Sizes;
 use super::draft::{Draft, FindCut};
 use super::view::View;
-use crate::catalog::{Catalog, PassStep, Stream};
-use crate::format::{Change, millis};
-use crate::index::{Bounds, Index};
-use crate::{Name, ReadError, TrimTo};
+use crate::catalog::{Catalog, PassStep, Stream, Waiters};
+use crate::format::Change;
+use crate::index::Index;
+use crate::{ConsumerName, Name, ReadError, TrimTo};
 
 /// The size of the survivors in one entry, or a quarter of a small segment. A larger batch has an entry of its
 /// own. Requests of clients wait behind one at most.
@@ -119,6 +121,8 @@ pub(crate) struct Compactor<F> {
     /// The id of the base that the present pass writes.
     writing: Option<u64>,
     rests: BTreeMap<u64, Rest>,
+    /// The streams that are due, and whose last pass has stopped far from the end, each with the queue that lags.
+    pub(super) waiting: BTreeMap<u64, ConsumerName>,
     /// The index that the catalog must reach before the pass goes on; `None` until the next tick after a refusal.
     awaited: Option<u64>,
     pace: Pace,
@@ -138,6 +142,7 @@ impl<F: DiskFile> Compactor<F> {
             last_id: 0,
             writing: None,
             rests: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             awaited: Some(last_index),
             pace: Pace::default(),
             node: NodeView::default(),
@@ -177,16 +182,11 @@ impl<F: DiskFile> Compactor<F> {
             let lacks_room = |rest: &Rest| matches!(rest.obstacle, Some(Obstacle::Disk(_)));
             return view.sizes.is_tight() && self.rests.values().any(lacks_room);
         };
-        let phase = match millis(subject.settings.min_lag) {
-            0 if subject.stable_seq == subject.tail.next_seq => Phase::Mapping,
-            lag_ms => {
-                let (seq, log_ms) = match lag_ms {
-                    0 => (subject.stable_seq, 0),
-                    _ => (subject.tail.cut.first_seq, node.log_ms.saturating_sub(lag_ms)),
-                };
-                let bounds = Bounds { stream: subject.id, seq, log_ms, bytes_before: 0 };
-                Phase::Bounding(index.lookup(bounds), *bytes_min)
-            }
+        let stops = subject.stops(node.log_ms);
+        let lookups = Vec::from_iter(stops.into_iter().map(|bounds| index.lookup(bounds)));
+        let phase = match lookups.is_empty() {
+            true => Phase::Mapping,
+            false => Phase::Bounding(lookups, *bytes_min),
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
         let entry_bytes = usize::try_from(entry_bytes(view)).expect("small");
@@ -212,9 +212,10 @@ impl<F: DiskFile> Compactor<F> {
         index: &Index<F>,
     ) -> Option<(Subject<'a>, u64)> {
         let NodeView { now, log_ms, .. } = self.node;
+        let waiters = LazyCell::new(|| Waiters::of(catalog));
         let if_due = |(id, settings)| {
             let stream = catalog.get(id)?;
-            let subject = Subject::of(catalog, (id, stream), settings);
+            let subject = Subject::of(catalog, (id, stream), settings, waiters.first_in(id));
             let cause = subject.cause(stream.compacted().wanted_seq, log_ms)?;
             Some((subject, cause))
         };
@@ -222,8 +223,8 @@ impl<F: DiskFile> Compactor<F> {
             let rest = self.rests.get(&subject.id);
             rest.is_none_or(|rest| rest.until <= now || *cause > rest.cause)
                 && catalog.get(subject.id).is_some_and(|it| it.compacted().next.is_none())
-                // With a gap, the search for the young records could miss some.
-                && (subject.settings.min_lag.is_zero() || index.is_complete())
+                // With a gap, the search for a young record or a job could miss its batch.
+                && (subject.settings.min_lag.is_zero() && subject.job.is_none() || index.is_complete())
         };
         // If thousands are due, a search of all before each pass would keep the driver busy.
         let near =
@@ -243,6 +244,7 @@ impl<F: DiskFile> Compactor<F> {
                 Some(_) => due.contains(id),
                 None => rest.until > now,
             });
+            self.waiting.retain(|id, _| due.contains(id));
         }
         found.map(|(subject, (_, bytes_min))| (subject, bytes_min))
     }
@@ -303,6 +305,10 @@ impl<F: DiskFile> Compactor<F> {
             Step::Stopped(None) => (Cause::Size, None),
             Step::Stopped(obstacle) => (Cause::Request, obstacle),
         };
+        match pass.lagging_queue.take() {
+            Some(queue) => self.waiting.insert(pass.id, queue),
+            None => self.waiting.remove(&pass.id),
+        };
         let until = now + REST_MIN.max(now.saturating_sub(pass.begun_at) * REST_TIMES);
         let before = self.rests.insert(pass.id, Rest { until, cause, obstacle });
         // Small passes and repeated attempts would flood the node's log.
@@ -345,6 +351,7 @@ impl<F: DiskFile> Compactor<F> {
             (Phase::Needless, _) => Step::Stopped(None),
             _ if !is_writing => Step::GoOn,
             _ if first_seq >= pass.horizon.first_seq => Step::Stopped(None),
+            (Phase::Done, _) if passes_job(catalog, pass) => Step::Stopped(None),
             (Phase::Done, Some(next)) if pass.writer.outbox.is_empty() => {
                 let Ok(base) = find_cut(catalog, next, TrimTo::Before(first_seq)) else {
                     return Step::Wait;
@@ -402,6 +409,11 @@ impl<F: DiskFile> Compactor<F> {
     ) -> impl Iterator<Item = (&'a Name, Obstacle)> {
         self.rests.iter().filter_map(|(id, rest)| Some((&catalog.get(*id)?.name, rest.obstacle?)))
     }
+}
+
+/// Returns whether a queue has got jobs before the horizon since the pass began, by its creation or a reset.
+fn passes_job<F>(catalog: &Catalog, pass: &Pass<F>) -> bool {
+    catalog.awaited_job(pass.id).is_some_and(|(_, seq)| seq < pass.horizon.first_seq)
 }
 
 /// The result of one job of a pass.

@@ -3,8 +3,8 @@
 //! ```text
 //!  Bounding ───────────────► Mapping ────────────────► Copying ──────────────► Done
 //!  finds the first batch     reads the tail up to      reads base and tail up to the horizon,
-//!  that is too young or open there, or until the map   and packs the records that stay
-//!                            is full: the horizon
+//!  that is too young, open,  there, or until the map   and packs the records that stay
+//!  or has an unfinished job  is full: the horizon
 //! ```
 //! Only packing shows how large the survivors are. So if space is short, *Measuring* comes before Copying: it does
 //! the same, but only adds up the sizes. Keys that have spilled to a file need two more phases after Mapping.
@@ -17,10 +17,13 @@ use tercet_wal::{Disk, DiskFile};
 use super::growth::Growth;
 use super::keys::Keys;
 use super::writer::BaseWriter;
-use crate::catalog::{Catalog, Cut, Extent, Outcome};
+use crate::catalog::{Catalog, Cut, Extent, Outcome, Unfinished};
 use crate::format::{Batch, RecordRef, Survivors};
 use crate::index::Lookup;
-use crate::{Compaction, Name, PendingRecords, ReadError, Reading, Start, StoredBatch, Undecoded};
+use crate::{
+    Compaction, ConsumerName, Name, PendingRecords, ReadError, Reading, Start, StoredBatch,
+    Undecoded,
+};
 
 /// One job handles the records for so many entries, if all survive.
 const SLICE_ENTRIES: usize = 8;
@@ -31,8 +34,8 @@ const SLICE_BATCHES: usize = 1 << 16;
 
 #[derive(Debug)]
 pub(super) enum Phase<F> {
-    /// The lookup, and the size that the tail must have before what it finds.
-    Bounding(Lookup<F>, u64),
+    /// The lookups of batches that must stay in the tail, and the size that it must have before the first of them.
+    Bounding(Vec<Lookup<F>>, u64),
     Mapping,
     /// The keys of the base follow those of the tail into the file.
     Spilling,
@@ -42,7 +45,7 @@ pub(super) enum Phase<F> {
     Copying,
     /// All survivors are in the outbox, or in the log.
     Done,
-    /// Too little of the tail is old enough.
+    /// Too little of the tail may be compacted yet.
     Needless,
     Failed(ReadError),
 }
@@ -69,6 +72,10 @@ pub(crate) struct Pass<F> {
     /// The tail and its stable end, as they were at the beginning.
     tail: Extent,
     stable_seq: u64,
+    /// The first unfinished job at the beginning, with its queue.
+    job: Option<(u64, ConsumerName)>,
+    /// That queue, if its unfinished jobs alone would be enough for a pass.
+    pub(super) lagging_queue: Option<ConsumerName>,
     /// The numbers that the phase has still to read.
     left: Range<u64>,
     /// The cut of the tail at the horizon, so far.
@@ -108,6 +115,7 @@ pub(super) struct Subject<'a> {
     pub(super) base_bytes: u64,
     pub(super) tail: Extent,
     pub(super) stable_seq: u64,
+    pub(super) job: Option<Unfinished<'a>>,
     pub(super) outcome: Outcome,
 }
 
@@ -128,7 +136,7 @@ impl<F: DiskFile> Pass<F> {
         (now, log_ms): (Duration, u64),
         (keys_max, entry_bytes): (usize, usize),
     ) -> Self {
-        let Subject { id, name, settings, first_seq, base_bytes, tail, stable_seq, outcome } =
+        let Subject { id, name, settings, first_seq, base_bytes, tail, stable_seq, job, outcome } =
             *subject;
         let purge_before = subject.ripe_tombstones(log_ms);
         let tombstones = outcome.tombstones.filter(|_| purge_before.is_none());
@@ -141,6 +149,8 @@ impl<F: DiskFile> Pass<F> {
             input: Input::None,
             tail,
             stable_seq,
+            job: job.map(|job| (job.seq, job.queue.clone())),
+            lagging_queue: None,
             left: tail.cut.first_seq..stable_seq,
             horizon: tail.cut,
             keys: Keys::new(&tail.seqs(), keys_max),
@@ -243,7 +253,7 @@ impl<F: DiskFile> Pass<F> {
             Input::None | Input::Read(_) => {}
         }
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
-            Phase::Bounding(lookup, bytes_min) => self.bound(lookup, bytes_min),
+            Phase::Bounding(lookups, bytes_min) => self.bound(lookups, bytes_min),
             Phase::Mapping if self.left.is_empty() && self.keys.has_spilled() => {
                 self.left = self.outcome.first_seq..self.tail.cut.first_seq;
                 Phase::Spilling
@@ -292,14 +302,26 @@ impl<F: DiskFile> Pass<F> {
         if self.left.is_empty() { Phase::Copying } else { Phase::Measuring }
     }
 
-    fn bound(&mut self, lookup: Lookup<F>, bytes_min: u64) -> Phase<F> {
-        let Ok(rows) = lookup.run() else { return Phase::Failed(ReadError::Repairing) };
-        let young = rows.first().map(|row| row.span).filter(|it| it.first_seq < self.tail.next_seq);
-        let bytes_before = young.map_or(self.tail.total_bytes, |span| span.bytes_before);
-        self.left.end = young
-            .map_or(self.left.end, |span| span.first_seq.clamp(self.left.start, self.left.end));
+    fn bound(&mut self, lookups: Vec<Lookup<F>>, bytes_min: u64) -> Phase<F> {
+        let mut spans = Vec::new();
+        for lookup in lookups {
+            let Ok(rows) = lookup.run() else { return Phase::Failed(ReadError::Repairing) };
+            spans.extend(rows.first().map(|row| row.span));
+        }
+        spans.retain(|span| span.first_seq < self.tail.next_seq);
+        let mut bytes_before = self.tail.total_bytes;
+        if let Some(stop) = spans.into_iter().min_by_key(|span| span.first_seq) {
+            bytes_before = stop.bytes_before;
+            self.left.end = stop.first_seq.clamp(self.left.start, self.left.end);
+            let bytes_after = self.tail.total_bytes.saturating_sub(bytes_before);
+            if bytes_after >= bytes_min.max(self.settings.tail_bytes) {
+                let stopping_job = self.job.as_ref().filter(|(seq, _)| *seq < stop.next_seq());
+                self.lagging_queue = stopping_job.map(|(_, queue)| queue.clone());
+            }
+        }
+        let has_job_in_base = self.job.as_ref().is_some_and(|(seq, _)| *seq < self.left.start);
         let is_enough = bytes_before.saturating_sub(self.tail.cut.dead_bytes) >= bytes_min;
-        if is_enough { Phase::Mapping } else { Phase::Needless }
+        if is_enough && !has_job_in_base { Phase::Mapping } else { Phase::Needless }
     }
 
     /// Maps or copies the next batch. Returns `None` if its records are malformed, or the file of keys fails.

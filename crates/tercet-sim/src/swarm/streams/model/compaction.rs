@@ -151,6 +151,7 @@ impl Stream {
         check(!self.is_importing() || self.wanted_seq > 0, "nobody has asked during the import")?;
         check((self.horizon()..=self.next).contains(&horizon), "the horizon is outside the tail")?;
         check(horizon <= self.stable(self.first.1), "the horizon is within an open transaction")?;
+        check(horizon <= self.done_before(self.first.1), "the horizon is after an unfinished job")?;
         let newest = list.batches(self.horizon(), horizon).last();
         let is_old =
             |since_ms: u64, setting| log_ms.saturating_sub(since_ms) >= self.millis(setting);
@@ -185,8 +186,10 @@ impl Stream {
 impl State {
     /// Returns whether a pass has begun and not ended, or a client has asked for one in vain so far.
     pub(crate) fn awaits_pass(&self) -> bool {
-        let is_wanted =
-            |it: &Stream| it.is_compacted() && it.wanted_seq > it.horizon().max(it.first.1);
+        let is_wanted = |stream: &Stream| {
+            let is_behind = stream.wanted_seq > stream.horizon().max(stream.first.1);
+            stream.is_compacted() && is_behind && !stream.request_waits_for_job(stream.first.0)
+        };
         self.streams.values().any(|stream| stream.open_pass.is_some() || is_wanted(stream))
     }
 }

@@ -1,7 +1,7 @@
-//! What is still needed: unfinished jobs, live keys, and offsets whose records remain.
+//! The model's rules for what must not be deleted: unfinished jobs, a compacted topic's keys, and groups' offsets.
 //!
-//! The first record of a stream is known only within bounds, so the model refuses only what it is sure of.
-//! `queues/history.rs` checks each trim against the jobs exactly.
+//! The model knows only a range for the first record of a stream. So it demands a refusal only if every number
+//! in that range needs one. `queues/history.rs` knows the exact number, and checks each trim again.
 
 use std::collections::BTreeSet;
 
@@ -36,12 +36,17 @@ impl Stream {
         self.is_compacted() && self.limits == Retention::default()
     }
 
-    /// Returns the number before which retention may trim, if the stream begins at `first`.
+    /// Returns the number before which retention and compaction may delete, if the stream begins at `first`.
     pub(crate) fn done_before(&self, first: u64) -> u64 {
         self.jobs.as_ref().map_or(u64::MAX, |jobs| jobs.first_from(first))
     }
 
-    /// Checks that a trim before this record may be one that deletes nothing which is needed.
+    /// Returns whether a requested pass waits for a queue, if the stream begins at `first`.
+    pub(crate) fn request_waits_for_job(&self, first: u64) -> bool {
+        self.done_before(first) < self.wanted_seq
+    }
+
+    /// Refuses a trim before `seq` that certainly deletes something which is needed.
     pub(super) fn check_unneeded(&self, seq: u64) -> Result<(), StreamRefusal> {
         let safe = if self.keeps_keys() { self.first.1 } else { self.done_before(self.first.1) };
         if seq > safe { Err(STILL_NEEDED) } else { Ok(()) }
@@ -58,7 +63,9 @@ impl Stream {
     pub(crate) fn has_records_for(&self, group: &ConsumerName, first: u64) -> bool {
         let offset = self.consumers.get(group).filter(|_| self.of_groups.contains(group));
         first < self.next
-            && offset.is_some_and(|it| it.next_seq != NEGATIVE_OFFSET && it.next_seq >= first)
+            && offset.is_some_and(|offset| {
+                offset.next_seq != NEGATIVE_OFFSET && offset.next_seq >= first
+            })
     }
 }
 
@@ -70,13 +77,15 @@ impl State {
                 && !operation.accepts_loss
                 && self.streams.get(&operation.stream).is_some_and(Stream::keeps_keys)
         };
-        operations.iter().filter(is_for_table).map(|it| it.stream.clone()).collect()
+        operations.iter().filter(is_for_table).map(|operation| operation.stream.clone()).collect()
     }
 
     /// Checks that none of these streams is compacted and has a limit.
     pub(super) fn check_keys_stay(&self, tables: &[Name]) -> Result<(), StreamError> {
         let loses_keys = |name: &&Name| {
-            self.streams.get(*name).is_some_and(|it| it.is_compacted() && !it.keeps_keys())
+            self.streams
+                .get(*name)
+                .is_some_and(|stream| stream.is_compacted() && !stream.keeps_keys())
         };
         match tables.iter().find(loses_keys) {
             Some(name) => Err(StreamError { stream: name.clone(), why: STILL_NEEDED }),

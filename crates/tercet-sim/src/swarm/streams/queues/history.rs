@@ -304,7 +304,10 @@ impl History {
     /// Gives each stream of the model the jobs that are open in it. No stream has two queues.
     fn tell_model(&self, state: &mut Rc<State>) {
         let jobs_in = |name: &Name| {
-            self.partitions.values().find(|it| it.stream == *name).map(Partition::open_jobs)
+            self.partitions
+                .values()
+                .find(|partition| partition.stream == *name)
+                .map(Partition::open_jobs)
         };
         for name in Vec::from_iter(state.streams.keys().cloned()) {
             let jobs = jobs_in(&name);
