@@ -74,7 +74,7 @@ pub(super) fn librdkafka_partition_of(key: &[u8], partitions: u32) -> u32 {
     crc.sum() % partitions
 }
 
-/// What a node has learnt of partitions, by their ids.
+/// The placements that a node has learnt, by the ids of their partitions.
 #[derive(Default, Debug)]
 pub(crate) struct Placements(Mutex<KnownPlacements>);
 
@@ -172,7 +172,7 @@ async fn search(
     Ok(live_keys)
 }
 
-/// Returns the partitions of the append's topic, or none if it has only one or is not compacted.
+/// Returns the partitions of the append's topic, or none if it has only one.
 async fn examine_topic(
     node: &NodeHandle,
     append: &Operation,
@@ -182,9 +182,7 @@ async fn examine_topic(
     node.placements.tidy(&view.catalog, node.present_generation());
     let streams = view.catalog.partitions_of(append.stream.as_str());
     drop(view);
-    let is_compacted =
-        |stream: &StreamInfo| stream.compaction.is_some_and(|it| it.settings.is_some());
-    if streams.len() < 2 || !is_compacted(&streams[0]) {
+    if streams.len() < 2 {
         return Ok(Vec::new());
     }
 

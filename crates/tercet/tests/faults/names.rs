@@ -122,7 +122,9 @@ fn a_bare_name_is_the_whole_topic_in_rust() {
             ensure!(billing.next_page().await?.len() == 1);
             ensure!(billing.commit().await?);
             orders.trim(Trim::Keep(0)).await?;
-            ensure!(orders.partitions().await?.iter().all(|it| it.record_count() == 0));
+            ensure!(
+                orders.partitions().await?.iter().all(|partition| partition.record_count() == 0)
+            );
             Ok(())
         })
     });
@@ -161,6 +163,12 @@ fn a_tombstone_deletes_its_key_wherever_that_is() {
                 "0:k3=NULL 1:milk=6 1:milk=NULL 2:milk=2 2:milk=NULL 2:tea=3 2:tea=NULL \
                  3:coffee=4 3:coffee=NULL 3:milk=5 3:milk=NULL\n",
             ),
+            ("tercet stream delete prices", "[...]"),
+            // The same holds before a topic is compacted.
+            ("tercet stream create prices --partitions 4", "[...]"),
+            (&format!("echo tea:3 | {kcat} -P -t prices -K:"), ""),
+            ("tercet submit --stream prices --tombstone --record-key tea", "[..]\n"),
+            (&records, "2:tea=3 2:tea=NULL\n"),
             ("tercet stream delete prices", "[...]"),
         ];
         cluster.addresses().into_iter().try_for_each(|node| expect(cluster.dir(), &[node], &cases))
