@@ -319,8 +319,8 @@ pub struct AppendRequest {
     pub timeout_ms: u32,
     #[prost(message, repeated, tag = "10")]
     pub acks: ::prost::alloc::vec::Vec<Acknowledgement>,
-    /// Says that each number has the unit of its field. Otherwise an age that looks like seconds is
-    /// refused with INVALID.
+    /// Says that each number has the unit of its field. Otherwise a time or an age that looks like another unit
+    /// is refused with INVALID.
     #[prost(bool, tag = "11")]
     pub exact_units: bool,
 }

@@ -100,8 +100,8 @@ impl<'a> AtomicRequest<'a> {
         appends.is_empty() && positions.is_empty() && trims.is_empty() && acks.is_empty()
     }
 
-    /// Says that the age of each trim counts milliseconds. Otherwise one that looks like seconds, such as 3600, is
-    /// refused with [`Reason::Invalid`](crate::Reason::Invalid).
+    /// Says that the time of each record and the age of each trim count milliseconds. Otherwise one that looks like
+    /// another unit, such as 3600, is refused with [`Reason::Invalid`](crate::Reason::Invalid).
     pub const fn exact_units(mut self) -> Self {
         self.request.exact_units = true;
         self

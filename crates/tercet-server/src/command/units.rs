@@ -1,21 +1,44 @@
-//! Refuses a bare number that deletes records, and looks as if its sender meant another unit: an age of 3600
-//! milliseconds, or a limit of 500 bytes. A sender that means it says so with `exact_units`.
+//! Refuses a bare number that looks as if its sender meant another unit: an age of 3600 milliseconds, a record from
+//! January 1970, or a limit of 500 bytes. A sender that means it says so with `exact_units`.
 
-use tercet_client::ApiError;
+use tercet_client::{ApiError, v1};
 use tercet_replica::{Action, Operation, TrimTo};
-use tercet_text::suspect_age_millis;
+use tercet_text::{suspect_age_millis, suspect_millis};
 
 use super::steps::millis;
 use super::{invalid, of_stream};
 
-/// Checks the limits and ages of a request.
+/// Checks the limits, the ages and the times of the records in a request.
 pub(crate) fn check(operations: &[Operation], exact_units: bool) -> Result<(), ApiError> {
-    for Operation { stream, action, .. } in operations.iter().filter(|_| !exact_units) {
-        if let Some(why) = suspects(action).next() {
-            return Err(of_stream(stream, doubtful(&why)));
+    for operation in operations.iter().filter(|_| !exact_units) {
+        let suspect = suspects(&operation.action).next().or_else(|| suspect_time(operation));
+        if let Some(why) = suspect {
+            return Err(of_stream(&operation.stream, doubtful(&why)));
         }
     }
     Ok(())
+}
+
+/// Checks how long a compaction keeps tombstones and new records.
+pub(crate) fn check_compaction(request: &v1::ChangeStreamRequest) -> Result<(), ApiError> {
+    let Some(compaction) = request.compaction.filter(|_| !request.exact_units) else {
+        return Ok(());
+    };
+    let fields = [
+        ("tombstone_retention_ms", compaction.tombstone_retention_ms),
+        ("min_lag_ms", compaction.min_lag_ms),
+    ];
+    for (field, age_ms) in fields {
+        if let Some(why) = age_ms.and_then(suspect_age_millis) {
+            return Err(doubtful(&format!("{field}: {why}")));
+        }
+    }
+    Ok(())
+}
+
+fn suspect_time(operation: &Operation) -> Option<String> {
+    let why = operation.records().iter().find_map(|record| suspect_millis(record.time_ms?))?;
+    Some(format!("time_ms: {why}"))
 }
 
 /// Returns the refusal of such a number.

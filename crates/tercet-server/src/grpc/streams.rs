@@ -112,6 +112,7 @@ async fn change_stream(mut call: Call) -> Reply {
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let name = request_of(&request.key, request.in_session.as_ref())?;
+    units::check_compaction(&request)?;
     let exact_units = request.exact_units;
     let operations = operations_of_change(request)?;
     units::check(&operations, exact_units)?;

@@ -338,12 +338,6 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
     for name in names.chain(trims.iter().map(|item| &item.stream)).filter(|name| name.is_empty()) {
         name_of("stream", name)?;
     }
-    let mut records = appends.iter().flat_map(|append| &append.records);
-    if let Some(why) = records.find_map(|record| tercet_text::suspect_millis(record.time_ms?))
-        && !exact_units
-    {
-        return Err(units::doubtful(&format!("time_ms: {why}")));
-    }
     let append = |StreamAppend { stream, records, expect_next, stream_id }| Append {
         stream,
         records,

@@ -254,7 +254,8 @@ impl Sender<'_> {
         for line in lines {
             records.entry(self.route_of(line)).or_default().push(line.record.clone());
         }
-        let mut request = topic.client().atomic().timeout(self.options.timeout);
+        // The parser has checked the times, and passes odd ones only in the copy of a record.
+        let mut request = topic.client().atomic().exact_units().timeout(self.options.timeout);
         if self.options.wait_all {
             request = request.wait_all();
         }

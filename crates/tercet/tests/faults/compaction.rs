@@ -188,7 +188,7 @@ fn readers_and_counts_are_right_among_holes() {
         // Every thousandth record has a key of its own.
         let record = |seq| set(if seq % 1000 == 0 { seq } else { 0 }, seq).with_time_ms(seq);
         for seqs in [1..=10_000, 10_001..=20_000, 20_001..=20_001] {
-            stream.append(seqs.map(record)).await?;
+            client.atomic().exact_units().append(&stream, seqs.map(record)).send().await?;
         }
         let mut follow = ReadOptions::default();
         follow.follow = true;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tercet_client::v1::reset_group_request::To;
-use tercet_client::v1::{ResetGroupRequest, Retention, Trim};
+use tercet_client::v1::{Compaction, NewRecord, ResetGroupRequest, Retention, Trim};
 use tercet_client::{Reason, StreamSettings};
 
 use crate::foreign::{appended, expect_of};
@@ -68,6 +68,14 @@ fn a_number_that_looks_like_another_unit_needs_exact_units() {
             settings.exact_units = true;
             stream.configure_with(settings).await?;
         }
+
+        let day = Compaction { tombstone_retention_ms: Some(86_400), ..Compaction::default() };
+        let table = client.stream("table");
+        refused(table.create_compacted(day, Retention::default()).await, Reason::Invalid)?;
+
+        let record = NewRecord::new("2").with_time_ms(1_798_135_200);
+        refused(stream.append([record.clone()]).await, Reason::Invalid)?;
+        client.atomic().exact_units().append(&stream, [record]).send().await?;
 
         let in_seconds = ResetGroupRequest {
             group: "c".to_owned(),
