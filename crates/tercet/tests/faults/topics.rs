@@ -23,7 +23,8 @@ async fn fill(client: &Client, topic: &str, count: u64) -> anyhow::Result<()> {
     for number in 1..=count {
         let suffix = [":0", ":1", ":2"][usize::try_from(number % 3)?];
         let record = NewRecord::new(number.to_string()).with_time_ms(1000 * number);
-        client.stream(format!("{topic}{suffix}")).append([record]).await?;
+        let partition = client.stream(format!("{topic}{suffix}"));
+        client.atomic().exact_units().append(&partition, [record]).send().await?;
     }
     Ok(())
 }
@@ -110,6 +111,26 @@ fn a_followed_topic_outlives_the_leader_and_gets_new_partitions() {
             ensure!(group.offsets.iter().map(|it| it.lag).eq([Some(0); 4]), "{group:?}");
             Ok(())
         })
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_followed_stream_gets_new_partitions() {
+    on_three("a_followed_stream_gets_new_partitions", 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        let all = at(cluster, &[1, 2, 3]);
+        says(&format!("submit --stream=t first {all}"), 0, "ok")?;
+        let mut tail = Running::start(&format!("{TERCET} tail -f --stream=t {all}"))?;
+        tail.expect("first")?;
+        says(&format!("stream set t --partitions=3 {all}"), 0, "partitions: 3")?;
+        for (stream, value) in [("t:2", "new"), ("t:0", "old")] {
+            says(&format!("submit --stream={stream} {value} {all}"), 0, "ok")?;
+            tail.expect(value)?;
+        }
+        ensure!(tail.said == "first\nnew\nold\n", "{}", tail.said);
+        Ok(())
     });
 }
 

@@ -211,9 +211,13 @@ async fn print(
     if is_bare && stream.partition_count().await.is_ok_and(|count| count > 1) {
         return topic::print(&stream, what, format).await.map(|()| 0);
     }
-    let printer = Printer::open(stream.clone(), what, format).await?;
-    if let Some(name) = &printer.what.consumer {
+    let printer = Printer::open(stream.clone(), what.clone(), format).await?;
+    if let Some(name) = &what.consumer {
         check_no_members(&stream, name).await.map_err(|why| Failure::new(1, why))?;
+    }
+    // The topic may get more partitions.
+    if is_bare && what.options.follow {
+        return topic::follow(&stream, vec![printer], what, format).await.map(|()| 0);
     }
     printer.finish().await.map(|()| 0)
 }

@@ -67,8 +67,8 @@ pub(super) async fn print(
     }
     print_merged(&mut partitions, last, limit, format).await?;
     if what.options.follow {
-        what.start = Start::First;
-        follow(topic, partitions, &what, format).await?;
+        let printers = partitions.into_iter().map(|partition| partition.printer).collect();
+        follow(topic, printers, what, format).await?;
     }
     Ok(())
 }
@@ -159,14 +159,16 @@ impl Partition {
 }
 
 /// Follows these partitions from their positions, and those that are added from their beginning.
-async fn follow(
+pub(super) async fn follow(
     topic: &StreamHandle,
-    partitions: Vec<Partition>,
-    what: &Selection,
+    printers: Vec<Printer>,
+    what: Selection,
     format: Format,
 ) -> anyhow::Result<()> {
-    let (mut followers, mut count) = (JoinSet::new(), 0);
-    for Partition { printer, .. } in partitions {
+    let what = &Selection { start: Start::First, ..what };
+    let mut followers = JoinSet::new();
+    let mut count = 0;
+    for printer in printers {
         followers.spawn(printer.finish());
         count += 1;
     }
