@@ -34,7 +34,10 @@ impl Failure {
 /// Converts an error of the API. The exit code is 4 if the values may have been appended, 3 if a
 /// later attempt may succeed, and 1 otherwise.
 pub(crate) fn api_failure(error: &ApiError) -> anyhow::Error {
+    // The stream was deleted with whatever was appended, so a repetition is refused again.
+    let is_stream_gone = matches!(error.reason, Reason::NotFound | Reason::Recreated);
     let code = match (error.outcome, error.is_retryable()) {
+        (Outcome::Unknown, _) if is_stream_gone => 1,
         (Outcome::Unknown, _) => 4,
         (Outcome::NotAppended, true) => 3,
         (Outcome::NotAppended, false) => 1,

@@ -42,7 +42,7 @@ fn a_retry_across_a_deletion_is_refused() {
         let load = "tercet submit --stream orders --key order-1 paid";
         let routed = "tercet submit --stream users --record-key k1 --key user-1 Ada";
         let refused =
-            |reason| format!("error: stream orders: it was deleted [..]({reason}, [...][exit 4]");
+            |reason| format!("error: stream orders: it was deleted [..]({reason}, [...][exit 1]");
         let post = "curl -sS -o /dev/null -w '%{http_code}' -H 'idempotency-key: order-1' \
                     -H 'content-type: text/plain' -d paid $N/v1/streams/orders/records";
         expect_of(
@@ -61,7 +61,7 @@ fn a_retry_across_a_deletion_is_refused() {
                 ("tercet stream create users --partitions 4", "[...]"),
                 (&format!("{routed}; {routed}"), "[...]by an earlier request[...]"),
                 ("tercet stream delete users; tercet stream create users --partitions 4", "[...]"),
-                (routed, "error: [..](RECREATED, [...][exit 4]"),
+                (routed, "error: [..](RECREATED, [...][exit 1]"),
                 ("tercet clean", "[...]"),
             ],
         )?;

@@ -83,11 +83,11 @@ fn check_goes_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Result<()> 
             ("tercet read --stream table --consumer cache", "b2\n"),
             ("tercet submit --stream moved m5", &appended(5)),
             ("tercet submit next", &appended(9)),
-            // A key of the old version is told from the stream that is created in the new one.
+            // The old version stored this key. Its stream is created again, so a retry must fail.
             ("tercet stream delete orders; tercet submit --stream orders other", "[...]"),
             (
                 "tercet submit --stream orders --key first o1",
-                "error: [..](RECREATED, [..]\n[exit 4]",
+                "error: [..](RECREATED, [..]\n[exit 1]",
             ),
         ],
     )?;
