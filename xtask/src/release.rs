@@ -11,9 +11,9 @@ pub(crate) const RELEASE: &str = "434eb9f9";
 /// The releases from which a cluster is upgraded one node at a time, oldest first, each with the tests that
 /// do not apply to it. 0.2.0 brought named streams and Kafka's groups, and 0.3.0 compaction.
 const ROLLING: [(&str, &[&str]); 4] = [
-    ("7b2ceea", &["rolling_group", "rolling_holes", "rolling_compaction"]),
-    ("75e7340", &["rolling_compaction"]),
-    ("3bf37908", &["rolling_holes"]),
+    ("7b2ceea", &["rolling_group", "rolling_holes", "rolling_compaction", "rolling_topics"]),
+    ("75e7340", &["rolling_compaction", "rolling_topics"]),
+    ("3bf37908", &["rolling_holes", "rolling_topics"]),
     (RELEASE, &["rolling_holes"]),
 ];
 

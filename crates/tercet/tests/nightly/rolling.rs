@@ -5,6 +5,7 @@
 mod rolling_compaction;
 mod rolling_group;
 mod rolling_holes;
+mod rolling_topics;
 
 use std::fs;
 use std::path::Path;
@@ -97,8 +98,11 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
     let mut appended = 0;
     for (program, order) in [(TERCET, [1, 2, 3]), (old, [2, 1, 3]), (TERCET, [3, 2, 1])] {
         for id in order {
-            let is_mixed =
-                cluster.statuses().iter().flatten().any(|it| it.cluster_version_max < VERSION_MAX);
+            let is_mixed = cluster
+                .statuses()
+                .iter()
+                .flatten()
+                .any(|status| status.cluster_version_max < VERSION_MAX);
             if is_mixed {
                 let (code, said) = operate(cluster, config, &["upgrade"])?;
                 let names_cause = said.contains("an older program runs")
