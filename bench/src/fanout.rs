@@ -111,7 +111,8 @@ async fn over_events(address: String, last: u64) -> anyhow::Result<()> {
     let headers = "host: localhost\r\naccept: text/event-stream";
     let request = format!("GET /v1/streams/{STREAM}/records HTTP/1.1\r\n{headers}\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
-    let (id, mut bytes) = (format!("{{\"seq\":{last},"), Vec::with_capacity(256 << 10));
+    let id = format!("{{\"seq\":{last},");
+    let mut bytes = Vec::with_capacity(256 << 10);
     // The last event ends the data, so only its end is searched.
     while !bytes.windows(id.len()).any(|window| window == id.as_bytes()) {
         ensure!(socket.read_buf(&mut bytes).await? > 0, "the events have ended");

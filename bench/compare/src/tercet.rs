@@ -310,7 +310,7 @@ impl Tercet {
         let is_read = matches!(load.kind, Kind::Read | Kind::ReadStream);
         let what = if is_read { "read" } else { "submit" };
         command.args(["bench", what, "--json", "--node", nodes, "--size", &VALUE.to_string()]);
-        // All builds measure `default`. Those that do so unasked lack the flag.
+        // All builds must measure `default`. Older ones always do, and lack the flag.
         let help = Command::new(&self.load).args(["bench", "--help"]).output()?.stdout;
         let flag = "--default-stream";
         command.args(String::from_utf8_lossy(&help).contains(flag).then_some(flag));

@@ -56,7 +56,8 @@ impl RequestRecord {
     pub(crate) fn is_of(&self, request: &Request) -> bool {
         let operations = request.operations();
         // A tombstone for a whole topic may have become one for each of several partitions.
-        let may_have_copies = operations.iter().any(|it| it.reach != crate::Reach::Stream);
+        let may_have_copies =
+            operations.iter().any(|operation| operation.reach != crate::Reach::Stream);
         let has_its_records =
             self.record_count as usize == request.record_count() || may_have_copies;
         operations.is_empty() || has_its_records && self.digest == digest_of(operations)

@@ -382,7 +382,7 @@ impl<F: DiskFile> Streams<F> {
         let of_groups = of_groups.filter(|_| self.catalog.has_expiring_offsets());
         // Such records are old enough already.
         let awaits_jobs =
-            |id| self.leader.as_ref().is_some_and(|it| it.expiry.waiting.contains_key(&id));
+            |id| self.leader.as_ref().is_some_and(|leader| leader.expiry.waiting.contains_key(&id));
         let named = self.catalog.by_id(DEFAULT_ID + 1).flat_map(|(id, stream)| {
             let waiting = stream.compacted().outcome.tombstones;
             let of_tombstones = waiting.and_then(|_| self.catalog.compaction_of(stream));

@@ -177,7 +177,8 @@ pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> Wi
         request: label.to_bytes(),
         expect_next,
         wait_all: request.wait_all,
-        accepts_loss: is_plain && request.operations().iter().any(|it| it.accepts_loss),
+        accepts_loss: is_plain
+            && request.operations().iter().any(|operation| operation.accepts_loss),
         deadline_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
     }
 }

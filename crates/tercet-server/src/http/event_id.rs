@@ -27,7 +27,7 @@ pub(super) struct EventId {
     pub(super) history: Option<History>,
 }
 
-/// What must be the same for a sequence number to mean the same place.
+/// The stream's state when an event was sent. A reader can resume only if that still fits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct History {
     pub(super) stream_id: u64,

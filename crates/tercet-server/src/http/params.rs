@@ -218,7 +218,7 @@ pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D:
     })
 }
 
-/// Reads the time to which a request moves offsets. What [`time`] would warn of is refused.
+/// Reads the time to which a request moves offsets. It refuses a text of which [`time`] only warns.
 pub(super) fn exact_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     with(from, |text| match text.parse() {
         Ok(ms) => match suspect_millis(ms) {

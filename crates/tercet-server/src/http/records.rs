@@ -332,8 +332,8 @@ async fn page(
     let encode = |page: Page| {
         // A client that reads up to this end must get to the page that waits for the transaction.
         let end_seq = page.end_seq().max(acknowledged_seq.unwrap_or_default());
-        let mut body =
-            fields.map_or(Vec::new(), |it| json::page_to_json(&page, it, end_seq).into_bytes());
+        let mut body = fields
+            .map_or(Vec::new(), |fields| json::page_to_json(&page, fields, end_seq).into_bytes());
         for record in page.records.iter().filter(|_| fields.is_none()) {
             tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut body);
             body.push(b'\n');

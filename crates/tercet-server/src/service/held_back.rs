@@ -33,7 +33,7 @@ impl NodeHandle {
         let give_up_at = deadline.checked_sub(ANSWER_TIME).unwrap_or(deadline);
         loop {
             let found = self.bounds(vec![source.name.clone()], Mode::local().deadline).await?;
-            let found = found.into_iter().flatten().find(|it| Some(it.stream_id) == source.id);
+            let found = found.into_iter().flatten().find(|part| Some(part.stream_id) == source.id);
             // The read that follows says what has become of the stream.
             let Some(mut bounds) = found else { return Ok(()) };
             let stable_seq = bounds.ends.stable_seq();

@@ -69,7 +69,7 @@ impl Context {
             right_for(action).map_or(Ok(()), |right| self.allow(right, stream))?;
         }
         let audited = self.audit_texts(operations);
-        let accepts_loss = operations.iter().any(|it| it.accepts_loss);
+        let accepts_loss = operations.iter().any(|operation| operation.accepts_loss);
         // This trim works at any version of the cluster, and leaves a plain log plain.
         let trim = plain::as_trim(operations).filter(|_| !submission.request.wait_all);
         let (count, is_plain) =

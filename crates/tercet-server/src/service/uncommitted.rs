@@ -57,7 +57,7 @@ impl Active {
     }
 }
 
-/// Returns the groups to look at. Those without any offset come first, because they have no other lag.
+/// Returns the groups to look at. A group without any offset comes first, because nothing else reports its lag.
 fn active_groups(catalog: &Catalog) -> Vec<Active> {
     let all = || catalog.consumers().filter_map(Active::of);
     let without_offsets = all().filter(|group| !group.has_offsets);
@@ -110,7 +110,7 @@ impl NodeHandle {
                     && consumer.position(name.as_str()).is_none()
                     && let Some(id) = catalog.id_of(name.as_str())
                     && let Some(seq) = self.clients.fetch_starts.get(id, &caller)
-                    && !found.iter().any(|it| it.stream.id == id && it.group == *group)
+                    && !found.iter().any(|known| known.stream.id == id && known.group == *group)
                     && let Some(stream) = catalog.list(name.as_str()).next()
                 {
                     let stream = StreamInfo { consumers: Vec::new(), ..stream };

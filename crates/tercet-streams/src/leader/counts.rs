@@ -18,7 +18,7 @@ use crate::{FoundRecords, PendingRecords, ReadError, Reading, Start};
 /// The rest after a count is so many times its duration.
 const REST_TIMES: u32 = 10;
 
-/// What a count is for: the last `limit` committed records of a stream, before `stable_seq`.
+/// A count looks for the last `limit` committed records of a stream, before `stable_seq`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Question {
     id: u64,

@@ -157,7 +157,8 @@ impl<F: DiskFile> Expiry<F> {
         let waiters = Waiters::of(catalog);
         let mut cuts = job.cuts;
         cuts.retain(|(subject, cut)| {
-            let now = catalog.get(subject.id).map(|it| (it.extent.retention, it.base()));
+            let now =
+                catalog.get(subject.id).map(|stream| (stream.extent.retention, stream.base()));
             now == Some((subject.retention, subject.base))
                 && waiters.first_in(subject.id).is_none_or(|job| cut.first_seq <= job.seq)
         });

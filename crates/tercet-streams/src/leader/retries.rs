@@ -31,16 +31,23 @@ impl<F: DiskFile> Streams<F> {
         operations: &[Operation],
         index: u64,
     ) -> Result<(), Refusal> {
-        let may_be_deleted = |it: &&Operation| it.record_count() > 0 && !it.stream.is_default();
+        let may_be_deleted =
+            |append: &&Operation| append.record_count() > 0 && !append.stream.is_default();
         let mut appends = operations.iter().filter(may_be_deleted).peekable();
-        // Whoever deletes a stream in the same request knows that its records are gone.
-        if appends.peek().is_none() || operations.iter().any(|it| it.action == Action::Delete) {
+        // A request that deletes a stream itself does not expect its records to remain.
+        if appends.peek().is_none()
+            || operations.iter().any(|operation| operation.action == Action::Delete)
+        {
             return Ok(());
         }
         if !self.catch_up(wal, lead).unwrap_or(false) {
             return Err(Refusal::NotReady);
         }
-        let tip = self.leader.as_ref().and_then(|it| it.tip.as_ref()).expect("it has caught up");
+        let tip = self
+            .leader
+            .as_ref()
+            .and_then(|leader| leader.tip.as_ref())
+            .expect("leader has caught up");
         for Operation { stream, .. } in appends {
             tip.catalog.check_exists_since(stream, index).map_err(Refusal::of(stream))?;
         }

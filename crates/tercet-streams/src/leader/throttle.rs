@@ -144,7 +144,8 @@ impl<F: DiskFile> Streams<F> {
         let Leader { throttle, compactor, tip, .. } = self.leader.as_mut()?;
         // A fast writer can be far ahead of the applied catalog.
         let catalog = &tip.as_ref()?.catalog;
-        let (burst, concerns_all) = (throttle.burst(), throttle.arrears.concerns_all());
+        let burst = throttle.burst();
+        let concerns_all = throttle.arrears.concerns_all();
         if !concerns_all && !compactor.has_streams {
             return None;
         }

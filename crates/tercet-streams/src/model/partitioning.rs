@@ -1,6 +1,6 @@
 //! Where a key belongs in a topic with several partitions.
 
-/// What the name in an [`Operation`](super::Operation) stands for.
+/// Says whether the name in an [`Operation`](super::Operation) means one stream or a whole topic.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub enum Reach {
     /// The one stream with that name.

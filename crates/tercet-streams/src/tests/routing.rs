@@ -1,5 +1,5 @@
-//! Steps that name a whole topic. Of four partitions, `coffee` and `cocoa` belong to 0, `k1` and `k2` to 1,
-//! and `milk` to 3.
+//! Steps that name a whole topic. The topic has four partitions. The keys `coffee` and `cocoa` hash to
+//! partition 0, `k1` and `k2` to 1, and `milk` to 3.
 
 use super::*;
 use crate::format::{Receipt, digest_of};
@@ -61,7 +61,7 @@ fn route(pair: &mut Pair, operations: &[Operation]) -> Result<Vec<(u32, u64)>, S
     let receipt = Receipt::of(&entry).unwrap();
     assert_eq!(receipt.digest, digest_of(operations), "a retry would not be recognised");
     let results = Placed::from_results(&Vec::from_iter(receipt.results()), operations.len());
-    Ok(results.unwrap().iter().map(|it| (it.partition.unwrap(), it.number)).collect())
+    Ok(results.unwrap().iter().map(|result| (result.partition.unwrap(), result.number)).collect())
 }
 
 fn records(pair: &Pair, topic: &str) -> Vec<u64> {

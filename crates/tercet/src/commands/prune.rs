@@ -54,7 +54,9 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     let mut due: Vec<Offset<'_>> = Vec::new();
     let mut spared = 0;
     for stream in &streams {
-        for consumer in stream.consumers.iter().filter(|it| selection.contains(&it.name)) {
+        for consumer in
+            stream.consumers.iter().filter(|consumer| selection.contains(&consumer.name))
+        {
             let why = "this cluster does not know since when a consumer is idle: install this program \
                        on all nodes, and run tercet upgrade";
             let idle_ms = consumer.idle_ms.ok_or_else(|| Failure::new(1, why))?;
@@ -127,11 +129,12 @@ async fn prune_negative(
         Vec::new()
     });
     let mut names = Vec::new();
-    let idle_groups = groups.iter().filter(|it| Duration::from_millis(it.idle_ms()) > idle);
-    for group in idle_groups.filter(|it| selection.contains(&it.name)) {
+    let idle_groups = groups.iter().filter(|group| Duration::from_millis(group.idle_ms()) > idle);
+    for group in idle_groups.filter(|group| selection.contains(&group.name)) {
         for topic in group.offsets.chunk_by(|a, b| a.topic == b.topic) {
-            let places =
-                topic.iter().map(|it| (client.stream(&it.topic).partition(it.partition), 0));
+            let places = topic
+                .iter()
+                .map(|offset| (client.stream(&offset.topic).partition(offset.partition), 0));
             if topic.iter().all(|it| it.next_seq.is_none() && it.stream.starts_with(prefix))
                 && (dry_run || delete(client, &group.name, places).await?)
             {

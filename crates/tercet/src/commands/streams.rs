@@ -102,7 +102,11 @@ async fn count_partitions(client: &Client, name: &str, local: bool) -> usize {
 
 fn streams_table(streams: &[v1::StreamInfo]) -> String {
     let partitioned = BTreeSet::from_iter(
-        streams.iter().map(v1::StreamInfo::partition).filter(|it| it.1 > 0).map(|(topic, _)| topic),
+        streams
+            .iter()
+            .map(v1::StreamInfo::partition)
+            .filter(|place| place.1 > 0)
+            .map(|(topic, _)| topic),
     );
     let row = |info: &v1::StreamInfo| {
         [

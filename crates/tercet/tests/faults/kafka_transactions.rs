@@ -446,7 +446,7 @@ fn a_group_and_a_neighbours_consumer_share_a_name() {
 /// Checks that each transfer has one debit and one credit in all partitions, and returns their number.
 fn audit(cluster: &Cluster) -> anyhow::Result<u64> {
     let mut halves = BTreeMap::<u64, Vec<i64>>::new();
-    for stream in (0..6).map(|it| format!("accounts:{it}")) {
+    for stream in (0..6).map(|number| format!("accounts:{number}")) {
         for value in cluster.run(values(cluster, &stream))? {
             let words = Vec::from_iter(value.split(' '));
             halves.entry(words[0].parse()?).or_default().push(words[2].parse()?);

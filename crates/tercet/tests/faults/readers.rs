@@ -51,8 +51,10 @@ async fn delete_and_purge(stream: &StreamHandle, key: &'static str) -> anyhow::R
     let last = set(&format!("after {key}"), "last");
     let purged_seq = stream.append([NewRecord::tombstone(key), last]).await?.last_seq;
     compact(stream).await?;
-    await_info(stream, |info| info.compaction.is_some_and(|it| it.purged_seq == purged_seq))
-        .await?;
+    await_info(stream, |info| {
+        info.compaction.is_some_and(|compaction| compaction.purged_seq == purged_seq)
+    })
+    .await?;
     Ok(())
 }
 
@@ -307,7 +309,8 @@ fn no_answer_is_stale_behind_an_open_transaction() {
         gets(&address, "/v1/streams/a/records?from=9", 416, "FUTURE")?;
 
         let waiting = ["get a k", "read a"].map(start);
-        let state = cluster.spawn(async move { state.read(|it| it.get(&b"k"[..]).cloned()).await });
+        let state =
+            cluster.spawn(async move { state.read(|table| table.get(&b"k"[..]).cloned()).await });
         // This one takes its second, in which the others begin to wait.
         gets(&address, "/v1/streams/a/records?timeout=1s", 504, "DEADLINE")?;
         session.run("commit(p)")?;

@@ -75,7 +75,7 @@ impl Matcher {
             let count = u32::try_from(count).expect("a topic has few partitions");
             let partitions = |key: &Bytes| {
                 [partition_of(key, count), librdkafka_partition_of(key, count)]
-                    .map(|it| it as usize)
+                    .map(|number| number as usize)
             };
             let likely = Vec::from_iter(keys.iter().flat_map(partitions));
             order.sort_by_key(|number| !likely.contains(number));

@@ -34,7 +34,7 @@ impl<'a> Draft<'a> {
         id: u64,
         name: &ConsumerName,
     ) -> Result<(), StreamRefusal> {
-        let has_members = self.consumer(name).is_some_and(|it| it.members().is_some());
+        let has_members = self.consumer(name).is_some_and(|consumer| consumer.members().is_some());
         let is_theirs = self.stream(id).offset(name).is_some_and(|offset| offset.is_of_group);
         if has_members && is_theirs { Err(StreamRefusal::HasMembers) } else { Ok(()) }
     }
@@ -83,7 +83,13 @@ impl<'a> Draft<'a> {
     ) -> Result<u64, StreamRefusal> {
         if !self.version().has(Feature::Groups) {
             // Version 3 cannot store a negative offset.
-            return self.position(id, name, new.filter(|it| offset_of_seq(it.0) >= 0), None, None);
+            return self.position(
+                id,
+                name,
+                new.filter(|offset| offset_of_seq(offset.0) >= 0),
+                None,
+                None,
+            );
         }
         self.check_generation(name, generation)?;
         self.offset(

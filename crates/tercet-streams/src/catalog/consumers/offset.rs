@@ -17,7 +17,7 @@ pub(crate) struct Offset {
     pub(crate) is_of_group: bool,
 }
 
-/// What most offsets do not have.
+/// The fields that most offsets leave empty.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Extra {
     note: String,
@@ -33,7 +33,8 @@ impl Offset {
     }
 
     /// Notes that the tombstones before `purged_seq` were gone when the consumer began. It never saw the values
-    /// that they deleted, so it does not miss them. Those before the offset do not matter.
+    /// that they deleted, so it does not miss them. A `purged_seq` up to the offset is not stored, because the
+    /// consumer has passed those tombstones.
     pub(crate) fn with_purged_seq(mut self, purged_seq: u64) -> Self {
         if purged_seq > self.next_seq {
             self.extra.get_or_insert_default().purged_seq = Some(purged_seq);

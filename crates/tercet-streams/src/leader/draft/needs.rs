@@ -47,8 +47,10 @@ impl Draft<'_> {
         };
         operations
             .iter()
-            .filter(|it| matches!(it.action, Action::Configure(_)) && !it.accepts_loss)
-            .map(|it| &it.stream)
+            .filter(|operation| {
+                matches!(operation.action, Action::Configure(_)) && !operation.accepts_loss
+            })
+            .map(|operation| &operation.stream)
             .filter(keeps_keys)
             .collect()
     }
