@@ -35,12 +35,13 @@ def append(values: list[str]) -> int:
 
 
 def follow() -> Iterator[pb.StreamRecord]:
-    request = pb.ReadRecordsRequest(stream="events", follow=True, with_holes=True)
+    request = pb.ReadRecordsRequest(stream="events", follow=True, with_holes=True, whole_topic=True)
     while True:
         try:
             for page in STUBS[0].ReadRecords(request, timeout=30):
                 yield from page.records
                 request.from_seq, request.stream_id = page.resume_seq, page.stream_id
+                request.purged_seq = page.purged_seq
         except grpc.RpcError as error:
             if error.code().name not in RETRY:
                 raise

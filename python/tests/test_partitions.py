@@ -196,6 +196,19 @@ def test_the_name_of_a_topic_is_not_taken_for_its_first_partition(client, topic,
         call(client, client.stream(topic.name))
 
 
+@pytest.mark.parametrize("begin", [tercet.Stream.follow, lambda stream: stream.consumer("c")])
+def test_a_running_reader_of_a_topic_fails_when_it_gets_partitions(client, stream, begin):
+    stream.append("a")
+    whole = begin(stream)
+    first = client.stream(f"{stream.name}:0").follow()
+    assert len(whole.next_page()) == len(first.next_page()) == 1
+    client.topic(stream.name).configure(partitions=2)
+    stream.append("b")
+    with fails("PARTITIONED", match=rf'client.topic\("{stream.name}"\)'):
+        whole.next_page()
+    assert first.next_page()[0].value == b"b"
+
+
 def test_a_key_reaches_its_partition_by_the_name_of_the_topic(client, topic):
     for key in SENT[:8]:
         appended = client.stream(topic.name).append("a", key=key)

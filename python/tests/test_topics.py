@@ -131,6 +131,15 @@ def test_a_tombstone_deletes_a_key_that_another_hash_has_placed(client, topic, a
     assert live_keys(topic) == {keys[0]}
 
 
+def test_a_tombstone_with_another_hash_deletes_a_key_after_partitions_were_added(client, topic):
+    keys = list(dict.fromkeys(KEYS[:20]))
+    as_librdkafka = client.topic(topic.name, partitioner="crc32")
+    as_librdkafka.append(NewRecord("a", key) for key in keys)
+    as_librdkafka.configure(partitions=13)
+    as_librdkafka.append(NewRecord(None, key) for key in keys[1:])
+    assert live_keys(topic) == {keys[0]}
+
+
 def test_a_tombstone_reaches_its_partition_also_if_a_node_cannot_route_it(shared, topic):
     with Proxy(shared.nodes[0], "pass", refusal(400, "UPGRADE_NEEDED")) as proxy:
         through = tercet.Client(proxy.url, timeout=TIMEOUT).topic(topic.name)

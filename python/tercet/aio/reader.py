@@ -13,6 +13,7 @@ from .._arguments import counts, instance, seconds
 from .._transport import Json, Transport, path_of
 from ..errors import Error
 from ..records import Record, decode, decode_of_partition, time_text
+from .fallbacks import is_about
 from .partitions import explain_deadline, get_of_stream, stored_name
 
 PAGE_RECORDS = 1000
@@ -154,12 +155,20 @@ class Reader(AsyncIterator[Record]):
             # Without this parameter, a node waits for open transactions.
             query["wait"] = "0s"
 
-        def get(path: str) -> Awaitable[Json]:
-            return self._transport.get(path, query, has_seq=has_seq, wait=wait)
+        def get(path: str, **more: str) -> Awaitable[Json]:
+            return self._transport.get(path, {**query, **more}, has_seq=has_seq, wait=wait)
 
         if self.stream_id is None:
             return await get_of_stream(self._stream, ["records"], get)
-        return await get(path_of("streams", stored_name(self._stream), "records"))
+        path = path_of("streams", stored_name(self._stream), "records")
+        if ":" not in self._stream and not self._transport.is_node_old:
+            try:
+                # The id alone would mean the first partition, also when the topic gets more.
+                return await get(path, whole_topic="true")
+            except Error as error:
+                if not is_about(error, "whole_topic"):
+                    raise
+        return await get(path)
 
     def _has_lost_tombstone(self, purged_seq: int) -> bool:
         """A reader at record 1 has seen no key that a tombstone could delete."""

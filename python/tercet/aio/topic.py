@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import zlib
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Iterator, Sequence
+from typing import TYPE_CHECKING, Callable, Iterator, Sequence
 
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
@@ -59,46 +59,36 @@ class Topic:
     ) -> list[Appended]:
         """Appends each record to the partition of its key, all in one atomic request."""
         request_key = key_or_random(idempotency_key)
-        # Records without a key need no certain partition, but a repeated call must find the same.
-        shared = zlib.crc32(request_key.encode()) if key is None else self._hash_of(key)
-        hashed = [
-            (
-                self._hash_of(it.key)
-                if isinstance(it, NewRecord) and it.key is not None
-                else shared,
-                it,
-            )
-            for it in batch(values)
-        ]
-        if not hashed:
+        records = list(batch(values))
+        if not records:
             return []
         # Each partition encodes them, and an iterator would serve only the first.
         headers = list(headers) if isinstance(headers, Iterator) else headers
 
+        def request(ids: Sequence[int | None], *, searches: bool) -> Atomic:
+            """With `searches`, tombstones go by the topic's name, so that the node finds their keys."""
+            hash_of = murmur2 if searches else self._hash
+            batches = _by_partition(records, key, request_key, hash_of, len(ids))
+            atomic = Atomic(self._transport, self._partitions)
+            # An older node would take the topic's name for its first partition.
+            atomic._is_for_new_nodes = searches
+            for index, part in sorted(batches.items()):
+                stream = self._partition(index, ids[index])
+                if searches and any(_is_tombstone(value, key) for value in part):
+                    stream = StreamName(self.name)
+                atomic.append(stream, part, key=key, headers=headers, time=time)
+            return atomic
+
         async def send(ids: Sequence[int | None]) -> list[Appended]:
-            batches: dict[int, list[Data | NewRecord | None]] = {}
-            for number, value in hashed:
-                batches.setdefault(number % len(ids), []).append(value)
-
-            def request(by_name: set[int]) -> Atomic:
-                atomic = Atomic(self._transport, self._partitions)
-                # An older node would take the topic's name for its first partition.
-                atomic._is_for_new_nodes = bool(by_name)
-                for index in sorted(batches):
-                    partition = self._partition(index, ids[index])
-                    stream = StreamName(self.name) if index in by_name else partition
-                    atomic.append(stream, batches[index], key=key, headers=headers, time=time)
-                return atomic
-
-            by_name = self._routed_by_node(batches, key)
+            searches = self._lets_node_search(records, key)
             try:
-                return await request(by_name).send(idempotency_key=request_key)
+                return await request(ids, searches=searches).send(idempotency_key=request_key)
             except Error as error:
                 is_too_new = error.reason == "UPGRADE_NEEDED" or is_about(error, "exact_units")
-                if not by_name or not is_too_new:
+                if not searches or not is_too_new:
                     raise
                 with after(error):
-                    return await request(set()).send(idempotency_key=request_key)
+                    return await request(ids, searches=False).send(idempotency_key=request_key)
 
         for _ in range(_ATTEMPTS):
             ids = await self._partitions.ids_for_append(self.name)
@@ -228,20 +218,14 @@ class Topic:
         await reader._open()
         return reader
 
-    def _routed_by_node(
-        self, batches: dict[int, list[Data | NewRecord | None]], key: Data | None
-    ) -> set[int]:
-        """Returns the partitions whose batches have a tombstone, and so go by the topic's name.
-
-        The node then chooses the same partition, and also deletes a key that is in another one.
-        """
-        if self._hash is not murmur2 or self._transport.is_node_old:
-            return set()
-        return {
-            index
-            for index, values in batches.items()
-            if any(_is_tombstone(value, key) for value in values)
-        }
+    def _lets_node_search(
+        self, records: Sequence[Data | NewRecord | None], key: Data | None
+    ) -> bool:
+        """The node places values by murmur2, so with another hash it gets only tombstones."""
+        if self._transport.is_node_old:
+            return False
+        tombstones = (_is_tombstone(value, key) for value in records)
+        return any(tombstones) if self._hash is murmur2 else all(tombstones)
 
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))
@@ -253,6 +237,26 @@ class Topic:
         stream = Stream(self._transport, self._partitions, partition_name(self.name, index))
         stream.name = stored_name(stream.name)  # Programs compare it with the names in answers.
         return stream
+
+
+def _by_partition(
+    records: Sequence[Data | NewRecord | None],
+    shared_key: Data | None,
+    request_key: str,
+    hash_of: Callable[[bytes], int],
+    count: int,
+) -> dict[int, list[Data | NewRecord | None]]:
+    if shared_key is None:
+        # Records without a key need no certain partition, but a repeated call must find the same.
+        shared_hash = zlib.crc32(request_key.encode())
+    else:
+        shared_hash = hash_of(to_bytes("a key", shared_key))
+    batches: dict[int, list[Data | NewRecord | None]] = {}
+    for value in records:
+        own_key = value.key if isinstance(value, NewRecord) else None
+        number = shared_hash if own_key is None else hash_of(to_bytes("a key", own_key))
+        batches.setdefault(number % count, []).append(value)
+    return batches
 
 
 def _is_tombstone(value: Data | NewRecord | None, shared_key: Data | None) -> bool:

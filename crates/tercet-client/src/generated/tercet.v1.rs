@@ -418,6 +418,10 @@ pub struct ReadRecordsRequest {
     /// fails with TRIMMED if compaction has since removed a tombstone from there on.
     #[prost(uint64, optional, tag = "11")]
     pub purged_seq: ::core::option::Option<u64>,
+    /// Whether a topic's name means the whole topic despite `stream_id`. Send it when you resume such a read: it fails
+    /// with PARTITIONED if the topic has got more partitions.
+    #[prost(bool, tag = "12")]
+    pub whole_topic: bool,
     /// Where the read begins. If it is absent, at the first record that is kept.
     #[prost(oneof = "read_records_request::Start", tags = "2, 3, 4")]
     pub start: ::core::option::Option<read_records_request::Start>,

@@ -221,7 +221,7 @@ impl<S> Replicated<S> {
             Some(id) => *id,
             None => self.source.info().await?.id,
         };
-        Ok(self.source.with_id(*self.source_id.get_or_init(|| id)))
+        Ok(self.source.pinned_to(*self.source_id.get_or_init(|| id)))
     }
 
     /// Brings the state up to date, and calls `look` with it.

@@ -234,7 +234,7 @@ impl ConsumerOffset {
     pub fn new(stream: &StreamHandle, info: &v1::StreamInfo, name: &str) -> Self {
         let known = info.consumers.iter().find(|consumer| consumer.name == name);
         Self {
-            stream: stream.with_id(info.id),
+            stream: stream.pinned_to(info.id),
             name: name.to_owned(),
             stored: known.map(|consumer| consumer.next_seq),
             purged_seq: known.map(v1::ConsumerInfo::purged_seq),

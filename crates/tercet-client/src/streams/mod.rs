@@ -60,6 +60,8 @@ pub struct StreamHandle {
     name: Arc<str>,
     /// The id that the stream must have.
     id: Option<u64>,
+    /// Whether the program has named a topic, and only this library has added the id.
+    is_pinned_topic: bool,
 }
 
 /// Options of [`Client::streams_with`].
@@ -101,7 +103,7 @@ impl Client {
     /// Returns the stream with this name, without a request. An empty name means [`DEFAULT_STREAM`].
     pub fn stream(&self, name: impl AsRef<str>) -> StreamHandle {
         let name = Some(name.as_ref()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_STREAM);
-        StreamHandle { client: self.clone(), name: name.into(), id: None }
+        StreamHandle { client: self.clone(), name: name.into(), id: None, is_pinned_topic: false }
     }
 
     /// Lists all streams that the client may read, by name. A long list takes several requests, so it
@@ -167,7 +169,13 @@ impl StreamHandle {
     pub fn with_id(&self, id: u64) -> Self {
         // The id says which partition is meant, and answers call the first one by the name of its topic.
         let name = self.name.strip_suffix(":0").map_or_else(|| Arc::clone(&self.name), Arc::from);
-        Self { id: Some(id), name, client: self.client.clone() }
+        Self { id: Some(id), name, is_pinned_topic: false, client: self.client.clone() }
+    }
+
+    /// Does the same, but a topic stays the whole topic: reads fail when it gets more partitions.
+    pub(crate) fn pinned_to(&self, id: u64) -> Self {
+        let is_topic = self.id.is_none() && !self.name.contains(':');
+        Self { is_pinned_topic: is_topic || self.is_pinned_topic, ..self.with_id(id) }
     }
 
     /// Returns a partition of the same topic, without a request.

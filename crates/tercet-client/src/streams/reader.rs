@@ -161,7 +161,7 @@ impl StreamHandle {
         }
         let first_seq = page.records.first().map_or(page.resume_seq, |record| record.seq);
         let mut reader = Reader {
-            stream: self.with_id(page.stream_id),
+            stream: self.pinned_to(page.stream_id),
             options,
             arrived: VecDeque::new(),
             resume_seq: first_seq,
@@ -203,6 +203,7 @@ impl StreamHandle {
             stream_id: self.id(),
             with_holes: true,
             purged_seq: options.purged_seq,
+            whole_topic: self.is_pinned_topic,
         };
         let is_default =
             self.name() == DEFAULT_STREAM && self.id().is_none_or(|id| id == DEFAULT_ID);
@@ -302,8 +303,8 @@ impl Reader {
     /// # Errors
     /// [`Reason::Trimmed`] if a trim has overtaken the reader, or if it has
     /// [missed a tombstone](ApiError::is_missed_tombstone). [`Reason::NotFound`] or
-    /// [`Reason::Recreated`] if the stream was deleted. If no node serves it for ten seconds, the error
-    /// is that of the last attempt.
+    /// [`Reason::Recreated`] if the stream was deleted. [`Reason::Partitioned`] if it reads a whole topic, which has
+    /// got more partitions. If no node serves it for ten seconds, the error is that of the last attempt.
     pub async fn next(&mut self) -> Result<Option<v1::StreamRecord>, ApiError> {
         self.fill().await?;
         Ok(self.arrived.pop_front())
@@ -378,7 +379,10 @@ impl Reader {
     fn note_break(&mut self, status: &Status) -> Result<(), ApiError> {
         let call = self.call.take().expect("only a call can break");
         let error = from_status(status).with_outcome(Outcome::NotAppended);
-        if matches!(error.reason, Reason::Trimmed | Reason::NotFound | Reason::Recreated) {
+        if matches!(
+            error.reason,
+            Reason::Trimmed | Reason::NotFound | Reason::Recreated | Reason::Partitioned
+        ) {
             return Err(error);
         }
         self.stream.client().avoid(&call.address);

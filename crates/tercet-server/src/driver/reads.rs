@@ -181,8 +181,7 @@ impl Driver<'_> {
     }
 
     pub(super) fn read(&self, range: Range, reply: ReadReply) {
-        // Later pages have the id, and stay with their partition.
-        if range.is_for_topic && range.source.id.is_none() {
+        if range.is_for_topic {
             let check = |catalog: &_| require_one_partition(catalog, &range.source.name);
             if let Ok(Err(error)) = self.replica.inspect(check) {
                 return reply.send(Err(error));

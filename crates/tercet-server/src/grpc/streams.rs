@@ -74,7 +74,7 @@ async fn append_many(call: Call) -> Reply {
 async fn read_records(mut call: Call) -> Reply {
     let request: v1::ReadRecordsRequest = call.request().await?;
     let target = Target::parse(&request.stream)?;
-    let is_for_topic = target.is_topic(request.stream_id);
+    let is_for_topic = target.is_topic(request.stream_id.filter(|_| !request.whole_topic));
     let source = Source { name: target.name, id: request.stream_id };
     call.context.allow(Right::Read, &source.name)?;
     let mode = Mode::new(is_linearizable(request.consistency)?, call.deadline());

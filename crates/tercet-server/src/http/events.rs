@@ -31,8 +31,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// would not cure is a status: a browser gives up on any other status than 200.
 ///
 /// # Errors
-/// `TRIMMED`, `WRONG_CLUSTER`, `NOT_FOUND` or `RECREATED` if the records from there on are gone, and
-/// `UPGRADE_NEEDED`.
+/// `TRIMMED`, `WRONG_CLUSTER`, `NOT_FOUND` or `RECREATED` if the records from there on are gone,
+/// `PARTITIONED`, and `UPGRADE_NEEDED`.
 pub(super) async fn follow(
     context: Context,
     cursor: Cursor,
@@ -55,7 +55,11 @@ pub(super) async fn follow(
     if let Err(error) = checked
         && matches!(
             error.reason,
-            Reason::Trimmed | Reason::NotFound | Reason::Recreated | Reason::UpgradeNeeded
+            Reason::Trimmed
+                | Reason::NotFound
+                | Reason::Recreated
+                | Reason::Partitioned
+                | Reason::UpgradeNeeded
         )
     {
         return Err(error);

@@ -209,10 +209,16 @@ pub(crate) struct StreamReadParams {
     #[serde(default, deserialize_with = "params::bare_flag")]
     #[cfg_attr(test, param(required = false))]
     with_holes: bool,
+    /// Lets a topic's name mean the whole topic despite `stream_id`. The request fails if the topic has got
+    /// more partitions.
+    #[serde(default, deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    whole_topic: bool,
 }
 
 impl OfStream for StreamReadParams {
-    const NAMES: &[&str] = &["since", "last", "stream_id", "purged_seq", "with_holes"];
+    const NAMES: &[&str] =
+        &["since", "last", "stream_id", "purged_seq", "with_holes", "whole_topic"];
 }
 
 /// Read records
@@ -253,8 +259,9 @@ pub(crate) async fn read(
     let resumed = last.and_then(|last| last.history);
     let with_holes = kind != "text/plain" || named.as_ref().is_some_and(|it| it.1.with_holes);
     let mut purged_seq = named.as_ref().and_then(|(_, params)| params.purged_seq);
-    let is_for_topic =
-        named.as_ref().is_some_and(|(target, params)| target.is_topic(params.stream_id));
+    let is_for_topic = named.as_ref().is_some_and(|(target, params)| {
+        target.is_topic(params.stream_id.filter(|_| !params.whole_topic))
+    });
     let (mut source, since, latest, fields) = match named {
         None => (Source::default(), None, None, Fields::Values),
         Some((target, StreamReadParams { since, last, stream_id, .. })) => {

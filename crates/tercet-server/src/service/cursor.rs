@@ -9,16 +9,17 @@
 //! under the same numbers. A follower takes its pages from the [fan-out](super::fanout) if it can.
 //!
 //! A client's cursor passes no gap in silence. It fails if compaction removes a tombstone ahead of it, and a
-//! linearizable read [waits](super::held_back) for a transaction that would end it early.
+//! linearizable read [waits](super::held_back) for a transaction that would end it early. The follower of a whole
+//! topic fails when the topic gets more partitions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select};
 use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Ends, Isolation, Start, Undecoded};
+use tercet_replica::{Catalog, Ends, Isolation, Name, Start, Undecoded};
 
 use super::clients::Flow;
 use super::handle::LEAST_TIME;
@@ -26,12 +27,15 @@ use super::{Context, NodeHandle, Subscription};
 use crate::budget::{self, Reservation};
 use crate::command::{
     Bounds, Command, Found, Page, Pages, Range, ReadReply, Source, invalid, lost_state, of_stream,
+    require_one_partition,
 };
 
 /// The most records in a page, unless the reader sets another size.
 pub(crate) const PAGE_RECORDS: u64 = 10_000;
 /// The same for their bytes, approximately.
 const PAGE_BYTES: u64 = 512 << 10;
+/// How often the follower of a whole topic looks for more partitions.
+const PARTITIONS_POLL: Duration = Duration::from_secs(2);
 
 /// What a read waits for.
 #[derive(Clone, Copy, Debug)]
@@ -93,6 +97,8 @@ pub(crate) struct Cursor {
     without_holes: Option<&'static str>,
     /// Whether the records go to the client. They count as read by it, and it must get every tombstone.
     is_of_client: bool,
+    /// Whether the client has named the whole topic.
+    is_for_topic: bool,
     /// The highest `purged_seq` that the reader has seen; `None` before the first page of a new reader.
     purged_seq: Option<u64>,
     subscription: Option<Arc<Subscription>>,
@@ -123,6 +129,7 @@ impl Cursor {
             until,
             without_holes: None,
             is_of_client: false,
+            is_for_topic: false,
             purged_seq: None,
             subscription: None,
             bounds: None,
@@ -150,6 +157,7 @@ impl Cursor {
 
     /// Lets the read fail if the client has named a whole topic, and that has several partitions.
     pub(crate) const fn for_topic(mut self, is_for_topic: bool) -> Self {
+        self.is_for_topic = is_for_topic;
         self.range.is_for_topic = is_for_topic;
         self
     }
@@ -317,7 +325,12 @@ impl Cursor {
 
     /// Lets the reader [wait](Self::wait), after its first page. A local one goes on while the node is behind.
     pub(crate) fn watch(&mut self, context: &Context, is_local: bool) {
-        self.ended = Some(Box::pin(context.freshness.end_of_stream(&self.node, is_local)));
+        let mut ended = context.freshness.end_of_stream(&self.node, is_local).boxed();
+        if self.is_for_topic {
+            let grown = await_partitions(self.node.clone(), self.range.source.name.clone());
+            ended = select(ended, grown.boxed()).map(|first| first.factor_first().0).boxed();
+        }
+        self.ended = Some(ended);
     }
 
     /// Does the same, and shares pages with the other followers.
@@ -459,6 +472,8 @@ impl Cursor {
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
         (self.range.source.id, self.ends) = (Some(page.stream_id), Some(page.ends));
         self.purged_seq = self.purged_seq.max(Some(page.purged_seq));
+        // Partitions that are added later have no records from before the read began.
+        self.range.is_for_topic = false;
         // A record before the end of the read may have given way to one after it.
         (self.left, self.until) = (self.left - count, self.until.max(page.compacted_seq));
         if self.range.limit > 0 || page.resume_seq >= page.end_seq() {
@@ -471,6 +486,17 @@ impl Cursor {
     fn check_tombstones(&self, from: u64, page: &Page) -> Result<(), ApiError> {
         let Some(known) = self.purged_seq else { return Ok(()) };
         ApiError::check_tombstones(self.range.source.name.as_str(), from, known, page.purged_seq)
+    }
+}
+
+/// Completes when a topic has several partitions, with the refusal that a new reader would get.
+async fn await_partitions(node: NodeHandle, topic: Name) -> ApiError {
+    loop {
+        tokio::time::sleep(PARTITIONS_POLL).await;
+        let check = |catalog: &Catalog| require_one_partition(catalog, &topic);
+        if let Ok(Err(refusal)) = node.inspect(false, Mode::local().deadline, check).await {
+            return refusal;
+        }
     }
 }
 

@@ -21,6 +21,7 @@ mod log_queue;
 mod members;
 mod node;
 mod page;
+mod pipe;
 mod play;
 mod prune;
 mod queues;

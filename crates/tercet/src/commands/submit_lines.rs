@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use super::client::{Target, value_of};
-use super::read::parse_record;
+use super::read::{TopicPartition, parse_record};
 use crate::output::{self, Failure, api_failure};
 
 /// The most values, and the most bytes, in one request.
@@ -58,7 +58,7 @@ pub(super) async fn run(
         count: 0,
         last_line: 0,
         seqs: BTreeMap::new(),
-        partitions: 1,
+        partitions: None,
     };
     let result = sender.send_all(Input::new(syntax)).await;
     let Sender { count, last_line, seqs, .. } = sender;
@@ -98,7 +98,7 @@ struct Line {
     /// Its number, from 1.
     number: usize,
     record: v1::NewRecord,
-    partition: Option<u32>,
+    partition: Option<TopicPartition>,
 }
 
 /// The append of a request that takes a line.
@@ -120,8 +120,8 @@ struct Sender<'a> {
     last_line: usize,
     /// Their first and last sequence number in each stream.
     seqs: BTreeMap<String, (u64, u64)>,
-    /// The number of partitions among which the keys are spread.
-    partitions: u32,
+    /// The number of partitions among which the keys are spread, if that is known.
+    partitions: Option<u32>,
 }
 
 impl Sender<'_> {
@@ -178,7 +178,7 @@ impl Sender<'_> {
     /// Submits lines in order. A request that the node refuses for one of its lines is halved, until the
     /// line that is to blame stands alone.
     async fn send(&mut self, mut lines: &[Line]) -> Result<(), Failure> {
-        if lines.iter().any(|line| line.partition.is_none() && line.record.key.is_some()) {
+        if lines.iter().any(|line| line.record.key.is_some()) {
             self.count_partitions().await;
         }
         let mut most = lines.len();
@@ -210,17 +210,24 @@ impl Sender<'_> {
     /// A wrong count only makes the leader refuse requests, which are then halved.
     async fn count_partitions(&mut self) {
         let topic = self.target.stream();
-        if !topic.name().contains(':') {
-            self.partitions = topic.partition_count().await.unwrap_or(1).max(1);
+        if !topic.name().contains(':')
+            && let Ok(count @ 1..) = topic.partition_count().await
+        {
+            self.partitions = Some(count);
         }
     }
 
     fn route_of(&self, line: &Line) -> Route {
         // A partition that the user has named takes all.
         let named = line.partition.filter(|_| !self.target.names_partition());
+        // With another number of partitions, later writers would send the key elsewhere.
+        let fits = |source: TopicPartition| {
+            source.count.zip(self.partitions).is_none_or(|(theirs, ours)| theirs == ours)
+        };
         match (named, &line.record.key) {
-            (Some(number), _) => Route::Named(number),
-            (None, Some(key)) => Route::ByKey(partition_of(key, self.partitions)),
+            (Some(source), Some(_)) if fits(source) => Route::Named(source.number),
+            (Some(source), None) => Route::Named(source.number),
+            (_, Some(key)) => Route::ByKey(partition_of(key, self.partitions.unwrap_or(1))),
             (None, None) => Route::ByKey(0),
         }
     }

@@ -348,7 +348,6 @@ fn combine(
         ("limits.request", file.limits.request),
         ("limits.inflight", file.limits.inflight),
         ("limits.keys", file.limits.keys),
-        ("kafka.retention_size", args.kafka_retention_size.or(file.kafka.retention_size)),
         ("storage.disk_reserve", args.disk_reserve.or(file.storage.disk_reserve)),
     ];
     for (key, size) in sizes {

@@ -7,9 +7,10 @@
 
 use anyhow::ensure;
 use tercet_client::v1::{NewRecord, Trim};
-use tercet_client::{Reason, Start, StreamSettings};
+use tercet_client::{Reason, Replicated, Start, StreamSettings};
 
 use crate::foreign::{appended, expect, expect_of};
+use crate::streams_rust::{refused, with_client};
 use crate::{has, not_run, on_three};
 
 const NAME_ONE: &str = "[..]4 partitions[..]from orders:0 to orders:3[..]";
@@ -127,6 +128,33 @@ fn a_bare_name_is_the_whole_topic_in_rust() {
             );
             Ok(())
         })
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_running_reader_of_a_topic_fails_when_it_gets_partitions() {
+    with_client("a_running_reader_of_a_topic_fails_when_it_gets_partitions", async |client| {
+        let orders = client.stream("orders");
+        orders.append(["a"]).await?;
+        let mut whole = orders.follow(Start::End).await?;
+        let mut first = orders.partition(0).follow(Start::End).await?;
+        let mut billing = orders.consumer("billing").await?;
+        billing.next_page().await?;
+        billing.commit().await?;
+        let count = Replicated::of_stream(orders.clone(), 0, |count, _| *count += 1);
+        ensure!(count.read(|count| *count).await? == 1);
+
+        let mut settings = StreamSettings::default();
+        settings.partitions = Some(2);
+        orders.configure_with(settings).await?;
+        refused(count.read(|count| *count).await, Reason::Partitioned)?;
+        refused(whole.next().await, Reason::Partitioned)?;
+        refused(whole.next().await, Reason::Partitioned)?;
+        refused(billing.next_page().await, Reason::Partitioned)?;
+        orders.append(["b"]).await?;
+        ensure!(first.next().await?.is_some_and(|record| record.seq == 2));
+        Ok(())
     });
 }
 

@@ -121,7 +121,9 @@ fn no_retry_repeats_a_job_that_is_done() {
                 "tercet queue work q -- sh -c 'while echo y; do :; done' 2>/dev/null | head -1",
                 "y\n",
             ),
-            ("tercet queue work q --until-empty -- printenv TERCET_JOB_DELIVERIES", "2\n"),
+            // A job whose output stays in the pipe is not done.
+            ("mkfifo ran; tercet queue work q -- sh -c 'echo y; echo >ran' | cat ran", "\n"),
+            ("tercet queue work q --until-empty -- printenv TERCET_JOB_DELIVERIES", "3\n"),
         ];
         expect_of(cluster, &cases)
     });

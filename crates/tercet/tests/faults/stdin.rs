@@ -138,6 +138,12 @@ fn what_read_prints_as_json_is_appended_again() {
                 ("tercet read t --json >t.json; tercet read u --json | cmp - t.json", ""),
                 ("tercet read --stream u:119", "119\n239\n359\n479\n599\n"),
                 (&copy("t --limit 3", "u:7"), "ok: 3 values, 6 to 8\n"),
+                // A key keeps its partition only if the topics have equally many.
+                ("for it in four copy; do tercet stream create $it --partitions 4; done", "[...]"),
+                ("tercet submit --stream single --record-key milk 1", "[...]"),
+                ("tercet submit --stream four:2 --record-key milk 2", "[...]"),
+                (&format!("{}; {}", copy("single", "copy"), copy("four", "copy")), "[...]"),
+                ("tercet read --stream copy:3; tercet read --stream copy:2", "1\n2\n"),
                 (&typed(r#"{"value":"x"}"#, "u"), "ok: 1 value[..] 6 to 6\n"),
                 (
                     &copy("t --limit 3", "one"),

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::args::WorkArgs;
 use crate::commands::client::open;
+use crate::commands::pipe;
 use crate::output::{self, Failure, read_failure};
 
 /// The exit code that rejects a job: `EX_DATAERR` of sysexits.h.
@@ -198,6 +199,9 @@ async fn work(client: &Client, args: &WorkArgs, job: Job) -> anyhow::Result<()> 
         }
         Ok(Ok((status, _))) if !status.success() => fail(status.to_string()).await,
         Ok(Ok((_, result))) => {
+            if args.results.is_none() {
+                pipe::await_taken().await?;
+            }
             let mut request = client.atomic().accept(&job).timeout(RESULT_TIMEOUT);
             if let Some(stream) = &args.results {
                 let record =

@@ -21,8 +21,16 @@ pub(super) enum Fields {
     ValueFirst,
     /// The sequence number, the time, the key, the headers and the value, which may be null.
     All,
-    /// Also this partition of a topic, and Kafka's offset.
-    OfPartition(u32),
+    /// Also the partition, and Kafka's offset.
+    OfPartition(TopicPartition),
+}
+
+/// A partition of a topic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct TopicPartition {
+    pub(crate) number: u32,
+    /// The number of partitions in its topic, if that is known.
+    pub(crate) count: Option<u32>,
 }
 
 /// The way in which records are printed, one on each line.
@@ -131,8 +139,13 @@ impl Format {
         let (key, value) = (or_null(key), or_null(value));
         let parts = format!(r#""time_ms":{time_ms},"key":{key},"headers":[{list}]"#);
         let fields = match fields {
-            Fields::OfPartition(number) => {
-                format!(r#""partition":{number},"offset":{},{parts},"value":{value}"#, seq - 1)
+            Fields::OfPartition(TopicPartition { number, count }) => {
+                let offset = seq - 1;
+                // A copy needs the count to know whether a key belongs in the same partition.
+                let count = count.filter(|_| record.key.is_some());
+                let count =
+                    count.map_or(String::new(), |count| format!(r#","partitions":{count}"#));
+                format!(r#""partition":{number},"offset":{offset},{parts},"value":{value}{count}"#)
             }
             Fields::ValueFirst if !self.has_forms() && record.value.is_none() => {
                 format!(r#""value":"",{parts},"tombstone":true"#)

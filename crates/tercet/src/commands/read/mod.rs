@@ -16,7 +16,6 @@
 mod format;
 mod forms;
 mod parse;
-mod pipe;
 mod search;
 mod topic;
 
@@ -28,10 +27,11 @@ use tercet_client::{
 use self::format::{Fields, Format};
 use super::client::{check_reachable, open};
 use super::groups::{check_no_members, shell_word};
+use super::pipe;
 use crate::args::{Forms, ReadArgs, TailArgs};
 use crate::output::{self, Failure, api_failure, change_failure, read_failure};
 
-pub(crate) use self::format::value_to_json;
+pub(crate) use self::format::{TopicPartition, value_to_json};
 pub(crate) use self::parse::parse_record;
 pub(crate) use self::search::{get, search};
 
@@ -60,7 +60,8 @@ pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
     let mut options = ReadOptions::default();
     (options.limit, options.local) = (limit, local);
     let (topic, stream) = source.into_parts();
-    let what = Selection { stream, partition, consumer, start, options, forms };
+    let what =
+        Selection { stream, partition, partition_count: None, consumer, start, options, forms };
     print(&client, topic, what, Format::new(json, escaped, forms)).await
 }
 
@@ -81,7 +82,8 @@ pub(crate) async fn tail(args: TailArgs, json: bool) -> anyhow::Result<u8> {
     let mut options = ReadOptions::default();
     options.follow = follow;
     let (topic, stream) = source.into_parts();
-    let what = Selection { stream, partition, consumer, start, options, forms };
+    let what =
+        Selection { stream, partition, partition_count: None, consumer, start, options, forms };
     print(&client, topic, what, Format::new(json, escaped, forms)).await
 }
 
@@ -97,6 +99,8 @@ struct Selection {
     stream: Option<String>,
     /// The number of that stream in its topic, if the user has named a topic.
     partition: Option<u32>,
+    /// The number of partitions in that topic, once it is known.
+    partition_count: Option<u32>,
     /// The consumer, whose position goes before `start`.
     consumer: Option<String>,
     start: Start,
@@ -112,7 +116,9 @@ impl Selection {
 
     const fn fields(&self) -> Fields {
         match (self.partition, &self.stream) {
-            (Some(number), _) => Fields::OfPartition(number),
+            (Some(number), _) => {
+                Fields::OfPartition(TopicPartition { number, count: self.partition_count })
+            }
             (None, Some(_)) => Fields::All,
             (None, None) if self.options.values_only => Fields::Value,
             (None, None) => Fields::ValueFirst,
@@ -211,12 +217,17 @@ async fn print(
     if is_bare && stream.partition_count().await.is_ok_and(|count| count > 1) {
         return topic::print(&stream, what, format).await.map(|()| 0);
     }
-    let printer = Printer::open(stream.clone(), what.clone(), format).await?;
+    let follows_topic = is_bare && what.options.follow;
+    let mut first = stream.clone();
+    // With its id, the first partition goes on when the topic gets more.
+    if follows_topic && let Ok(info) = stream.info().await {
+        first = stream.with_id(info.id);
+    }
+    let printer = Printer::open(first, what.clone(), format).await?;
     if let Some(name) = &what.consumer {
         check_no_members(&stream, name).await.map_err(|why| Failure::new(1, why))?;
     }
-    // The topic may get more partitions.
-    if is_bare && what.options.follow {
+    if follows_topic {
         return topic::follow(&stream, vec![printer], what, format).await.map(|()| 0);
     }
     printer.finish().await.map(|()| 0)

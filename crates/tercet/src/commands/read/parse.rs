@@ -12,8 +12,10 @@ use tercet_client::v1;
 use tercet_replica::{PARTITIONS_MAX, unescape_value};
 use tercet_text::{parse_time, shortened, suspect_millis};
 
+use super::format::TopicPartition;
+
 /// Returns the record of a line and its partition, or else the cause and the remedy.
-pub(crate) fn parse_record(line: &str) -> Result<(v1::NewRecord, Option<u32>), String> {
+pub(crate) fn parse_record(line: &str) -> Result<(v1::NewRecord, Option<TopicPartition>), String> {
     let line: Line<'_> = object(line, r#"{"key":"4711","value":"paid"}"#)?;
     for (name, exact, decoded) in
         [("key", line.key, line.key_decoded), ("value", line.value, line.value_decoded)]
@@ -46,6 +48,8 @@ pub(crate) fn parse_record(line: &str) -> Result<(v1::NewRecord, Option<u32>), S
     if partition.is_some_and(|number| number >= PARTITIONS_MAX) {
         return Err(format!("no topic has this `partition`: write one below {PARTITIONS_MAX}"));
     }
+    let count = field(line.partitions, "partitions", "a whole number from 1")?;
+    let partition = partition.map(|number| TopicPartition { number, count });
     Ok((v1::NewRecord { value, key: bytes(line.key, "key")?, headers, time_ms }, partition))
 }
 
@@ -80,6 +84,7 @@ struct Line<'a> {
     time: Option<&'a RawValue>,
     time_ms: Option<&'a RawValue>,
     partition: Option<&'a RawValue>,
+    partitions: Option<&'a RawValue>,
     tombstone: Option<&'a RawValue>,
     // The stream numbers its records anew, and the others only show the key and the value again.
     seq: Option<IgnoredAny>,
@@ -201,7 +206,7 @@ mod tests {
     }
 
     /// Returns a record, its partition, and the line that some form of `read --json` has for it.
-    fn printed(random: &mut Random) -> (v1::NewRecord, Option<u32>, String) {
+    fn printed(random: &mut Random) -> (v1::NewRecord, Option<TopicPartition>, String) {
         let (key, value) = (some_bytes(random), some_bytes(random));
         let time_ms = random.next() >> random.below(64);
         let headers = (0..random.below(4)).map(|_| v1::Header {
@@ -209,9 +214,14 @@ mod tests {
             value: some_bytes(random),
         });
         let record = v1::StreamRecord { seq: 7, time_ms, key, value, headers: headers.collect() };
+        let third = TopicPartition { number: 3, count: record.key.as_ref().map(|_| 4) };
         let (fields, partition) = pick(
             random,
-            &[(Fields::ValueFirst, None), (Fields::All, None), (Fields::OfPartition(3), Some(3))],
+            &[
+                (Fields::ValueFirst, None),
+                (Fields::All, None),
+                (Fields::OfPartition(third), Some(third)),
+            ],
         );
         let all = [Form::Text, Form::Json, Form::Hex, Form::Number, Form::Protobuf];
         let mut form = || (random.below(3) == 0).then(|| pick(random, &all));

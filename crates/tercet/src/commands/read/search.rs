@@ -6,7 +6,7 @@ use tercet_client::v1::search_request::What;
 use tercet_client::{ApiError, Client, Reason, v1};
 use tercet_text::{parse_hex, shortened, show_time};
 
-use super::format::{Fields, Format};
+use super::format::{Fields, Format, TopicPartition};
 use crate::args::{Form, Forms, GetArgs, KeyForm, SearchArgs, Searched};
 use crate::commands::client::open;
 use crate::commands::stored_streams::count;
@@ -140,6 +140,7 @@ pub(crate) async fn get(GetArgs { searched, key }: GetArgs, json: bool) -> anyho
     }
     let forms = Forms { key_as: None, ..forms_of(&searched) };
     let (format, mut line) = (Format::new(json, false, forms), Vec::new());
+    let partition = TopicPartition { number: partition, count: None };
     format.add_page(&[record], Fields::OfPartition(partition), &mut line);
     Ok(format.print(&line).map(|()| 0)?)
 }
@@ -167,6 +168,7 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
                 let (offset, time) = (record.seq.saturating_sub(1), show_time(record.time_ms));
                 lines.extend(format!("partition {partition}\toffset {offset}\t{time}\t").bytes());
             }
+            let partition = TopicPartition { number: partition, count: None };
             format.add_page(&[record], Fields::OfPartition(partition), &mut lines);
             found += 1;
         }

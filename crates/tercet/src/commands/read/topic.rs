@@ -30,6 +30,7 @@ pub(super) async fn print(
 ) -> anyhow::Result<()> {
     let streams = partitions_of(topic, what.options.local).await?;
     let count = streams.len();
+    what.partition_count = count.try_into().ok();
     let partition = |number: u32| topic.partition(number).with_id(streams[number as usize].id);
     if let Some(name) = &what.consumer {
         check_no_members(topic, name).await.map_err(|why| Failure::new(1, why))?;
@@ -165,7 +166,7 @@ pub(super) async fn follow(
     what: Selection,
     format: Format,
 ) -> anyhow::Result<()> {
-    let what = &Selection { start: Start::First, ..what };
+    let what = &Selection { start: Start::First, partition_count: None, ..what };
     let mut followers = JoinSet::new();
     let mut count = 0;
     for printer in printers {
