@@ -15,8 +15,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_replica::{
-    Catalog, Isolation, LiveKey, NewRecord, Operation, Reach, Start, StreamInfo, StreamRecord,
-    partition_of,
+    Catalog, Isolation, LiveKey, Name, NewRecord, Operation, Reach, Start, StreamInfo,
+    StreamRecord, partition_of,
 };
 
 use super::{Cursor, Mode, NodeHandle};
@@ -116,16 +116,20 @@ pub(super) async fn with_live_keys(
     operations: &[Operation],
     deadline: Instant,
 ) -> Result<Vec<Operation>, ApiError> {
-    let mut operations = operations.to_vec();
+    let mut searched = operations.to_vec();
     let mut room = LIVE_KEYS_MAX;
-    for operation in operations.iter_mut().filter(|operation| may_need_search(operation)) {
-        let search = tokio::time::timeout_at(deadline.into(), search(node, operation, deadline));
+    for (at, operation) in searched.iter_mut().enumerate() {
+        if !may_need_search(operation) {
+            continue;
+        }
+        let search = search(node, operation, &operations[..at], deadline);
+        let search = tokio::time::timeout_at(deadline.into(), search);
         let found = search.await.unwrap_or_else(|_| Err(too_slow(operation)));
         let live_keys = found.map_err(|error| error.with_outcome(Outcome::NotAppended))?;
         room = room.checked_sub(live_keys.len()).ok_or_else(|| too_many(operation))?;
         operation.reach = Reach::Searched(live_keys);
     }
-    Ok(operations)
+    Ok(searched)
 }
 
 fn too_slow(operation: &Operation) -> ApiError {
@@ -149,9 +153,11 @@ struct Partition {
     placement: Placement,
 }
 
+/// Finds the keys of an append's tombstones in the log, and in the `earlier` operations of its request.
 async fn search(
     node: &NodeHandle,
     append: &Operation,
+    earlier: &[Operation],
     deadline: Instant,
 ) -> Result<Vec<LiveKey>, ApiError> {
     let partitions = examine_topic(node, append, deadline).await?;
@@ -159,7 +165,13 @@ async fn search(
     for record in append.records().iter().filter(|record| record.is_tombstone()) {
         keys.extend(record.key.clone());
     }
-    let places = find_places(node, &partitions, &keys).await?;
+    let mut places = find_places(node, &partitions, &keys).await?;
+    for (key, number) in values_by_hand(earlier, &append.stream) {
+        if keys.contains(key) {
+            let own = partition_of(key, count_of(&partitions));
+            places.entry(key.clone()).or_default().extend([number, own]);
+        }
+    }
 
     let mut live_keys = Vec::new();
     for (at, record) in (0..).zip(append.records()).filter(|(_, record)| record.is_tombstone()) {
@@ -170,6 +182,24 @@ async fn search(
         }
     }
     Ok(live_keys)
+}
+
+/// Returns the key of each value that these operations put into a named partition of a topic, with its number.
+fn values_by_hand<'a>(
+    operations: &'a [Operation],
+    topic: &Name,
+) -> impl Iterator<Item = (&'a Bytes, u32)> {
+    let is_by_hand = |append: &&Operation| {
+        append.reach == Reach::Stream && append.stream.split().0 == topic.as_str()
+    };
+    operations.iter().filter(is_by_hand).flat_map(|append| {
+        let values = append.records().iter().filter(|record| record.value.is_some());
+        values.filter_map(|record| Some((record.key.as_ref()?, append.stream.split().1)))
+    })
+}
+
+fn count_of(partitions: &[Partition]) -> u32 {
+    partitions.first().map_or(1, |first| first.placement.partitions)
 }
 
 /// Returns the partitions of the append's topic, or none if it has only one.
@@ -227,10 +257,9 @@ async fn find_places(
     node: &NodeHandle,
     partitions: &[Partition],
     keys: &BTreeSet<Bytes>,
-) -> Result<BTreeMap<Bytes, Vec<u32>>, ApiError> {
-    let mut places = BTreeMap::<Bytes, Vec<u32>>::new();
-    let Some(first) = partitions.first() else { return Ok(places) };
-    let count = first.placement.partitions;
+) -> Result<BTreeMap<Bytes, BTreeSet<u32>>, ApiError> {
+    let mut places = BTreeMap::<Bytes, BTreeSet<u32>>::new();
+    let count = count_of(partitions);
     let own_partition = |key: &[u8]| &partitions[partition_of(key, count) as usize];
     let has_choices = partitions.iter().any(|partition| partition.placement.by_choice);
 
@@ -245,11 +274,11 @@ async fn find_places(
                 wanted.insert(key.clone());
             } else {
                 // It can be nowhere else.
-                places.insert(key.clone(), vec![*number]);
+                places.insert(key.clone(), BTreeSet::from([*number]));
             }
         }
         for key in alive_in(node, stream, &wanted).await? {
-            places.entry(key).or_default().push(*number);
+            places.entry(key).or_default().insert(*number);
         }
         // The checks of many keys in many partitions must not hold up the other clients.
         tokio::task::yield_now().await;
@@ -258,7 +287,7 @@ async fn find_places(
     for (key, numbers) in &mut places {
         let own = own_partition(key);
         if own.placement.may_hold(own.number, key) {
-            numbers.push(own.number);
+            numbers.insert(own.number);
         }
     }
     Ok(places)

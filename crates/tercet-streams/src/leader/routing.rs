@@ -101,17 +101,11 @@ fn route(catalog: &Catalog, operation: &Operation) -> Result<Vec<Operation>, Par
 struct Topic {
     name: Name,
     partitions: u32,
-    is_compacted: bool,
 }
 
 impl Topic {
     fn of(catalog: &Catalog, name: &Name) -> Self {
-        let (_, first) = catalog.find(name.as_str()).expect("it has partitions");
-        Self {
-            name: name.clone(),
-            partitions: catalog.partition_count(name),
-            is_compacted: catalog.compaction_of(first).is_some(),
-        }
+        Self { name: name.clone(), partitions: catalog.partition_count(name) }
     }
 
     fn step(&self, partition: u32, action: Action) -> Operation {
@@ -126,7 +120,7 @@ impl Topic {
         let own = self.partition_of_keys(records)?;
         let live_keys = match reach {
             Reach::Searched(live_keys) => &live_keys[..],
-            _ if self.is_compacted && records.iter().any(NewRecord::is_tombstone) => {
+            _ if records.iter().any(NewRecord::is_tombstone) => {
                 return Err(PartitionRefusal::Unsearched);
             }
             Reach::Stream | Reach::Topic => &[],

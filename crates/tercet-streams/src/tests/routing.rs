@@ -114,9 +114,11 @@ fn a_trim_of_everything_covers_the_widest_topic() {
 
 #[test]
 fn a_tombstone_goes_where_its_key_was_found() {
-    let unsearched = Operation { reach: Reach::Topic, ..tombstones(&[("coffee", &[])]) };
-    let refusal = route(&mut with_topics(), &[unsearched]);
-    assert_eq!(refusal, Err(PartitionRefusal::Unsearched.into()));
+    for topic in ["prices", "orders"] {
+        let unsearched = on_topic(topic, tombstones(&[("coffee", &[])]).action);
+        let refusal = route(&mut with_topics(), &[unsearched]);
+        assert_eq!(refusal, Err(PartitionRefusal::Unsearched.into()));
+    }
 
     for (keys, partition, counts) in [
         (&[("coffee", &[][..])][..], 0, [1, 0, 0, 0]),

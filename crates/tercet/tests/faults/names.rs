@@ -174,6 +174,9 @@ fn a_tombstone_deletes_its_key_wherever_that_is() {
             )
         };
         let records = format!("{kcat} -C -t prices -eqZ -f '%p:%k=%s\\n' | sort | xargs");
+        let set_and_delete = r#"curl -sSf $N/v1/append --json '{"appends":[
+            {"stream":"prices:2","records":[{"key":"k3","value":"5"}]},
+            {"stream":"prices","records":[{"key":"k3","value":null}]}]}'"#;
         let cases = [
             ("tercet stream create prices --partitions 4 --compact", "[...]"),
             (&format!("printf 'coffee:4\\ntea:3\\nmilk:2\\n' | {kcat} -P -t prices -K:"), ""),
@@ -194,9 +197,12 @@ fn a_tombstone_deletes_its_key_wherever_that_is() {
             ("tercet stream delete prices", "[...]"),
             // The same holds before a topic is compacted.
             ("tercet stream create prices --partitions 4", "[...]"),
-            (&format!("echo tea:3 | {kcat} -P -t prices -K:"), ""),
-            ("tercet submit --stream prices --tombstone --record-key tea", "[..]\n"),
-            (&records, "2:tea=3 2:tea=NULL\n"),
+            (&format!("echo coffee:4 | {kcat} -P -t prices -K:"), ""),
+            ("tercet submit --stream prices --tombstone --record-key coffee", "[..]\n"),
+            (&records, "3:coffee=4 3:coffee=NULL\n"),
+            // The value is not in the log yet when the node searches.
+            (set_and_delete, "[...]"),
+            (&records, "0:k3=NULL 2:k3=5 2:k3=NULL 3:coffee=4 3:coffee=NULL\n"),
             ("tercet stream delete prices", "[...]"),
         ];
         cluster.addresses().into_iter().try_for_each(|node| expect(cluster.dir(), &[node], &cases))
