@@ -68,6 +68,8 @@ class TopicReader(Blocking[Record]):
     """
 
     _core: aio.TopicReader
+    has_missed_tombstones: Forwarded[bool] = Forwarded()
+    """As for a `Reader`."""
 
     def __iter__(self) -> TopicReader:
         self._core.__aiter__()

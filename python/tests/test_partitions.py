@@ -63,6 +63,45 @@ def test_a_wait_finds_a_new_topic_but_not_its_successor(client, stream, begin):
         reader.next_page()
 
 
+@pytest.mark.parametrize("is_added", [False, True])
+@pytest.mark.parametrize("begin", [tercet.Topic.follow, lambda topic: topic.consumer("c")])
+def test_a_gap_in_a_partition_that_was_never_read_is_reported(client, topic, begin, is_added):
+    reader = begin(topic)
+    if is_added:
+        topic.configure(partitions=5)
+    last = topic.partitions()[-1]
+    last.append(["a", "b", "c"])
+    client.atomic().trim(last, keep=1).send()
+    with fails("TRIMMED"):
+        reader.next_page(wait=TIMEOUT)
+
+
+@pytest.mark.parametrize("older", [[], ["old"]])
+def test_the_next_instance_hears_of_a_gap_in_a_partition_that_was_never_read(client, topic, older):
+    topic.partitions()[0].append("first")
+    last = topic.partitions()[-1]
+    if older:
+        last.append(older)
+    consumer = topic.consumer("c")
+    consumer.commit(consumer.next_page()[0])
+    last.append(["a", "b", "c"])
+    client.atomic().trim(last, keep=1).send()
+    with fails("TRIMMED"):
+        topic.consumer("c").next_page(wait=TIMEOUT)
+
+
+def test_retention_does_not_overtake_a_partition_that_waits_for_its_first_turn(client, topic):
+    for partition in topic.partitions()[:2]:
+        partition.append(["a", "b", "c"])
+    consumer = topic.consumer("c")
+    consumer.next_page()
+    consumer.commit()
+    client.atomic().trim(topic.partitions()[1], keep=1).send()
+    assert values(consumer.next_page()) == [b"c"]
+    consumer.commit()
+    assert consumer.offsets == [4, 4, 1, 1]
+
+
 def test_a_long_partition_does_not_hold_up_the_others(topic):
     for partition, count in zip(topic.partitions(), [100, 1, 0, 3]):
         if count:
@@ -71,7 +110,7 @@ def test_a_long_partition_does_not_hold_up_the_others(topic):
     for _ in range(6):
         turns.append(consumer.next_page(2)[0].partition)
         consumer.commit()
-    assert (turns, consumer.offsets) == ([0, 1, 3, 0, 3, 0], [7, 2, None, 4])
+    assert (turns, consumer.offsets) == ([0, 1, 3, 0, 3, 0], [7, 2, 1, 4])
 
 
 def test_an_idle_consumer_makes_few_requests_however_many_partitions_it_has(shared, topic):

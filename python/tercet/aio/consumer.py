@@ -13,7 +13,7 @@ from shlex import quote
 from typing import AsyncIterator
 
 from .._arguments import instance, text
-from .._transport import Json, Transport
+from .._transport import Transport
 from ..errors import Conflict, Error
 from ..records import Appended, Record
 from .atomic import PARTS_MAX, Atomic
@@ -91,7 +91,7 @@ class Consumer:
             self._source.turn = self._returned.first_partition()
         for partition, reader in enumerate(self._source.readers):
             start = self._start_of(partition)
-            if start and start.next_seq != reader.next_seq:
+            if start and reader.next_seq not in (None, start.next_seq):
                 self._source.readers[partition] = self._reader_at(partition, reader.stream_id)
         self._returned.clear()
         self._forget_pages()
@@ -242,6 +242,8 @@ class Consumer:
         marks = {}
         for partition, reader in enumerate(self._source.readers):
             start = self._start_of(partition)
+            if start is None and self._topic is not None:
+                continue  # It has returned nothing, and `_store_unread` gives it an offset.
             if reader.next_seq and not (start and start.next_seq == reader.next_seq):
                 marks[partition] = Mark(reader.next_seq, reader._purged_seq)
         return marks
@@ -279,12 +281,9 @@ class Consumer:
             raise
 
     async def _store(self, atomic: Atomic, marks: dict[int, Mark]) -> list[Appended]:
-        positions = []
-        for partition, mark in marks.items():
-            stream_id = self._source.readers[partition].stream_id
-            positions.append(self._offsets[partition].position(stream_id, mark))
+        await self._store_unread()
         try:
-            appended = await self._send(atomic, positions)
+            appended = await self._send(atomic, marks)
         except Conflict as error:
             for partition in marks:
                 if self._offsets[partition].is_cause_of(error):
@@ -298,8 +297,31 @@ class Consumer:
             self._forget_pages()
         return appended
 
-    async def _send(self, atomic: Atomic, positions: list[Json]) -> list[Appended]:
+    async def _store_unread(self) -> None:
+        """Gives an offset to each partition without one. Else a later instance would see no gap."""
+        if not isinstance(self._source, TopicSource):
+            return
+        unread = {
+            partition: Mark(next_seq, None)
+            for partition, next_seq in enumerate(self._source.places())
+            if self._start_of(partition) is None and partition not in self._stale
+        }
+        while marks := _first_of(unread):
+            unread = {partition: unread[partition] for partition in unread.keys() - marks.keys()}
+            try:
+                await self._send(self._nothing(), marks)
+            except Conflict:
+                self._stale.update(marks)
+            else:
+                for partition, mark in marks.items():
+                    self._offsets[partition].set(mark)
+
+    async def _send(self, atomic: Atomic, marks: dict[int, Mark]) -> list[Appended]:
         """A node of 0.4.0 refuses `purged_seq`. Of the two forms, at most one moves the offsets."""
+        positions = []
+        for partition, mark in marks.items():
+            stream_id = self._source.readers[partition].stream_id
+            positions.append(self._offsets[partition].position(stream_id, mark))
         plain = [{name: it[name] for name in it if name != "purged_seq"} for it in positions]
         if self._transport.is_node_old:
             return await atomic._send(self._transport, plain, None)

@@ -55,6 +55,8 @@ class TopicSource:
         self._follows = follows
         # The numbers that each partition was last known to have.
         self._seqs: list[range] = []
+        # In each partition, the first record that is newer than this source.
+        self._new_seqs: list[int] | None = None
         # The partition that had the last records.
         self._latest = 0
         # When the last look began, and when the next is due.
@@ -89,10 +91,27 @@ class TopicSource:
             if number == len(self.readers):  # Otherwise another task was faster.
                 self.readers.append(reader)
         self._seqs = [range(it["first_seq"], self._end_of(it)) for it in partitions]
+        self._hold_places(partitions)
         self._looked_at = begun
         self._look_at = time.monotonic() + (
             LONG_POLL if len(partitions) == 1 else min(pause, LONG_POLL)
         )
+
+    def places(self) -> list[int]:
+        """Returns the number at which each partition's reader would go on now."""
+        return [reader.next_seq or seqs.start for reader, seqs in zip(self.readers, self._seqs)]
+
+    def _hold_places(self, partitions: list[Json]) -> None:
+        """A reader begins at the first record that is kept, but must miss none that came after it.
+
+        If it held on to older ones, retention would overtake it while it waits for its turn.
+        """
+        if self._new_seqs is None:
+            self._new_seqs = [partition["next_seq"] for partition in partitions]
+        self._new_seqs += [1] * (len(partitions) - len(self._new_seqs))
+        for reader, partition, new_seq in zip(self.readers, partitions, self._new_seqs):
+            if not reader._start and partition["first_seq"] >= new_seq:
+                reader._start = {"from": new_seq}
 
     async def _describe(self) -> list[Json]:
         path = path_of("topics", self._topic)

@@ -27,6 +27,11 @@ class TopicReader(AsyncIterator[Record]):
         # `Transport.closes` when the present loop began.
         self._closes: int | None = None
 
+    @property
+    def has_missed_tombstones(self) -> bool:
+        """Whether its `TRIMMED` was for a tombstone that compaction has removed ahead of it."""
+        return any(reader.has_missed_tombstones for reader in self._source.readers)
+
     def __aiter__(self) -> TopicReader:
         self._unfinished = None
         self._closes = self._transport.closes
