@@ -236,8 +236,7 @@ pub(super) async fn note_restart(client: &Client, group: &str) {
 }
 
 fn has_records(offset: &v1::GroupOffset) -> bool {
-    let held = offset.first_seq..offset.end_seq;
-    offset.next_seq.is_some_and(|seq| super::prune::has_records_at(seq, held))
+    offset.next_seq.is_some() && offset.first_seq < offset.end_seq
 }
 
 async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {

@@ -1,9 +1,9 @@
 //! `tercet consumer prune`: deletes the offsets of the consumers and groups that are idle.
 //!
-//! A consumer of a quiet stream looks idle while it runs. So an offset whose records remain goes only by its name.
+//! A consumer of a quiet stream looks idle while it runs. So while one of its streams has records, it goes only by
+//! its name. That includes records after a gap, which the consumer must hear of.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::json;
@@ -39,9 +39,10 @@ impl Selection {
     }
 }
 
-/// Returns whether an offset is a place among the records of a stream that holds these.
-pub(super) fn has_records_at(next_seq: u64, held: Range<u64>) -> bool {
-    !held.is_empty() && next_seq >= held.start
+/// Returns the consumers that have an offset in a stream with records.
+fn with_records(streams: &[v1::StreamInfo]) -> BTreeSet<&str> {
+    let filled = streams.iter().filter(|stream| stream.first_seq < stream.next_seq);
+    filled.flat_map(|stream| &stream.consumers).map(|consumer| consumer.name.as_str()).collect()
 }
 
 pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
@@ -52,6 +53,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     (options.prefix, options.with_idle) = (prefix.clone(), true);
     let streams = client.streams_with(options).await.map_err(|error| read_failure(&error))?;
     let mut due: Vec<Offset<'_>> = Vec::new();
+    let needed = with_records(&streams);
     let mut spared = 0;
     for stream in &streams {
         for consumer in
@@ -63,8 +65,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
             if Duration::from_millis(idle_ms) <= idle {
                 continue;
             }
-            let is_needed = has_records_at(consumer.next_seq, stream.first_seq..stream.next_seq);
-            if is_needed && selection.is_for_all() {
+            if needed.contains(consumer.name.as_str()) && selection.is_for_all() {
                 spared += 1;
             } else {
                 due.push((stream, consumer));
