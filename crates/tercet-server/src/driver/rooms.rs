@@ -184,9 +184,9 @@ impl Driver<'_> {
             let (queue, seq) = catalog.awaited_job(backlog.stream_id)?;
             let (topic, partition) = catalog.name_of(backlog.stream_id)?.split();
             Some(format!(
-                "the queue {} has not finished job {seq} of partition {partition}, so the topic {topic} cannot \
-                 shrink, and has {}. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
-                 give up jobs with tercet trim --stream {topic}:{partition} --keep N --accept-loss",
+                "the queue {} has not finished job {seq} of partition {partition}, so {} of the topic {topic} \
+                 cannot be deleted. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
+                 give up all its jobs (tercet queue reset NAME end)",
                 quoted(queue.as_str()),
                 show_size(backlog.bytes),
             ))

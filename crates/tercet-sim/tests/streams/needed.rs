@@ -261,6 +261,22 @@ fn a_backlog_holds_back_its_own_writers_until_jobs_are_finished() {
     cluster.write("jobs", 50, LARGE);
 }
 
+#[test]
+fn unfinished_jobs_do_not_fill_the_disks_before_their_limit_is_due() {
+    let mut cluster = Cluster::with_streams(config(80), &["results"]);
+    let week = Retention { age: Some(Duration::from_hours(7 * 24)), ..NO_LIMIT };
+    cluster.ask(vec![on("jobs", Action::Create(week))]).unwrap();
+    cluster.create_queue("jobs");
+    cluster.limit_disks(12 << 20);
+    let (refused, next_seq) = cluster.write_until_refused("jobs");
+    assert_eq!(refused, backlog("jobs"));
+
+    cluster.acquire("jobs", 1..next_seq);
+    cluster.ask(vec![append("results", "x".into(), None), accept("jobs", 1..next_seq)]).unwrap();
+    assert_eq!(cluster.first_kept("jobs"), 1);
+    cluster.write("jobs", 5, LARGE);
+}
+
 /// The workers write their results to their own topic, which is the shortest chain of queues.
 #[test]
 fn results_pass_the_hold_within_an_allowance() {

@@ -40,6 +40,11 @@ impl<'a> Waiters<'a> {
         Self { catalog, by_topic }
     }
 
+    /// Returns the names of the topics that have such a queue.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &'a str> {
+        self.by_topic.keys().copied()
+    }
+
     /// Returns the job at which retention and compaction must stop in the stream with an id.
     pub(crate) fn first_in(&self, id: u64) -> Option<Unfinished<'a>> {
         let (topic, _) = self.catalog.get(id)?.name.split();

@@ -5,6 +5,9 @@
 //! Requests that finish jobs may then take half of the rest. Without them, workers that write their results to
 //! such a topic could never finish the jobs for which it, or the next topic of a chain, is waiting.
 //!
+//! A limit of a week may not be due before the disks are full. So the unfinished jobs of a topic that is still within
+//! its limits count in the same way.
+//!
 //! ```text
 //!  size of the topic   ── limit ── all writers ── room ── results and dead letters ── half of the room left ── none
 //! ```
@@ -13,9 +16,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::account::Sizes;
-use super::{Refusal, Write};
-use crate::catalog::Catalog;
-use crate::{Action, ConsumerName, Operation, QueueAction, StreamRefusal, Verdict};
+use super::{NodeView, Refusal, Write};
+use crate::catalog::{Catalog, Waiters};
+use crate::{
+    Action, ConsumerName, DEFAULT_ID, Operation, QueueAction, Retention, StreamRefusal, Verdict,
+};
 
 /// The time between two measurements of the topics.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +30,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 pub struct Backlog {
     /// The id of a partition in which retention or compaction waits.
     pub stream_id: u64,
-    /// The size of the topic.
+    /// The size of the topic, or of its unfinished jobs if it is within its limits.
     pub bytes: u64,
     /// Whether its writers are refused.
     pub is_held: bool,
@@ -35,7 +40,7 @@ pub struct Backlog {
 struct Topic {
     stream_id: u64,
     queue: ConsumerName,
-    /// Its size at the end of the log.
+    /// Its size at the end of the log; while it is within its limits, only that of its unfinished jobs.
     bytes: u64,
     /// Its size when the hold began.
     held_at: Option<u64>,
@@ -56,30 +61,42 @@ impl Backlogs {
     /// Takes the situation of a tick. `waiting` has the ids of the streams that wait, each with its queue.
     pub(crate) fn plan<'a>(
         &mut self,
-        now: Duration,
+        node: &NodeView,
         tip: &Catalog,
         waiting: impl Iterator<Item = (&'a u64, &'a ConsumerName)>,
         sizes: Sizes,
     ) {
-        if now < self.plan_at {
+        if node.now < self.plan_at {
             return;
         }
-        self.plan_at = now + INTERVAL;
+        self.plan_at = node.now + INTERVAL;
         self.room = sizes.room_for_records();
         self.allowance_min = sizes.segment / 4;
-        let before = std::mem::take(&mut self.topics);
+
+        let mut topics = BTreeMap::new();
         for (&stream_id, queue) in waiting {
             let Some(stream) = tip.get(stream_id) else { continue };
             let Some(topic_id) = tip.id_of(stream.name.split().0) else { continue };
-            if self.topics.contains_key(&topic_id) {
-                continue;
-            }
-            let partitions = tip.partitions(&stream.name).into_iter().filter_map(|id| tip.get(id));
-            let bytes = partitions.map(|partition| tip.bytes_of(partition)).sum();
-            let earlier = before.get(&topic_id).and_then(|topic| topic.held_at);
-            let held_at = (bytes >= self.room).then(|| earlier.unwrap_or(bytes));
-            self.topics.insert(topic_id, Topic { stream_id, queue: queue.clone(), bytes, held_at });
+            topics.entry(topic_id).or_insert_with(|| {
+                let partitions =
+                    tip.partitions(&stream.name).into_iter().filter_map(|id| tip.get(id));
+                let bytes = partitions.map(|partition| tip.bytes_of(partition)).sum();
+                Topic { stream_id, queue: queue.clone(), bytes, held_at: None }
+            });
         }
+        // Half of the room is early enough for `note_proposed` to catch a burst.
+        let bytes_min = (self.room / 2).max(self.allowance_min);
+        if sizes.used >= bytes_min {
+            for (topic_id, topic) in unfinished_within_limits(tip, node, bytes_min) {
+                topics.entry(topic_id).or_insert(topic);
+            }
+        }
+
+        for (topic_id, topic) in topics.iter_mut().filter(|(_, topic)| topic.bytes >= self.room) {
+            let earlier = self.topics.get(topic_id).and_then(|earlier| earlier.held_at);
+            topic.held_at = Some(earlier.unwrap_or(topic.bytes));
+        }
+        self.topics = topics;
     }
 
     /// Checks that no topic of a request holds it back.
@@ -128,6 +145,37 @@ impl Backlogs {
         let is_held = topic.held_at.is_some();
         Some(Backlog { stream_id: topic.stream_id, bytes: topic.bytes, is_held })
     }
+}
+
+/// Returns the topics that have a limit, and at least `bytes_min` in unfinished jobs, by the id of each one's
+/// partition 0.
+fn unfinished_within_limits(tip: &Catalog, node: &NodeView, bytes_min: u64) -> Vec<(u64, Topic)> {
+    let waiters = Waiters::of(tip);
+    let mut found = Vec::new();
+    for (topic_id, first) in waiters.topics().filter_map(|name| tip.find(name)) {
+        let limits = if topic_id == DEFAULT_ID { node.retention } else { first.extent.retention };
+        if limits == Retention::default() {
+            continue;
+        }
+        let partitions = tip.partitions(&first.name).into_iter();
+        let backlogs = Vec::from_iter(partitions.filter_map(|id| backlog_in(tip, &waiters, id)));
+        let bytes = backlogs.iter().map(|backlog| backlog.bytes).sum();
+        if bytes >= bytes_min {
+            let largest = backlogs.into_iter().max_by_key(|backlog| backlog.bytes);
+            found.extend(largest.map(|largest| (topic_id, Topic { bytes, ..largest })));
+        }
+    }
+    found
+}
+
+/// Estimates the size of a partition from its first unfinished job on, as if all records were equally large.
+fn backlog_in(tip: &Catalog, waiters: &Waiters<'_>, stream_id: u64) -> Option<Topic> {
+    let job = waiters.first_in(stream_id)?;
+    let stream = tip.get(stream_id)?;
+    let seqs = tip.seqs_of(stream);
+    let record_bytes = tip.bytes_of(stream) / (seqs.end - seqs.start);
+    let bytes = record_bytes * (seqs.end - job.seq);
+    Some(Topic { stream_id, queue: job.queue.clone(), bytes, held_at: None })
 }
 
 /// Returns the operations of a request that have records, each with the id of its topic.

@@ -330,7 +330,7 @@ impl<F: DiskFile> Streams<F> {
         leader.expiry.plan(&view, index);
         let tip = leader.tip.as_ref().map_or(view.catalog, |tip| &tip.catalog);
         let waiting = leader.expiry.waiting.iter().chain(&leader.compactor.waiting);
-        leader.backlogs.plan(node.now, tip, waiting, sizes);
+        leader.backlogs.plan(&node, tip, waiting, sizes);
         let awaits_cleaning =
             sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
         let may_await_pass = catalog.version().has(Feature::Compaction)

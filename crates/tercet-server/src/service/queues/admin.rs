@@ -92,6 +92,13 @@ impl Context {
         if name.as_str().len() > NAME_BYTES_MAX {
             return Err(invalid(format!("the name of a queue has at most {NAME_BYTES_MAX} bytes")));
         }
+        if let Some((whole, _)) = topic.split_once(':') {
+            let why = format!(
+                "a queue takes the jobs of all partitions: name the topic {}",
+                quoted(whole)
+            );
+            return Err(invalid(why));
+        }
         self.allow(Right::Operate, &name_of("topic", &topic)?)?;
         let mut settings = settings.unwrap_or_default();
         settings.dead_letters.get_or_insert_with(|| format!("{topic}.dead"));
