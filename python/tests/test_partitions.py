@@ -3,6 +3,7 @@
 import pickle
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
+from itertools import groupby, islice
 
 import pytest
 import tercet
@@ -67,6 +68,7 @@ def test_a_wait_finds_a_new_topic_but_not_its_successor(client, stream, begin):
 @pytest.mark.parametrize("begin", [tercet.Topic.follow, lambda topic: topic.consumer("c")])
 def test_a_gap_in_a_partition_that_was_never_read_is_reported(client, topic, begin, is_added):
     reader = begin(topic)
+    assert reader.next_page(wait=0) == []
     if is_added:
         topic.configure(partitions=5)
     last = topic.partitions()[-1]
@@ -90,16 +92,29 @@ def test_the_next_instance_hears_of_a_gap_in_a_partition_that_was_never_read(cli
         topic.consumer("c").next_page(wait=TIMEOUT)
 
 
-def test_retention_does_not_overtake_a_partition_that_waits_for_its_first_turn(client, topic):
+@pytest.mark.parametrize(
+    "begin",
+    [tercet.Topic.read, tercet.Topic.follow, lambda topic: topic.consumer("c").records(wait=0)],
+)
+@pytest.mark.parametrize("count", [3, 1001])
+def test_a_trim_takes_no_records_in_silence_before_their_turn(topic, begin, count):
+    topic.partitions()[0].append("first")
+    topic.partitions()[3].append(["waits"] * count)
+    records = iter(begin(topic))
+    assert next(records).value == b"first"
+    topic.trim(keep=0)
+    first_page = list(islice(records, min(count, 1000)))
+    assert values(first_page) == [b"waits"] * min(count, 1000)
+    if count > 1000:
+        with fails("TRIMMED"):
+            next(records)
+
+
+def test_a_loop_lets_the_partitions_take_turns(topic):
     for partition in topic.partitions()[:2]:
-        partition.append(["a", "b", "c"])
-    consumer = topic.consumer("c")
-    consumer.next_page()
-    consumer.commit()
-    client.atomic().trim(topic.partitions()[1], keep=1).send()
-    assert values(consumer.next_page()) == [b"c"]
-    consumer.commit()
-    assert consumer.offsets == [4, 4, 1, 1]
+        partition.append(["a"] * 1500)
+    turns = [partition for partition, _ in groupby(it.partition for it in topic.read())]
+    assert turns == [0, 1, 0, 1]
 
 
 def test_a_long_partition_does_not_hold_up_the_others(topic):

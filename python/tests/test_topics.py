@@ -136,8 +136,9 @@ def test_a_tombstone_with_another_hash_deletes_a_key_after_partitions_were_added
     as_librdkafka = client.topic(topic.name, partitioner="crc32")
     as_librdkafka.append(NewRecord("a", key) for key in keys)
     as_librdkafka.configure(partitions=13)
-    as_librdkafka.append(NewRecord(None, key) for key in keys[1:])
-    assert live_keys(topic) == {keys[0]}
+    as_librdkafka.append([NewRecord("b", "new"), *(NewRecord(None, key) for key in keys[1:])])
+    assert live_keys(topic) == {keys[0], b"new"}
+    assert b"new" in [record.key for record in as_librdkafka.partition_of("new").read()]
 
 
 def test_a_tombstone_reaches_its_partition_also_if_a_node_cannot_route_it(shared, topic):

@@ -91,7 +91,7 @@ class Consumer:
             self._source.turn = self._returned.first_partition()
         for partition, reader in enumerate(self._source.readers):
             start = self._start_of(partition)
-            if start and reader.next_seq not in (None, start.next_seq):
+            if start and start.next_seq != reader.next_seq:
                 self._source.readers[partition] = self._reader_at(partition, reader.stream_id)
         self._returned.clear()
         self._forget_pages()
@@ -202,7 +202,8 @@ class Consumer:
         for partition in self._stale.copy():
             stream_id = self._source.readers[partition].stream_id
             await self._offsets[partition].load(stream_id)
-            self._source.readers[partition] = self._reader_at(partition, stream_id)
+            if self._start_of(partition):
+                self._source.readers[partition] = self._reader_at(partition, stream_id)
             self._stale.remove(partition)
         ready = await self._source.ready(limit, wait)
         if ready is None:
@@ -299,12 +300,12 @@ class Consumer:
 
     async def _store_unread(self) -> None:
         """Gives an offset to each partition without one. Else a later instance would see no gap."""
-        if not isinstance(self._source, TopicSource):
+        if self._topic is None:
             return
         unread = {
-            partition: Mark(next_seq, None)
-            for partition, next_seq in enumerate(self._source.places())
-            if self._start_of(partition) is None and partition not in self._stale
+            partition: Mark(reader.next_seq, reader._purged_seq)
+            for partition, reader in enumerate(self._source.readers)
+            if reader.next_seq and not self._start_of(partition) and partition not in self._stale
         }
         while marks := _first_of(unread):
             unread = {partition: unread[partition] for partition in unread.keys() - marks.keys()}

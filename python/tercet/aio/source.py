@@ -13,6 +13,8 @@ from .reader import LONG_POLL, Reader
 _PAUSE = 0.2
 # With many partitions a look is slow. Then the pause is so many times as long, up to `LONG_POLL`.
 _PAUSE_PER_LOOK = 10
+# About the size of the first pages of all partitions together.
+_FIRST_PAGES_BYTES = 16 << 20
 
 
 class Source(Protocol):
@@ -55,8 +57,8 @@ class TopicSource:
         self._follows = follows
         # The numbers that each partition was last known to have.
         self._seqs: list[range] = []
-        # In each partition, the first record that is newer than this source.
-        self._new_seqs: list[int] | None = None
+        self._described: list[Json] = []
+        self._has_begun = False
         # The partition that had the last records.
         self._latest = 0
         # When the last look began, and when the next is due.
@@ -65,6 +67,7 @@ class TopicSource:
     async def ready(self, limit: int, wait: float) -> int | None:
         deadline = time.monotonic() + wait
         closes = self._transport.closes
+        await self.begin(limit)
         while not (self.readers and self.readers[self._latest]._buffer):
             if wait:
                 self._transport.raise_if_closed(closes)
@@ -79,6 +82,7 @@ class TopicSource:
                 await self.look()
             else:
                 await self._wait(limit, min(deadline, self._look_at) - time.monotonic())
+        self.turn = self._latest + 1
         return self._latest
 
     async def look(self) -> None:
@@ -88,30 +92,33 @@ class TopicSource:
         pause = max(_PAUSE, _PAUSE_PER_LOOK * (time.monotonic() - begun))
         for number in range(len(self.readers), len(partitions)):
             reader = await self._open_reader(number, partitions[number]["id"])
+            if self._has_begun and reader.next_seq is None:
+                reader._start = {"from": 1}  # All records of an added partition are new.
             if number == len(self.readers):  # Otherwise another task was faster.
                 self.readers.append(reader)
         self._seqs = [range(it["first_seq"], self._end_of(it)) for it in partitions]
-        self._hold_places(partitions)
+        self._described = partitions
         self._looked_at = begun
         self._look_at = time.monotonic() + (
             LONG_POLL if len(partitions) == 1 else min(pause, LONG_POLL)
         )
 
-    def places(self) -> list[int]:
-        """Returns the number at which each partition's reader would go on now."""
-        return [reader.next_seq or seqs.start for reader, seqs in zip(self.readers, self._seqs)]
+    async def begin(self, limit: int) -> None:
+        """Gives every reader a place, so that a trim ahead of it is noticed.
 
-    def _hold_places(self, partitions: list[Json]) -> None:
-        """A reader begins at the first record that is kept, but must miss none that came after it.
-
-        If it held on to older ones, retention would overtake it while it waits for its turn.
+        Each gets its first records at once. Otherwise retention would overtake it before its turn.
         """
-        if self._new_seqs is None:
-            self._new_seqs = [partition["next_seq"] for partition in partitions]
-        self._new_seqs += [1] * (len(partitions) - len(self._new_seqs))
-        for reader, partition, new_seq in zip(self.readers, partitions, self._new_seqs):
-            if not reader._start and partition["first_seq"] >= new_seq:
-                reader._start = {"from": new_seq}
+        if self._has_begun:
+            return
+        await self.look()
+        for reader, partition in zip(self.readers, self._described):
+            if reader.next_seq is not None:
+                continue
+            if partition["first_seq"] < partition["next_seq"]:
+                await reader._fetch(min(limit, _first_page_size(partition, len(self.readers))), 0)
+            else:
+                reader._start = {"from": partition["next_seq"]}
+        self._has_begun = True
 
     async def _describe(self) -> list[Json]:
         path = path_of("topics", self._topic)
@@ -149,10 +156,14 @@ class TopicSource:
             self._seqs[partition] = range(self._seqs[partition].start, reader._end_seq)
         if reader._buffer:
             self._latest = partition
-            self.turn = partition + 1
 
     async def _wait(self, limit: int, seconds: float) -> None:
         if self._seqs:
             await self._fetch(self._latest, limit, max(seconds, 0))
         else:
             await self._transport.network.sleep(max(seconds, 0))
+
+
+def _first_page_size(partition: Json, count: int) -> int:
+    record_bytes = partition["bytes"] // (partition["next_seq"] - partition["first_seq"]) + 1
+    return int(max(_FIRST_PAGES_BYTES // count // record_bytes, 1))

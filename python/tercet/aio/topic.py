@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import zlib
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Callable, Iterator, List, Sequence, Union
 
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 # How often an append is sent to a topic that is deleted each time.
 _ATTEMPTS = 3
+
+_Batch = List[Union[Data, NewRecord, None]]
 
 
 class Topic:
@@ -67,20 +69,24 @@ class Topic:
 
         def request(ids: Sequence[int | None], *, searches: bool) -> Atomic:
             """With `searches`, tombstones go by the topic's name, so that the node finds their keys."""
-            hash_of = murmur2 if searches else self._hash
-            batches = _by_partition(records, key, request_key, hash_of, len(ids))
             atomic = Atomic(self._transport, self._partitions)
             # An older node would take the topic's name for its first partition.
             atomic._is_for_new_nodes = searches
-            for index, part in sorted(batches.items()):
-                stream = self._partition(index, ids[index])
-                if searches and any(_is_tombstone(value, key) for value in part):
-                    stream = StreamName(self.name)
-                atomic.append(stream, part, key=key, headers=headers, time=time)
+            by_murmur2, by_own_hash = (
+                self._split(records, key, len(ids)) if searches else ([], records)
+            )
+            for hash_of, some in [(self._hash, by_own_hash), (murmur2, by_murmur2)]:
+                batches = _by_partition(some, key, request_key, hash_of, len(ids))
+                for index, part in sorted(batches.items()):
+                    stream = self._partition(index, ids[index])
+                    if some is by_murmur2 and any(_is_tombstone(value, key) for value in part):
+                        stream = StreamName(self.name)
+                    atomic.append(stream, part, key=key, headers=headers, time=time)
             return atomic
 
         async def send(ids: Sequence[int | None]) -> list[Appended]:
-            searches = self._lets_node_search(records, key)
+            has_tombstones = any(_is_tombstone(value, key) for value in records)
+            searches = has_tombstones and not self._transport.is_node_old
             try:
                 return await request(ids, searches=searches).send(idempotency_key=request_key)
             except Error as error:
@@ -218,14 +224,20 @@ class Topic:
         await reader._open()
         return reader
 
-    def _lets_node_search(
-        self, records: Sequence[Data | NewRecord | None], key: Data | None
-    ) -> bool:
-        """The node places values by murmur2, so with another hash it gets only tombstones."""
-        if self._transport.is_node_old:
-            return False
-        tombstones = (_is_tombstone(value, key) for value in records)
-        return any(tombstones) if self._hash is murmur2 else all(tombstones)
+    def _split(self, records: _Batch, shared_key: Data | None, count: int) -> tuple[_Batch, _Batch]:
+        """Returns the records that the node may place, and the others.
+
+        It places by murmur2. So with another hash it gets only the keys that the call just deletes.
+        """
+        if self._hash is murmur2 or count == 1:
+            return records, []
+        keys = [_key_of(value, shared_key) for value in records]
+        with_values = {
+            key for key, value in zip(keys, records) if not _is_tombstone(value, shared_key)
+        }
+        deleted = [value for key, value in zip(keys, records) if key not in with_values]
+        others = [value for key, value in zip(keys, records) if key in with_values]
+        return deleted, others
 
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))
@@ -240,23 +252,28 @@ class Topic:
 
 
 def _by_partition(
-    records: Sequence[Data | NewRecord | None],
+    records: _Batch,
     shared_key: Data | None,
     request_key: str,
     hash_of: Callable[[bytes], int],
     count: int,
-) -> dict[int, list[Data | NewRecord | None]]:
+) -> dict[int, _Batch]:
     if shared_key is None:
         # Records without a key need no certain partition, but a repeated call must find the same.
         shared_hash = zlib.crc32(request_key.encode())
     else:
         shared_hash = hash_of(to_bytes("a key", shared_key))
-    batches: dict[int, list[Data | NewRecord | None]] = {}
+    batches: dict[int, _Batch] = {}
     for value in records:
         own_key = value.key if isinstance(value, NewRecord) else None
         number = shared_hash if own_key is None else hash_of(to_bytes("a key", own_key))
         batches.setdefault(number % count, []).append(value)
     return batches
+
+
+def _key_of(value: Data | NewRecord | None, shared_key: Data | None) -> bytes | None:
+    key = value.key if isinstance(value, NewRecord) and value.key is not None else shared_key
+    return None if key is None else to_bytes("a key", key)
 
 
 def _is_tombstone(value: Data | NewRecord | None, shared_key: Data | None) -> bool:

@@ -79,13 +79,18 @@ class TopicReader(AsyncIterator[Record]):
     async def _next_until_end(self) -> Record:
         if self._unfinished is None:
             await self._source.look()
+            await self._source.begin(PAGE_RECORDS)
             self._unfinished = deque(reader.__aiter__() for reader in self._source.readers)
         unfinished = self._unfinished
         while unfinished:
             reader = unfinished[0]
             try:
-                return await reader.__anext__()
+                record = await reader.__anext__()
             except StopAsyncIteration:
                 if unfinished and unfinished[0] is reader:  # Otherwise another task was faster.
                     unfinished.popleft()
+                continue
+            if not reader._buffer:
+                unfinished.rotate(-1)  # Retention must not overtake the other partitions.
+            return record
         raise StopAsyncIteration
