@@ -182,12 +182,13 @@ impl Driver<'_> {
         };
         let describe = |catalog: &Catalog| {
             let (queue, seq) = catalog.awaited_job(backlog.stream_id)?;
+            let queue = quoted(queue.as_str());
             let (topic, partition) = catalog.name_of(backlog.stream_id)?.split();
             Some(format!(
-                "the queue {} has not finished job {seq} of partition {partition}, so {} of the topic {topic} \
-                 cannot be deleted. {effect}: run the queue's workers (tercet queue show), delete the queue, or \
-                 give up all its jobs (tercet queue reset NAME end)",
-                quoted(queue.as_str()),
+                "the queue {queue} has not finished job {seq} of partition {partition}, so {} of the topic {topic} \
+                 cannot be deleted. {effect}: run the queue's workers (tercet queue show {queue}), or give up its \
+                 jobs (tercet queue reset {queue} end). Finished jobs take space until the limit or a trim \
+                 deletes them",
                 show_size(backlog.bytes),
             ))
         };

@@ -93,8 +93,8 @@ pub enum StreamRefusal {
     /// Retention or compaction waits for this queue, and further records would fill the disks.
     #[error(
         "it takes no records for now, because it would fill the disk. The queue {0} has not finished the \
-         oldest jobs, so they cannot be deleted: run its workers (tercet queue show), or give them all up \
-         (tercet queue reset NAME end)"
+         oldest jobs, so they cannot be deleted: run its workers (tercet queue show {0}), and trim the jobs \
+         that are finished"
     )]
     Backlog(ConsumerName),
     /// The catalog has no room for another stream.

@@ -1,7 +1,7 @@
 //! `tercet consumer prune`: deletes the offsets of the consumers and groups that are idle.
 //!
-//! A consumer of a quiet stream looks idle while it runs. So while one of its streams has records, it goes only by
-//! its name. That includes records after a gap, which the consumer must hear of.
+//! A consumer of a quiet stream looks idle while it runs. So it goes only by its name while one of its streams has
+//! records, or has a gap of which it has yet to hear.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,10 +39,17 @@ impl Selection {
     }
 }
 
-/// Returns the consumers that have an offset in a stream with records.
-fn with_records(streams: &[v1::StreamInfo]) -> BTreeSet<&str> {
-    let filled = streams.iter().filter(|stream| stream.first_seq < stream.next_seq);
-    filled.flat_map(|stream| &stream.consumers).map(|consumer| consumer.name.as_str()).collect()
+/// Returns the consumers that have an offset in a stream with records, or one that a trim has overtaken.
+fn still_needed(streams: &[v1::StreamInfo]) -> BTreeSet<&str> {
+    let mut needed = BTreeSet::new();
+    for stream in streams {
+        for consumer in &stream.consumers {
+            if stream.first_seq < stream.next_seq || consumer.next_seq < stream.first_seq {
+                needed.insert(consumer.name.as_str());
+            }
+        }
+    }
+    needed
 }
 
 pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
@@ -53,7 +60,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     (options.prefix, options.with_idle) = (prefix.clone(), true);
     let streams = client.streams_with(options).await.map_err(|error| read_failure(&error))?;
     let mut due: Vec<Offset<'_>> = Vec::new();
-    let needed = with_records(&streams);
+    let needed = still_needed(&streams);
     let mut spared = 0;
     for stream in &streams {
         for consumer in

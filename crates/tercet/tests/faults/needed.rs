@@ -144,7 +144,7 @@ fn an_offset_whose_records_remain_goes_only_by_its_name() {
         ensure!(kept.consumers.len() == 1 && kept.position("billing") == Some(3), "{kept:?}");
         // A consumer that a trim has overtaken must still hear of its gap.
         says(&format!("submit --stream kept c d {nodes}"), 0, "ok")?;
-        says(&format!("trim --stream kept --keep 1 {nodes}"), 0, "begins with record 4")?;
+        says(&format!("trim --stream kept --keep 0 {nodes}"), 0, "begins with record 5")?;
         prune("1ms", "deleted 0 offsets")?;
         prune("1h billing", "deleted 0 offsets")?;
         prune("1ms billing", "deleted 1 offset").map(drop)

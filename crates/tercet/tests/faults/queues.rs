@@ -122,7 +122,11 @@ fn no_retry_repeats_a_job_that_is_done() {
                 "y\n",
             ),
             // A job whose output stays in the pipe is not done.
-            ("mkfifo ran; tercet queue work q -- sh -c 'echo y; echo >ran' | cat ran", "\n"),
+            (
+                "mkfifo ran; { tercet queue work q --until-empty -- sh -c 'echo y; echo >ran' 2>said || echo $? >>said; } \
+                 | cat ran; cat said",
+                "\nerror: jobs are left, because [..]\n1\n",
+            ),
             ("tercet queue work q --until-empty -- printenv TERCET_JOB_DELIVERIES", "3\n"),
         ];
         expect_of(cluster, &cases)

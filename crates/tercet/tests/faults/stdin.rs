@@ -144,6 +144,11 @@ fn what_read_prints_as_json_is_appended_again() {
                 ("tercet submit --stream four:2 --record-key milk 2", "[...]"),
                 (&format!("{}; {}", copy("single", "copy"), copy("four", "copy")), "[...]"),
                 ("tercet read --stream copy:3; tercet read --stream copy:2", "1\n2\n"),
+                (
+                    "tercet get single milk --json | tercet submit --stream copy --from-json",
+                    "[...]",
+                ),
+                ("tercet read --stream copy:3", "1\n1\n"),
                 (&typed(r#"{"value":"x"}"#, "u"), "ok: 1 value[..] 6 to 6\n"),
                 (
                     &copy("t --limit 3", "one"),

@@ -66,7 +66,7 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
     loop {
         // Otherwise the program would fail each job by SIGPIPE.
         if args.results.is_none() && is_output_closed() {
-            return Ok(0);
+            return end_without_reader(&args, &queue).await;
         }
         let job = tokio::select! {
             biased;
@@ -86,9 +86,25 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
         if let Some(failure) = failure {
             // If this fails, the lease runs out.
             let _ = tokio::time::timeout(RELEASE_TIMEOUT, job.release(None)).await;
+            if output::is_broken_pipe(&failure) {
+                return end_without_reader(&args, &queue).await;
+            }
             return Err(failure);
         }
     }
+}
+
+/// Ends a worker whose output nobody reads. With `--until-empty`, success must mean that no job is left.
+async fn end_without_reader(args: &WorkArgs, queue: &QueueHandle) -> anyhow::Result<u8> {
+    if !args.until_empty {
+        return Ok(0);
+    }
+    let info = queue.info().await.map_err(|error| read_failure(&error))?;
+    if info.waiting + info.held == 0 {
+        return Ok(0);
+    }
+    Err(Failure::new(1, "jobs are left, because the program behind the pipe has stopped reading")
+        .into())
 }
 
 /// A mistyped name must not use up an attempt of a job.

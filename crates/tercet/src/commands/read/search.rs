@@ -63,6 +63,12 @@ impl Search {
         Ok(Some(std::mem::take(&mut self.last.matches)))
     }
 
+    /// Returns the number of the topic's partitions for a line of JSON, if that is known.
+    async fn partition_count(&self, json: bool) -> Option<u32> {
+        let topic = json.then(|| self.client.stream(&self.request.topic))?;
+        topic.partition_count().await.ok().filter(|count| *count > 0)
+    }
+
     /// Says what a local search could not see. Returns the name of what it has searched.
     fn end(self) -> String {
         self.bar.finish_and_clear();
@@ -122,6 +128,7 @@ pub(crate) async fn get(GetArgs { searched, key }: GetArgs, json: bool) -> anyho
     while let Some(mut matches) = search.step().await? {
         latest = matches.pop().or(latest);
     }
+    let partition_count = search.partition_count(json).await;
     let (place, key) = (search.end(), shortened(&key));
     let Some(v1::SearchMatch { partition, record: Some(record), .. }) = latest else {
         let hint =
@@ -140,7 +147,7 @@ pub(crate) async fn get(GetArgs { searched, key }: GetArgs, json: bool) -> anyho
     }
     let forms = Forms { key_as: None, ..forms_of(&searched) };
     let (format, mut line) = (Format::new(json, false, forms), Vec::new());
-    let partition = TopicPartition { number: partition, count: None };
+    let partition = TopicPartition { number: partition, count: partition_count };
     format.add_page(&[record], Fields::OfPartition(partition), &mut line);
     Ok(format.print(&line).map(|()| 0)?)
 }
@@ -157,6 +164,7 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
     forms.key_as.take_if(|form| json && *form == Form::Text);
     let (mut search, format) = (Search::begin(&searched, what)?, Format::new(json, true, forms));
     let (limit, mut found, mut has_headers) = (limit.unwrap_or(u64::MAX), 0, false);
+    let partition_count = search.partition_count(json).await;
     while found < limit {
         search.request.limit = (limit - found).min(STEP_MATCHES).try_into().expect("it is small");
         let Some(matches) = search.step().await? else { break };
@@ -168,7 +176,7 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
                 let (offset, time) = (record.seq.saturating_sub(1), show_time(record.time_ms));
                 lines.extend(format!("partition {partition}\toffset {offset}\t{time}\t").bytes());
             }
-            let partition = TopicPartition { number: partition, count: None };
+            let partition = TopicPartition { number: partition, count: partition_count };
             format.add_page(&[record], Fields::OfPartition(partition), &mut lines);
             found += 1;
         }
