@@ -12,9 +12,9 @@ use bytes::Bytes;
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
     Action, ClientName, Command, ConsumerName, GroupChange, ImportAction, Isolation, Name,
-    Operation, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start, StreamError,
-    StreamInfo, StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo, Unlisted,
-    VERSION_GROUPS, VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
+    Operation, Position, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start,
+    StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo,
+    Unlisted, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
 };
 use tercet_streams::{Need, swept_groups};
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
@@ -630,17 +630,20 @@ impl Oracle {
             return Ok(());
         }
         for (info, stream) in infos.iter().zip(state.streams.values()) {
-            let mut positions = info.consumers.clone();
-            // A description says 0 where an offset stores none.
-            positions.iter_mut().for_each(|(_, it)| _ = it.purged_seq.take_if(|seq| *seq == 0));
-            let consumers = positions.iter().map(|(name, position)| (name, position));
+            // A description may leave out a `purged_seq` that concerns only trimmed records, or say 0.
+            let comparable = |name: &ConsumerName, position: &Position| {
+                let purged_seq = position.purged_seq.filter(|seq| *seq > info.first_seq);
+                (name.clone(), Position { purged_seq, ..position.clone() })
+            };
+            let described =
+                info.consumers.iter().map(|(name, position)| comparable(name, position));
+            let stored = (stream.consumers.iter())
+                .filter(|(_, position)| position.next_seq != super::model::NEGATIVE_OFFSET)
+                .map(|(name, position)| comparable(name, position));
             let is_same = (info.next_seq, info.retention) == (stream.next, stream.limits)
                 && info.import.as_deref() == stream.import.as_ref()
                 && info.stable_seq == stream.stable(info.first_seq)
-                && consumers.eq(stream
-                    .consumers
-                    .iter()
-                    .filter(|it| it.1.next_seq != super::model::NEGATIVE_OFFSET));
+                && described.eq(stored);
             ensure(is_same, Invariant::SameContent, || format!("{info:?} must be {stream:?}"))?;
             self.check_id(stream.list, info.id)?;
             self.check_first(stream, moment.catalog, info.first_seq)?;
