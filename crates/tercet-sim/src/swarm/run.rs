@@ -407,7 +407,11 @@ impl<'a> SimulationRun<'a> {
         if !is_led(self) {
             // A vote whose write had stalled became durable only after the faults ended. Its node waits for
             // as long as such a disk would need.
-            let more = self.backoff();
+            let mut more = self.backoff();
+            if self.faults.renew_files(&mut self.world, &mut self.watch) {
+                self.step("restart with new files");
+                more += self.timeouts(LEADER_TIMEOUTS);
+            }
             backoff += more;
             self.wait(more, "no leader", is_led)?;
         }

@@ -99,7 +99,29 @@ pub(super) fn tend(world: &mut World, watch: &mut Watch) {
     }
 }
 
+/// Returns whether a running node and one of its voters both look for the other at a wrong address.
+fn has_lost_touch(world: &World, id: NodeId) -> bool {
+    let Some(raft) = world.replica(id).and_then(Replica::raft) else { return false };
+    let is_lost = |voter: NodeId| {
+        voter != id && world.is_up(voter) && !world.finds(id, voter) && !world.finds(voter, id)
+    };
+    raft.table().voters().iter().any(is_lost)
+}
+
 impl Faults {
+    /// Restarts the nodes that have lost touch with a voter, each with a new file, as the manual advises. Two
+    /// machines that have both moved cannot find each other otherwise. Returns whether there was such a node.
+    pub(crate) fn renew_files(&mut self, world: &mut World, watch: &mut Watch) -> bool {
+        let mut lost = world.node_ids();
+        lost.retain(|id| has_lost_touch(world, *id));
+        for &id in &lost {
+            self.crash(id, CrashSurvival::All, world, watch);
+            update_file(world, id);
+            self.start(id, world, watch);
+        }
+        !lost.is_empty()
+    }
+
     /// Sends a request, and schedules its repetition if it was refused.
     pub(super) fn request(
         &mut self,
