@@ -26,7 +26,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
-use tonic::codegen::http::{HeaderValue, Request, Uri};
+use tonic::codegen::http::{HeaderName, HeaderValue, Request, Uri};
 use tonic::transport::{self, Endpoint};
 use tower::{Service, service_fn};
 
@@ -117,6 +117,8 @@ pub enum Access {
     },
     /// The cluster has a PKI of its own, which has issued this certificate.
     Certificate(Pki),
+    /// The cluster is a lab without TLS, and has this secret (`TERCET_LAB_TOKEN`).
+    Lab(String),
 }
 
 impl fmt::Debug for Access {
@@ -153,8 +155,8 @@ pub fn tls_provider() -> Arc<CryptoProvider> {
 #[derive(Clone, Debug)]
 pub struct Channel {
     inner: transport::Channel,
-    /// The value of the header `authorization` in every request.
-    bearer: Option<HeaderValue>,
+    /// The header that every request has.
+    credential: Option<(HeaderName, HeaderValue)>,
 }
 
 impl Channel {
@@ -184,11 +186,11 @@ impl Channel {
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).map_err(|error| bad(&error))?;
         let endpoint = set(endpoint.clone().user_agent(program_name()).unwrap_or(endpoint));
-        let Some(access) = access else {
-            return Ok(Self { inner: connection::connect_lazy(&endpoint), bearer: None });
+        let credential = access.map_or(Ok(None), Access::header)?;
+        let Some(door) = Door::new(access, address)? else {
+            return Ok(Self { inner: connection::connect_lazy(&endpoint), credential });
         };
         let origin: Uri = format!("https://{address}").parse().map_err(|error| bad(&error))?;
-        let door = Door::new(access, address)?;
         let address: Arc<str> = address.into();
         let connect = service_fn(move |_: Uri| {
             let (address, door) = (Arc::clone(&address), door.clone());
@@ -196,7 +198,7 @@ impl Channel {
         });
         let inner =
             connection::tuned(&endpoint.origin(origin)).connect_with_connector_lazy(connect);
-        Ok(Self { inner, bearer: access.bearer()? })
+        Ok(Self { inner, credential })
     }
 }
 
@@ -216,8 +218,8 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some(bearer) = &self.bearer {
-            request.headers_mut().insert(AUTHORIZATION, bearer.clone());
+        if let Some((name, value)) = &self.credential {
+            request.headers_mut().insert(name, value.clone());
         }
         self.inner.call(request)
     }
@@ -239,15 +241,17 @@ struct Door {
 }
 
 impl Door {
-    fn new(access: &Access, address: &str) -> Result<Self, String> {
+    /// Returns `None` for a cluster without TLS.
+    fn new(access: Option<&Access>, address: &str) -> Result<Option<Self>, String> {
         let (mut config, name, authority) = match access {
-            Access::Token { authority, .. } => {
+            None | Some(Access::Lab(_)) => return Ok(None),
+            Some(Access::Token { authority, .. }) => {
                 (pinned(authority), any_node(authority), Some(authority.clone()))
             }
-            Access::Certificate(pki) => (pki.client_config()?, address.to_owned(), None),
+            Some(Access::Certificate(pki)) => (pki.client_config()?, address.to_owned(), None),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Self { tls: Arc::new(config).into(), name: host_name(&name)?, authority })
+        Ok(Some(Self { tls: Arc::new(config).into(), name: host_name(&name)?, authority }))
     }
 
     async fn connect(
@@ -275,13 +279,17 @@ impl Door {
 }
 
 impl Access {
-    /// Returns the value of the header `authorization`, if requests need one.
-    fn bearer(&self) -> Result<Option<HeaderValue>, String> {
-        let Self::Token { token, .. } = self else { return Ok(None) };
-        let mut bearer = HeaderValue::from_str(&format!("Bearer {token}"))
+    /// Returns the header that proves who the client is, if requests need one.
+    fn header(&self) -> Result<Option<(HeaderName, HeaderValue)>, String> {
+        let (name, text) = match self {
+            Self::Token { token, .. } => (AUTHORIZATION, format!("Bearer {token}")),
+            Self::Lab(secret) => (HeaderName::from_static("lab-token"), secret.clone()),
+            Self::Certificate(_) => return Ok(None),
+        };
+        let mut value = HeaderValue::from_str(&text)
             .map_err(|_| "the token has characters that no token has".to_owned())?;
-        bearer.set_sensitive(true);
-        Ok(Some(bearer))
+        value.set_sensitive(true);
+        Ok(Some((name, value)))
     }
 }
 

@@ -1,20 +1,26 @@
-//! The calls behind `tercet upgrade`, `backup`, `clean` and `transactions`. Older nodes may lack them.
+//! The calls behind `tercet form`, `upgrade`, `backup`, `clean` and `transactions`. Older nodes may lack them.
+
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
-use crate::client::Client;
-use crate::error::{ApiError, Reason};
+use crate::client::{Client, Node};
+use crate::error::{ApiError, Outcome, Reason};
 use crate::retry::Repeatable;
 use crate::status::{from_status, to_status};
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
+use crate::v1::setup_client::SetupClient;
 use crate::v1::storage_client::StorageClient;
 use crate::v1::transactions_client::TransactionsClient;
 
 /// The length of the longest message of entries. It must fit into one file of a backup.
 const MESSAGE_BYTES_MAX: usize = 112 << 20;
+
+/// The further time for each attempt to form a cluster. Another node could only say that it is formed already.
+const FORMING: Duration = Duration::from_secs(10);
 
 /// The messages of [`Client::read_entries`].
 pub type Entries = BoxStream<'static, Result<v1::ReadEntriesResponse, ApiError>>;
@@ -56,6 +62,29 @@ pub(crate) fn explain_older(status: Status, reason: Reason, why: String) -> Stat
 }
 
 impl Client {
+    /// Forms a new cluster of nodes that are all empty, and returns its id. It waits for members that do not
+    /// run yet until `timeout` has passed. Call it once, and never at each start: if all disks were missing, it
+    /// would begin a second log.
+    ///
+    /// # Errors
+    /// [`Reason::Exists`] if the nodes have a cluster, and [`Reason::Conflict`] if one waits for its cluster,
+    /// a restore or a recovery.
+    pub async fn form(&self, timeout: Duration) -> Result<String, ApiError> {
+        let attempt = |node: Node, left| async move {
+            let mut request = Request::new(v1::FormRequest {});
+            request.set_timeout(left);
+            SetupClient::new(node.channel).form(request).await.map_err(|status| {
+                let why =
+                    format!("the older program at {} forms its cluster unasked", node.address);
+                explain_older(status, Reason::UpgradeNeeded, why)
+            })
+        };
+        let mut maybe_done = false;
+        let answer = self.retry((timeout, FORMING), attempt, &mut maybe_done).await;
+        let outcome = if maybe_done { Outcome::Unknown } else { Outcome::NotAppended };
+        answer.map(|formed| formed.cluster_id).map_err(|error| error.with_outcome(outcome))
+    }
+
     /// Raises the version of the cluster to the newest one that the leader's program speaks. Older
     /// programs can run on no node afterwards. The leader must be among this client's addresses.
     ///

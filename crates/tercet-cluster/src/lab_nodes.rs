@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -84,11 +84,6 @@ fn id_of(node: NodeId) -> usize {
     usize::from(node.slot())
 }
 
-/// Returns whether other machines can reach an address.
-fn is_public(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_ok_and(|address| !address.ip().is_loopback())
-}
-
 const fn options() -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
@@ -109,9 +104,6 @@ impl LabNodes {
             format!("--cluster-name={cluster_name}"),
             format!("--segment={SEGMENT_BYTES}"),
         ]);
-        if plan.clients.iter().chain(&plan.peers).any(|address| is_public(address)) {
-            plan.arguments.push("--insecure".to_owned());
-        }
         let processes = Processes::new(plan).map_err(words)?;
         Ok(Self { processes, cluster_name: cluster_name.to_owned(), wipes: 0 })
     }

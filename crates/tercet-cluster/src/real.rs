@@ -57,6 +57,13 @@ pub struct RealOptions {
     pub access: Option<Access>,
 }
 
+impl RealOptions {
+    /// Nodes on a network need the lab's secret for trims and transfers, too.
+    fn access_or_lab_secret(&self) -> Access {
+        self.access.clone().unwrap_or_else(|| Access::Lab(lab_token().unwrap_or_default()))
+    }
+}
+
 impl Default for RealOptions {
     fn default() -> Self {
         Self {
@@ -145,7 +152,8 @@ impl Node {
         let _inside = runtime.enter();
         let set = |endpoint: Endpoint| endpoint.connect_timeout(Duration::from_millis(500));
         Ok(Self {
-            channel: Channel::new(address, options.access.as_ref(), set).map_err(words)?,
+            channel: Channel::new(address, Some(&options.access_or_lab_secret()), set)
+                .map_err(words)?,
             view: NodeView::unknown(id),
             paused: false,
             held: Vec::new(),
@@ -364,7 +372,8 @@ impl RealBackend {
                 // The cluster refuses the caller's own token in the same way, but then it has one.
                 Err(status) => {
                     let lacks_token = status.code() == tonic::Code::Unauthenticated;
-                    found |= lacks_token && self.options.access.is_none();
+                    found |=
+                        lacks_token && matches!(self.options.access, None | Some(Access::Lab(_)));
                 }
             }
         }

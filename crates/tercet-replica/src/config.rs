@@ -20,6 +20,8 @@ pub struct ReplicaConfig {
     pub addresses: BTreeMap<NodeId, String>,
     /// Whether this node may form a new cluster of any size. Otherwise it has 1, 3, 5 or 7 nodes.
     pub forms_any_size: bool,
+    /// Whether empty nodes form a new cluster without [an order](crate::Replica::order_forming).
+    pub forms_unasked: bool,
     /// The origin of the cluster that this node belongs to. With it, the node never forms a cluster.
     pub cluster_id: Option<u128>,
     /// How long an empty node listens for the calls of a running cluster before it helps to form one.
@@ -79,6 +81,7 @@ impl ReplicaConfig {
             members,
             addresses: BTreeMap::new(),
             forms_any_size: true,
+            forms_unasked: true,
             cluster_id: None,
             listens: Duration::ZERO,
             cluster_name,

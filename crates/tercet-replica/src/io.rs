@@ -352,6 +352,8 @@ pub struct ReplicaStatus {
     pub raft: Option<Status>,
     /// The peers for which the node waits before the cluster can be formed.
     pub awaited: Vec<NodeId>,
+    /// Whether the node is empty, knows of no cluster, and makes none without an order.
+    pub awaits_order: bool,
     /// A sentence about a recovery (`tercet recover`) that is waiting for nodes, if there is one.
     pub recovery: Option<String>,
     /// A sentence about each machine that asks this leader for the place of a member that lives

@@ -56,7 +56,7 @@ pub use compat::{migrated_entry, request_id_of_key};
 pub use config::ReplicaConfig;
 pub use content::{LoggedContent, LoggedEntry, MemberChange, check_known, meta_of};
 pub use error::{Fatal, OpenError, WAS_REMOVED};
-pub use forming::{Consent, FormMessage, Standing, UnconfirmedGenesis};
+pub use forming::{Consent, FormMessage, Formation, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
 pub use identity::{
     Generation, Identity, IdentityError, IdentityState, Migration, Recovery, RecoveryPlan,

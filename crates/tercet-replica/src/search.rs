@@ -277,7 +277,7 @@ impl State {
                 self.form(at, steps);
             }
             Phase::Running(member) => match message {
-                FormMessage::Ask { round, begins } => {
+                FormMessage::Ask { round, begins, .. } => {
                     let core = core(begins.unwrap_or_default().floor(), node);
                     let own = &node.identity;
                     let consent = member.on_ask(now, patience, (from, round), begins, own, core);

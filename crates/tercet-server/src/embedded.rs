@@ -5,7 +5,6 @@ use tokio::sync::oneshot;
 
 use crate::config::{ServerConfig, ServerOptions};
 use crate::run::{Listening, ServeError, run_with};
-use crate::security::Right;
 
 /// A node that runs in this process, on threads of its own.
 ///
@@ -41,7 +40,7 @@ impl Node {
         let (ready, is_ready) = oneshot::channel();
         let (stop, stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
-        let access = config.security.accesses("embedded", &[Right::Operate]).remove(0);
+        let access = config.security.accesses("embedded").remove(0);
         let is_by_name = matches!(access, Some(Access::Certificate(_)));
         let name = config.advertise.clone().filter(|_| is_by_name);
         let serve = move || {

@@ -86,5 +86,5 @@ pub use node::NodeHandle;
 #[cfg(feature = "page")]
 pub use port::page_service;
 pub use run::{Listening, ServeError, run, run_with};
-pub use security::{Prefix, Right, Secret, Security, random_u128};
+pub use security::{Grant, GroupPattern, Prefix, Right, Secret, Security, random_u128};
 pub use tercet_replica::{ClientName, Retention};

@@ -4,7 +4,7 @@
 mod certificates;
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -109,6 +109,8 @@ pub struct Metrics {
     certificates: Certificates,
     /// When a backup last reported that it is durable, in seconds since 1970.
     backup_stored: Gauge<u64, AtomicU64>,
+    /// Whether a program other than the web UI has asked for the metrics.
+    was_scraped: AtomicBool,
     latest_syncs: Mutex<Ring>,
     /// When the running write was begun. The driver may be blocked by its disk, so the time is
     /// computed by whoever reads the metrics.
@@ -163,6 +165,7 @@ impl Default for Metrics {
             space: Space::default(),
             certificates: Certificates::default(),
             backup_stored: Gauge::default(),
+            was_scraped: AtomicBool::new(false),
             latest_syncs: Mutex::new(Ring::default()),
             flush_began: Mutex::new(None),
             registry: Registry::default(),
@@ -475,6 +478,18 @@ impl Metrics {
 
     pub(crate) fn note_backup_stored(&self) {
         self.backup_stored.set(crate::security::now_ms() / 1000);
+    }
+
+    pub(crate) fn has_seen_backup(&self) -> bool {
+        self.backup_stored.get() > 0
+    }
+
+    pub(crate) fn note_scrape(&self) {
+        self.was_scraped.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_seen_scrape(&self) -> bool {
+        self.was_scraped.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_health(&self, level: u32, is_ready: bool) {

@@ -454,6 +454,7 @@ impl World {
         config.addresses = addresses;
         config.cluster_id = self.node(id).cluster_id;
         config.listens = LISTENS;
+        config.forms_unasked = self.config.forms_unasked;
         config.version_max = self.node(id).version_max;
         config.profile = self.config.profile;
         config.rules = self.config.rules;
@@ -605,6 +606,19 @@ impl World {
     pub fn transfer(&mut self, id: NodeId, to: Option<NodeId>) {
         let now = self.local(id);
         self.with_replica(id, |replica| replica.transfer(now, to));
+    }
+
+    /// Makes a step of `tercet form` on a node, if it runs.
+    pub fn order_forming(&mut self, id: NodeId) -> Option<tercet_replica::Formation> {
+        let now = self.local(id);
+        let mut answer = None;
+        if !self.is_paused(id) {
+            self.with_replica(id, |replica| {
+                answer = Some(replica.order_forming(now)?);
+                Ok(())
+            });
+        }
+        answer
     }
 
     /// Makes a step of `tercet clean` on a node, if it runs.

@@ -4,16 +4,18 @@
 use std::path::{Path, PathBuf};
 
 use tercet_client::{Access, Pki, parse_url};
-use tercet_server::Right;
+use tercet_server::config::is_local;
 
 use crate::args::Nodes;
-use crate::config::{parse_address, parse_node, secrets_of};
+use crate::config::{ClusterFile, parse_address, parse_node};
 use crate::output::Failure;
 
 /// The variable with the client addresses of the nodes.
 pub(crate) const NODES: &str = "TERCET_NODES";
 /// The client addresses of `tercet dev`.
 pub(crate) const DEFAULT_NODES: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
+/// The variable with the secret of a lab on a network.
+pub(crate) const LAB_TOKEN: &str = "TERCET_LAB_TOKEN";
 /// The variable with a [URL](parse_url). There is no option for it, because others on the same machine
 /// could read its token.
 const URL: &str = "TERCET_URL";
@@ -25,54 +27,77 @@ const URL_FILE_BYTES_MAX: u64 = 64 << 10;
 type Cluster = (Vec<String>, Option<Access>);
 
 impl Nodes {
-    /// Returns the addresses of the nodes, and the access to them if the environment has one.
+    /// Returns the addresses of the nodes, and the access to them if `--config` or the environment has one.
     ///
     /// # Errors
-    /// Says what is wrong with the environment.
-    pub(crate) fn resolve(&self) -> Result<(Vec<String>, Option<Access>), Failure> {
-        let url = cluster_url().map_err(|why| Failure::new(2, why))?;
-        let (known, access) = url.unzip();
-        let access = match access.flatten() {
-            Some(access) => Some(access),
-            None => certificate().map_err(|why| Failure::new(2, why))?,
-        };
-        let default = || DEFAULT_NODES.split(',').map(str::to_owned).collect();
-        let given = Some(self.nodes.clone()).filter(|nodes| !nodes.is_empty());
-        Ok((given.or(known).unwrap_or_else(default), access))
+    /// Says what is wrong with the file or the environment.
+    pub(crate) fn resolve(&self) -> Result<Cluster, Failure> {
+        self.resolve_as("operator")
     }
 
-    /// Does the same as [`Self::resolve`], unless there is a configuration file. Its secret then gives
-    /// this `part` of the program these rights.
-    pub(crate) fn resolve_with(
-        &self,
-        config: Option<&Path>,
-        part: &'static str,
-        may: &[Right],
-    ) -> Result<(Vec<String>, Option<Access>), Failure> {
-        let Some(config) = config else { return self.resolve() };
-        let (secrets, known) = secrets_of(config)?;
-        let addresses = if self.nodes.is_empty() { known } else { self.nodes.clone() };
-        Ok((addresses, Some(secrets[0].access(part, may))))
+    /// Does the same as [`Self::resolve`]. With a file, audit events name this `part` of the program.
+    pub(crate) fn resolve_as(&self, part: &'static str) -> Result<Cluster, Failure> {
+        let file = self.config.as_deref().map(ClusterFile::read).transpose()?;
+        self.find(file.as_ref(), part).map_err(|why| Failure::new(2, why))
+    }
+
+    fn find(&self, file: Option<&ClusterFile>, part: &'static str) -> Result<Cluster, String> {
+        let (known, token) = match file {
+            Some(file) => (Some(file.client_addresses()), file.token_access(part)),
+            None => cluster_url()?.map_or((None, None), |(known, token)| (Some(known), token)),
+        };
+        let addresses = if self.nodes.is_empty() {
+            known.unwrap_or_else(|| DEFAULT_NODES.split(',').map(str::to_owned).collect())
+        } else {
+            self.nodes.iter().map(|place| address_of(place, file)).collect::<Result<_, _>>()?
+        };
+        if addresses.is_empty() {
+            return Err("the file names no client address: say where a node is with --node".into());
+        }
+        let mut access = token;
+        if access.is_none() {
+            access = certificate()?;
+        }
+        if let (None, Some(file)) = (&access, file) {
+            access = file.certificate_access()?;
+        }
+        // The nodes of a lab on a network ask for its secret.
+        if access.is_none() && !addresses.iter().all(|address| is_local(address)) {
+            access = tercet_text::variable(LAB_TOKEN)?.map(Access::Lab);
+        }
+        Ok((addresses, access))
     }
 }
 
-/// Resolves the address of a node: `host:port`, or the name of a node whose address is known.
-pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
+/// Parses a value of `--node`: `host:port`, or the name of a node, such as `n2`.
+pub(crate) fn parse_place(text: &str) -> Result<String, String> {
     if text.contains(':') {
         return parse_address(text.trim());
     }
     if text.trim().is_empty() {
         return Err("an address is missing: is there a comma too many?".to_owned());
     }
+    match parse_node(text) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(_) => Err("an address is host:port, such as 127.0.0.1:7101".to_owned()),
+    }
+}
+
+/// Returns the address for a value of `--node`.
+fn address_of(place: &str, file: Option<&ClusterFile>) -> Result<String, String> {
+    let Ok(id) = parse_node(place) else { return Ok(place.to_owned()) };
+    if let Some(file) = file {
+        let missing = || format!("--node: the file has no client address of {place}");
+        return file.client_address_of(id).ok_or_else(missing);
+    }
     let known = match (tercet_text::variable(NODES)?, cluster_url()?) {
         (Some(known), _) => known,
         (None, Some((addresses, _))) => addresses.join(","),
         (None, None) => DEFAULT_NODES.to_owned(),
     };
-    let address = parse_node(text).ok().and_then(|id| known.split(',').nth(id as usize - 1));
-    let address = address.filter(|address| address.contains(':'));
+    let address = known.split(',').nth(id as usize - 1).filter(|address| address.contains(':'));
     address.map(|address| address.trim().to_owned()).ok_or_else(|| {
-        format!("an address is host:port, such as 127.0.0.1:7101; {NODES} has no {text}")
+        format!("--node: an address is host:port, such as 127.0.0.1:7101; {NODES} has no {place}")
     })
 }
 

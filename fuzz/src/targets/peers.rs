@@ -203,8 +203,12 @@ fn every_message() -> Vec<PeerMessage> {
         })
     };
     for message in [
-        FormMessage::Ask { round: 0, begins: None },
-        FormMessage::Ask { round: 1, begins: Some(Generation { number: 2, ..generation }) },
+        FormMessage::Ask { round: 0, begins: None, orders: true },
+        FormMessage::Ask {
+            round: 1,
+            begins: Some(Generation { number: 2, ..generation }),
+            orders: false,
+        },
         fresh(None),
         fresh(Some(UnconfirmedGenesis { cluster_id: 9, maker: (node(2), PEER_INCARNATION) })),
         known(Consent::Lives),

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 39] = [
+const SENT_AS_JSON: [&str; 40] = [
     "StreamTotals",
+    "ProductionStatus",
     "ListClientsResponse",
     "ClientUsage",
     "SpaceStatus",

@@ -1,8 +1,6 @@
 //! Findings that leave a cluster healthy.
 
-use std::collections::BTreeSet;
-
-use super::{Cluster, names, origin};
+use super::Cluster;
 
 /// Returns whether a node's caution is about what all nodes have in common. It may quote any name.
 pub(super) fn is_of_catalog(caution: &str) -> bool {
@@ -12,7 +10,7 @@ pub(super) fn is_of_catalog(caution: &str) -> bool {
 
 impl Cluster<'_> {
     pub(super) fn cautions(&self) -> Vec<String> {
-        let mut cautions = Vec::from_iter(self.stale_files());
+        let mut cautions = Vec::new();
         for status in &self.known {
             let slot = status.node;
             let home = &status.peer_address;
@@ -56,22 +54,5 @@ impl Cluster<'_> {
             cautions.extend(self.broken_links(is_reached));
         }
         cautions
-    }
-
-    /// Names the members whose files could form a second cluster.
-    pub(super) fn stale_files(&self) -> Option<String> {
-        let says_so = |slot: &u32| {
-            let own = self.status_of(*slot).filter(|status| !status.peer_address.is_empty());
-            own.is_none_or(|own| own.could_form.contains(slot)) && !self.is_outsider(*slot)
-        };
-        let named = self.known.iter().flat_map(|status| &status.could_form).copied();
-        let slots: BTreeSet<u32> = named.filter(says_so).collect();
-        let id = origin(self.view).filter(|_| !slots.is_empty())?;
-        Some(format!(
-            "The configuration of {} lacks some members, and could form a second cluster after the loss \
-             of disks. Add the line id = \"{id}\" under [cluster] (or --cluster-id), and restart one \
-             node at a time.",
-            names(slots)
-        ))
     }
 }

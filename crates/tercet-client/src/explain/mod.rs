@@ -6,6 +6,7 @@ mod cautions;
 mod certificates;
 mod kafka;
 mod lab;
+mod production;
 mod stalls;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,11 @@ pub const BEGIN_ANEW: &str = "To begin anew, stop ALL nodes, then delete their d
     earlier record. To keep the records, go on from an old directory (`tercet recover`) or from a \
     backup (`tercet restore`) instead.";
 
+/// The ways on for nodes that are all empty.
+const FORM_ONCE: &str = "If this cluster is new, start all of its nodes, and run `tercet form` \
+    once. If it has had data, do not: mount the disks, correct the path of the data, or go on from a \
+    backup (`tercet restore`).";
+
 /// If the leader is too old to judge its peers, one that lacks more entries than this is reported.
 const FAR_BEHIND: u64 = 10_000;
 
@@ -50,19 +56,14 @@ pub fn explain(reports: &[Report]) -> ExplainResponse {
             .unwrap_or_else(|| cluster.with_expiry(cluster.with_stalls(cluster.diagnose()))),
     };
     findings.extend(cautions(reports));
-    ExplainResponse { level, summary, findings }
+    let lacks = Cluster::of(reports).map_or(Vec::new(), |cluster| cluster.lacks());
+    ExplainResponse { level, summary, findings, lacks }
 }
 
 /// Returns what does no harm today, but would on a bad day, each with the next step.
 pub fn cautions(reports: &[Report]) -> Vec<String> {
     let cluster = Cluster::of(reports).filter(|cluster| cluster.several().is_none());
     cluster.map_or(Vec::new(), |cluster| cluster.cautions())
-}
-
-/// Returns the one of the [`cautions`] that names the members whose configuration could form a second
-/// cluster.
-pub fn stale_files(reports: &[Report]) -> Option<String> {
-    Cluster::of(reports)?.stale_files()
 }
 
 /// The level, the summary and the findings.
@@ -179,8 +180,8 @@ impl<'a> Cluster<'a> {
             );
             let of = |(id, nodes): (&str, Vec<String>)| format!("The cluster {id} has {}.", nodes.join(", "));
             let advice = "If the list of addresses is wrong, correct it. If a node has begun a second \
-                          log after it lost its disk, stop it at once, move its directory away, and put \
-                          the id of the right cluster into its file (cluster.id).";
+                          log after it lost its disk, stop it at once, move its directory away, and start \
+                          it again while the other members run.";
             (NO_QUORUM, summary, clusters.into_iter().map(of).chain([advice.to_owned()]).collect())
         })
     }
@@ -358,6 +359,10 @@ impl<'a> Cluster<'a> {
                     "If all disks are lost, go on from a backup (`tercet restore`).".to_owned(),
                 );
                 "no node that answers has a log, and none has found a member of its cluster"
+                    .to_owned()
+            } else if self.known.iter().any(|status| status.awaits_form) {
+                findings.push(FORM_ONCE.to_owned());
+                "the cluster is not formed: the nodes that answer are empty, and wait for `tercet form`"
                     .to_owned()
             } else {
                 // The probe and the page show only the summary.

@@ -258,14 +258,11 @@ fn two_clusters_are_never_healthy() {
 #[test]
 fn cautions_leave_a_cluster_healthy() {
     let mut statuses = led(&["voter"; 3]);
-    // A node knows its own file better than a peer that it called before its restart.
-    statuses[0].could_form = vec![1, 2];
     statuses[2].peer_address = "new:7201".to_owned();
     let said = explain_up(statuses);
-    assert_eq!((said.level, said.findings.len()), (HEALTHY, 2), "{said:?}");
-    assert!(said.findings[0].contains("of n1 lacks") && said.findings[0].contains("id = \"a1\""));
+    assert_eq!((said.level, said.findings.len()), (HEALTHY, 1), "{said:?}");
     assert!(
-        said.findings[1].contains("h3:7201") && said.findings[1].contains("move 3 --peer new:7201")
+        said.findings[0].contains("h3:7201") && said.findings[0].contains("move 3 --peer new:7201")
     );
 }
 

@@ -1354,6 +1354,14 @@ pub struct History {
     pub cluster_version: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormResponse {
+    /// The id of the new cluster, 32 hex digits.
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpgradeRequest {}
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -1538,9 +1546,6 @@ pub struct StatusResponse {
     /// The faults of the lab that are active on this node, in words.
     #[prost(string, repeated, tag = "34")]
     pub lab_faults: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The members whose configuration could form a second cluster, as far as this node knows.
-    #[prost(uint32, repeated, tag = "35")]
-    pub could_form: ::prost::alloc::vec::Vec<u32>,
     /// Whether this node has `cluster.id`, and so never forms a cluster.
     #[prost(bool, tag = "36")]
     pub has_cluster_id: bool,
@@ -1592,6 +1597,27 @@ pub struct StatusResponse {
     /// What all streams hold, as far as this node has applied them. Not set if it cannot say.
     #[prost(message, optional, tag = "52")]
     pub totals: ::core::option::Option<StreamTotals>,
+    /// Whether this node is empty, knows of no cluster, and waits for `tercet form`.
+    #[prost(bool, tag = "53")]
+    pub awaits_form: bool,
+    /// Not set on a node that forms its cluster unasked, as those of `tercet dev` do.
+    #[prost(message, optional, tag = "54")]
+    pub production: ::core::option::Option<ProductionStatus>,
+}
+/// What a node knows of the things that a cluster for production needs.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProductionStatus {
+    /// Whether its clients need TLS, and a token or a certificate.
+    #[prost(bool, tag = "1")]
+    pub requires_tls: bool,
+    /// Whether a backup has reported to it since its start.
+    #[prost(bool, tag = "2")]
+    pub has_seen_backup: bool,
+    /// Whether a program has read its metrics since its start.
+    #[prost(bool, tag = "3")]
+    pub has_seen_scrape: bool,
 }
 /// The sums over all streams that clients see, including `default`.
 #[derive(serde::Serialize)]
@@ -1608,6 +1634,9 @@ pub struct StreamTotals {
     pub records: u64,
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
+    /// The topics that have records, and neither a limit nor compaction.
+    #[prost(uint64, tag = "5")]
+    pub topics_without_limit: u64,
 }
 /// The use of a node's disk, in bytes. Small appends make the live bytes seem more, and the dead ones fewer.
 #[derive(serde::Serialize)]
@@ -1810,6 +1839,9 @@ pub struct Member {
     /// Whether this node is connected to the member.
     #[prost(bool, tag = "7")]
     pub reachable: bool,
+    /// The member's own address for Kafka's clients. Empty if it has none, or has not reported it.
+    #[prost(string, tag = "8")]
+    pub kafka_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeMemberRequest {
@@ -1898,6 +1930,9 @@ pub struct ExplainResponse {
     /// The problems, each with the next step for the operator.
     #[prost(string, repeated, tag = "3")]
     pub findings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the cluster still lacks for production, each with the next step. It does not change the level.
+    #[prost(string, repeated, tag = "4")]
+    pub lacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -6677,6 +6712,302 @@ pub mod admin_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tercet.v1.Admin";
     impl<T> tonic::server::NamedService for AdminServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod setup_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The first step of a new cluster. It needs the right to operate.
+    #[derive(Debug, Clone)]
+    pub struct SetupClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SetupClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SetupClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SetupClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SetupClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Forms a cluster with a new id, of the node and its peers. It fails with NO_LEADER until all of them have
+        /// answered that they are empty, with EXISTS if they have a cluster, and with CONFLICT if one waits for
+        /// its cluster, a restore or a recovery.
+        pub async fn form(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FormRequest>,
+        ) -> std::result::Result<tonic::Response<super::FormResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static("/tercet.v1.Setup/Form");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Setup", "Form"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod setup_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SetupServer.
+    #[async_trait]
+    pub trait Setup: std::marker::Send + std::marker::Sync + 'static {
+        /// Forms a cluster with a new id, of the node and its peers. It fails with NO_LEADER until all of them have
+        /// answered that they are empty, with EXISTS if they have a cluster, and with CONFLICT if one waits for
+        /// its cluster, a restore or a recovery.
+        async fn form(
+            &self,
+            request: tonic::Request<super::FormRequest>,
+        ) -> std::result::Result<tonic::Response<super::FormResponse>, tonic::Status>;
+    }
+    /// The first step of a new cluster. It needs the right to operate.
+    #[derive(Debug)]
+    pub struct SetupServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SetupServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SetupServer<T>
+    where
+        T: Setup,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tercet.v1.Setup/Form" => {
+                    #[allow(non_camel_case_types)]
+                    struct FormSvc<T: Setup>(pub Arc<T>);
+                    impl<T: Setup> tonic::server::UnaryService<super::FormRequest>
+                    for FormSvc<T> {
+                        type Response = super::FormResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FormRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Setup>::form(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FormSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SetupServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tercet.v1.Setup";
+    impl<T> tonic::server::NamedService for SetupServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

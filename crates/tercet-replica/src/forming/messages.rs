@@ -101,6 +101,8 @@ pub enum FormMessage {
         /// The generation that an operator lets the sender begin from its log. `None` unless the
         /// sender is a survivor. The receiver answers whether it would give up its own generation.
         begins: Option<Generation>,
+        /// Whether an operator has just told the sender to form a new cluster.
+        orders: bool,
     },
     /// Answers an `Ask`.
     Answer {

@@ -9,6 +9,9 @@
 //! The configuration may lack members that were added later. So a node first listens for their
 //! calls, and never helps to form a cluster once it has heard of one, or was given the id of one.
 //!
+//! All disks may be empty by mistake, as when no volume is mounted. So the lowest slot of a cluster
+//! for production also needs an operator's [order](order).
+//!
 //! ```text
 //!  n1 (lowest)            n2                    n3
 //!   │◄── Ask/Answer(fresh) ──►│◄── Ask/Answer(fresh) ──►│
@@ -38,6 +41,7 @@
 //! 3. n3 comes up. All three are "new", and form a second, empty cluster.
 
 mod messages;
+mod order;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +50,8 @@ use tercet_raft::{Incarnation, NodeId, NodeSet, Time, quorum};
 
 pub(crate) use self::messages::lives_in;
 pub use self::messages::{Consent, FormMessage, Standing, UnconfirmedGenesis};
+pub use self::order::Formation;
+use self::order::Order;
 use crate::identity::{Generation, Identity, IdentityState, RecoveryPlan};
 use crate::version::VERSION_MAX;
 
@@ -108,6 +114,9 @@ pub(crate) struct Forming {
     rivals: NodeSet,
     /// Whether a new cluster may have an even number of nodes, or more than 7.
     pub(crate) forms_any_size: bool,
+    /// Whether this node makes a new cluster without an order.
+    pub(crate) forms_unasked: bool,
+    order: Option<Order>,
 }
 
 impl Forming {
@@ -142,6 +151,8 @@ impl Forming {
             contradicting: NodeSet::EMPTY,
             rivals: NodeSet::EMPTY,
             forms_any_size: true,
+            forms_unasked: true,
+            order: None,
         }
     }
 
@@ -221,6 +232,11 @@ impl Forming {
         }
     }
 
+    /// Returns whether a round is the current one, or the one before.
+    const fn is_recent(&self, round: u64) -> bool {
+        self.round.wrapping_sub(round) <= 1
+    }
+
     /// Returns the peers that do not belong to a running cluster, each with its incarnation and the
     /// genesis that it holds.
     fn fresh(&self) -> impl Iterator<Item = (NodeId, Incarnation, Option<UnconfirmedGenesis>)> {
@@ -266,7 +282,8 @@ impl Forming {
         let is_lowest = self.peers.iter().all(|peer| self.identity.node < *peer);
         let is_new = self.identity.state == IdentityState::Fresh;
         let is_first = self.identity.generation.number <= 1;
-        self.is_survivor() || is_new && is_lowest && is_first && self.may_form()
+        let is_wanted = self.forms_unasked || self.order.is_some();
+        self.is_survivor() || is_new && is_lowest && is_first && is_wanted && self.may_form()
     }
 
     /// Asks all peers again, if that is due, and repeats the genesis to those that have not stored
@@ -283,10 +300,13 @@ impl Forming {
         if now >= self.round_ends {
             self.round = self.round.wrapping_add(1);
             self.round_ends = now.after(ROUND);
+            self.order = self.order.filter(|order| self.is_recent(order.round));
         }
         let begins = self.is_survivor().then_some(self.identity.generation);
+        let orders = self.order.is_some_and(|order| order.is_direct);
         for peer in self.peers.iter().copied().chain(self.unlisted()) {
-            steps.push(FormStep::Send(peer, FormMessage::Ask { round: self.round, begins }));
+            let ask = FormMessage::Ask { round: self.round, begins, orders };
+            steps.push(FormStep::Send(peer, ask));
         }
         self.offer_genesis(&mut steps);
         steps
@@ -319,8 +339,11 @@ impl Forming {
             return steps;
         }
         match message {
-            FormMessage::Ask { round, begins } => {
+            FormMessage::Ask { round, begins, orders } => {
                 self.rivals.remove(from);
+                if orders {
+                    self.note_order_of_peer();
+                }
                 if let Some(generation) = begins {
                     self.on_survivor(from, generation, &mut steps);
                 }
@@ -598,7 +621,7 @@ impl Forming {
             ));
         }
         let say = |peer: &NodeId| {
-            let latest = |answered: &&PeerAnswer| self.round.wrapping_sub(answered.round) <= 1;
+            let latest = |answered: &&PeerAnswer| self.is_recent(answered.round);
             match self.answers.get(peer).filter(latest).map(|answered| &answered.standing) {
                 None => format!("{peer} does not answer"),
                 Some(Standing::Fresh { .. }) => format!("{peer} is ready"),

@@ -5,12 +5,35 @@ use tercet_wal::Disk;
 
 use super::{LEADERLESS_TIMEOUTS, LOST_DIR, Phase, Replica};
 use crate::error::{Fatal, open_failed, removed};
-use crate::forming::{FormMessage, FormStep, ROUND, Standing};
+use crate::forming::{FormMessage, FormStep, Formation, ROUND, Standing};
 use crate::generations::CoreView;
 use crate::identity::{Generation, IdentityState};
 use crate::io::{Effect, PeerMessage};
 
 impl<D: Disk> Replica<D> {
+    /// Takes an operator's order to form a new cluster of empty nodes.
+    ///
+    /// # Errors
+    /// Returns [`Fatal`] if the replica must stop.
+    pub fn order_forming(&mut self, now: Time) -> Result<Formation, Fatal> {
+        if let Some(why) = &self.fenced {
+            return Ok(Formation::Refused(why.clone()));
+        }
+        match &mut self.phase {
+            Phase::Forming(forming) => {
+                let (formation, steps) = forming.order();
+                self.go_on_forming(steps, now)?;
+                Ok(formation)
+            }
+            Phase::Running(log) => {
+                let own = &self.identity;
+                let origin = own.generation.origin.unwrap_or(log.cluster_id);
+                let is_founder = own.members.get(&own.node) == Some(&own.incarnation);
+                Ok(Formation::Runs { origin, is_founder })
+            }
+        }
+    }
+
     pub(super) fn say(&mut self, to: NodeId, message: FormMessage) {
         let incarnation = self.identity.incarnation;
         let message = PeerMessage::Form { incarnation, message };
@@ -41,7 +64,7 @@ impl<D: Disk> Replica<D> {
             }
         };
         match message {
-            FormMessage::Ask { round, begins } => {
+            FormMessage::Ask { round, begins, .. } => {
                 // The time is longer than a round, so a node that votes in a round does not agree
                 // in it.
                 let patience = self.config.election_timeout_max * LEADERLESS_TIMEOUTS;

@@ -157,7 +157,7 @@ impl<D: Disk> Replica<D> {
         if is_silent && log.derived.addresses.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
             log.derived.addresses.asked_at = Some(now);
             for peer in self.peers() {
-                self.say(peer, FormMessage::Ask { round: 0, begins: None });
+                self.say(peer, FormMessage::Ask { round: 0, begins: None, orders: false });
             }
         }
     }

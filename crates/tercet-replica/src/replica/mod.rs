@@ -247,6 +247,7 @@ impl<D: Disk> Replica<D> {
                 identity,
                 raft: None,
                 awaited: forming.awaited(),
+                awaits_order: forming.awaits_order(),
                 recovery: forming.recovery(),
                 strangers: Vec::new(),
                 is_outsider: false,
@@ -265,6 +266,7 @@ impl<D: Disk> Replica<D> {
                 identity,
                 raft: Some(log.raft.status()),
                 awaited: Vec::new(),
+                awaits_order: false,
                 recovery: log.others.recovery(),
                 strangers: log.strangers(),
                 is_outsider: log.is_outsider(),
@@ -401,7 +403,7 @@ impl<D: Disk> Replica<D> {
                 // One of the two generations may have ended. The answers of the peers will show
                 // which.
                 for peer in self.peers() {
-                    self.say(peer, FormMessage::Ask { round: 0, begins: None });
+                    self.say(peer, FormMessage::Ask { round: 0, begins: None, orders: false });
                 }
                 Ok(())
             }

@@ -180,6 +180,7 @@ impl<D: Disk> Replica<D> {
             let peers = replica.peers();
             let mut forming = Forming::new(replica.identity.clone(), peers, random(), now);
             forming.forms_any_size = replica.config.forms_any_size;
+            forming.forms_unasked = replica.config.forms_unasked;
             forming.version_max = replica.config.version_max;
             forming.joins = replica.config.cluster_id;
             let (listens, is_new) =

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, v1};
 use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet};
-use tercet_replica::{ClientName, Name, Request, Submitted, Upgrade};
+use tercet_replica::{ClientName, Formation, Name, Request, Submitted, Upgrade};
 use tokio::sync::{Notify, oneshot};
 
 use crate::config::KafkaAddresses;
@@ -85,6 +85,8 @@ pub(crate) enum Command {
     Entries { from: u64, reply: oneshot::Sender<Result<EntriesPage, ApiError>> },
     /// Repair an entry that a read has found corrupt. There is no answer.
     Suspect { index: u64 },
+    /// Make a step of `tercet form`.
+    Form { reply: oneshot::Sender<Formation> },
     /// Raise the version of the cluster, if this node leads.
     Upgrade { reply: oneshot::Sender<Result<Upgrade, ApiError>> },
     /// Make a step of `tercet clean`.

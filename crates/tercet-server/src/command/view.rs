@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Catalog, Name, PARTITIONS_MAX, StreamError, StreamInfo, StreamRefusal};
+use tercet_replica::{
+    Catalog, Name, PARTITIONS_MAX, Retention, StreamError, StreamInfo, StreamRefusal,
+};
 use tokio::sync::oneshot;
 
 use super::{
@@ -21,7 +23,7 @@ pub(crate) struct View {
     /// The log time, in milliseconds.
     pub(crate) log_ms: u64,
     /// The limits of `default`, which are in the configuration.
-    pub(crate) retention: tercet_replica::Retention,
+    pub(crate) retention: Retention,
     /// `default`, while the log is plain. Its size is then not in the catalog.
     pub(crate) plain: Option<StreamInfo>,
     /// The reason why this node cannot know of other streams, if it cannot.
@@ -53,12 +55,17 @@ impl View {
     }
 
     pub(crate) fn totals(&self) -> v1::StreamTotals {
-        self.streams("").fold(v1::StreamTotals::default(), |sum, stream| v1::StreamTotals {
-            topics: sum.topics + u64::from(stream.name.split().1 == 0),
-            streams: sum.streams + 1,
-            records: sum.records + stream.records(),
-            bytes: sum.bytes + stream.bytes,
-        })
+        let mut totals = v1::StreamTotals::default();
+        for stream in self.streams("") {
+            totals.streams += 1;
+            totals.records += stream.records();
+            totals.bytes += stream.bytes;
+            if stream.name.split().1 == 0 {
+                totals.topics += 1;
+                totals.topics_without_limit += u64::from(grows_for_ever(&stream));
+            }
+        }
+        totals
     }
 
     /// Returns the first partitions of topics in the order of a listing.
@@ -125,4 +132,10 @@ impl View {
         claim.add(described_memory(&found).0)?;
         Ok(found)
     }
+}
+
+/// Returns whether a stream has records, and nothing ever deletes one.
+fn grows_for_ever(stream: &StreamInfo) -> bool {
+    let is_compacted = stream.compaction.as_ref().is_some_and(|it| it.settings.is_some());
+    stream.records() > 0 && stream.retention == Retention::default() && !is_compacted
 }

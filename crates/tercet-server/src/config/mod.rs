@@ -84,6 +84,11 @@ pub struct ServerOptions {
     /// The id of the cluster, as `tercet members --toml` prints it. With it, a node with an empty
     /// directory joins that cluster and never forms one, and a directory of another cluster is refused.
     pub cluster_id: Option<u128>,
+    /// Whether empty nodes form a new cluster without [`Client::form`](tercet_client::Client::form). That
+    /// begins a second log if all disks are missing. By default they do only if all members are on loopback.
+    pub forms_unasked: Option<bool>,
+    /// The command that a node advises while it waits to be formed; by default `tercet form`.
+    pub form_command: Option<String>,
     /// Whether a body of `application/json` is a list of records or one value, as in the release
     /// 0.1.0. Otherwise the document is the record.
     pub unpack_json: bool,
@@ -100,6 +105,10 @@ impl ServerOptions {
     /// Does for these settings what [`ServerConfig::check`] does.
     pub fn check(&self, config: &ServerConfig) -> Vec<Mistake> {
         self.check_kafka(config)
+    }
+
+    pub(crate) fn forms_unasked(&self, config: &ServerConfig) -> bool {
+        self.forms_unasked.unwrap_or_else(|| config.is_on_one_machine())
     }
 }
 
@@ -234,10 +243,29 @@ impl ServerConfig {
         self.peer_socket().is_some_and(|address| address.ip().is_loopback())
     }
 
+    fn is_on_one_machine(&self) -> bool {
+        self.members.values().all(|address| is_local(address))
+    }
+
+    /// Returns the lab's secret if it is all that guards a node with members on other machines. Peers then
+    /// need it, and so do clients for all but reading and appending.
+    pub(crate) fn lab_secret(&self) -> Option<&str> {
+        #[cfg(feature = "lab")]
+        if let Some(lab) = &self.lab
+            && !self.insecure
+            && !self.security.covers_clients()
+            && !self.security.covers_peers()
+            && !self.is_on_one_machine()
+        {
+            return Some(&lab.token);
+        }
+        None
+    }
+
     /// Returns why this node must not listen for peers on this address, if there is a reason.
     pub(crate) fn check_peer_address(&self, address: SocketAddr) -> Option<String> {
-        let is_open =
-            !address.ip().is_loopback() && !self.security.covers_peers() && !self.insecure;
+        let is_guarded = self.security.covers_peers() || self.lab_secret().is_some();
+        let is_open = !address.ip().is_loopback() && !is_guarded && !self.insecure;
         is_open.then(|| {
             format!(
                 "listening for peers on {address} lets anyone who can reach it pretend to be a node: \
@@ -249,8 +277,8 @@ impl ServerConfig {
 
     /// Returns why this node must not listen for clients on this address, if there is a reason.
     fn check_client_address(&self, address: SocketAddr) -> Option<String> {
-        let is_open =
-            !address.ip().is_loopback() && !self.security.covers_clients() && !self.insecure;
+        let is_guarded = self.security.covers_clients() || self.lab_secret().is_some();
+        let is_open = !address.ip().is_loopback() && !is_guarded && !self.insecure;
         is_open.then(|| {
             format!(
                 "listening on {address} lets anyone who can reach it read and append: give all nodes one \
@@ -392,6 +420,12 @@ pub struct Mistake {
 /// node can listen on it, but nobody can connect to it.
 fn is_unspecified(address: &str) -> bool {
     address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
+}
+
+/// Returns whether only this machine has this address, which is a host and a port.
+pub fn is_local(address: &str) -> bool {
+    let is_loopback = |address: SocketAddr| address.ip().is_loopback();
+    address.starts_with("localhost:") || address.parse().is_ok_and(is_loopback)
 }
 
 /// Returns whether other nodes can connect to this text: it is a host and a port.

@@ -32,6 +32,11 @@ impl Driver<'_> {
     fn tell_of_standstill(&mut self, now: Instant) {
         let status = self.replica.status();
         self.standstill = match self.standstill {
+            Standstill::No | Standstill::Since(_) if status.awaits_order => {
+                self.advise_forming();
+                Standstill::Told
+            }
+            Standstill::Told if status.awaits_order => Standstill::Told,
             _ if !has_found_no_log(&status) || self.replica.fenced().is_some() => Standstill::No,
             Standstill::No => Standstill::Since(now),
             Standstill::Since(since) if now.duration_since(since) >= FORMING => {
@@ -46,6 +51,15 @@ impl Driver<'_> {
             }
             same @ (Standstill::Since(_) | Standstill::Told) => same,
         };
+    }
+
+    fn advise_forming(&self) {
+        let data = self.config.data.display();
+        let command = self.desk.options.form_command.as_deref().unwrap_or("tercet form");
+        tracing::warn!(
+            "{data} is empty, and this node waits for its cluster. If that has had data, start its \
+             other nodes, or mount their disks. If it is new, start all nodes, and run once: {command}"
+        );
     }
 
     /// Makes a diagnosis and publishes it, if one is due.
@@ -127,7 +141,7 @@ impl Driver<'_> {
 /// Returns the most important sentence of a diagnosis, followed by the `faults` of the lab. A summary
 /// has no full stop at its end, and a finding has one.
 fn health(said: ExplainResponse, faults: Option<String>) -> Option<Health> {
-    let ExplainResponse { level, summary, findings } = said;
+    let ExplainResponse { level, summary, findings, .. } = said;
     let finding = findings.into_iter().next().filter(|_| level != NO_QUORUM);
     let text = match (finding, faults) {
         (Some(finding), Some(faults)) if finding != faults => format!("{finding} {faults}"),
@@ -148,7 +162,12 @@ mod tests {
     fn the_faults_of_the_lab_are_always_told() {
         let text = |level, findings: &[&str], faults: Option<&str>| {
             let findings = findings.iter().map(ToString::to_string).collect();
-            let said = ExplainResponse { level, summary: "summary".to_owned(), findings };
+            let said = ExplainResponse {
+                level,
+                summary: "summary".to_owned(),
+                findings,
+                lacks: Vec::new(),
+            };
             health(said, faults.map(str::to_owned)).map(|health| health.text)
         };
         assert_eq!(text(HEALTHY, &["Caution."], None), None);

@@ -174,8 +174,6 @@ struct Driver<'a> {
     links: Links,
     local: Rc<Local>,
     peers: BTreeMap<NodeId, PeerLink>,
-    /// The nodes with which each peer that has called would form a cluster if it were empty.
-    forms_with: BTreeMap<NodeId, NodeSet>,
     /// When the next diagnosis is due; `None` if something has changed.
     diagnosis_due: Option<Instant>,
     /// Whether the cluster fails to begin, although all nodes have met.
@@ -242,6 +240,7 @@ pub(crate) async fn run(
     let now = clock(desk.started);
     let mut of_replica = replica_config(config);
     of_replica.cluster_id = desk.options.cluster_id;
+    of_replica.forms_unasked = desk.options.forms_unasked(config);
     of_replica.group_retention = desk.options.kafka.offsets_retention;
     let replica = Replica::open(disk.clone(), of_replica, lost, random, now)
         .map_err(|source| DriverError::Open { data: data(), source })?;
@@ -284,7 +283,6 @@ pub(crate) async fn run(
         replica,
         links,
         peers: BTreeMap::new(),
-        forms_with: BTreeMap::new(),
         diagnosis_due: None,
         standstill: diagnosis::Standstill::No,
         stalls: stalls::Stalls::default(),
@@ -610,6 +608,7 @@ impl Driver<'_> {
             Command::Entries { from, reply } => drop(reply.send(self.entries(from))),
             Command::Suspect { index } => self.replica.suspect(index),
             Command::Clean { request, reply } => drop(reply.send(self.clean(request)?)),
+            Command::Form { reply } => drop(reply.send(self.replica.order_forming(self.now())?)),
             Command::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
             Command::Status { reply } => drop(reply.send(self.status())),
             Command::Members { reply } => drop(reply.send(self.members())),

@@ -83,14 +83,7 @@ impl Driver<'_> {
         self.diagnosis_due = None;
     }
 
-    fn on_call(
-        &mut self,
-        Caller { remote, introduction, forms_with }: Caller,
-    ) -> Result<(), Fatal> {
-        match forms_with {
-            Some(nodes) => self.forms_with.insert(remote.node, nodes),
-            None => self.forms_with.remove(&remote.node),
-        };
+    fn on_call(&mut self, Caller { remote, introduction }: Caller) -> Result<(), Fatal> {
         self.replica.on_call((remote.node, remote.incarnation, &remote.home), &introduction)
     }
 

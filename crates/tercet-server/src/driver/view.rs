@@ -59,6 +59,7 @@ impl Driver<'_> {
                 } else {
                     link.map(|link| link.client_address.clone()).unwrap_or_default()
                 },
+                kafka_address: self.kafka_address_of(member.node),
                 incarnation: member.disk.map_or(String::new(), |disk| disk.to_string()),
                 lag: if self.leader() == Some(member.node) && member.node == me {
                     Some(0)
@@ -77,6 +78,17 @@ impl Driver<'_> {
         }
     }
 
+    /// Returns a member's own address for Kafka's clients. It is empty if all members share one.
+    fn kafka_address_of(&self, member: NodeId) -> String {
+        let own = &self.local.kafka;
+        if own.shared.contains(&own.first) {
+            return String::new();
+        }
+        let link = self.peers.get(&member).map(|link| &link.kafka);
+        let addresses = if member == self.local.node { Some(own) } else { link };
+        addresses.map(|addresses| addresses.first.clone()).unwrap_or_default()
+    }
+
     fn origin_id(&self) -> String {
         let origin = self.replica.origin().filter(|_| self.replica.fenced().is_none());
         origin.map_or(String::new(), |id| format!("{id:032x}"))
@@ -86,18 +98,13 @@ impl Driver<'_> {
         self.config.members.get(&self.config.node).cloned().unwrap_or_default()
     }
 
-    /// Returns the members that could form a cluster without some of the others, if they were empty.
-    fn could_form(&self) -> Vec<u32> {
-        let Some(table) = self.replica.raft().map(|raft| raft.table()) else { return Vec::new() };
-        let own: NodeSet = self.local.members.keys().copied().collect();
-        let own = (!self.local.has_cluster_id).then_some((&self.local.node, &own));
-        let could_form = |(node, file): &(&NodeId, &NodeSet)| {
-            matches!(file.len(), 1 | 3 | 5 | 7)
-                && table.slots.contains_key(node)
-                && table.slots.keys().any(|member| !file.contains(*member))
-        };
-        let files = self.forms_with.iter().chain(own);
-        files.filter(could_form).map(|(node, _)| u32::from(node.slot())).collect()
+    /// Only a node of `tercet serve` waits for `tercet form`. The others are for trying, testing or teaching.
+    fn production(&self) -> Option<v1::ProductionStatus> {
+        (!self.replica.config().forms_unasked).then(|| v1::ProductionStatus {
+            requires_tls: self.desk.guard.trust().clients.requires_tls,
+            has_seen_backup: self.desk.metrics.has_seen_backup(),
+            has_seen_scrape: self.desk.metrics.has_seen_scrape(),
+        })
     }
 
     /// Says how far this node is behind, if it is.
@@ -269,7 +276,8 @@ impl Driver<'_> {
             lab_faults,
             lab_remedies,
             profile: profile_name(self.local.profile).to_owned(),
-            could_form: self.could_form(),
+            awaits_form: status.awaits_order,
+            production: self.production(),
             has_cluster_id: self.local.has_cluster_id,
             unwritable: status.is_unwritable,
             unrepairable_index: self.stalls.unrepairable.map_or(0, |index| index.0),
@@ -324,6 +332,9 @@ pub(super) fn unformed(status: &ReplicaStatus) -> String {
         return NO_LOG_LEFT.to_owned();
     }
     status.recovery.clone().unwrap_or_else(|| {
+        if status.awaits_order && status.awaited.is_empty() {
+            return "this node is empty, and so are all others".to_owned();
+        }
         let awaited: Vec<String> = status.awaited.iter().map(ToString::to_string).collect();
         let awaited = if awaited.is_empty() {
             "all nodes to agree to a new log".to_owned()

@@ -1,4 +1,4 @@
-//! The gRPC services `tercet.v1.Admin` and `tercet.v1.Storage`.
+//! The gRPC services `tercet.v1.Setup`, `tercet.v1.Admin` and `tercet.v1.Storage`.
 //!
 //! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends where the log ended then. So a node
 //! that is cut off ends the stream, and never passes for one with a quiet log.
@@ -23,9 +23,15 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_h
 
 pub(super) fn routes(context: &Context) -> Router {
     Router::new()
+        .route("/tercet.v1.Setup/Form", method(context, form))
         .route("/tercet.v1.Admin/ReadEntries", method(context, read_entries))
         .route("/tercet.v1.Admin/Upgrade", method(context, upgrade))
         .route("/tercet.v1.Storage/Clean", method(context, clean))
+}
+
+async fn form(mut call: Call) -> Reply {
+    let _: v1::FormRequest = call.request().await?;
+    answer(call.context.node.form(call.deadline()).await?)
 }
 
 async fn read_entries(mut call: Call) -> Reply {

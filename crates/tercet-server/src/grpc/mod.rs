@@ -80,13 +80,14 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 11] = [
+const SERVICES: [&str; 12] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
     "tercet.v1.Groups",
     "tercet.v1.Queues",
     "tercet.v1.Diagnostics",
     "tercet.v1.Cluster",
+    "tercet.v1.Setup",
     "tercet.v1.Admin",
     "tercet.v1.Transactions",
     "tercet.v1.Imports",

@@ -12,6 +12,7 @@ use serde_json::json;
 use tercet_client::explain::NO_QUORUM;
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_replica::Name;
 
 use super::params::{self, NoBody, NoParams, Params};
 use super::stream_metrics::StreamMetrics;
@@ -20,6 +21,7 @@ use crate::history::is_kind;
 use crate::metrics::Metrics;
 use crate::net::response::holding;
 use crate::net::{Problem, headers, watch};
+use crate::security::{Right, Scope};
 use crate::service::admin::{explained, member_request};
 use crate::service::rights::Permissions;
 use crate::service::{Context, NodeHandle};
@@ -58,6 +60,67 @@ pub(crate) async fn permissions(
     _: NoParams,
 ) -> Result<Json<Permissions>, Problem> {
     Ok(Json(context.permissions()?))
+}
+
+/// The cluster as every client may know it.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct About {
+    /// Always `live`.
+    kind: &'static str,
+    /// The time of this node, in microseconds since 1970.
+    at: u64,
+    /// The name of the cluster.
+    cluster: String,
+    /// The number of its nodes.
+    nodes: usize,
+    /// The number of this node.
+    node: u32,
+    /// The client addresses of the other nodes that this one has met, by their numbers.
+    addresses: BTreeMap<String, String>,
+    /// What the client may do on the board of the web UI: some of `submit` and `transfer`.
+    hands: Vec<&'static str>,
+    /// The release of this node.
+    version: String,
+    /// Whether strangers on the network may use this node.
+    insecure: bool,
+}
+
+impl About {
+    fn of(context: &Context, status: v1::StatusResponse) -> Result<Self, ApiError> {
+        let principal = context.principal()?;
+        let mut hands = Vec::new();
+        if principal.may(Right::Append, Scope::Stream(&Name::default_stream())) {
+            hands.push("submit");
+        }
+        if principal.may(Right::Operate, Scope::Cluster) {
+            hands.push("transfer");
+        }
+        let nodes = watch::slots_of(&status).len();
+        let met = status.peers.into_iter().filter(|peer| !peer.client_address.is_empty());
+        Ok(Self {
+            kind: "live",
+            at: watch::now(),
+            cluster: status.cluster_name,
+            nodes,
+            node: status.node,
+            addresses: met.map(|peer| (peer.id.to_string(), peer.client_address)).collect(),
+            hands,
+            version: status.version,
+            insecure: status.insecure,
+        })
+    }
+}
+
+/// Get the name of the cluster and the addresses of its nodes
+///
+/// It needs no permission but a valid token. The first line of `/v1/watch` is the same.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/about", operation_id = "getAbout",
+    responses((status = 200, description = "The cluster, also without a leader.", body = About)),
+))]
+pub(crate) async fn about(context: Context, _: NoParams) -> Result<Json<About>, Problem> {
+    Ok(Json(About::of(&context, context.node.status().await?)?))
 }
 
 /// List the members
@@ -258,25 +321,12 @@ pub(crate) async fn watch_all(
     context: Context,
     Params(params): Params<WatchParams>,
 ) -> Result<Response, Problem> {
-    let node = context.node;
+    let node = context.node.clone();
     let wanted = params.request()?;
     node.check_revocations()?;
     let status = node.status().await?;
     let nodes = watch::slots_of(&status);
-    let addresses = status.peers.iter().filter(|peer| !peer.client_address.is_empty());
-    let addresses: BTreeMap<String, &String> =
-        addresses.map(|peer| (peer.id.to_string(), &peer.client_address)).collect();
-    let about = json!({
-        "kind": "live",
-        "at": watch::now(),
-        "cluster": status.cluster_name,
-        "nodes": nodes.len(),
-        "node": status.node,
-        "addresses": addresses,
-        "hands": ["submit", "transfer"],
-        "version": status.version,
-        "insecure": status.insecure,
-    });
+    let about = json!(About::of(&context, status)?);
     let (ended, slot) = (node.until(NodeHandle::check_revocations), node.id());
     let asked = node.clone();
     let members = move || {
@@ -336,6 +386,10 @@ pub(crate) async fn metrics(context: Context, headers: HeaderMap) -> Result<Resp
     const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let metrics = context.node.metrics();
+    // The web UI reads the metrics, too, in a browser or through `tercet page`.
+    if !headers.contains_key("sec-fetch-mode") {
+        metrics.note_scrape();
+    }
     let is_stuck = context.node.condition.borrow().stuck().is_some();
     if is_stuck {
         metrics.note_health(NO_QUORUM, false);

@@ -74,6 +74,7 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/queues/{queue}/reset", post(queues::reset))
         .route("/v1/queues/{queue}/retry", post(queues::retry))
         .route("/v1/permissions", get(cluster::permissions))
+        .route("/v1/about", get(cluster::about))
         .route("/v1/tail", get(records::tail))
         .route("/v1/members", get(cluster::members).post(cluster::change_member))
         .route("/v1/transfer", post(cluster::transfer))

@@ -379,6 +379,7 @@ pub(crate) async fn store_position(
         stream_id: params.stream_id,
     });
     let operation = step.into_operation()?;
+    context.allow_group(consumer.as_str())?;
     context.refuse_members(consumer, &name.name, context.deadline(params.timeout)).await?;
     carry_out(&context, vec![operation], &headers, params.timeout).await
 }

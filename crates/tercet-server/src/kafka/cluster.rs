@@ -118,8 +118,7 @@ impl Client {
         &self,
         of: [(Right, Scope<'_>, Operations); N],
     ) -> Operations {
-        let granted =
-            of.into_iter().filter(|(right, scope, _)| self.principal.check(*right, *scope).is_ok());
+        let granted = of.into_iter().filter(|(right, scope, _)| self.principal.may(*right, *scope));
         granted.fold(Operations::default(), |all, (.., operations)| all | operations)
     }
 

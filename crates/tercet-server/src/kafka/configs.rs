@@ -74,7 +74,7 @@ impl Client {
                 Ok(self.facts(nodes).of_topic(topic.retention, &topic.settings))
             }
             Resource::BROKER => {
-                if self.principal.check(Right::Append, Scope::Cluster).is_err() {
+                if !self.principal.may(Right::Append, Scope::Cluster) {
                     self.allow(Right::Read, Scope::Any)?;
                 }
                 let broker = self.broker_of(resource)?;
@@ -201,6 +201,7 @@ impl Client {
             Resource::GROUP => {
                 let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;
                 let (name, _) = self.settings_of_group(&resource.name).await?;
+                self.own_group(name.as_str())?;
                 let (queue, changes) =
                     (catalog.queue(name.as_str()), group::plan(edits, !is_incremental)?);
                 self.allow_queue_change(queue)?;

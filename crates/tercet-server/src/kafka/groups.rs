@@ -29,7 +29,15 @@ fn cut(text: &str) -> &str {
 }
 
 impl Client {
-    /// Checks the name of a group, and that the client may read something.
+    /// Checks the name of a group, and that the client may join or change it.
+    pub(super) fn own_group(&self, name: &str) -> Result<ConsumerName, Refusal> {
+        self.context
+            .allow_group(name)
+            .map_err(|error| Code::GroupAuthorizationFailed.because(error.message))?;
+        self.group(name).map_err(|code| code.because(""))
+    }
+
+    /// Checks the name of a group that the client looks at, and that it may read something.
     pub(super) fn group(&self, name: &str) -> Result<ConsumerName, Code> {
         let what = format_args!("a request for a consumer group");
         rights::allow(self.node(), &self.principal, Right::Read, Scope::Any, what)
@@ -45,9 +53,16 @@ impl Client {
         Ok(group)
     }
 
+    fn operations_on_group(&self, name: &str) -> Operations {
+        match self.principal.may(Right::Read, Scope::Group(name)) {
+            true => Operations::OF_GROUP,
+            false => Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS,
+        }
+    }
+
     pub(super) async fn join(&self, client_id: &str, request: Join) -> Result<Joined, NotJoined> {
         let refuse = |code| NotJoined { code, id: request.member.id.clone() };
-        self.group(&request.group).map_err(refuse)?;
+        self.own_group(&request.group).map_err(|why| refuse(why.code))?;
         let prefix = cut(request.member.instance.as_deref().unwrap_or(client_id));
         let new_id = || format!("{prefix}-{:032x}", crate::security::random_u128());
         let joiner = Joiner {
@@ -65,7 +80,7 @@ impl Client {
     }
 
     pub(super) async fn sync(&self, request: SyncRequest) -> Result<Synced, Code> {
-        let group = self.group(&request.of.group)?;
+        let group = self.own_group(&request.of.group).map_err(|why| why.code)?;
         match self.port.host.ask(self, group.as_str(), Ask::Sync(request)).await {
             Answer::Synced(synced) => Ok(synced),
             refused => Err(refusal_code(self, group.as_str(), refused)),
@@ -73,8 +88,8 @@ impl Client {
     }
 
     pub(super) async fn heartbeat(&self, of: &Membership) -> Code {
-        if let Err(code) = self.group(&of.group) {
-            return code;
+        if let Err(why) = self.own_group(&of.group) {
+            return why.code;
         }
         match self.port.host.ask(self, &of.group, Ask::Heartbeat(of.clone())).await {
             Answer::Alive => Code::None,
@@ -87,7 +102,7 @@ impl Client {
         (header, kind): (&Header, GroupKind),
         mut request: ConsumerHeartbeat,
     ) -> Result<Assigned, Refusal> {
-        let group = self.group(&request.of.group).map_err(|code| code.because(""))?;
+        let group = self.own_group(&request.of.group)?;
         if !self.has_kafka_4() {
             let what =
                 if kind == GroupKind::Share { "a share group" } else { "group.protocol=consumer" };
@@ -137,8 +152,8 @@ impl Client {
         (names, kind): (Vec<String>, GroupKind),
         with_operations: bool,
     ) -> Described {
-        let operations = with_operations.then_some(Operations::OF_GROUP);
         let describe = |name: String| async move {
+            let operations = with_operations.then(|| self.operations_on_group(&name));
             let described = async {
                 self.port.host.describe_consumers(self, (self.group(&name)?.as_str(), kind)).await
             }
@@ -153,7 +168,7 @@ impl Client {
         group: &str,
         members: Vec<MemberId>,
     ) -> Result<Vec<(MemberId, Code)>, Code> {
-        self.group(group)?;
+        self.own_group(group).map_err(|why| why.code)?;
         match self.port.host.ask(self, group, Ask::Leave(members.clone())).await {
             Answer::Left(codes) => Ok(members.into_iter().zip(codes).collect()),
             refused => Err(refusal_code(self, group, refused)),
@@ -179,8 +194,8 @@ impl Client {
         names: Vec<String>,
         with_operations: bool,
     ) -> Vec<(String, Result<Description, Code>)> {
-        let operations = with_operations.then_some(Operations::OF_GROUP);
         let describe = |name: String| async move {
+            let operations = with_operations.then(|| self.operations_on_group(&name));
             let described =
                 async { self.port.host.describe(self, self.group(&name)?.as_str()).await }.await;
             (name, described.map(|it| Description { operations, ..it }))

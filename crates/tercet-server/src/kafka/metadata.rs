@@ -153,7 +153,7 @@ impl Client {
     pub(super) fn may_see(&self, name: &Name) -> bool {
         [Right::Read, Right::Append]
             .into_iter()
-            .any(|it| self.principal.check(it, Scope::Stream(name)).is_ok())
+            .any(|it| self.principal.may(it, Scope::Stream(name)))
     }
 
     /// Returns what was found of a topic, if the client may know whether it exists.
@@ -201,7 +201,7 @@ impl Client {
     async fn create_for_use(&self, topic: &str, deadline: Instant) -> Result<Found, Code> {
         let name = topic_name(topic).map_err(|refusal| refusal.code)?;
         // Consumers ask in the same way, and would give up after a refusal of their rights.
-        if self.principal.check(Right::Append, Scope::Stream(&name)).is_err() {
+        if !self.principal.may(Right::Append, Scope::Stream(&name)) {
             self.lacks_topic.call_once(|| {
                 self.log(&format_args!(
                     "there is no topic {name}, and only the right append would create it"

@@ -8,7 +8,7 @@ use tercet_kafka::groups::{Committed, Membership, Offsets};
 use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, Purpose};
 use tercet_kafka::requests::offset_fetch::Wanted;
 use tercet_kafka::transactions::Transactor;
-use tercet_kafka::{Code, Topic, Topics};
+use tercet_kafka::{Code, Refusal, Topic, Topics};
 use tercet_replica::{
     Catalog, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq,
 };
@@ -80,11 +80,12 @@ impl Client {
                 InTransaction { id, by, over: self.connection, opens },
             ))
         });
-        let (purpose, group) =
-            match purpose.and_then(|purpose| Ok((purpose, self.group(&of.group)?))) {
-                Ok(found) => found,
-                Err(code) => return map_partitions(offsets, |_, _, _| code),
-            };
+        let (purpose, group) = match (purpose, self.own_group(&of.group)) {
+            (Ok(purpose), Ok(group)) => (purpose, group),
+            (Err(code), _) | (_, Err(Refusal { code, .. })) => {
+                return map_partitions(offsets, |_, _, _| code);
+            }
+        };
         let mut left = BTreeMap::new();
         let streams = map_partitions(offsets, |topic, number, committed| {
             let stream = self.readable(topic, number)?;
@@ -138,7 +139,7 @@ impl Client {
         group: &str,
         topics: Topics<()>,
     ) -> Result<Topics<Code>, Code> {
-        let group = self.group(group)?;
+        let group = self.own_group(group).map_err(|why| why.code)?;
         let streams = map_partitions(topics, |topic, number, ()| self.readable(topic, number));
         let left =
             partitions(&streams).flatten().map(|it| (it.clone(), Committed::default())).collect();
@@ -155,7 +156,8 @@ impl Client {
     }
 
     async fn delete_group(&self, name: &str) -> Result<(), Code> {
-        let change = OffsetChange::new(self.group(name)?, Purpose::DeleteGroup, BTreeMap::new());
+        let group = self.own_group(name).map_err(|why| why.code)?;
+        let change = OffsetChange::new(group, Purpose::DeleteGroup, BTreeMap::new());
         let catalog = self.inspect(Catalog::clone).await.map_err(|_| Code::NotCoordinator)?;
         self.allow_queue_change(catalog.queue(name)).map_err(|why| why.code)?;
         drop(catalog);

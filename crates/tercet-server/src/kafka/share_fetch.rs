@@ -68,7 +68,7 @@ impl Client {
                 Code::InvalidRequest.because("the name of the group or of the member is empty")
             );
         }
-        let queue = self.group(&request.group).map_err(|code| code.because(""))?;
+        let queue = self.own_group(&request.group)?;
         let (term, client) = (self.node().progress.borrow().term, &self.node().client);
         let holder = Holder::of_member(holder_hash(client, &request.member), term);
         let member = &Member { queue, holder, term };

@@ -113,6 +113,7 @@ impl Client {
         name: &str,
         mut topics: Topics<i64>,
     ) -> Result<Results<()>, Refusal> {
+        self.own_group(name)?;
         let (name, catalog) = self.look_for_queue(name).await?;
         let queue = catalog.queue(name.as_str());
         let own = queue.and_then(|queue| queue.settings().topic);
@@ -135,6 +136,7 @@ impl Client {
         name: &str,
         topics: Vec<String>,
     ) -> Result<Deleted, Refusal> {
+        self.own_group(name)?;
         let (name, catalog) = self.look_for_queue(name).await?;
         let queue = catalog.queue(name.as_str()).ok_or_else(no_such_group)?;
         let (read, mut cursors) = (queue.topics(), Vec::new());

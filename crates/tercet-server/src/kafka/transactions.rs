@@ -165,7 +165,7 @@ impl Client {
     }
 
     pub(super) fn is_operator(&self) -> bool {
-        self.principal.check(Right::Operate, Scope::Cluster).is_ok()
+        self.principal.may(Right::Operate, Scope::Cluster)
     }
 
     async fn add(&self, by: &Transactor, streams: Vec<Name>) -> Result<(), Refused> {
@@ -194,7 +194,7 @@ impl Client {
     /// This only opens the transaction. The group is named again with its offsets.
     pub(super) async fn add_group_to_transaction(&self, by: &Transactor, group: &str) -> Reply {
         let done = async {
-            self.group(group)?;
+            self.own_group(group).map_err(|why| why.code)?;
             self.add(by, Vec::new()).await
         };
         reply_to(done.await, |result| Response::AddOffsetsToTxn(result.err().unwrap_or(Code::None)))

@@ -109,6 +109,11 @@ pub(crate) fn away(node: u8, why: &str) -> String {
     format!("{}\n", json!({"kind": "away", "at": now(), "node": node, "why": why}))
 }
 
+/// Returns the last line for a client whose token or certificate is not accepted any more.
+pub(crate) fn refused(node: u8, why: &str) -> String {
+    format!("{}\n", json!({"kind": "away", "at": now(), "node": node, "why": why, "refused": true}))
+}
+
 /// Returns the client for which another node asks, if it names one.
 pub(crate) fn client_behind(headers: &MetadataMap) -> Result<Option<ClientName>, ApiError> {
     let Some(value) = headers.get_bin(FOR_CLIENT) else { return Ok(None) };

@@ -149,8 +149,6 @@ pub(crate) struct Remote {
 pub(crate) struct Caller {
     pub(crate) remote: Remote,
     pub(crate) introduction: Introduction,
-    /// The nodes with which it would form a cluster if it were empty; `None` if it never would.
-    pub(crate) forms_with: Option<NodeSet>,
 }
 
 fn lines_of(members: &BTreeMap<NodeId, String>) -> Vec<String> {
@@ -260,9 +258,7 @@ impl Local {
             members: members_in(&hello.logged_members),
             claimed: NodeSet::from_bits(hello.claimed),
         };
-        let forms_with =
-            (!hello.has_cluster_id).then(|| members_in(&hello.members).into_keys().collect());
-        Some(Caller { remote: self.identify(hello, certified).ok()?, introduction, forms_with })
+        Some(Caller { remote: self.identify(hello, certified).ok()?, introduction })
     }
 
     /// Checks that two nodes belong to one cluster, or could form one.
@@ -496,7 +492,7 @@ pub(super) mod tests {
         let hello = one.hello(two.node, Channel::Control);
         assert!(two.answer(&hello, None).1.is_err());
         let caller = two.caller(&hello, None).unwrap();
-        assert_eq!((caller.introduction, caller.forms_with), (claim, Some(NodeSet::from_bits(14))));
+        assert_eq!(caller.introduction, claim);
         assert!(two.caller(&hello, NodeId::new(3)).is_none());
         assert!(two.caller(&Hello { cluster_name: "prod".to_owned(), ..hello }, None).is_none());
     }

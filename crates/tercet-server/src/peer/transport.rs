@@ -18,9 +18,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client};
 
-use crate::security::Security;
 use crate::security::certificate::{Subject, verifier};
 use crate::security::secret::{fingerprint_in, node_name};
+use crate::security::{Secret, Security};
 
 /// A connection, with TLS or without.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
@@ -44,6 +44,14 @@ impl PeerTrust {
             .map(|secret| Tls::new(&secret.issue(node, &[]), Some(secret.fingerprint())));
         let tls = of_pki.chain(of_secrets).collect::<Result<_, _>>()?;
         Ok(Self { tls, requires_tls: security.covers_peers() && !security.accept_plain })
+    }
+
+    /// Returns the trust of a node that knows its peers by the lab's secret.
+    pub(crate) fn of_lab(token: &str, node: u8) -> Result<Self, String> {
+        let secret = Secret::of_lab(token);
+        let mut tls = Tls::new(&secret.issue(node, &[]), Some(secret.fingerprint()))?;
+        tls.remedy = "start both with the same TERCET_LAB_TOKEN";
+        Ok(Self { tls: vec![tls], requires_tls: true })
     }
 
     /// Returns the ways to dial a peer, in the order in which to try them. `None` is the way without
@@ -81,7 +89,8 @@ impl PeerTrust {
             match (&theirs, &tls.fingerprint) {
                 (Some(theirs), Some(ours)) if theirs != ours => format!(
                     "it has another secret, with the fingerprint {theirs}; that of this node has \
-                     {ours}: copy the same configuration file to both"
+                     {ours}: {}",
+                    tls.remedy
                 ),
                 _ => format!("it is not known as a node of this cluster, because {why}"),
             }
@@ -100,6 +109,8 @@ pub(crate) struct Tls {
     accepting: Arc<ServerConfig>,
     /// The fingerprint of the secret; `None` for a user's own PKI.
     fingerprint: Option<String>,
+    /// What to do if two nodes have different secrets.
+    remedy: &'static str,
 }
 
 impl Tls {
@@ -114,7 +125,13 @@ impl Tls {
         accepting.send_tls13_tickets = 0;
         let mut dialling = own.client_config()?;
         dialling.resumption = Resumption::disabled();
-        Ok(Self { dialling: Arc::new(dialling), accepting: Arc::new(accepting), fingerprint })
+        let remedy = "copy the same configuration file to both";
+        Ok(Self {
+            dialling: Arc::new(dialling),
+            accepting: Arc::new(accepting),
+            fingerprint,
+            remedy,
+        })
     }
 
     /// Returns the node that a verified chain of certificates is for.
@@ -151,7 +168,8 @@ impl Tls {
                 (Some(InvalidCertificate(CertificateError::NotValidForNameContext { .. })), Some(_)) => other(),
                 (Some(InvalidCertificate(_)), Some(ours)) => format!(
                     "{peer} at {address} has another secret than this node, whose secret has the \
-                     fingerprint {ours}: copy the same configuration file to both"
+                     fingerprint {ours}: {}",
+                    self.remedy
                 ),
                 (Some(error), _) => format!("{peer} at {address} is refused, because {}", tls_advice(error)),
                 (None, _) => format!(

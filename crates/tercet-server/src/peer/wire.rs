@@ -177,6 +177,9 @@ struct WireForm {
     /// For 5: the newest version of a cluster that the sender speaks; 0 for the first one.
     #[prost(uint32, tag = "13")]
     version_max: u32,
+    /// For 1: whether an operator has told the sender to form a new cluster.
+    #[prost(bool, tag = "14")]
+    orders: bool,
 }
 
 pub(crate) fn id_bytes(id: u128) -> Bytes {
@@ -445,7 +448,8 @@ fn generation_of(wire: Option<&WireGeneration>) -> Result<Generation, WireError>
 fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
     let mut wire = WireForm { incarnation: id_bytes(incarnation.0), ..WireForm::default() };
     wire.kind = match message {
-        FormMessage::Ask { round, begins } => {
+        FormMessage::Ask { round, begins, orders } => {
+            wire.orders = *orders;
             wire.round = *round;
             wire.generation = begins.as_ref().and_then(generation_to_wire);
             1
@@ -513,7 +517,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
     let message = match wire.kind {
         1 => {
             let begins = wire.generation.as_ref().map(|_| generation()).transpose()?;
-            FormMessage::Ask { round, begins }
+            FormMessage::Ask { round, begins, orders: wire.orders }
         }
         2 if wire.cluster_id.is_empty() => {
             FormMessage::Answer { round, standing: Standing::Fresh { genesis: None } }
@@ -796,8 +800,8 @@ mod tests {
             },
         };
         for message in [
-            FormMessage::Ask { round: 0, begins: None },
-            FormMessage::Ask { round: u64::MAX, begins: Some(later) },
+            FormMessage::Ask { round: 0, begins: None, orders: true },
+            FormMessage::Ask { round: u64::MAX, begins: Some(later), orders: false },
             FormMessage::Answer { round: 8, standing: Standing::Fresh { genesis: None } },
             FormMessage::Answer {
                 round: 8,

@@ -42,11 +42,14 @@ pub(super) enum Need {
     OfStream(Right),
     /// A right for any stream. If the request names streams, the handler checks each.
     OfAny(Right),
-    /// Some right for some stream.
-    AnyRight,
+    /// The right to read or to append, for some stream.
+    ReadOrAppend,
+    /// The right to append, or to change some group.
+    AnyChange,
 }
 
 const READ: Need = Need::Right(Right::Read);
+const MONITOR: Need = Need::Right(Right::Monitor);
 const OPERATE: Need = Need::Right(Right::Operate);
 const READ_STREAM: Need = Need::OfStream(Right::Read);
 const APPEND_STREAM: Need = Need::OfStream(Right::Append);
@@ -55,16 +58,16 @@ const READ_ANY: Need = Need::OfAny(Right::Read);
 const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
-/// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 100] = [
-    ("GET", "/", READ),
+/// of the page need only a name: the page itself says what a token lacks.
+const ROUTES: [(&str, &str, Need); 102] = [
+    ("GET", "/", Need::Name),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
     ("POST", "/RPC2", Need::Name),
     ("GET", "/livez", Need::Nothing),
     ("GET", "/leaderz", Need::Nothing),
     ("GET", "/readyz", Need::Nothing),
-    ("GET", "/metrics", READ),
+    ("GET", "/metrics", MONITOR),
     ("GET", "/openapi.json", READ_ANY),
     ("GET", "/v1/records", READ_STREAM),
     ("POST", "/v1/records", APPEND_STREAM),
@@ -86,7 +89,7 @@ const ROUTES: [(&str, &str, Need); 100] = [
     ("GET", "/v1/topics", READ_ANY),
     ("GET", "/v1/topics/{topic}", READ_ANY),
     ("GET", "/v1/topics/{topic}/search", READ_ANY),
-    ("GET", "/v1/topics/{topic}/partitions", Need::AnyRight),
+    ("GET", "/v1/topics/{topic}/partitions", Need::ReadOrAppend),
     ("POST", "/v1/topics/{topic}/partitions", Need::OfAny(Right::Append)),
     ("GET", "/v1/clients", READ_ANY),
     ("GET", "/v1/groups", READ_ANY),
@@ -103,9 +106,10 @@ const ROUTES: [(&str, &str, Need); 100] = [
     ("POST", "/v1/queues/{queue}/reset", OPERATE_ANY),
     ("POST", "/v1/queues/{queue}/retry", OPERATE_ANY),
     ("GET", "/v1/permissions", Need::Name),
-    ("GET", "/v1/status", READ),
-    ("GET", "/v1/explain", READ),
-    ("GET", "/v1/members", READ),
+    ("GET", "/v1/about", Need::Name),
+    ("GET", "/v1/status", MONITOR),
+    ("GET", "/v1/explain", MONITOR),
+    ("GET", "/v1/members", MONITOR),
     ("POST", "/v1/members", OPERATE),
     ("POST", "/v1/transfer", OPERATE),
     ("POST", "/v1/revoke", OPERATE),
@@ -113,8 +117,8 @@ const ROUTES: [(&str, &str, Need); 100] = [
     ("GET", "/v1/events", READ),
     ("POST", "/tercet.v1.Log/Submit", APPEND_STREAM),
     ("POST", "/tercet.v1.Log/SubmitStream", APPEND_STREAM),
-    // Each right allows some request that changes the log: that to read, a position.
-    ("POST", "/tercet.v1.Log/OpenSession", Need::AnyRight),
+    // A session is an entry of the log.
+    ("POST", "/tercet.v1.Log/OpenSession", Need::AnyChange),
     ("POST", "/tercet.v1.Log/Read", READ_STREAM),
     ("POST", "/tercet.v1.Log/ReadStream", READ_STREAM),
     ("POST", "/tercet.v1.Log/Tail", READ_STREAM),
@@ -129,7 +133,7 @@ const ROUTES: [(&str, &str, Need); 100] = [
     ("POST", "/tercet.v1.Groups/GetGroup", READ_ANY),
     ("POST", "/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
     ("POST", "/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
-    ("POST", "/tercet.v1.Groups/CountPartitions", Need::AnyRight),
+    ("POST", "/tercet.v1.Groups/CountPartitions", Need::ReadOrAppend),
     ("POST", "/tercet.v1.Queues/Acquire", READ_ANY),
     ("POST", "/tercet.v1.Queues/ListQueues", READ_ANY),
     ("POST", "/tercet.v1.Queues/GetQueue", READ_ANY),
@@ -137,13 +141,14 @@ const ROUTES: [(&str, &str, Need); 100] = [
     ("POST", "/tercet.v1.Queues/RetryDeadLetters", OPERATE_ANY),
     ("POST", "/tercet.v1.Diagnostics/Search", READ_ANY),
     ("POST", "/tercet.v1.Diagnostics/ListClients", READ_ANY),
-    ("POST", "/tercet.v1.Cluster/Status", READ),
-    ("POST", "/tercet.v1.Cluster/Explain", READ),
+    ("POST", "/tercet.v1.Cluster/Status", MONITOR),
+    ("POST", "/tercet.v1.Cluster/Explain", MONITOR),
     ("POST", "/tercet.v1.Cluster/Watch", READ),
-    ("POST", "/tercet.v1.Cluster/Members", READ),
+    ("POST", "/tercet.v1.Cluster/Members", MONITOR),
     ("POST", "/tercet.v1.Cluster/ChangeMember", OPERATE),
     ("POST", "/tercet.v1.Cluster/TransferLeadership", OPERATE),
     ("POST", "/tercet.v1.Cluster/Revoke", OPERATE),
+    ("POST", "/tercet.v1.Setup/Form", OPERATE),
     ("POST", "/tercet.v1.Admin/ReadEntries", OPERATE),
     ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
     ("POST", "/tercet.v1.Transactions/ListTransactions", OPERATE),
@@ -169,7 +174,7 @@ pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
     let listed =
         listed.or_else(|| ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path)));
     let is_file = || method == "GET" && web_ui::find(path).is_some();
-    listed.map(|(.., need)| *need).or_else(|| is_file().then_some(READ))
+    listed.map(|(.., need)| *need).or_else(|| is_file().then_some(Need::Name))
 }
 
 /// How many bytes of a refused request are read before the answer.
@@ -187,6 +192,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
     };
     let arrival = request.extensions_mut().remove::<Arrival>();
     let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
+        None | Some(Proof::Plain) if has_lab_secret(node, request.headers()) => Proof::LabSecret,
         None | Some(Proof::Plain) => Proof::Plain,
         Some(_) if need == Need::Nothing => return next(request).await,
         Some(shown) => match token_of(request.headers()) {
@@ -232,6 +238,17 @@ pub(super) async fn check<F: Future<Output = Response>>(
     response.map(|body| Body::new(GuardedBody { body, framing, refused: Some(refused) }))
 }
 
+#[cfg(feature = "lab")]
+fn has_lab_secret(node: &NodeHandle, headers: &HeaderMap) -> bool {
+    let Some(lab) = &node.lab else { return false };
+    headers.get(crate::lab::TOKEN).is_some_and(|given| lab.allows(given.as_bytes()))
+}
+
+#[cfg(not(feature = "lab"))]
+const fn has_lab_secret(_: &NodeHandle, _: &HeaderMap) -> bool {
+    false
+}
+
 fn caller_of(request: &Request, is_grpc: bool, arrival: &Arrival) -> Arc<Caller> {
     let protocol = match request.uri().path() {
         _ if is_grpc => "grpc",
@@ -262,8 +279,17 @@ fn admit(
         |right, scope: Scope<'_>| allow(node, &principal, right, scope, format_args!("{what}"));
     match need {
         Need::Nothing | Need::Name => {}
-        Need::AnyRight if principal.check(Right::Read, Scope::Any).is_ok() => {}
-        Need::AnyRight => allow(Right::Append, Scope::Any)?,
+        Need::ReadOrAppend | Need::AnyChange if principal.may(Right::Append, Scope::Any) => {}
+        Need::ReadOrAppend => allow(Right::Read, Scope::Any)?,
+        Need::AnyChange if principal.may(Right::Read, Scope::AnyGroup) => {}
+        Need::AnyChange => {
+            allow(Right::Append, Scope::Any).map_err(|mut error| {
+                if principal.may(Right::Read, Scope::Any) {
+                    error.message.push_str(". To store offsets or finish jobs, it needs --group");
+                }
+                error
+            })?;
+        }
         Need::Right(right) => allow(right, Scope::Cluster)?,
         Need::OfAny(right) => allow(right, Scope::Any)?,
         Need::OfStream(right) => match path::stream_in(request.uri().path())? {
@@ -321,7 +347,7 @@ impl HttpBody for GuardedBody {
             }
             Framing::Events => Frame::data(events::error_event(&error).into()),
             Framing::Lines(slot) => {
-                Frame::data(crate::net::watch::away(slot, &error.message).into())
+                Frame::data(crate::net::watch::refused(slot, &error.message).into())
             }
         })))
     }
@@ -345,7 +371,7 @@ fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
     if is_grpc {
         return to_status(&error).into_http();
     }
-    if matches!(proof, Proof::Plain) {
+    if matches!(proof, Proof::Plain | Proof::LabSecret) && error.reason == Reason::Unauthenticated {
         // A browser must not ask for a token that it would send without TLS.
         return Problem::with_status(error, StatusCode::BAD_REQUEST).into_response();
     }
@@ -375,7 +401,7 @@ mod tests {
     use super::*;
     use crate::command::Progress;
     use crate::net::connection::Connection;
-    use crate::security::{Guard, Trust};
+    use crate::security::{Grant, Guard, Trust};
     use crate::{Secret, ServerConfig};
 
     fn guarded(secret: &Secret) -> NodeHandle {
@@ -412,32 +438,47 @@ mod tests {
         let token = |secret: &Secret, name: &str, right| {
             secret.token(&name.parse().unwrap(), &[right], None)
         };
-        let limited = |right, prefix: &str| {
-            secret.token_for_prefixes(
-                &"a".parse().unwrap(),
-                &[right],
-                &[prefix.parse().unwrap()],
-                None,
-            )
+        let limited = |right, prefix: &str, groups: &[&str]| {
+            let groups = groups.iter().map(|group| group.parse().unwrap()).collect();
+            let grant = Grant::new(vec![right], vec![prefix.parse().unwrap()], groups).unwrap();
+            secret.token_with(&"a".parse().unwrap(), &grant, None)
         };
-        let (open, named) = (Need::Nothing, Need::Name);
-        let enough = |kinds: &[fn(Right) -> Need], rights: &[Right]| -> Vec<Need> {
+        let enough = |kinds: &[fn(Right) -> Need], rights: &[Right], more: &[Need]| -> Vec<Need> {
             let needs = kinds.iter().flat_map(|kind| rights.iter().copied().map(kind));
-            needs.chain([open, named, Need::AnyRight]).collect()
+            needs.chain([Need::Nothing, Need::Name]).chain(more.iter().copied()).collect()
         };
+        let open = Need::Nothing;
         let all = [Need::OfAny, Need::OfStream, Need::Right];
+        let reads = [Right::Read, Right::Monitor];
+        let looks = [Need::ReadOrAppend];
+        let changes = [Need::ReadOrAppend, Need::AnyChange];
+        let own = |right| token(&secret, "a", right);
         for (proof, token, enough_for) in [
-            (Proof::Plain, token(&secret, "a", Right::Operate), vec![]),
+            (Proof::Plain, own(Right::Operate), vec![]),
             (Proof::Missing, String::new(), vec![open]),
             (Proof::Missing, token(&Secret::random(), "a", Right::Operate), vec![open]),
             (Proof::Missing, token(&secret, "gone", Right::Operate), vec![open]),
-            (Proof::Missing, token(&secret, "a", Right::Read), enough(&all, &[Right::Read])),
-            (Proof::Missing, token(&secret, "a", Right::Append), enough(&all, &[Right::Append])),
-            (Proof::Missing, token(&secret, "a", Right::Operate), enough(&all, &Right::ALL)),
+            (Proof::Missing, own(Right::Monitor), enough(&all, &[Right::Monitor], &[])),
+            (Proof::Missing, own(Right::Read), enough(&all, &reads, &looks)),
+            (Proof::Missing, own(Right::Append), enough(&all, &[Right::Append], &changes)),
+            (Proof::Missing, own(Right::Operate), enough(&all, &Right::ALL, &changes)),
             // The prefix covers both `default` and the stream in the paths.
-            (Proof::Missing, limited(Right::Read, "de"), enough(&all[..2], &[Right::Read])),
-            (Proof::Missing, limited(Right::Operate, "de"), enough(&all[..2], &Right::ALL)),
-            (Proof::Missing, limited(Right::Operate, "e"), enough(&all[..1], &Right::ALL)),
+            (Proof::Missing, limited(Right::Read, "de", &[]), enough(&all[..2], &reads, &looks)),
+            (
+                Proof::Missing,
+                limited(Right::Read, "de", &["g"]),
+                enough(&all[..2], &reads, &changes),
+            ),
+            (
+                Proof::Missing,
+                limited(Right::Operate, "de", &[]),
+                enough(&all[..2], &Right::ALL, &changes),
+            ),
+            (
+                Proof::Missing,
+                limited(Right::Operate, "e", &[]),
+                enough(&all[..1], &Right::ALL, &changes),
+            ),
         ] {
             let arrival =
                 Arrival { connection: Arc::clone(&connection), from: [127, 0, 0, 1].into(), proof };
@@ -490,8 +531,8 @@ mod tests {
             .map(|(method, path, _)| ((*method).to_owned(), (*path).to_owned()))
             .collect();
         assert_eq!(listed, routes);
-        assert_eq!(need_of(&Method::GET, "/app.js"), Some(READ));
-        assert_eq!(need_of(&Method::HEAD, "/metrics"), Some(READ));
+        assert_eq!(need_of(&Method::GET, "/app.js"), Some(Need::Name));
+        assert_eq!(need_of(&Method::HEAD, "/metrics"), Some(MONITOR));
         assert_eq!(need_of(&Method::POST, "/v1/forgotten"), None);
         for path in
             ["/v1/streams/", "/v1/streams//records", "/v1/streams/a/", "/v1/streams/a/b/records"]

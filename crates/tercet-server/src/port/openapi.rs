@@ -57,6 +57,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         queues::acquire,
         append::acknowledge,
         cluster::permissions,
+        cluster::about,
         cluster::status,
         cluster::explain,
         cluster::members,
@@ -206,7 +207,7 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
     let ways = |rights: &[String]| json!([{"token": rights}, {"password": rights}, {"certificate": rights}, {}]);
     operation["security"] = match need_of(&method, path).expect("it is routed") {
         Need::Nothing => json!([]),
-        Need::Name | Need::AnyRight => ways(&[]),
+        Need::Name | Need::ReadOrAppend | Need::AnyChange => ways(&[]),
         Need::Right(right) | Need::OfStream(right) | Need::OfAny(right) => {
             ways(&[right.to_string()])
         }

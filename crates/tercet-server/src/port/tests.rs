@@ -141,6 +141,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         | Command::Suspect { .. }
         | Command::Watch { .. }
         | Command::Upgrade { .. }
+        | Command::Form { .. }
         | Command::Clean { .. }
         | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),
     }

@@ -1,5 +1,5 @@
 //! The certificates of a user's own PKI. Their subject says who has them, and what they may do:
-//! `CN=billing, OU=tercet-read, OU=tercet-append` is a client, and `OU=tercet-node-2` a node.
+//! `CN=billing, OU=tercet-read, OU=tercet-group-billing` is a client, and `OU=tercet-node-2` a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use x509_cert::der::oid::db::rfc4519::{CN, OU};
 use x509_cert::ext::pkix::name::DirectoryString;
 use x509_cert::time::Time;
 
-use super::{Principal, Right, since_1970};
+use super::{Grant, Principal, Right, since_1970};
 
 /// The owner of a certificate, and the time in which the certificate is valid.
 #[derive(Debug)]
@@ -61,12 +61,8 @@ impl Subject {
     pub(super) fn principal(&self) -> Result<Principal, String> {
         let expires = Some(self.next_expiry);
         if self.node().is_some() {
-            return Ok(Principal {
-                name: ClientName::own("node"),
-                may: vec![Right::Operate],
-                prefixes: None,
-                expires,
-            });
+            let grant = Grant::of(&[Right::Operate]);
+            return Ok(Principal { name: ClientName::own("node"), grant, expires });
         }
         let name: ClientName = (self.name.as_deref().unwrap_or("").parse())
             .map_err(|why| format!("the certificate needs a name as its CN: {why}"))?;
@@ -75,10 +71,14 @@ impl Subject {
         if may.is_empty() {
             return Err(format!(
                 "the certificate of \"{name}\" gives no right: its subject needs OU=tercet-read, \
-                 OU=tercet-append or OU=tercet-operate"
+                 OU=tercet-append, OU=tercet-monitor or OU=tercet-operate"
             ));
         }
-        Ok(Principal { name, may, prefixes: None, expires })
+        let groups = self.units.iter().filter_map(|unit| unit.strip_prefix("tercet-group-"));
+        let groups = groups.map(str::parse).collect::<Result<_, _>>();
+        let groups = groups
+            .map_err(|why| format!("the certificate of \"{name}\" has a wrong group: {why}"))?;
+        Ok(Principal { name, grant: Grant { may, prefixes: Vec::new(), groups }, expires })
     }
 
     /// Checks that the certificate of this node is valid now.

@@ -19,7 +19,7 @@ use tokio_rustls::server::TlsStream;
 use super::certificate::{verifier, verify};
 use super::secret::fingerprint_in;
 use super::token::{MAKE_ONE, Tokens};
-use super::{Principal, Right, since_1970};
+use super::{Grant, Principal, Right, since_1970};
 use crate::config::{KafkaAddresses, ServerConfig};
 
 /// The proof that comes with a request.
@@ -27,6 +27,8 @@ use crate::config::{KafkaAddresses, ServerConfig};
 pub(crate) enum Proof {
     /// The request came without TLS.
     Plain,
+    /// The request came without TLS, but with the secret of this node's lab.
+    LabSecret,
     /// The request came with TLS, but without a token or a certificate.
     Missing,
     /// The request has a header for a token, which cannot be read for this reason.
@@ -75,6 +77,8 @@ pub(crate) struct ClientTrust {
     /// Checks the certificates of clients; `None` without the authority of a PKI.
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     pub(crate) requires_tls: bool,
+    /// Whether a client without the lab's secret may only read and append.
+    requires_lab_secret: bool,
 }
 
 impl ClientTrust {
@@ -93,6 +97,7 @@ impl ClientTrust {
             trust.tls.push((Some(secret.fingerprint()), tls));
         }
         trust.requires_tls = trust.has_tls() && !security.accept_plain;
+        trust.requires_lab_secret = config.lab_secret().is_some();
         Ok(trust)
     }
 
@@ -120,15 +125,18 @@ impl ClientTrust {
 
     /// Returns who has a proof, or the reason why it is refused.
     pub(super) fn owner(&self, proof: &Proof) -> Result<Principal, String> {
+        let anonymous =
+            |may| Principal { name: ClientName::ANONYMOUS, grant: Grant::of(may), expires: None };
         match (proof, &self.verifier) {
-            (Proof::Plain, _) if self.requires_tls => Err(
+            (Proof::Plain | Proof::LabSecret, _) if self.requires_tls => Err(
                 "this node takes requests with TLS only: say https:// instead of http://, or set \
                  TERCET_URL to what `tercet token` prints"
                     .to_owned(),
             ),
-            (Proof::Plain, _) => {
-                Ok(Principal { name: ClientName::ANONYMOUS, may: vec![Right::Operate], prefixes: None, expires: None })
+            (Proof::Plain, _) if self.requires_lab_secret => {
+                Ok(anonymous(&[Right::Read, Right::Append]))
             }
+            (Proof::Plain | Proof::LabSecret, _) => Ok(anonymous(&[Right::Operate])),
             (Proof::Token(token), _) => self.tokens.check(token),
             (Proof::Certificate(certificate), Some(verifier)) => certificate.owner(verifier),
             (Proof::Unreadable(why), _) => Err((*why).to_owned()),

@@ -7,6 +7,7 @@
 pub(crate) mod certificate;
 mod clients;
 mod expiry;
+mod rights;
 pub(crate) mod secret;
 mod token;
 
@@ -26,9 +27,9 @@ use crate::peer::transport::PeerTrust;
 
 pub(crate) use self::clients::Proof;
 pub(crate) use self::expiry::now_ms;
+pub use self::rights::{Grant, GroupPattern, Prefix, Right};
+pub(crate) use self::rights::{Principal, Scope};
 pub use self::secret::Secret;
-pub use self::token::{Prefix, Right};
-pub(crate) use self::token::{Principal, Scope};
 
 /// The secrets and certificates of a node. The default has none, which is enough on loopback.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -69,10 +70,10 @@ impl Security {
         parts.join(", and ")
     }
 
-    /// Returns the ways in which a part of this program can use the client port of a node, the best
-    /// one first. `None` is the way without TLS.
-    pub(crate) fn accesses(&self, part: &'static str, may: &[Right]) -> Vec<Option<Access>> {
-        let tokens = self.secrets.iter().map(|secret| secret.access(part, may));
+    /// Returns the ways in which a part of this program can operate a node, the best one
+    /// first. `None` is the way without TLS.
+    pub fn accesses(&self, part: &'static str) -> Vec<Option<Access>> {
+        let tokens = self.secrets.iter().map(|secret| secret.access(part, &[Right::Operate]));
         let with_tls = tokens.chain(self.client_pki.clone().map(Access::Certificate)).map(Some);
         with_tls.chain((self.accept_plain || !self.covers_clients()).then_some(None)).collect()
     }
@@ -87,6 +88,8 @@ pub(crate) struct Trust {
     pub(crate) accesses: Vec<Option<Access>>,
     /// Whether the configuration lets strangers on the network in.
     pub(crate) is_open: bool,
+    /// Whether it lets them read and append, and asks for the lab's secret for the rest.
+    is_open_lab: bool,
     /// The certificates that this node has of a PKI.
     pub(crate) expiry: Expiry,
 }
@@ -112,9 +115,13 @@ impl Trust {
         }
         Ok(Self {
             clients: ClientTrust::new(config, &options.kafka_addresses(config))?,
-            peers: PeerTrust::new(security, node)?,
-            accesses: security.accesses("node", &[Right::Read]),
+            peers: match config.lab_secret() {
+                Some(secret) => PeerTrust::of_lab(secret, node)?,
+                None => PeerTrust::new(security, node)?,
+            },
+            accesses: security.accesses("node"),
             is_open: config.insecure || security.accept_plain,
+            is_open_lab: config.lab_secret().is_some(),
             expiry: Expiry::of(security),
         })
     }
@@ -123,7 +130,9 @@ impl Trust {
     pub(crate) fn cautions(&self) -> Vec<String> {
         let open = "insecure: anyone who reaches it can read and change the log";
         let open = self.is_open.then(|| open.to_owned());
-        open.into_iter().chain(self.expiry.cautions(now_ms())).collect()
+        let open_lab = "a lab: anyone who reaches it can read and append";
+        let open_lab = self.is_open_lab.then(|| open_lab.to_owned());
+        open.into_iter().chain(open_lab).chain(self.expiry.cautions(now_ms())).collect()
     }
 }
 
@@ -181,8 +190,9 @@ impl Guard {
             return Err("to give up TLS, first set accept_plain = true on all nodes".to_owned());
         }
         let mut ports = options.kafka_sockets().chain([config.listen]);
-        config.insecure = !security.covers_clients() && ports.any(|port| !port.ip().is_loopback())
+        let is_open = !security.covers_clients() && ports.any(|port| !port.ip().is_loopback())
             || !security.covers_peers() && !config.has_local_peers();
+        config.insecure = is_open && config.lab_secret().is_none();
         self.set_trust(Arc::new(Trust::new(&config, options)?));
         Ok(config.security)
     }

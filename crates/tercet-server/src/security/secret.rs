@@ -38,6 +38,11 @@ impl Secret {
         Self(BASE64_URL_SAFE_NO_PAD.encode(bytes))
     }
 
+    /// Returns the secret by which the nodes of a lab know each other. A class chooses it, so it may be short.
+    pub(crate) fn of_lab(token: &str) -> Self {
+        Self(format!("lab:{token}"))
+    }
+
     /// Returns the secret as a text, for a configuration file.
     pub fn expose(&self) -> &str {
         &self.0

@@ -1,7 +1,5 @@
-//! The rights of clients, and the tokens that give them.
+//! Tokens, which give a client its name and its [`Grant`].
 
-use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
@@ -10,100 +8,23 @@ use jsonwebtoken::signature::{Error as SignatureError, Signer, Verifier};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use ring::hmac::{self, HMAC_SHA256};
 use serde::{Deserialize, Serialize};
-use tercet_client::{Access, ApiError, Reason};
-use tercet_replica::{ClientName, NAME_BYTES_MAX, Name};
+use tercet_client::Access;
+use tercet_replica::ClientName;
 
-use super::{Secret, since_1970};
-
-/// A right of a client.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Right {
-    /// Read records, the status and the metrics.
-    Read,
-    /// Append records.
-    Append,
-    /// Change the cluster: transfer leadership, change members, delete the oldest records, revoke
-    /// names, use the lab. It includes the other rights.
-    Operate,
-}
-
-impl Right {
-    /// All rights.
-    pub const ALL: [Self; 3] = [Self::Read, Self::Append, Self::Operate];
-
-    /// Returns the name of the right in tokens and commands.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Append => "append",
-            Self::Operate => "operate",
-        }
-    }
-}
-
-impl fmt::Display for Right {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl FromStr for Right {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let right = Self::ALL.into_iter().find(|right| right.as_str() == name);
-        right.ok_or_else(|| "a right is read, append or operate".to_owned())
-    }
-}
-
-/// The beginning of the names of streams, to which a token limits its rights.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Prefix(String);
-
-impl FromStr for Prefix {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let begins_partition = text.ends_with(':') && format!("{text}1").parse::<Name>().is_ok();
-        if text.parse::<Name>().is_ok() || begins_partition || matches!(text, "." | "..") {
-            return Ok(Self(text.to_owned()));
-        }
-        Err(format!(
-            "a prefix is the beginning of a name, without a wildcard: 1 to {NAME_BYTES_MAX} of the \
-             characters A-Z, a-z, 0-9, '.', '_' and '-'"
-        ))
-    }
-}
-
-/// The object for which a right is needed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Scope<'a> {
-    /// The cluster. A right that is limited to prefixes is not enough.
-    Cluster,
-    Stream(&'a Name),
-    /// Any stream at all.
-    Any,
-}
-
-/// The client that makes a request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Principal {
-    pub(crate) name: ClientName,
-    pub(super) may: Vec<Right>,
-    /// If set, the rights hold only for streams whose names begin with one of these.
-    pub(super) prefixes: Option<Vec<String>>,
-    /// When its token or its certificate expires, since 1970.
-    pub(super) expires: Option<Duration>,
-}
+use super::{Grant, GroupPattern, Prefix, Principal, Right, Secret, since_1970};
 
 /// The content of a token.
+///
+/// Release 0.4.0 knows only `may` and `limited`, and lets a reader change every group. A token without
+/// `grant` is of that time, and keeps these rights. One with `grant` repeats in the older claims only
+/// the rights that mean the same there, so that it gains nothing on such a node.
 #[derive(Serialize, Deserialize)]
 struct Claims {
     #[serde(rename = "sub")]
     name: String,
-    /// The rights for everything. A node of an older release reads only these, so a token with `limited`
-    /// has none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    grant: Option<Grant>,
+    /// The rights for everything.
     may: Vec<Right>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     limited: Option<Limited>,
@@ -117,95 +38,63 @@ struct Claims {
 #[serde(deny_unknown_fields)]
 struct Limited {
     may: Vec<Right>,
-    prefixes: Vec<String>,
+    prefixes: Vec<Prefix>,
 }
 
-impl Principal {
-    /// Checks that the principal has a right.
-    ///
-    /// # Errors
-    /// `FORBIDDEN` if it has not.
-    pub(crate) fn check(&self, right: Right, scope: Scope<'_>) -> Result<(), ApiError> {
-        if self.may.contains(&right) || self.may.contains(&Right::Operate) {
-            return self.check_scope(scope);
-        }
-        let may: Vec<&str> = self.may.iter().map(|right| right.as_str()).collect();
-        let why = format!(
-            "\"{}\" may {}, but this needs the right to {right}: use a token from `tercet token --may \
-             {right}`, or a certificate with OU=tercet-{right}",
-            self.name,
-            may.join(" and "),
-        );
-        Err(ApiError::new(Reason::Forbidden, why))
-    }
-
-    fn check_scope(&self, scope: Scope<'_>) -> Result<(), ApiError> {
-        let Some(prefixes) = &self.prefixes else { return Ok(()) };
-        let needs = match scope {
-            Scope::Any => return Ok(()),
-            Scope::Stream(name)
-                if prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)) =>
-            {
-                return Ok(());
-            }
-            Scope::Stream(name) => {
-                format!("the stream {name}: use a token with a --prefix of that name")
-            }
-            Scope::Cluster => "the whole cluster: use a token without --prefix".to_owned(),
+impl Claims {
+    fn new(name: &ClientName, grant: &Grant, expires: Option<u64>) -> Self {
+        let may = if grant.is_everything() || grant.groups.contains(&GroupPattern::all()) {
+            Vec::from_iter(grant.may.iter().copied().filter(|right| *right != Right::Monitor))
+        } else {
+            Vec::from_iter(grant.has(Right::Append).then_some(Right::Append))
         };
-        let why = format!(
-            "\"{}\" may use only streams whose names begin with {}, but this is for {needs}",
-            self.name,
-            prefixes.join(" or "),
-        );
-        Err(ApiError::new(Reason::Forbidden, why))
+        let prefixes = grant.prefixes.clone();
+        let name = name.to_string();
+        let grant = Some(grant.clone());
+        if prefixes.is_empty() {
+            return Self { name, grant, may, limited: None, expires };
+        }
+        Self { name, grant, may: Vec::new(), limited: Some(Limited { may, prefixes }), expires }
     }
 
-    /// Returns the prefixes of the names that begin with `wanted` and that the principal's rights hold
-    /// for. They are sorted, and none begins with another.
-    pub(crate) fn narrow(&self, wanted: &str) -> Vec<String> {
-        let Some(own) = &self.prefixes else { return vec![wanted.to_owned()] };
-        let related = own.iter().filter(|own| own.starts_with(wanted) || wanted.starts_with(*own));
-        let mut prefixes: Vec<String> =
-            related.map(|own| own.as_str().max(wanted).to_owned()).collect();
-        prefixes.sort();
-        prefixes.dedup_by(|later, earlier| later.starts_with(&*earlier));
-        prefixes
+    fn into_grant(self) -> Grant {
+        let groups = vec![GroupPattern::all()];
+        match (self.grant, self.limited) {
+            (Some(grant), _) => grant,
+            (None, Some(Limited { may, prefixes })) => Grant { may, prefixes, groups },
+            (None, None) => Grant { may: self.may, prefixes: Vec::new(), groups },
+        }
     }
 }
 
 impl Secret {
-    /// Makes a token with these rights, which all nodes with this secret accept. It is a JSON Web
-    /// Token (HS256). `name` says who has it.
+    /// Makes a token with these rights for all streams, which all nodes with this secret accept. It is
+    /// a JSON Web Token (HS256). `name` says who has it.
     ///
     /// # Panics
     /// If the time is beyond the reach of the system's clock.
     pub fn token(&self, name: &ClientName, may: &[Right], valid_for: Option<Duration>) -> String {
-        self.token_for_prefixes(name, may, &[], valid_for)
+        self.token_with(name, &Grant::of(may), valid_for)
     }
 
-    /// Makes a token as [`Self::token`] does. If there are prefixes, its rights hold only for the streams
-    /// whose names begin with one of them, and not for the cluster.
+    /// Makes a token as [`Self::token`] does, with prefixes or groups.
     ///
     /// # Panics
     /// If the time is beyond the reach of the system's clock.
-    pub fn token_for_prefixes(
+    pub fn token_with(
         &self,
         name: &ClientName,
-        may: &[Right],
-        prefixes: &[Prefix],
+        grant: &Grant,
         valid_for: Option<Duration>,
     ) -> String {
         let expires = valid_for.map(|valid_for| since_1970().saturating_add(valid_for).as_secs());
-        let mut claims =
-            Claims { name: name.to_string(), may: may.to_vec(), limited: None, expires };
-        if !prefixes.is_empty() {
-            let prefixes = prefixes.iter().map(|Prefix(text)| text.clone()).collect();
-            claims.limited = Some(Limited { may: std::mem::take(&mut claims.may), prefixes });
-        }
+        self.sign(&Claims::new(name, grant, expires))
+    }
+
+    fn sign(&self, claims: &impl Serialize) -> String {
         install_hmac();
         let key = EncodingKey::from_secret(&self.token_key()).expect("the key is not empty");
-        jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key)
+        jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, &key)
             .expect("text and numbers can be signed")
     }
 
@@ -249,17 +138,10 @@ impl Tokens {
                 }
                 Err(_) => return Err(refuse("this is no whole token")),
             };
-            let (may, prefixes) = match claims.limited {
-                Some(Limited { may, prefixes }) => (may, Some(prefixes)),
-                None => (claims.may, None),
-            };
-            return Ok(Principal {
-                name: ClientName::new(&claims.name)
-                    .ok_or_else(|| refuse("the token has no name"))?,
-                may,
-                prefixes,
-                expires: claims.expires.map(Duration::from_secs),
-            });
+            let name =
+                ClientName::new(&claims.name).ok_or_else(|| refuse("the token has no name"))?;
+            let expires = claims.expires.map(Duration::from_secs);
+            return Ok(Principal { name, expires, grant: claims.into_grant() });
         }
         Err(refuse("the token is not of this cluster's secret"))
     }
@@ -318,10 +200,13 @@ fn install_hmac() {
 #[cfg(test)]
 mod tests {
     use axum::http::{HeaderMap, HeaderValue};
-    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+    use serde_json::{Map, Value, json};
+    use tercet_client::Reason;
 
     use super::*;
     use crate::net::headers::token_of;
+    use crate::security::Scope;
 
     fn principal(secret: &Secret, headers: &HeaderMap) -> Result<Principal, String> {
         let token = token_of(headers).unwrap().expect("there is a token");
@@ -352,48 +237,47 @@ mod tests {
         }
         let operator = secret.token(&"ops".parse().unwrap(), &[Right::Operate], None);
         let operator = principal(&secret, &with(&format!("Bearer {operator}"))).unwrap();
-        assert_eq!(
-            Right::ALL.map(|right| operator.check(right, Scope::Cluster)),
-            [Ok(()), Ok(()), Ok(())]
-        );
+        assert!(Right::ALL.into_iter().all(|right| operator.may(right, Scope::Cluster)));
     }
 
-    fn limited(secret: &Secret, prefixes: &[&str]) -> String {
-        let prefixes: Vec<Prefix> = prefixes.iter().map(|text| text.parse().unwrap()).collect();
-        secret.token_for_prefixes(&"shop".parse().unwrap(), &[Right::Operate], &prefixes, None)
+    fn grant_in(secret: &Secret, token: &str) -> Grant {
+        principal(secret, &with(&format!("Bearer {token}"))).unwrap().grant
     }
 
     #[test]
-    fn a_limited_token_has_no_rights_in_the_claim_that_older_nodes_read() {
-        let token = limited(&Secret::random(), &["a."]);
-        let claims =
-            base64::prelude::BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap());
-        assert_eq!(
-            String::from_utf8(claims.unwrap()).unwrap(),
-            r#"{"sub":"shop","may":[],"limited":{"may":["operate"],"prefixes":["a."]}}"#
-        );
-        for bad in ["", "shop*", "a b", "ä", &"a".repeat(250)] {
-            assert!(bad.parse::<Prefix>().is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn a_list_is_narrowed_to_the_names_that_may_be_read() {
+    fn a_token_of_0_4_0_keeps_its_rights() {
         let secret = Secret::random();
-        let token = limited(&secret, &["b", "ab", "ba", "aab", "ab"]);
-        let principal = principal(&secret, &with(&format!("Bearer {token}"))).unwrap();
-        let words = ["", "a", "aa", "aab", "aaba", "ab", "abb", "b", "ba", "bb", "c"];
-        for wanted in words {
-            let prefixes = principal.narrow(wanted);
-            assert!(prefixes.is_sorted());
-            for word in &words[1..] {
-                let may =
-                    principal.check(Right::Read, Scope::Stream(&word.parse().unwrap())).is_ok();
-                let listed = prefixes.iter().filter(|prefix| word.starts_with(*prefix)).count();
-                assert_eq!(listed, usize::from(may && word.starts_with(wanted)), "{wanted} {word}");
-            }
+        let plain = secret.sign(&json!({"sub": "a", "may": ["read"]}));
+        let expected = json!({"may": ["read"], "groups": ["*"]});
+        assert_eq!(json!(grant_in(&secret, &plain)), expected);
+        let limited = json!({"may": ["operate"], "prefixes": ["a."]});
+        let limited = secret.sign(&json!({"sub": "a", "may": [], "limited": limited}));
+        let expected = json!({"may": ["operate"], "prefixes": ["a."], "groups": ["*"]});
+        assert_eq!(json!(grant_in(&secret, &limited)), expected);
+    }
+
+    #[test]
+    fn a_token_gains_nothing_on_a_node_of_0_4_0() {
+        let secret = Secret::random();
+        for (grant, there) in [
+            (json!({"may": ["read"]}), json!({"may": []})),
+            (json!({"may": ["monitor"]}), json!({"may": []})),
+            (json!({"may": ["append", "read"], "groups": ["g*"]}), json!({"may": ["append"]})),
+            (json!({"may": ["monitor", "read"], "groups": ["*"]}), json!({"may": ["read"]})),
+            (json!({"may": ["operate"]}), json!({"may": ["operate"]})),
+            (
+                json!({"may": ["operate"], "prefixes": ["a."], "groups": ["g"]}),
+                json!({"may": [], "limited": {"may": ["append"], "prefixes": ["a."]}}),
+            ),
+        ] {
+            let grant: Grant = serde_json::from_value(grant).unwrap();
+            let token = secret.token_with(&"shop".parse().unwrap(), &grant, None);
+            assert_eq!(grant_in(&secret, &token), grant);
+            let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap();
+            let mut claims: Map<String, Value> = serde_json::from_slice(&claims).unwrap();
+            claims.retain(|name, _| name == "may" || name == "limited");
+            assert_eq!(Value::Object(claims), there);
         }
-        assert_eq!(principal.narrow(""), ["aab", "ab", "b"]);
     }
 
     #[test]
@@ -417,7 +301,7 @@ mod tests {
             panic!("three parts")
         };
         // Each part of a token counts, and no token may choose how it is checked.
-        let encode = |text: &str| base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(text);
+        let encode = |text: &str| BASE64_URL_SAFE_NO_PAD.encode(text);
         let unsigned = encode(r#"{"alg":"none","typ":"JWT"}"#);
         let more = encode(r#"{"sub":"x","may":["operate"],"exp":99999999999}"#);
         for forged in [
@@ -429,10 +313,7 @@ mod tests {
         ] {
             refused(&with(&format!("Bearer {forged}")));
         }
-        let past =
-            Claims { name: "x".into(), may: vec![Right::Read], limited: None, expires: Some(1) };
-        let key = EncodingKey::from_secret(&secret.token_key()).unwrap();
-        let past = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &past, &key).unwrap();
+        let past = secret.sign(&json!({"sub": "x", "may": ["read"], "exp": 1}));
         assert!(refused(&with(&format!("Bearer {past}"))).contains("has expired"));
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod counts;
 mod cursor;
 mod fanout;
 pub(crate) mod fetch_starts;
+mod form;
 pub(crate) mod groups;
 mod handle;
 mod held_back;

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, Command, Name, Operation, Placed, QueueAction, Retention, Submitted, TrimTo, plain,
+    Action, Command, ConsumerName, Name, Operation, Placed, QueueAction, Retention, Submitted,
+    TrimTo, plain,
 };
 use tercet_text::{shortened, visible};
 
@@ -66,7 +67,12 @@ impl Context {
     ) -> Result<Submitted, ApiError> {
         let operations = submission.request.operations();
         for Operation { stream, action, .. } in operations {
-            right_for(action).map_or(Ok(()), |right| self.allow(right, stream))?;
+            if let Some(right) = right_for(action) {
+                self.allow(right, stream)?;
+            }
+            if let Some(group) = group_changed_by(action) {
+                self.allow_group(group.as_str())?;
+            }
         }
         let audited = self.audit_texts(operations);
         let accepts_loss = operations.iter().any(|operation| operation.accepts_loss);
@@ -293,6 +299,27 @@ fn right_for(action: &Action) -> Option<Right> {
         | Action::Import(_)
         | Action::Partition { .. } => Right::Operate,
     })
+}
+
+fn group_changed_by(action: &Action) -> Option<&ConsumerName> {
+    match action {
+        Action::Position { consumer: group, .. }
+        | Action::Commit { group, .. }
+        | Action::RequireIdle { group, .. }
+        | Action::GroupSettings(group, _)
+        | Action::Queue(group, _) => Some(group),
+        Action::Append { .. }
+        | Action::Produce { .. }
+        | Action::Trim(_)
+        | Action::Create(_)
+        | Action::CreateWith(..)
+        | Action::Compact
+        | Action::Configure(_)
+        | Action::Settings(_)
+        | Action::Delete
+        | Action::Import(_)
+        | Action::Partition { .. } => None,
+    }
 }
 
 /// Returns the words for the audit event of an operator's action.

@@ -71,6 +71,7 @@ impl Context {
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
         let name = consumer_name(&request.group)?;
+        self.allow_group(name.as_str())?;
         let group = match self.find_group(name.clone(), true, deadline).await {
             Err(error) if error.reason == Reason::NotFound && topic.is_some() && !skips => {
                 self.new_group(name, deadline).await?.ok_or(error)?
@@ -175,6 +176,7 @@ impl Context {
     ) -> Result<v1::DeleteGroupResponse, ApiError> {
         let idle = Duration::from_millis(request.idle_ms);
         let name = group_name(&request.group)?;
+        self.allow_group(name.as_str())?;
         match self.try_deletion(name.clone(), idle, deadline).await {
             // A neighbour may have stored an offset since the first attempt looked.
             Err(error) if error.reason == Reason::Conflict && error.outcome != Outcome::Unknown => {

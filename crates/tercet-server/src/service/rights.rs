@@ -58,25 +58,28 @@ pub(crate) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::A
 pub(crate) struct Permissions {
     /// The name in its token or certificate. It is empty in a cluster without a secret.
     name: String,
-    /// Some of `append`, `read` and `operate`.
+    /// Some of `append`, `read`, `monitor` and `operate`.
     may: Vec<&'static str>,
     /// If there are any, the permissions hold only for streams whose names begin with one of these.
     prefixes: Vec<String>,
+    /// The consumers, groups and queues that it may change. A `*` at the end stands for any rest.
+    groups: Vec<String>,
 }
 
 impl Context {
     pub(crate) fn permissions(&self) -> Result<Permissions, ApiError> {
         let principal = self.principal()?;
-        let rights = [Right::Append, Right::Read, Right::Operate].into_iter();
-        let may = rights.filter(|right| principal.check(*right, Scope::Any).is_ok());
+        let scope_of = |right| if right == Right::Monitor { Scope::Cluster } else { Scope::Any };
+        let may = Right::ALL.into_iter().filter(|right| principal.may(*right, scope_of(*right)));
         Ok(Permissions {
             name: principal.name.to_string(),
             may: may.map(Right::as_str).collect(),
             prefixes: principal.narrow("").into_iter().filter(|it| !it.is_empty()).collect(),
+            groups: principal.groups().iter().map(ToString::to_string).collect(),
         })
     }
 
-    pub(super) fn principal(&self) -> Result<&Principal, ApiError> {
+    pub(crate) fn principal(&self) -> Result<&Principal, ApiError> {
         let unknown = || ApiError::new(Reason::Unauthenticated, "the request has no client");
         self.principal.as_deref().ok_or_else(unknown)
     }
@@ -86,5 +89,11 @@ impl Context {
         let what = format_args!("a request for the stream {stream}");
         allow(&self.node, self.principal()?, right, Scope::Stream(stream), what)
             .map_err(|error| error.with_stream(stream.as_str(), None))
+    }
+
+    /// Checks that the client may change a consumer, a group or a queue.
+    pub(crate) fn allow_group(&self, group: &str) -> Result<(), ApiError> {
+        let what = format_args!("a request for a consumer, a group or a queue");
+        allow(&self.node, self.principal()?, Right::Read, Scope::Group(group), what)
     }
 }

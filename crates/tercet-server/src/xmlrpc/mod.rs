@@ -92,14 +92,14 @@ static METHODS: [Method; 4] = [
         signatures: &["struct"],
         help: "GetLeader(): the leader that this node knows, as {node, address}; a fault NO_LEADER \
                if it knows none.",
-        right: Right::Read,
+        right: Right::Monitor,
         call: |context, params| Box::pin(get_leader(context, params)),
     },
     Method {
         name: "GetStatus",
         signatures: &["struct"],
         help: "GetStatus(): how this node sees itself and its peers.",
-        right: Right::Read,
+        right: Right::Monitor,
         call: |context, params| Box::pin(get_status(context, params)),
     },
     Method {

@@ -16,6 +16,8 @@ pub struct WorldConfig {
     pub nodes: u8,
     /// How many of them, the last ones, are no members of the cluster at its beginning.
     pub spares: u8,
+    /// Whether empty nodes form a cluster without [an order](super::World::order_forming).
+    pub forms_unasked: bool,
     /// The variant of Raft that the nodes run.
     pub profile: Profile,
     /// The rules of Raft that are broken on purpose.
@@ -60,6 +62,7 @@ impl WorldConfig {
         Self {
             nodes,
             spares: 0,
+            forms_unasked: true,
             profile: Profile::Modern,
             rules: Rules {
                 commit_old_terms: false,

@@ -7,9 +7,11 @@ use clap::Args as ClapArgs;
 use tercet_backup::Until;
 
 use super::Nodes;
+use super::client::config_from_environment;
 use crate::config::parse_timeout;
 
 #[derive(ClapArgs, Debug)]
+#[command(mut_arg("config", config_from_environment))]
 pub(crate) struct BackupArgs {
     /// Directory of the backup, or s3://BUCKET/PREFIX
     #[arg(value_name = "DIR")]
@@ -21,9 +23,6 @@ pub(crate) struct BackupArgs {
     /// 10s for a bucket]
     #[arg(long, requires = "follow", value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) interval: Option<Duration>,
-    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the permission operate]
-    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }

@@ -7,10 +7,11 @@ use clap_complete::Shell;
 
 use super::{
     BackupArgs, BenchArgs, ClientsArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs,
-    DoArgs, GetArgs, GroupCommand, GroupsArgs, ImportCommand, InitArgs, LabCommand, MemberCommand,
-    MembersArgs, NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, QueueCommand, QueuesArgs,
-    ReadArgs, RestoreArgs, SearchArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs,
-    SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs, TrimArgs,
+    DoArgs, FormArgs, GetArgs, GroupCommand, GroupsArgs, ImportCommand, InitArgs, LabCommand,
+    MemberCommand, MembersArgs, NodeArgs, Nodes, OperatorArgs, PageArgs, ProgramArgs, QueueCommand,
+    QueuesArgs, ReadArgs, RestoreArgs, SearchArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand,
+    StreamsArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs,
+    TrimArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -24,15 +25,36 @@ With input from a pipe every line is run; the exit code is 1 if any of them fail
     Dev(DevArgs),
     /// Write the configuration file of a new cluster: its members, and a random secret by which they
     /// trust each other
-    #[command(after_help = "Examples:\n  tercet init demo 10.0.0.1 10.0.0.2 10.0.0.3\n  \
-tercet serve --config demo.toml   (on each machine, with the same file)\n\n\
+    #[command(after_help = "Examples:\n  tercet init demo 10.0.0.1 10.0.0.2 10.0.0.3 --kafka\n  \
+tercet serve --config demo.toml   (on each machine, with the same file)\n  \
+tercet form --config demo.toml    (once)\n\n\
 Anyone who has the file can act as any of the nodes.")]
     Init(InitArgs),
+    /// Install this program and a configuration file on this machine, and start the node under systemd
+    #[command(
+        after_help = "Example, on each machine:\n  sudo ./tercet install --config demo.toml\n\n\
+It makes the user tercet, and writes /usr/local/bin/tercet, /etc/tercet/tercet.toml and the unit tercet.service. \
+The data is in /var/lib/tercet/data."
+    )]
+    Install {
+        /// Configuration file of the cluster
+        #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Form a new cluster of empty nodes, once
+    #[command(
+        after_help = "Examples:\n  tercet form --config demo.toml\n  tercet form --node 127.0.0.1:7101\n\n\
+Every member must run, and have an empty data directory. It is enough that the command reaches one of them. \
+Do not run it at each start: if all disks were missing, it would begin a second log. \
+A restore, a recovery and a new member need no forming."
+    )]
+    Form(FormArgs),
     /// Make a token for a client of a cluster with a secret. Print it with the addresses of the nodes
     /// as one string, which the client needs in TERCET_URL
     #[command(
-        after_help = "Examples:\n  tercet token --config demo.toml --name billing --may append,read\n  \
-tercet token --config demo.toml --name shop --may append,read --prefix shop.\n  \
+        after_help = "Examples:\n  tercet token --config demo.toml --name billing --may append,read --group billing\n  \
+tercet token --config demo.toml --name shop --may append,read --prefix shop. --group 'shop-*' --format kafka\n  \
+tercet token --config demo.toml --name prometheus --may monitor --bearer\n  \
 TERCET_URL=tercet://… tercet submit paid   (on any machine)\n\n\
 Anyone who has the token can use it. The file is needed only here: all nodes with the same secret accept the token."
     )]
@@ -52,7 +74,7 @@ curl --cacert ca.pem -H \"Authorization: Bearer $TOKEN\" https://10.0.0.1:7101/v
     #[command(
         after_help = "Examples:\n  tercet serve --config demo.toml\n  tercet serve --id 1 --data ./n1 \
 --cluster 1=127.0.0.1:7201,2=127.0.0.1:7202,3=127.0.0.1:7203 --listen 127.0.0.1:7101\n\n\
-The same command is right for the first start, a restart, and after a lost disk. Flags go before TERCET_* variables, those before the file."
+The same command is right for the first start, a restart, and after a lost disk. The nodes of a new cluster wait for `tercet form`. Flags go before TERCET_* variables, those before the file."
     )]
     Serve(Box<ServeArgs>),
     /// Run one node of a lab class, in a window of its own
@@ -141,7 +163,7 @@ The rates are those of about the last minute. A node forgets its clients when it
     /// new certificate
     #[command(
         after_help = "Examples:\n  tercet page --config demo.toml --open\n  TERCET_URL=tercet://… tercet page\n\n\
-Everybody on this machine can open the web UI, and do there what --may or the token in TERCET_URL allows."
+The address that it prints has a random key. Whoever has that can do what --may allows: by default only read."
     )]
     Page(ClusterPageArgs),
     /// Transfer leadership to another node

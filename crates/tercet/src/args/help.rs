@@ -12,7 +12,10 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "groups", "group", "queues", "queue",
         ],
     ),
-    ("Operators: setting up", &["init", "serve", "config", "token", "secret", "ca", "doctor"]),
+    (
+        "Operators: setting up",
+        &["init", "install", "serve", "form", "config", "token", "secret", "ca", "doctor"],
+    ),
     (
         "Operators: a running cluster",
         &[

@@ -46,9 +46,9 @@ pub(crate) use lab::{
     DevArgs, DoArgs, LabCommand, LabRunArgs, NodeArgs, PageArgs, Real, ShArgs, SimArgs, SwarmArgs,
 };
 pub(crate) use operator::{
-    CheckArgs, ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs,
-    OperatorArgs, StatusArgs, TokenArgs, TokenCommand, TransactionsArgs, TransactionsCommand,
-    TransferArgs, TrimArgs,
+    CheckArgs, ClusterPageArgs, ConfigCommand, FormArgs, InitArgs, MemberAt, MemberCommand,
+    MembersArgs, OperatorArgs, StatusArgs, TokenArgs, TokenCommand, TokenFormat, TransactionsArgs,
+    TransactionsCommand, TransferArgs, TrimArgs,
 };
 pub(crate) use queues::{NamedQueue, QueueCommand, QueueSettingArgs, QueuesArgs, WorkArgs};
 pub(crate) use serve::ServeArgs;

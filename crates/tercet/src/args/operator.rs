@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args as ClapArgs, Subcommand};
-use tercet_server::{ClientName, Right};
+use clap::{Args as ClapArgs, Subcommand, ValueEnum};
+use tercet_server::{ClientName, GroupPattern, Prefix, Right};
 
+use super::client::config_from_environment;
 use super::{Nodes, PageArgs, ServeArgs};
 use crate::config::{parse_address, parse_cluster, parse_node, parse_timeout};
 
@@ -20,6 +21,19 @@ pub(crate) struct InitArgs {
     /// Address of each node's machine, without a port
     #[arg(required = true, num_args = 1..=7, value_name = "ADDRESS", value_parser = parse_host)]
     pub(crate) hosts: Vec<String>,
+    /// Serve Kafka's clients, too, on port 9092
+    #[arg(long)]
+    pub(crate) kafka: bool,
+}
+
+#[derive(ClapArgs, Debug)]
+#[command(mut_arg("config", config_from_environment))]
+pub(crate) struct FormArgs {
+    /// How long to wait for members that do not run yet
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_timeout)]
+    pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
 }
 
 #[derive(ClapArgs, Debug)]
@@ -32,30 +46,46 @@ pub(crate) struct TokenArgs {
     /// Name of the client. Its entries, keys and audit events have it
     #[arg(long, required = true)]
     pub(crate) name: Option<ClientName>,
-    /// Rights of the client: read, append, or operate, which is everything
+    /// Rights of the client: append; read, which changes nothing; monitor, for the status and the metrics;
+    /// or operate, which is everything
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
     /// Limit the permissions to streams whose names begin with this; can be repeated. Such a token has no
     /// permissions for the cluster itself, such as its status
     #[arg(long = "prefix", value_name = "PREFIX")]
-    pub(crate) prefixes: Vec<tercet_server::Prefix>,
+    pub(crate) prefixes: Vec<Prefix>,
+    /// A consumer, group or queue whose offsets it may store or whose jobs it may take, such as billing
+    /// or 'shop-*'; can be repeated
+    #[arg(long = "group", value_name = "NAME")]
+    pub(crate) groups: Vec<GroupPattern>,
     /// Time after which the token is not valid any more, such as 90days [default: never]
     #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) valid_for: Option<Duration>,
     /// Print only the token, for the header "Authorization: Bearer TOKEN" and for passwords
     #[arg(long)]
     pub(crate) bearer: bool,
+    /// What to print
+    #[arg(long, value_enum, default_value_t = TokenFormat::Url, conflicts_with = "bearer")]
+    pub(crate) format: TokenFormat,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TokenFormat {
+    /// The value of TERCET_URL
+    Url,
+    /// The properties of Kafka's Java client and its tools
+    Kafka,
+    /// Those of librdkafka and of `kcat -F`. They name the file ca.pem, which `tercet ca` prints
+    Librdkafka,
 }
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum TokenCommand {
     /// Revoke all tokens and certificates with a name, on all nodes and for good
+    #[command(mut_arg("config", config_from_environment))]
     Revoke {
         /// Name of the client
         name: ClientName,
-        /// Configuration file of the cluster [default: TERCET_URL must have the permission operate]
-        #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
-        config: Option<PathBuf>,
         #[command(flatten)]
         nodes: Nodes,
     },
@@ -93,18 +123,10 @@ impl From<CheckArgs> for ServeArgs {
 }
 
 #[derive(ClapArgs, Debug)]
+#[command(mut_arg("config", config_from_environment))]
 pub(crate) struct ClusterPageArgs {
-    /// Configuration file of a cluster with a secret, instead of TERCET_URL
-    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// With --config: what the web UI may do (read, append, operate)
-    #[arg(
-        long,
-        requires = "config",
-        default_value = "read",
-        value_delimiter = ',',
-        value_name = "RIGHT,…"
-    )]
+    /// What the web UI may do (read, append, operate), if the token in TERCET_URL or --config allows it
+    #[arg(long, default_value = "read", value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
     #[command(flatten)]
     pub(crate) page: PageArgs,
@@ -131,10 +153,8 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(ClapArgs, Debug)]
+#[command(mut_arg("config", config_from_environment))]
 pub(crate) struct OperatorArgs {
-    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the permission operate]
-    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }

@@ -33,8 +33,8 @@ pub(crate) struct ServeArgs {
     /// Name of the cluster
     #[arg(long, env = "TERCET_CLUSTER_NAME", value_name = "NAME")]
     pub(crate) cluster_name: Option<String>,
-    /// Id of the cluster, from `tercet members --toml`; with it, an empty node joins that cluster and
-    /// never forms one
+    /// Id of the cluster, from `tercet members --toml`; with it, a node joins only that cluster,
+    /// and refuses `tercet form`
     #[arg(long, env = "TERCET_CLUSTER_ID", value_name = "ID", value_parser = parse_cluster_id)]
     pub(crate) cluster_id: Option<u128>,
     /// Address to listen on for clients [default: that of the file with a secret or --insecure, else
@@ -153,7 +153,10 @@ pub(crate) struct ServeArgs {
     /// Has no effect
     #[arg(long, env = "TERCET_API_THREADS", value_name = "COUNT", hide = true)]
     pub(crate) api_threads: Option<usize>,
-    /// Stop when standard input ends, so that the node does not outlive its parent process
+    /// For a node that a parent process runs: stop when standard input ends, and form a new cluster unasked
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+    /// Whether `tercet node` runs this node, which then forms a new cluster unasked.
+    #[arg(skip)]
+    pub(crate) is_of_class: bool,
 }

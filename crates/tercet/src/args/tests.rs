@@ -3,7 +3,7 @@
 use clap::error::ErrorKind;
 
 use super::*;
-use crate::discovery::resolve_address;
+use crate::discovery::parse_place;
 
 fn real(arguments: &str) -> Result<(usize, Option<Real>), String> {
     let line = format!("tercet lab run {arguments}");
@@ -70,8 +70,8 @@ fn a_node_has_a_name() {
         assert_eq!(transfer.leader.or(transfer.to), Some(3), "{words}");
     }
     assert!(Args::try_parse_from(["tercet", "transfer", "n64"]).is_err());
-    assert_eq!(resolve_address("db:7101"), Ok("db:7101".to_owned()));
-    assert!(resolve_address("db").unwrap_err().contains("host:port"));
+    assert_eq!(parse_place("db:7101"), Ok("db:7101".to_owned()));
+    assert!(parse_place("db").unwrap_err().contains("host:port"));
 }
 
 /// Parses the arguments of `tercet submit`. Returns the values, the key and the addresses.

@@ -14,8 +14,8 @@ use tercet_client::{ApiError, Reason};
 use tercet_text::{show_duration, show_size, show_time};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::client::open;
 use super::stored_streams::{count, describe_named, describe_open, streams_json};
-use super::token::{operator_access, operator_client};
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::output::{self, Failure};
 use tercet_replica::{Name, StreamInfo};
@@ -59,9 +59,9 @@ fn stream_gaps_json(gaps: &StreamGaps) -> Value {
 }
 
 pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
-    let client = operator_client(args.config.as_deref(), &args.nodes)?;
-    let (config, nodes) = (args.config, args.nodes);
-    let credentials = move || operator_access(config.as_deref(), &nodes).ok()?.1;
+    let client = open(&args.nodes)?;
+    let nodes = args.nodes;
+    let credentials = move || nodes.resolve().ok()?.1;
     let mut source = Source::new(client, Box::new(credentials));
     let mut copier = Copier::open(&args.location).await.map_err(failure)?;
     let bar = output::progress(0, "copying");

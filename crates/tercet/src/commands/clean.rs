@@ -8,8 +8,8 @@ use tercet_client::explain::{HEALTHY, Report, explain};
 use tercet_client::{Client, Reason, v1};
 use tercet_text::show_binary_size;
 
+use super::client::open;
 use super::status::leader_of;
-use super::token::operator_client;
 use super::upgrade::leader_first;
 use crate::args::OperatorArgs;
 use crate::output::{self, Failure, read_failure};
@@ -54,7 +54,7 @@ impl Node {
 }
 
 pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
-    let client = operator_client(args.config.as_deref(), &args.nodes)?;
+    let client = open(&args.nodes)?;
     let client = leader_first(&client, &client.statuses_of_members().await)?;
     let index = client
         .clean_step(v1::CleanRequest::default())

@@ -9,8 +9,8 @@ use tercet_import::source::Source;
 use tercet_import::{Accepted, Copied, Event, Finished, Import, Options, Plan, Verified};
 use tercet_text::{show_size, visible};
 
+use super::client::open;
 use super::streams::table;
-use super::token::operator_client;
 use super::upgrade::leader_first;
 use crate::args::{Difference, ImportArgs, ImportCommand};
 use crate::output::{self, Failure};
@@ -31,7 +31,7 @@ pub(crate) async fn run(command: ImportCommand, json: bool) -> anyhow::Result<u8
     let properties =
         Properties::read(&args.from).map_err(|why| Failure::new(2, why.to_string()))?;
     properties.warnings().iter().for_each(|warning| output::note(&format!("warning: {warning}")));
-    let client = operator_client(args.cluster.config.as_deref(), &args.cluster.nodes)?;
+    let client = open(&args.cluster.nodes)?;
     let client = leader_first(&client, &client.statuses_of_members().await)?;
     let verb = if matches!(command, ImportCommand::Verify(_)) { "compared" } else { "copied" };
     let (bar, shown) = (output::progress(0, ""), Cell::new((Instant::now(), (0, 0))));

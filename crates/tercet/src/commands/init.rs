@@ -4,20 +4,22 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
+use tercet_client::v1;
 use tercet_server::{Secret, ServerConfig};
 
 use super::members::toml_entry;
 use crate::args::InitArgs;
 use crate::output::{self, Failure};
 
-/// The ports of the first node on a machine, for clients and for peers. Further nodes on the same
-/// machine have the next ones.
-const PORTS: (usize, usize) = (7101, 7201);
+/// The ports of the first node on a machine. Further nodes on the same machine have the next ones.
+const CLIENT_PORT: usize = 7101;
+const PEER_PORT: usize = 7201;
+const KAFKA_PORT: usize = 9092;
 
 /// The settings for Kafka's clients. The one that is set is off by default, so that an upgrade sends no client
 /// a codec that it lacks.
 const KAFKA: &str = r#"
-# For Kafka's clients. A node serves them if it has kafka_listen under [node], or --kafka-listen.
+# For Kafka's clients. A node serves them if its entry below has an address for them.
 [kafka]
 # Consumers get a batch with the compression of its producer, as from Kafka. Without this line, the
 # nodes decompress it for them, which is slower, but suits a client that lacks the codec.
@@ -35,7 +37,7 @@ serve_compressed = true
 "#;
 
 pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
-    let InitArgs { name, hosts } = args;
+    let InitArgs { name, hosts, kafka } = args;
     let secret = Secret::random();
     let path = format!("{name}.toml");
     let mut text = format!(
@@ -49,11 +51,17 @@ pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
     let mut members = Vec::new();
     for (id, host) in (1_u8..).zip(hosts) {
         let before = hosts.iter().take(members.len()).filter(|other| *other == host).count();
-        let (client, peer) = (PORTS.0 + before, PORTS.1 + before);
-        let (client, peer) = (format!("{host}:{client}"), format!("{host}:{peer}"));
+        let address = |port: usize| format!("{host}:{}", port + before);
+        let member = v1::Member {
+            id: id.into(),
+            peer_address: address(PEER_PORT),
+            client_address: address(CLIENT_PORT),
+            kafka_address: if *kafka { address(KAFKA_PORT) } else { String::new() },
+            ..v1::Member::default()
+        };
         text.push('\n');
-        text.push_str(&toml_entry(u32::from(id), &peer, &client));
-        members.push((id, peer));
+        text.push_str(&toml_entry(&member));
+        members.push((id, member.peer_address));
     }
     let mut config = ServerConfig::new(1, members, "", ([127, 0, 0, 1], 7101));
     config.cluster_name.clone_from(name);
@@ -81,8 +89,10 @@ pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
     } else {
         format!(
             "{path} has the members and a secret (fingerprint {fingerprint}). Copy it to each machine, \
-             and run there:\n  tercet serve --config {path}\nClients need a token:\n  \
-             tercet token --config {path} --name ME --may append,read"
+             and run there, or `sudo tercet install` with the same option for systemd:\n  \
+             tercet serve --config {path}\nWhen all nodes run, form the cluster, once:\n  \
+             tercet form --config {path}\nClients need a token:\n  \
+             tercet token --config {path} --name ME --may append,read --group ME"
         )
     })?;
     Ok(0)

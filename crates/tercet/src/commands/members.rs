@@ -2,7 +2,6 @@
 
 use comfy_table::{Table, presets};
 use serde_json::json;
-use tercet_client::explain::stale_files;
 use tercet_client::v1;
 use tercet_client::v1::change_member_request::Change;
 
@@ -30,7 +29,7 @@ pub(crate) async fn show(args: MembersArgs, json: bool) -> anyhow::Result<u8> {
             }
         }
         let entry = |member: &v1::Member| {
-            let entry = toml_entry(member.id, &member.peer_address, &member.client_address);
+            let entry = toml_entry(member);
             if member.state == "learner" {
                 format!("# a learner: it has no vote\n{entry}")
             } else {
@@ -51,10 +50,13 @@ pub(crate) async fn show(args: MembersArgs, json: bool) -> anyhow::Result<u8> {
 }
 
 /// Returns a member's entry in a configuration file.
-pub(crate) fn toml_entry(id: u32, peer: &str, client: &str) -> String {
-    let mut text = format!("[[cluster.node]]\nid = {id}\npeer = \"{peer}\"\n");
-    if !client.is_empty() {
-        text.push_str(&format!("client = \"{client}\"\n"));
+pub(crate) fn toml_entry(member: &v1::Member) -> String {
+    let mut text =
+        format!("[[cluster.node]]\nid = {}\npeer = \"{}\"\n", member.id, member.peer_address);
+    for (key, address) in [("client", &member.client_address), ("kafka", &member.kafka_address)] {
+        if !address.is_empty() {
+            text.push_str(&format!("{key} = \"{address}\"\n"));
+        }
     }
     text
 }
@@ -139,18 +141,6 @@ pub(crate) async fn change(command: MemberCommand, json: bool) -> anyhow::Result
     };
     let client = open(&nodes)?;
     client.change_member(request.clone()).await.map_err(|error| change_failure(&error))?;
-    let cautions = if request.change() == Change::Add {
-        Vec::from_iter(stale_files(&client.statuses().await))
-    } else {
-        Vec::new()
-    };
-    if json {
-        output::line(json!({ "node": request.id, "cautions": cautions }).to_string())?;
-    } else {
-        output::line(said)?;
-        for caution in cautions {
-            output::note(&format!("caution: {caution}"));
-        }
-    }
+    output::line(if json { json!({ "node": request.id }).to_string() } else { said })?;
     Ok(0)
 }

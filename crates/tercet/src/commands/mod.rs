@@ -9,11 +9,13 @@ mod clients;
 mod compaction;
 mod config_check;
 mod doctor;
+mod form;
 mod groups;
 mod import;
 mod init;
 mod inspect;
 mod inspect_backup;
+mod install;
 mod junit;
 mod lab;
 mod lab_hosts;
@@ -81,6 +83,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
     match args.command {
         Command::Dev(dev) => dev::run(&dev, json),
         Command::Init(init) => init::run(&init, json),
+        Command::Install { config } => install::run(&config, json),
+        Command::Form(args) => block_on(form::run(args, json)),
         Command::Token(args) => token::token(&args, json),
         Command::Secret => token::secret(),
         Command::Ca { config } => token::authority(&config),

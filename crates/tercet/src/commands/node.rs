@@ -10,11 +10,12 @@ use std::time::Duration;
 use tercet_class::shell_word;
 use tercet_client::explain::Report;
 use tercet_replica::Identity;
+use tercet_server::config::is_local;
 
 use super::serve;
 use crate::advice::Place;
 use crate::args::{NodeArgs, ServeArgs};
-use crate::discovery::{DEFAULT_NODES, NODES};
+use crate::discovery::{DEFAULT_NODES, LAB_TOKEN, NODES};
 use crate::output::{self, Failure};
 
 /// The interval between heartbeats at which a person can follow what happens.
@@ -32,6 +33,15 @@ pub(crate) fn run(
     json: bool,
 ) -> anyhow::Result<u8> {
     let settings = settings(args).map_err(|why| Failure::new(2, why))?;
+    // Each machine would make up a secret of its own, and the nodes would refuse each other.
+    let is_on_network = !args.nodes.iter().all(|address| is_local(address));
+    if is_on_network && tercet_text::variable(LAB_TOKEN).is_ok_and(|secret| secret.is_none()) {
+        let why = format!(
+            "on a network, the nodes need the lab's secret: set {LAB_TOKEN} to the same 8 characters \
+             or more in every window"
+        );
+        return Err(Failure::new(2, why).into());
+    }
     let flags = node_flag(&args.nodes, &known_nodes());
     if !json {
         output::line(format!("Ctrl-C stops this node. In one more window: tercet sh{flags}"))?;
@@ -56,7 +66,7 @@ fn settings(args: &NodeArgs) -> Result<ServeArgs, String> {
         listen: Some(listen),
         advertise: Some(own.clone()),
         origins: nodes.iter().map(|client| format!("http://{client}")).collect(),
-        insecure: !listen.ip().is_loopback(),
+        is_of_class: true,
         heartbeat: Some(HEARTBEAT),
         election: Some(ELECTION),
         segment: Some(1 << 20),

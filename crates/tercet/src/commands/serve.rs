@@ -36,7 +36,8 @@ pub(crate) fn run(
         "no member has an address of this machine: waiting until it gets one, or one of their names \
          resolves to it. If neither will happen, say --id, or id under [node]",
     );
-    let (mut config, options, warnings) = config::with_warnings(args)?;
+    let (mut config, mut options, warnings) = config::with_warnings(args)?;
+    options.form_command = Some(super::form::command_for(args, &config));
     // A person or a parent process watches such a node, and is better served by the error.
     if !args.lab && !args.stop_with_stdin {
         await_addresses(&config, &options);

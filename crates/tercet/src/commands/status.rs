@@ -216,7 +216,11 @@ pub(crate) fn explain_of(reports: &[Report]) -> anyhow::Result<(Value, String)> 
 
 fn in_words(said: &v1::ExplainResponse) -> anyhow::Result<(Value, String)> {
     let findings = said.findings.iter().map(|finding| format!("\n- {finding}"));
-    let text: String = std::iter::once(said.summary.clone()).chain(findings).collect();
+    let mut text: String = std::iter::once(said.summary.clone()).chain(findings).collect();
+    if !said.lacks.is_empty() {
+        text.push_str("\nFor production, it still lacks:");
+        text.extend(said.lacks.iter().map(|lack| format!("\n- {lack}")));
+    }
     Ok((serde_json::to_value(said)?, output::wrapped(&text, &std::io::stdout())))
 }
 

@@ -3,53 +3,81 @@
 use std::path::Path;
 
 use serde_json::json;
-use tercet_client::{Access, Client, ClusterUrl};
-use tercet_server::{ClientName, Right};
+use tercet_client::{Client, ClusterUrl};
+use tercet_server::{ClientName, Grant, Secret};
 
 use super::block_on;
-use crate::args::{Nodes, TokenArgs, TokenCommand};
-use crate::config::secrets_of;
-use crate::output;
+use crate::args::{Nodes, TokenArgs, TokenCommand, TokenFormat};
+use crate::config::ClusterFile;
+use crate::output::{self, Failure};
 
 pub(crate) fn token(args: &TokenArgs, json: bool) -> anyhow::Result<u8> {
-    if let Some(TokenCommand::Revoke { name, config, nodes }) = &args.command {
-        return block_on(revoke(name, config.as_deref(), nodes, json));
+    if let Some(TokenCommand::Revoke { name, nodes }) = &args.command {
+        return block_on(revoke(name, nodes, json));
     }
     let (config, name) = args.config.as_ref().zip(args.name.as_ref()).expect("both are required");
-    let (secrets, addresses) = secrets_of(config)?;
-    let token = secrets[0].token_for_prefixes(name, &args.may, &args.prefixes, args.valid_for);
+    let grant = Grant::new(args.may.clone(), args.prefixes.clone(), args.groups.clone());
+    let grant = grant.map_err(|why| Failure::new(2, why))?;
+    let file = ClusterFile::read(config)?;
+    let secrets = file.secrets()?;
+    let addresses = file.client_addresses();
+    if addresses.is_empty() {
+        return Err(file.lack("where are the nodes? Each needs a client = \"HOST:PORT\"").into());
+    }
+    let token = secrets[0].token_with(name, &grant, args.valid_for);
     let authority = secrets[0].fingerprint();
     let url = ClusterUrl { addresses, token: token.clone(), authority }.to_string();
-    output::line(match (json, args.bearer) {
-        (true, _) => json!({ "url": url, "token": token }).to_string(),
-        (false, true) => token,
-        (false, false) => url,
+    let properties = match args.format {
+        TokenFormat::Url => None,
+        TokenFormat::Kafka => Some(java_properties(&file, secrets, &token)),
+        TokenFormat::Librdkafka => Some(librdkafka_properties(&file, &token)),
+    };
+    if properties.is_some() && !file.serves_kafka() {
+        output::note(
+            "note: the file opens no port for Kafka's clients, so these properties assume 9092. Each \
+             member needs kafka = \"HOST:9092\" in its entry, or --kafka-listen",
+        );
+    }
+    output::line(match properties {
+        Some(properties) if json => {
+            json!({ "url": url, "token": token, "properties": properties }).to_string()
+        }
+        None if json => json!({ "url": url, "token": token }).to_string(),
+        Some(properties) => properties,
+        None if args.bearer => token,
+        None => url,
     })?;
     Ok(0)
 }
 
-/// Returns a client with the right to operate: by the secret in a file, or else as TERCET_URL has it.
-pub(super) fn operator_client(config: Option<&Path>, nodes: &Nodes) -> anyhow::Result<Client> {
-    let (addresses, access) = operator_access(config, nodes)?;
-    super::check_reachable(addresses.iter().map(String::as_str), super::START_A_CLUSTER)?;
-    Ok(Client::with_access(addresses, access.as_ref())?)
+/// Returns the properties that all of Kafka's clients spell alike.
+fn common_properties(file: &ClusterFile) -> String {
+    let addresses = file.kafka_addresses().join(",");
+    format!("bootstrap.servers={addresses}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN")
 }
 
-/// Reads the addresses and the credentials of [`operator_client`].
-pub(super) fn operator_access(
-    config: Option<&Path>,
-    nodes: &Nodes,
-) -> anyhow::Result<(Vec<String>, Option<Access>)> {
-    Ok(nodes.resolve_with(config, "operator", &[Right::Read, Right::Operate])?)
+fn java_properties(file: &ClusterFile, secrets: &[Secret], token: &str) -> String {
+    let certificates = String::from_iter(secrets.iter().map(Secret::authority_pem));
+    let certificates = certificates.trim_end().replace('\n', "\\n");
+    format!(
+        "{}\nsasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+         username=\"token\" password=\"{token}\";\nssl.truststore.type=PEM\n\
+         ssl.truststore.certificates={certificates}",
+        common_properties(file)
+    )
 }
 
-async fn revoke(
-    name: &ClientName,
-    config: Option<&Path>,
-    nodes: &Nodes,
-    json: bool,
-) -> anyhow::Result<u8> {
-    let (addresses, access) = nodes.resolve_with(config, "token", &[Right::Operate])?;
+/// A line of kcat's file cannot hold a certificate.
+fn librdkafka_properties(file: &ClusterFile, token: &str) -> String {
+    format!(
+        "{}\nsasl.username=token\nsasl.password={token}\n\
+         # Make this file with: tercet ca --config FILE > ca.pem\nssl.ca.location=ca.pem",
+        common_properties(file)
+    )
+}
+
+async fn revoke(name: &ClientName, nodes: &Nodes, json: bool) -> anyhow::Result<u8> {
+    let (addresses, access) = nodes.resolve_as("token")?;
     let client = Client::with_access(addresses, access.as_ref())?;
     client.revoke(name.as_str()).await.map_err(|error| output::change_failure(&error))?;
     output::line(if json {
@@ -61,13 +89,13 @@ async fn revoke(
 }
 
 pub(crate) fn authority(config: &Path) -> anyhow::Result<u8> {
-    for secret in secrets_of(config)?.0 {
+    for secret in ClusterFile::read(config)?.secrets()? {
         output::line(secret.authority_pem().trim_end())?;
     }
     Ok(0)
 }
 
 pub(crate) fn secret() -> anyhow::Result<u8> {
-    output::line(tercet_server::Secret::random().expose())?;
+    output::line(Secret::random().expose())?;
     Ok(0)
 }

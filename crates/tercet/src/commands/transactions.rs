@@ -5,8 +5,8 @@ use std::time::Duration;
 use tercet_client::{Client, Reason, v1};
 use tercet_text::{shortened, show_duration, visible};
 
+use super::client::open;
 use super::streams::table;
-use super::token::operator_client;
 use super::upgrade::leader_first;
 use crate::args::{TransactionsArgs, TransactionsCommand};
 use crate::output::{self, Failure, change_failure};
@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 4;
 pub(crate) async fn run(args: TransactionsArgs, json: bool) -> anyhow::Result<u8> {
     let of =
         args.command.as_ref().map_or(&args.cluster, |TransactionsCommand::Abort(it)| &it.cluster);
-    let client = operator_client(of.config.as_deref(), &of.nodes)?;
+    let client = open(&of.nodes)?;
     let open = client.transactions().await?;
     if let Some(TransactionsCommand::Abort(wanted)) = &args.command {
         return abort(&client, chosen(&open, &wanted.id, wanted.client.as_deref())?, json).await;

@@ -6,13 +6,13 @@ use tercet_client::explain::Report;
 use tercet_client::{Client, Outcome, Reason, v1};
 use tercet_replica::{VERSION_MAX, VERSION_MIN};
 
+use super::client::open;
 use super::status::leader_of;
-use super::token::operator_client;
 use crate::args::OperatorArgs;
 use crate::output::{self, Failure, change_failure};
 
 pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
-    let client = operator_client(args.config.as_deref(), &args.nodes)?;
+    let client = open(&args.nodes)?;
     let reports = client.statuses_of_members().await;
     let client = leader_first(&client, &reports)?;
     let done = client.upgrade().await.map_err(|error| match (error.reason, error.outcome) {

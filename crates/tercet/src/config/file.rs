@@ -1,5 +1,6 @@
 //! The keys of the configuration file, and their types.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -68,6 +69,16 @@ pub(super) struct Member {
     pub(super) peer: String,
     #[serde(default, deserialize_with = "optional_address")]
     pub(super) client: Option<String>,
+    #[serde(default, deserialize_with = "optional_address")]
+    pub(super) kafka: Option<String>,
+}
+
+impl ClusterSection {
+    /// Returns the addresses for Kafka's clients that the members' entries have.
+    pub(super) fn kafka_addresses(&self) -> BTreeMap<u8, String> {
+        let entry = |member: &Member| Some((*member.id.get_ref(), member.kafka.clone()?));
+        self.node.iter().filter_map(entry).collect()
+    }
 }
 
 #[derive(Deserialize, Debug, Default)]

@@ -1,6 +1,8 @@
 //! The settings for Kafka's clients, from the flags and the table `[kafka]`.
 
-use tercet_server::{KafkaListener, KafkaOptions};
+use std::net::SocketAddr;
+
+use tercet_server::{KafkaListener, KafkaOptions, ServerConfig, ServerOptions};
 
 use super::file::{KafkaSection, Listener};
 use crate::args::ServeArgs;
@@ -37,6 +39,17 @@ pub(super) fn options(
     let written = file.listener.iter().map(listener).collect();
     options.listeners = report.pick("kafka.listener", flag, Some(written)).unwrap_or_default();
     options
+}
+
+/// Serves Kafka's clients at the address in this node's entry, unless `[node]` or a flag says where.
+pub(super) fn listen_at(address: &str, config: &ServerConfig, options: &mut ServerOptions) {
+    if options.kafka_listen.is_some() {
+        return;
+    }
+    let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    // Kafka's clients come by the same network as all others.
+    options.kafka_listen = port.map(|port| SocketAddr::new(config.listen.ip(), port));
+    options.kafka_advertise.get_or_insert_with(|| address.to_owned());
 }
 
 fn listener(entry: &Listener) -> KafkaListener {

@@ -1,6 +1,7 @@
 //! The configuration of a node. Flags override the environment, the environment overrides the file,
 //! and the file overrides the defaults. (The argument parser reads the environment.)
 
+mod cluster_file;
 mod file;
 mod kafka;
 mod paths;
@@ -11,14 +12,15 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use tercet_raft::Profile;
-use tercet_server::{LabConfig, Retention, Secret, Security, ServerConfig, ServerOptions};
+use tercet_server::{LabConfig, Retention, Security, ServerConfig, ServerOptions};
 
 use crate::args::ServeArgs;
 use crate::compat;
 use crate::output::Failure;
 use crate::own_address::{instead_of, members_here};
 use crate::toml_file::{self, Report};
-use file::{ClusterSection, File, Member, Ports};
+pub(crate) use cluster_file::ClusterFile;
+use file::{File, Member, Ports};
 pub(crate) use values::{
     parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_listener, parse_node,
     parse_number, parse_offsets_retention, parse_partitions, parse_range, parse_retention_age,
@@ -114,38 +116,17 @@ pub(crate) fn with_warnings(
     let content = path.map_or(Ok(String::new()), text_of)?;
     let (file, mut report) = parse(&content, path);
     let mut warnings = Vec::new();
-    let options = options(args, &file, &mut report);
+    let mut options = options(args, &file, &mut report);
+    let kafka_addresses = file.cluster.kafka_addresses();
     let config = combine(args, file, &mut report, &mut warnings);
+    if let Some(address) = kafka_addresses.get(&config.node).filter(|_| args.cluster.is_none()) {
+        kafka::listen_at(address, &config, &mut options);
+    }
     for mistake in config.check().into_iter().chain(options.check(&config)) {
         report.add(mistake.settings, mistake.why);
     }
     report.finish(path).map_err(|why| Failure::new(2, why))?;
     Ok((config, options, warnings))
-}
-
-/// Returns the secrets of a cluster and the client addresses of its nodes, from its configuration file.
-/// There is at least one of each. No node has to be on this machine.
-///
-/// # Errors
-/// Says what is wrong or missing in the file.
-pub(crate) fn secrets_of(path: &Path) -> Result<(Vec<Secret>, Vec<String>), Failure> {
-    let content = text_of(path)?;
-    let (file, mut report) = parse(&content, Some(path));
-    let ClusterSection { secret, node, .. } = file.cluster;
-    let addresses: Vec<String> = node.into_iter().filter_map(|member| member.client).collect();
-    if secret.is_empty() {
-        report.missing("cluster.secret", "this cluster has no secret, and so no tokens");
-    }
-    if addresses.is_empty() {
-        report.missing("cluster.node", "where are the nodes? Each needs a client = \"HOST:PORT\"");
-    }
-    report.finish(Some(path)).map_err(|why| Failure::new(2, why))?;
-    Ok((secret, addresses))
-}
-
-/// Returns the first secret in a configuration file, if it has one. A node reports what is wrong with the file.
-pub(crate) fn first_secret(path: &Path) -> Option<Secret> {
-    parse(&text_of(path).ok()?, Some(path)).0.cluster.secret.into_iter().next()
 }
 
 /// Returns the contents of a configuration file and of the files that it names, to notice a change.
@@ -175,6 +156,7 @@ fn options(args: &ServeArgs, file: &File, report: &mut Report<'_>) -> ServerOpti
     }
     let mut options = ServerOptions::default();
     options.cluster_id = args.cluster_id.or(id).or(pasted);
+    options.forms_unasked = Some(args.stop_with_stdin || args.is_of_class);
     options.unpack_json = args.unpack_json || file.api.unpack_json;
     options.kafka_listen =
         report.pick("node.kafka_listen", args.kafka_listen, file.node.kafka_listen);
@@ -218,7 +200,7 @@ fn combine(
     let mut origins = if args.origins.is_empty() { file.api.origins } else { args.origins.clone() };
     let (mut members, mut clients) = (BTreeMap::new(), BTreeMap::new());
     let listed = if args.cluster.is_none() { file.cluster.node } else { Vec::new() };
-    for Member { id, peer, client } in listed {
+    for Member { id, peer, client, .. } in listed {
         if let Some(client) = client {
             // The web page of each node may send requests to the other nodes.
             let scheme = if security.covers_clients() { "https" } else { "http" };
@@ -364,6 +346,8 @@ fn combine(
 mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
+
+    use tercet_server::Secret;
 
     use super::*;
 

@@ -4,13 +4,12 @@
 use anyhow::Context as _;
 use serde_json::json;
 use tercet_cluster::{Plan, Processes};
-use tercet_server::Right;
 
 use super::{announce, on_signal, prompt};
 use crate::advice::{NodeLogs, Place};
 use crate::args::DevArgs;
 use crate::commands::serve_nodes;
-use crate::config::first_secret;
+use crate::config::ClusterFile;
 use crate::output::{self, Failure};
 use crate::shell::{self, BlockingClient, Mode, Voice};
 
@@ -28,8 +27,10 @@ pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     let plan = Plan::on_free_ports(program, temp.path().to_owned(), args.nodes.into())?;
     let mut processes = Processes::new(plan.with_kafka(&[])?)?;
     // The nodes inherit this variable.
-    let secret = std::env::var_os("TERCET_CONFIG").and_then(|path| first_secret(path.as_ref()));
-    let access = secret.map(|secret| secret.access("dev", &[Right::Operate]));
+    let path = std::env::var_os("TERCET_CONFIG");
+    // A node reports what is wrong with the file.
+    let file = path.and_then(|path| ClusterFile::read(path.as_ref()).ok());
+    let access = file.and_then(|file| file.token_access("dev"));
     let client = BlockingClient::with_access(processes.addresses(), access.as_ref())?;
     let logs = NodeLogs::new(processes.dir(), Place::Elsewhere);
     processes.start_all()?;

@@ -147,6 +147,7 @@ impl Context {
     ) -> Result<(), ApiError> {
         let v1::ImportOffsetsRequest { group, offsets, replace } = request;
         let group = group_name(&group)?;
+        self.allow_group(group.as_str())?;
         let commit = |catalog: &Catalog, new: v1::ImportOffset| {
             let (name, next_seq) = (name_of("stream", &new.stream)?, new.offset.saturating_add(1));
             self.allow(Right::Operate, &name)?;

@@ -29,7 +29,9 @@ impl Context {
         deadline: Instant,
         submission_of: &(dyn Fn(Vec<Operation>) -> Result<Submission, ApiError> + Sync),
     ) -> Result<v1::ChangeQueueResponse, ApiError> {
-        let (name, view) = (queue_name(queue)?, self.node.view(true, deadline).await?);
+        let name = queue_name(queue)?;
+        self.allow_group(name.as_str())?;
+        let view = self.node.view(true, deadline).await?;
         let step = |action| Operation::of_queue(&name, action);
         let prefixes = rights_of(self.principal()?).prefixes;
         let require_idle = |deletes| {

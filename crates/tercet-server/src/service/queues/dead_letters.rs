@@ -123,7 +123,9 @@ impl Context {
         request: v1::RetryDeadLettersRequest,
         deadline: Instant,
     ) -> Result<v1::RetryDeadLettersResponse, ApiError> {
-        let (name, view) = (queue_name(&request.queue)?, self.node.view(true, deadline).await?);
+        let name = queue_name(&request.queue)?;
+        self.allow_group(name.as_str())?;
+        let view = self.node.view(true, deadline).await?;
         let queue = self.find_queue(&view, &name)?;
         let why = "the queue keeps no dead letters: for later ones, name a topic with tercet queue set --dead-letters";
         let target = queue.settings().dead_letters.ok_or_else(|| invalid(why))?;

@@ -123,6 +123,7 @@ impl Context {
             lease_id = format!("{:032x}", random_u128());
         }
         let (queue, rights) = (queue_name(&queue)?, rights_of(self.principal()?));
+        self.allow_group(queue.as_str())?;
         // Otherwise a worker with the wrong token would wait for ever, in silence.
         if !rights.may_read("")
             && self.find_queue(&*self.node.view(false, deadline).await?, &queue).is_err()

@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
 use axum::response::Response;
 use serde::de::IgnoredAny;
 use tercet_client::{Access, Channel};
+use tercet_server::Right;
 use tonic::codegen::Service as _;
 
 /// How long a node may take to accept a connection, or to answer a ping.
@@ -20,22 +21,24 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay(Arc<Mutex<BTreeMap<String, Channel>>>);
 
-/// Returns whether the page needs this request. None that changes something is allowed by the right to read, so
-/// a page with that right alone stays read-only.
-pub(super) fn is_relayed(method: &Method, path: &str) -> bool {
+/// Returns the right that the page needs for a request, or `None` if it never makes that request.
+pub(super) fn right_for(method: &Method, path: &str) -> Option<Right> {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
-    matches!(
-        (method.as_str(), &parts[..]),
-        ("GET" | "HEAD", ["metrics"] | ["v1", "status" | "explain" | "permissions" | "clients"])
-            | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups" | "queues", ..])
-            | ("PUT" | "PATCH" | "DELETE", ["v1", "streams", _])
-            | ("POST", ["v1", "streams", _, "records" | "compact"] | ["v1", "groups", _, "reset"])
-            | ("DELETE", ["v1", "groups", _])
-            | ("POST", ["v1", "append"])
-    )
+    Some(match (method.as_str(), &parts[..]) {
+        (
+            "GET" | "HEAD",
+            ["metrics"] | ["v1", "status" | "explain" | "permissions" | "clients"],
+        )
+        | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups" | "queues", ..]) => Right::Read,
+        ("POST", ["v1", "append"] | ["v1", "streams", _, "records"]) => Right::Append,
+        ("PUT" | "PATCH" | "DELETE", ["v1", "streams", _])
+        | ("POST", ["v1", "streams", _, "compact"] | ["v1", "groups", _, "reset"])
+        | ("DELETE", ["v1", "groups", _]) => Right::Operate,
+        _ => return None,
+    })
 }
 
-/// Returns whether an atomic request only appends. The right to read would let it move offsets.
+/// Returns whether an atomic request only appends. It could also trim, move offsets and finish jobs.
 pub(super) fn only_appends(body: &[u8]) -> bool {
     let parts = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(body);
     parts.is_ok_and(|parts| parts.keys().all(|name| name == "appends"))
@@ -52,7 +55,7 @@ impl Relay {
     ) -> anyhow::Result<Response> {
         let mut channel = self.channel(address, access).map_err(anyhow::Error::msg)?;
         let mut request = Request::builder().method(method).uri(target);
-        for name in ["content-type", "idempotency-key"] {
+        for name in ["content-type", "idempotency-key", "sec-fetch-mode"] {
             request =
                 headers.get(name).into_iter().fold(request, |it, value| it.header(name, value));
         }

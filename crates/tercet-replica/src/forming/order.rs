@@ -1,0 +1,114 @@
+//! The order to form a cluster, which `tercet form` gives to any one node.
+//!
+//! That node takes it only when all peers have just answered that they are empty, and passes it on in
+//! its questions. An order is never stored, and ends within two rounds unless it is repeated. So it
+//! cannot form a cluster on a later day, from disks that were not meant.
+
+use tercet_raft::NodeId;
+
+use super::{FormStep, Forming, PeerAnswer, Standing};
+use crate::identity::IdentityState;
+
+/// An order to form a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Order {
+    /// The round in which it was last given.
+    pub(super) round: u64,
+    /// Whether an operator gave it to this node. Only such an order is passed on: otherwise the nodes
+    /// would keep it alive among themselves.
+    pub(super) is_direct: bool,
+}
+
+/// A node's answer to an order to form its cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Formation {
+    /// The node cannot take the order yet, for this reason.
+    Waits(String),
+    /// The node will not take the order, for this reason.
+    Refused(String),
+    /// The node has taken the order. Repeat it until the cluster runs.
+    Begun,
+    /// The node belongs to a cluster.
+    Runs {
+        /// The id of its first generation.
+        origin: u128,
+        /// Whether this node's disk has been a member since the cluster was formed.
+        is_founder: bool,
+    },
+}
+
+impl Forming {
+    /// Returns whether this node is empty, knows of no cluster, and makes none without an order.
+    pub(crate) fn awaits_order(&self) -> bool {
+        let is_empty =
+            self.identity.state == IdentityState::Fresh && self.identity.generation.number <= 1;
+        is_empty && self.may_form() && !self.forms_unasked
+    }
+
+    /// Takes an operator's order, if all members are empty.
+    pub(crate) fn order(&mut self) -> (Formation, Vec<FormStep>) {
+        let mut steps = Vec::new();
+        if let Some(objection) = self.objection() {
+            return (objection, steps);
+        }
+        self.order = Some(Order { round: self.round, is_direct: true });
+        self.maybe_genesis(&mut steps);
+        (Formation::Begun, steps)
+    }
+
+    pub(super) fn note_order_of_peer(&mut self) {
+        if !self.order.is_some_and(|order| order.is_direct) {
+            self.order = Some(Order { round: self.round, is_direct: false });
+        }
+    }
+
+    fn objection(&self) -> Option<Formation> {
+        let me = self.identity.node;
+        if self.is_survivor() || self.identity.generation.number > 1 {
+            return Some(Formation::Refused(format!(
+                "{me} is part of a restore or a recovery, which needs no forming: start all nodes"
+            )));
+        }
+        if let Some(id) = self.joins {
+            return Some(Formation::Refused(format!(
+                "{me} waits for the cluster {id:032x} (cluster.id), and a new one gets another id. \
+                 Mount its disks, or restore a backup. If that cluster is gone for good, take the id \
+                 out of all files, and restart the nodes"
+            )));
+        }
+        if self.identity.state != IdentityState::Fresh {
+            return Some(Formation::Refused(format!(
+                "{me} has had a log, and has lost it. Restore a backup. To begin anew, stop all nodes, \
+                 delete their data directories, and start them again"
+            )));
+        }
+        if let Some(caller) = self.unlisted().next() {
+            return Some(Formation::Refused(format!(
+                "{caller} has called {me} as a member of a cluster that runs: there is nothing to form"
+            )));
+        }
+        if self.listens_until.is_some() {
+            return Some(Formation::Waits(format!("{me} still listens for a cluster that runs")));
+        }
+        let unheard = Vec::from_iter(self.unheard().map(|peer| peer.to_string()));
+        if !unheard.is_empty() {
+            return Some(Formation::Waits(format!(
+                "every member must answer as empty, and {me} has no such answer from {}",
+                unheard.join(", ")
+            )));
+        }
+        self.wrong_size().map(Formation::Refused)
+    }
+
+    /// Returns the peers that have not just answered that they are empty.
+    fn unheard(&self) -> impl Iterator<Item = NodeId> {
+        let is_empty = |answer: &PeerAnswer| {
+            self.is_recent(answer.round) && matches!(answer.standing, Standing::Fresh { .. })
+        };
+        let awaited = self.awaited();
+        let peers = self.peers.iter().copied();
+        peers.filter(move |peer| {
+            awaited.contains(peer) || !self.answers.get(peer).is_some_and(is_empty)
+        })
+    }
+}
