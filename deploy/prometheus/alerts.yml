@@ -202,15 +202,18 @@ groups:
           summary: "A trim or retention has deleted jobs of {{ $labels.queue }} before they were done."
           description: "Raise the topic's retention, or add workers."
 
-      # A backup reports to any one node, which forgets that when it restarts.
+      # A backup reports to any one node, which forgets that when it restarts. The second case is a
+      # cluster that has never reported one, and that Prometheus knew 26 hours ago.
       - alert: TercetBackupStale
         expr: >-
           time() - (max by (job) (max_over_time(tercet_backup_last_success_timestamp_seconds[14d])) > 0)
           > 26 * 3600
+          or max by (job) (max_over_time(tercet_backup_last_success_timestamp_seconds[14d])) == 0
+          and on (job) last_over_time(tercet_backup_last_success_timestamp_seconds[1d] offset 26h)
         labels: { severity: warning }
         annotations:
           summary: "No backup of {{ $labels.job }} has succeeded for more than a day."
-          description: "Read the output of `tercet backup`, and run it again."
+          description: "Run `tercet backup` regularly. If it fails, read its output."
 
       - alert: TercetCertificateDue
         expr: tercet_certificate_renewal_timestamp_seconds < time()

@@ -27,7 +27,7 @@ def dashboard_queries():
 
 def metrics_in(query):
     """Returns each word of a query that is no label, function, keyword or duration."""
-    others = r"\{.*?\}|\[.*?\]|\b(by|on)\s*\(.*?\)|\b(and|or|unless)\b|\w+\s*(?=\(|by\b)"
+    others = r"\{.*?\}|\[.*?\]|\b(by|on)\s*\(.*?\)|\b(and|or|unless|offset)\b|\w+\s*(?=\(|by\b)"
     return set(re.findall(r"\b[A-Za-z_]\w*", re.sub(others, " ", query)))
 
 
@@ -85,6 +85,7 @@ class Queries(Check):
         command = [PROGRAM, "serve", "--json", "--id=1", f"--data={self.dir / 'data'}", *ports]
         node = self.spawn("node", *command, stdout=subprocess.PIPE)
         address = json.loads(node.stdout.readline())["client"]
+        run(PROGRAM, "form", "--node", address)
         run(PROGRAM, "submit", "--node", address, "a")
         run(PROGRAM, "queue", "create", "mailer", "--topic=jobs", "--node", address)
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
