@@ -1,4 +1,6 @@
 # Three nodes on one machine. docs/operate/deploying.md says how to make tercet.toml.
+# On empty volumes the nodes wait for `tercet form`. No service runs it, because it would begin a second
+# log whenever the volumes are missing.
 name: tercet
 
 x-node: &node

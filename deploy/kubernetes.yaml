@@ -1,4 +1,6 @@
 # Three nodes, for Kubernetes 1.31 or newer. docs/operate/deploying.md says how to make the Secret `tercet`.
+# On empty volumes the nodes wait for `tercet form`. No Job or hook runs it, because it would begin a second
+# log whenever the volumes are missing.
 
 # The names of the pods.
 apiVersion: v1
@@ -9,7 +11,7 @@ metadata:
     app.kubernetes.io/name: tercet
 spec:
   clusterIP: None
-  # A node is ready only after it has found its peers, by these names.
+  # A node is ready only after it has found its peers by these names, and `tercet form` uses them, too.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: tercet
@@ -58,7 +60,7 @@ spec:
   # The pod tercet-1 is the node n1.
   ordinals:
     start: 1
-  # No node is ready alone, so the pods must not wait for each other.
+  # No node is ready alone or before `tercet form`, so the pods must not wait for each other.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate

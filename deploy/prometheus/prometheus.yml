@@ -1,4 +1,4 @@
-# docs/operate/monitoring.md says how to make ca.pem and token.
+# docs/operate/monitoring.md says how to make ca.pem, and a token with the permission `monitor`.
 global:
   scrape_interval: 10s
   evaluation_interval: 10s

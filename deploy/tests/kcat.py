@@ -10,17 +10,12 @@ class Kcat:
         test.need("kcat")
         self.machine, self.brokers = machine, ",".join(brokers)
         (machine.root / "ca.pem").write_text(test.shell("tercet ca --config tercet.toml"))
-        self.settings = [
-            "-Xsecurity.protocol=SASL_SSL",
-            "-Xssl.ca.location=/ca.pem",
-            "-Xssl.endpoint.identification.algorithm=https",
-            "-Xsasl.mechanism=PLAIN",
-            "-Xsasl.username=test",
-            f"-Xsasl.password={test.token('--bearer')}",
-        ]
+        properties = test.token("--format=librdkafka")
+        (machine.root / "kcat.properties").write_text(f"{properties}\n")
+        self.settings = ["-F/kcat.properties", "-Xssl.endpoint.identification.algorithm=https"]
 
     def attempt(self, *arguments, **options):
-        command = ["kcat", "-b", self.brokers, *self.settings, *arguments]
+        command = ["kcat", *self.settings, "-b", self.brokers, *arguments]
         return attempt(*self.machine.contain(command), **options)
 
     def await_brokers(self, addresses):

@@ -98,7 +98,7 @@ class Machine:
         lines = [f"{address} {name}\n" for name, address in names.items()]
         (self.root / "etc/hosts").write_text("".join(lines))
 
-    def contain(self, command, mounts=(), env=None, read_only=True, first=""):
+    def contain(self, command, mounts=(), env=None, read_only=True, first="", has_program=True):
         """Returns a command that runs another one as process 1 of a container on this machine.
 
         Each mount is a source, a path in the container, and `ro` or `rw`.
@@ -112,7 +112,8 @@ class Machine:
             ["mount", "-t", "proc", "proc", root / "proc"],
         ]
         devices = [(f"/dev/{name}", f"/dev/{name}", "rw") for name in ("null", "urandom")]
-        for source, path, mode in [(PROGRAM, INSTALLED, "ro"), *devices, *mounts]:
+        program = [(PROGRAM, INSTALLED, "ro")] if has_program else []
+        for source, path, mode in [*program, *devices, *mounts]:
             inside = root / path.lstrip("/")
             is_folder = Path(source).is_dir()
             script.append(["mkdir", "-p", inside if is_folder else inside.parent])
@@ -211,13 +212,19 @@ class OnMachines(Check):
     def tercet(self, *arguments):
         return output_of(self.attempt(*arguments))
 
-    def curl(self, url):
+    def curl(self, url, token=None):
         """Makes a request with a token, and checks the certificate."""
         (self.client.root / "ca.pem").write_text(self.shell("tercet ca --config tercet.toml"))
-        token = f"Authorization: Bearer {self.token('--bearer')}"
+        header = f"Authorization: Bearer {token or self.token('--bearer')}"
         return attempt(
-            *self.client.contain(["curl", "-fsS", "--cacert", "/ca.pem", "-H", token, url])
+            *self.client.contain(["curl", "-fsS", "--cacert", "/ca.pem", "-H", header, url])
         )
+
+    def form(self):
+        self.tercet("form", "--timeout=30s")
+
+    def await_advice_to_form(self):
+        until("the nodes wait", lambda: "tercet form" in self.attempt("explain").stdout)
 
     def await_health(self):
         def is_healthy():

@@ -2,7 +2,6 @@
 
 import json
 import secrets
-import shlex
 import socket
 
 from support import DEPLOY, PATIENCE, Check, attempt, documented, output_of, run, until
@@ -106,7 +105,9 @@ class ControlPlane(Check):
         return {pod["metadata"]["name"]: pod["metadata"] for pod in self.get("pods")["items"]}
 
     def report_ready(self, name):
-        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        self.report(name, {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]})
+
+    def report(self, name, status):
         patch = json.dumps({"status": status})
         output_of(self.kubectl("patch", "pod", name, "--subresource=status", "--patch", patch))
 
@@ -127,7 +128,10 @@ class ControlPlane(Check):
         self.shell(documented("tercet init tercet tercet-{1,2,3}.tercet."))
         self.follow("kubectl -n tercet create secret", "tercet.toml")
         self.follow("kubectl -n tercet apply")
+        self.follow("kubectl -n tercet wait", "--for=create")
         until("all pods exist, though none is ready", lambda: list(self.pods()) == PODS)
+        self.report("tercet-1", {"phase": "Running"})
+        self.follow("kubectl -n tercet wait", "--timeout=5m")
         for name, pod in self.pods().items():
             self.assertEqual(f"tercet-{pod['labels']['apps.kubernetes.io/pod-index']}", name)
             self.get("pvc", f"data-{name}")
@@ -156,12 +160,13 @@ class Scaled(Scheduled):
         self.apply_secret()
         pods = [Pod(self, ordinal, ordinal) for ordinal in self.ordinals]
         self.publish(*pods)
+        self.form_in(pods[0])
         self.await_health()
         self.submit("three")
-        self.add_the_id()
         names = {ordinal: pods[0].dns.replace("-1.", f"-{ordinal}.") for ordinal in (4, 5)}
         for ordinal, name in names.items():
             entry = f'id = {ordinal}\npeer = "{name}:7201"\nclient = "{name}:7101"\n'
+            entry += f'kafka = "{name}:9092"\n'
             self.edit_secret(r"\Z", f"\n[[cluster.node]]\n{entry}")
         added = {ordinal: Pod(self, ordinal, ordinal) for ordinal in names}
         self.publish(*added.values())
@@ -178,6 +183,3 @@ class Scaled(Scheduled):
         self.edit_secret(r"(?s)\n\[\[cluster.node]]\nid = 4.*", "")
         self.await_health()
         self.assertEqual(self.tercet("read").split(), self.values)
-
-        command = shlex.split(documented("kubectl -n tercet exec").split(" -- ")[1])
-        self.assertIn("healthy", run(*pods[0].contain(pods[0].user + command, **pods[0].options)))

@@ -54,14 +54,13 @@ class BehindProxy(OnMachines):
             self.not_run("confluent-kafka is not installed")
         self.nodes = [Machine(self, f"log{number}.example.com", number) for number in (1, 2, 3)]
         self.names.update({node.name: node.address for node in self.nodes})
-        self.shell(f"tercet init tercet {' '.join(self.names)}")
+        self.shell(f"tercet init tercet {' '.join(self.names)} --kafka")
         self.shell(documented("printf", "tercet.toml"))
-        for key in ("kafka_advertise", "kafka_shared"):
-            self.shell(documented(f"echo '{key}"))
         self.shell(documented("tercet ca "))
         self.ca = self.dir / "ca.pem"
         for node in self.nodes:
             self.start_node(node)
+        self.form()
         self.await_health()
         self.proxy = self.start_proxy(101)
         self.faults = (self.cut_off, self.paused, self.killed, self.handed_over)

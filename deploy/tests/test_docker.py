@@ -2,12 +2,13 @@
 
 import os
 import re
+import shlex
 import signal
 
 import yaml
 from kcat import Kcat, exchange
-from machines import Machine, OnMachines, as_user, image
-from support import DEPLOY, PATIENCE, ROOT, Check, attempt, documented, until
+from machines import SUBNET, Machine, OnMachines, as_user, image
+from support import DEPLOY, PATIENCE, ROOT, Check, attempt, documented, run, until
 
 
 class Composed(OnMachines):
@@ -41,46 +42,74 @@ class Composed(OnMachines):
         _, *command = self.compose["services"][machine.name]["healthcheck"]["test"]
         return attempt(*machine.enter, *command).returncode == 0
 
-    def up(self):
+    def publish_ports(self):
+        """Makes `host`, which knows no names. As Docker's, its ports accept before the nodes do."""
+        self.host = Machine(self, "host", 251)
+        self.host.know_only({})
+        for number, service in enumerate(self.compose["services"].values(), 1):
+            for published in service["ports"]:
+                address, port = published.rsplit(":", 1)
+                self.host.forward(address, f"{SUBNET}.{number}:{port}")
+
+    def start_all(self):
         self.shell(documented("chmod 640 tercet.toml").replace("sudo ", ""))
-        first, *others = self.compose["services"]
-        machines = [self.start(first, 1)]
-        until("the first node is alive", lambda: machines[0].get("/livez") == 200)
-        self.assertFalse(self.is_healthy(machines[0]))
-        machines += [self.start(name, number) for number, name in enumerate(others, 2)]
+        return [self.start(name, number) for number, name in enumerate(self.compose["services"], 1)]
+
+    def up(self):
+        self.publish_ports()
+        machines = self.start_all()
+        self.await_advice_to_form()
+        self.assertFalse(any(map(self.is_healthy, machines)))
+        run(*self.on_host(documented("tercet form ")))
         until("all are healthy", lambda: all(map(self.is_healthy, machines)))
         return machines
+
+    def on_host(self, line):
+        """Returns a command that runs a line of the manual on the host."""
+        file = (self.dir / "tercet.toml", "/tercet.toml", "ro")
+        return self.host.contain(shlex.split(line), mounts=[file])
 
 
 class Containers(Composed):
     def test_the_services_form_a_cluster(self):
         machines = self.up()
-        # The host knows none of the names, and reaches each node only by an address.
-        self.client.know_only({})
-        for machine in machines:
-            self.tercet("submit", "--node", f"{machine.address}:7101", machine.name)
-        records = self.tercet("read", "--node", f"{machines[0].address}:7101")
-        self.assertEqual(records.split(), list(self.compose["services"]))
+        # Whichever node leads, each published port takes a record.
+        for port in ("7101", "7102", "7103"):
+            run(*self.on_host(documented("tercet submit ").replace("7101", port)))
+        self.assertEqual(self.tercet("read").split(), ["paid"] * 3)
         for machine in machines:
             self.assertEqual(machine.privileges(), (65532, 0))
             self.assertEqual(machine.stop(signal.SIGTERM), 0)
 
+    def test_form_waits_for_services_that_are_still_starting(self):
+        self.publish_ports()
+        form = self.spawn("form", *self.on_host(documented("tercet form ")))
+        machines = self.start_all()
+        self.assertEqual(form.wait(PATIENCE), 0)
+        until("all are healthy", lambda: all(map(self.is_healthy, machines)))
+
     def test_kafka_serves_other_containers_and_the_host(self):
-        machines, host, published = self.up(), Machine(self, "host", 251), []
-        host.know_only({})
-        for machine in machines:
-            _, of_kafka = self.compose["services"][machine.name]["ports"]
-            address, port = of_kafka.rsplit(":", 1)
-            host.forward(address, f"{machine.address}:{port}")
-            published.append(address)
+        machines = self.up()
+        services = self.compose["services"].values()
+        published = [service["ports"][-1].rsplit(":", 1)[0] for service in services]
         # Neither of the two clients could use the addresses of the other.
         names = [f"{machine.name}:9092" for machine in machines]
-        inside, outside = Kcat(self, self.client, names[0]), Kcat(self, host, published[0])
+        inside = Kcat(self, self.client, names[0])
+        outside = Kcat(self, self.host, published[0])
         self.await_health()
         inside.await_brokers(names)
         outside.await_brokers(published)
         exchange(self, inside, outside, [1, 2, 3])
         self.assertNotIn("Kafka", self.tercet("explain"))
+
+    def test_the_token_of_prometheus_gets_metrics_and_no_records(self):
+        self.up()
+        self.tercet("submit", "paid")
+        self.shell(documented("tercet token --config tercet.toml --name prometheus "))
+        token = (self.dir / "token").read_text().strip()
+        metrics = self.curl("https://tercet-1:7101/metrics", token)
+        self.assertIn("tercet_health_level", metrics.stdout, metrics.stderr)
+        self.assertIn("403", self.curl("https://tercet-1:7101/v1/records", token).stderr)
 
     def test_a_secret_without_the_group_would_fail(self):
         machine = self.start("tercet-1", 1)
@@ -97,13 +126,16 @@ class Context(Check):
         for source in ROOT.glob("crates/*/src/**/*.rs"):
             names = re.findall(r'include_\w+!\((?:concat!\()?"(.+?)"', source.read_text())
             read.update((source.parent / name).resolve() for name in names)
-        return {path.relative_to(ROOT).parts[0] for path in read} - kept
+        paths = {path.relative_to(ROOT) for path in read}
+        return {str(path) for path in paths if not any(map(path.is_relative_to, kept))}
 
     def test_it_has_what_the_build_reads(self):
         lines = (ROOT / ".dockerignore").read_text().splitlines()
         kept = {line[1:] for line in lines if line.startswith("!")}
         self.assertEqual(self.lacking(kept), set())
-        self.assertEqual(self.lacking(kept - {"web", "fuzz"}), {"web", "fuzz"})
+        needed = {"fuzz": "fuzz/Cargo.toml", "deploy/tercet.service": "deploy/tercet.service"}
+        for entry, file in needed.items():
+            self.assertIn(file, self.lacking(kept - {entry}))
 
     def test_the_image_has_the_oldest_rust(self):
         version = re.search(r'rust-version = "(.+)"', (ROOT / "Cargo.toml").read_text())[1]

@@ -2,14 +2,16 @@
 
 import os
 import re
+import shlex
 import shutil
 import signal
 
 from kcat import Kcat, exchange
 from machines import Machine, OnMachines, as_user, image
-from support import PATIENCE, Check, documented, manifest, output_of, until
+from support import PATIENCE, Check, documented, manifest, output_of, run, until
 
 NAMESPACE = "tercet"
+FORM = "kubectl -n tercet exec tercet-1 -- tercet form "
 
 
 class Pod(Machine):
@@ -43,6 +45,11 @@ class Pod(Machine):
         read_only = self.container["securityContext"]["readOnlyRootFilesystem"]
         self.user, self.options = user, {"mounts": mounts, "env": env, "read_only": read_only}
         self.start(command, **self.options)
+
+    def inside(self, line):
+        """Returns the command of a line with `kubectl exec`, with the pod's user and files."""
+        command = shlex.split(line.split(" -- ")[1])
+        return self.contain(self.user + command, **self.options)
 
     def probe(self, kind):
         request = self.container[f"{kind}Probe"]["httpGet"]
@@ -105,33 +112,37 @@ class Scheduled(OnMachines):
         self.tercet("submit", value)
         self.values.append(value)
 
-    def add_the_id(self):
-        line = re.search(r'id = "\w+"', self.tercet("members", "--toml"))[0]
-        self.edit_secret(r"\[cluster\]", f"[cluster]\n{line}")
+    def form_in(self, pod):
+        run(*pod.inside(documented(FORM)))
 
 
 class Pods(Scheduled):
     def test_a_cluster_lives_through_late_names_and_new_addresses(self):
         self.apply_secret()
         pods = {ordinal: Pod(self, ordinal, ordinal) for ordinal in self.ordinals}
-        self.form(pods)
-        self.roll_with_the_id(pods)
+        self.begin(pods)
+        self.roll(pods)
         self.exchange_addresses(pods)
         self.lose_a_machine(pods)
+        self.miss_all_volumes(pods)
         self.add_a_secret(pods)
         self.await_health()
+        explain = documented("kubectl -n tercet exec tercet-1 -- tercet explain ")
+        self.assertIn("healthy", run(*pods[1].inside(explain)))
         for pod in pods.values():
             records = self.tercet("read", "--node", f"{pod.dns}:7101")
             self.assertEqual(records.splitlines(), self.values)
             self.assertNotIn("other users may write", pod.said())
 
-    def form(self, pods):
+    def begin(self, pods):
         # No name resolves yet. A node is alive, and none is ready: the manifest must not wait.
         for pod in pods.values():
             pod.passes("startup")
             self.assertEqual((pod.probe("liveness"), pod.probe("readiness")), (200, 503))
             self.assertEqual(pod.privileges(), (65532, 0))
         self.publish(*pods.values())
+        self.check_that_all_wait(pods)
+        self.form_in(pods[1])
         for pod in pods.values():
             pod.passes("readiness")
         self.submit("formed")
@@ -141,8 +152,16 @@ class Pods(Scheduled):
             self.assertIn("formed", output_of(self.curl(f"https://{name}:7101/v1/records")))
         self.assertIn("certificate", self.curl("https://other:7101/v1/records").stderr)
 
-    def roll_with_the_id(self, pods):
-        self.add_the_id()
+    def check_that_all_wait(self, pods):
+        for pod in pods.values():
+            pod.passes("startup")
+        self.await_advice_to_form()
+        submitted = self.attempt("submit", "--timeout=2s", "lost")
+        self.assertEqual(submitted.returncode, 3, submitted.stderr)
+        for pod in pods.values():
+            self.assertEqual((pod.probe("liveness"), pod.probe("readiness")), (200, 503))
+
+    def roll(self, pods):
         pause = self.pod["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"]
         grace = self.pod["terminationGracePeriodSeconds"] - pause
         for ordinal in reversed(self.ordinals):
@@ -156,9 +175,7 @@ class Pods(Scheduled):
             pods[ordinal].passes("readiness")
 
     def exchange_addresses(self, pods):
-        for pod in pods.values():
-            pod.stop(signal.SIGKILL)
-            pod.unplug()
+        self.delete(pods)
         # Each name now leads to another member.
         pods.update({ordinal: Pod(self, ordinal, 11 + ordinal % 3) for ordinal in self.ordinals})
         for pod in pods.values():
@@ -179,11 +196,50 @@ class Pods(Scheduled):
         pods[2].passes("readiness")
         self.submit("rejoined")
 
+    def miss_all_volumes(self, pods):
+        self.delete(pods)
+        for ordinal in self.ordinals:
+            self.claim(ordinal).rename(self.dir / f"away-{ordinal}")
+        self.recreate(pods, 30)
+        self.check_that_all_wait(pods)
+
+        self.delete(pods)
+        for ordinal in self.ordinals:
+            volume = self.claim(ordinal)
+            shutil.rmtree(volume)
+            (self.dir / f"away-{ordinal}").rename(volume)
+        self.recreate(pods, 40)
+        for pod in pods.values():
+            pod.passes("readiness")
+        self.submit("found")
+
+    def delete(self, pods):
+        for pod in pods.values():
+            pod.stop(signal.SIGKILL)
+            pod.unplug()
+
+    def recreate(self, pods, first_address):
+        for ordinal in self.ordinals:
+            pods[ordinal] = Pod(self, ordinal, first_address + ordinal)
+        self.publish(*pods.values())
+
     def add_a_secret(self, pods):
         self.edit_secret(r'secret = (".*")', rf'secret = ["{self.shell("tercet secret")}", \1]')
         for pod in pods.values():
             url = f"https://{pod.dns}:7101/metrics"
             until("a new token is accepted", lambda url=url: self.curl(url).returncode == 0)
+
+    def test_form_waits_for_the_other_pods(self):
+        self.apply_secret()
+        first = Pod(self, 1, 1)
+        form = self.spawn("form", *first.inside(documented(FORM)))
+        first.passes("startup")
+        pods = [first, Pod(self, 2, 2), Pod(self, 3, 3)]
+        self.assertIsNone(form.poll())
+        self.publish(*pods)
+        self.assertEqual(form.wait(PATIENCE), 0)
+        for pod in pods:
+            pod.passes("readiness")
 
     def test_kafka_serves_other_pods_and_a_load_balancer_for_each(self):
         value = documented('  value: "outside=').split('"')[1]
@@ -191,6 +247,7 @@ class Pods(Scheduled):
         self.apply_secret()
         pods = [Pod(self, ordinal, ordinal) for ordinal in self.ordinals]
         self.publish(*pods)
+        self.form_in(pods[0])
         self.names["tercet-client"] = pods[0].address
         listen, advertise = value.split("/")
         public, names = [], {}
@@ -247,6 +304,10 @@ class Manifest(Check):
         self.assertTrue(
             objects[f"Service/{spec['serviceName']}"]["spec"]["publishNotReadyAddresses"]
         )
+
+    def test_no_pod_forms_a_cluster(self):
+        for name, each in manifest().items():
+            self.assertNotRegex(str(each), r"\bform\b", name)
 
     def test_each_selector_finds_the_pods(self):
         objects = manifest()

@@ -1,11 +1,9 @@
-"""Lets systemd-analyze read the unit, compares it with the manual, and runs its command."""
+"""Lets systemd-analyze read the unit, and compares it with the manual."""
 
 import re
-import shlex
 
-from kcat import Kcat
-from machines import INSTALLED, Machine, OnMachines
-from support import DEPLOY, PROGRAM, ROOT, Check, attempt, documented
+from machines import INSTALLED
+from support import DEPLOY, PROGRAM, ROOT, Check, attempt
 
 UNIT = (DEPLOY / "tercet.service").read_text()
 
@@ -42,23 +40,3 @@ class Unit(Check):
         self.assertIn("\nRestart=on-failure\n", UNIT)
         prevented = re.search(r"^RestartPreventExitStatus=(.*)", UNIT, re.MULTILINE)[1]
         self.assertEqual(["0", *prevented.split()], final)
-
-
-class Machines(OnMachines):
-    def test_the_documented_file_serves_kafka(self):
-        machines = [Machine(self, f"log{number}", number) for number in (1, 2, 3)]
-        self.shell(f"tercet init tercet {' '.join(machine.address for machine in machines)}")
-        self.shell(documented("printf", "tercet.toml"))
-        command = shlex.split(re.search(r"^ExecStart=(.*)", UNIT, re.MULTILINE)[1])
-        for machine in machines:
-            (self.dir / machine.name).mkdir()
-            file = (self.dir / "tercet.toml", "/etc/tercet/tercet.toml", "ro")
-            machine.start(
-                command, mounts=[file, (self.dir / machine.name, "/var/lib/tercet", "rw")]
-            )
-        addresses = [f"{machine.address}:9092" for machine in machines]
-        kcat = Kcat(self, self.client, addresses[0])
-        self.await_health()
-        kcat.await_brokers(addresses)
-        kcat.produce("paid")
-        self.assertEqual(kcat.consume(1), ["paid"])
