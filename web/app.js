@@ -1,11 +1,13 @@
 /** The page: what it shows, and what it does when someone presses something. */
+import { hasKey } from './access.js'
+import { advice } from './barrier.js'
 import { leaders } from './cluster.js'
 import { markPlayed, menu } from './course.js'
 import { byHand, diagnosis, help } from './dialogs.js'
 import { readFile } from './files.js'
 import { LIVE, OWN, RECORDED } from './frame.js'
 import { EMPTY_HAND } from './hands.js'
-import { findings, verdict } from './health.js'
+import { findings } from './health.js'
 import { keyAction, wordAction } from './keys.js'
 import { legend } from './legend.js'
 import { fromFragment, toFragment } from './link.js'
@@ -89,7 +91,7 @@ let streams = null
 /** @param {Partial<PageState>} changes */
 function change(changes) {
   Object.assign(state, changes)
-  const takesLines = !state.isBlank && state.chosen !== RECORDED
+  const takesLines = !state.isBlank && state.chosen !== RECORDED && state.visit?.hasBoard !== false
   Object.assign(state, {
     canUndo: past.length > 0,
     takesLines,
@@ -126,10 +128,17 @@ function show(visit) {
   if (!visit) return change({ problem: { heading: 'No node answers.', errors: [] } })
   const { player, title } = visit
   replace({ visit, player, title, hasLive: true, chosen: LIVE, cite: '', program: '' })
+  if (showsConsole(visit)) enqueue(openStreams)
 }
 
 /** Returns whether the address names a place in the console. */
 const wantsStreams = () => /^#(streams?|topics?|groups?|queues?|clients|nodes)(=|&|$)/.test(location.hash)
+
+/**
+ * Returns whether a visit is shown as the console. A token without a board has nothing else.
+ * @param {Visit} visit
+ */
+const showsConsole = visit => (visit.hasBoard ? wantsStreams() : visit.scope !== 'none')
 
 /** Shows the place in the console that the address names. Its code runs only now. */
 async function openStreams() {
@@ -366,6 +375,7 @@ const actions = {
     enqueue(() => (fullscreenElement ? document.exitFullscreen() : documentElement.requestFullscreen()))
   },
   toggleView() {
+    if (state.visit?.hasBoard === false) return
     location.hash = state.showsStreams ? '' : (streams?.fragment ?? 'topics')
   },
   toggleDetails: () => change({ showsDetails: !state.showsDetails }),
@@ -377,8 +387,20 @@ const actions = {
   },
 }
 
+/** @type {import('./visit.js').Observer} */
+const observer = {
+  change() {
+    change({})
+    streams?.redraw()
+  },
+  signIn() {
+    if (state.visit) change({ title: state.visit.title })
+    streams?.restart()
+  },
+}
+
 /** Visits the live cluster. A static site has none. */
-const visit = async () => (module ? null : Visit.begin(() => change({})))
+const visit = async () => (module ? null : Visit.begin(observer))
 
 /**
  * Lets a live cluster do what lines say, one after the other, and shows what they do.
@@ -399,16 +421,20 @@ async function command(visit, lines) {
 async function explain() {
   const { visit, player } = state
   const cluster = visit?.cluster ?? clusterAt(player.play, player.moment)
-  const health = visit && verdict(cluster)
+  const health = visit?.verdict
   const found = [...new Set([...findings(cluster), ...((await visit?.findings()) ?? [])])]
-  if (health && health !== 'healthy') found.push('“tercet explain” lists the findings of all nodes.')
+  if (visit?.barrier) found.push(advice(visit.barrier, visit.isOfNode).replace(/`(.*?)`/g, '“$1”'))
+  else if (health && health !== 'healthy') found.push('“tercet explain” lists the findings of all nodes.')
   showDialog('Diagnosis', diagnosis(`${health ? `${health}: ` : ''}${sentence(cluster).join(' ')}`, found))
 }
 
 async function copyLink() {
   const { way, moment } = state.player
   const fragment = await toFragment({ script: way.script, seed: way.seed, moment })
-  await copy(`${location.href.replace(/#.*/, '')}#${fragment}`, 'The link is copied.')
+  // Whoever has the key can use the cluster, and a run of the simulator needs none.
+  if (hasKey())
+    await copy(`${location.origin}/#${fragment}`, 'Copied without this page’s key, for “tercet lab”.')
+  else await copy(`${location.href.replace(/#.*/, '')}#${fragment}`, 'The link is copied.')
 }
 
 /**
@@ -460,9 +486,9 @@ function takeDrops() {
 function nameTab() {
   const { visit, title } = state
   visit?.advance()
-  const health = visit && verdict(visit.cluster)
-  const why = visit && health !== 'healthy' ? `: ${sentence(visit.cluster).join(' ')}` : ''
-  const name = [visit ? health + why : title, 'Tercet'].filter(Boolean).join(' – ')
+  const health = visit?.verdict
+  const why = visit && health !== 'healthy' ? `: ${sentence(visit.cluster).join(' ').trim()}` : ''
+  const name = [health ? health + why : title, 'Tercet'].filter(Boolean).join(' – ')
   if (document.title !== name) document.title = name
 }
 
@@ -513,11 +539,7 @@ function frame(time) {
  */
 async function openAddress(live) {
   const fragment = location.hash.slice(1)
-  if (live && wantsStreams()) {
-    show(live)
-    return enqueue(openStreams)
-  }
-  if (live && (fragment === '' || !source)) return show(live)
+  if (live && (wantsStreams() || fragment === '' || !source)) return show(live)
   live?.end()
   const fields = new URLSearchParams(fragment)
   const wanted = fields.get('scenario')
@@ -536,7 +558,7 @@ async function openAddress(live) {
 async function followAddress() {
   const isLive = location.hash === '' || wantsStreams()
   if (!isLive || !state.visit) await openAddress(isLive ? await visit() : null)
-  else if (wantsStreams()) await openStreams()
+  else if (showsConsole(state.visit)) await openStreams()
   else closeStreams()
 }
 

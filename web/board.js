@@ -210,6 +210,7 @@ function row(play, moment, place, cluster, leader, member) {
 function disc(place, member, role, y, isTimed) {
   const { radius, disc: x } = place
   const isNarrow = place.size === 'phone'
+  const isSilent = member.away && role !== 'removed' && role !== 'unknown'
   const word = role === 'pre-candidate' ? 'pre-vote' : role === 'quarantined' && isNarrow ? 'no vote' : role
   return group(
     {
@@ -222,7 +223,7 @@ function disc(place, member, role, y, isTimed) {
       place.role,
       y + place.text * 1.05,
       place.small,
-      !member.away || role === 'removed' ? `term ${member.term}` : isNarrow ? 'no answer' : 'does not answer',
+      !isSilent ? `term ${member.term}` : isNarrow ? 'no answer' : 'does not answer',
       { class: 'soft' },
     ),
   )

@@ -28,8 +28,10 @@ import { Log } from './log.js'
  * `members` has a node for each number, also for those that have not come yet or are gone.
  * `cut` has the links that let no message through,
  * as sender and receiver. `silentSince` is the time of day at which the last live node fell silent.
+ * With a `barrier`, that silence says nothing of the nodes.
  * @typedef {{
  *   members: Member[], cut: [number, number][], broken: BrokenItem | null, silentSince: string | null,
+ *   barrier?: import('./barrier.js').Barrier,
  * }} Cluster
  */
 
@@ -82,8 +84,10 @@ export const widened = (cluster, nodes) => ({
  */
 export function reduce(cluster, item) {
   switch (item.kind) {
-    case 'state':
-      return { ...withMember(cluster, item.node, old => changed(old, item)), silentSince: null }
+    case 'state': {
+      const { barrier: _barrier, ...heard } = withMember(cluster, item.node, old => changed(old, item))
+      return { ...heard, silentSince: null }
+    }
     case 'step':
       return wiped(cluster, item)
     case 'link':
@@ -94,7 +98,7 @@ export function reduce(cluster, item) {
       return withMember(cluster, item.node, old => ({ ...old, up: false, away: true }))
     case 'silence': {
       const members = cluster.members.map(old => ({ ...old, up: false, away: true }))
-      return { ...cluster, members, silentSince: item.since }
+      return { ...cluster, members, silentSince: item.since, barrier: item.barrier }
     }
     case 'event': {
       const isLevel = item.event === 'append_accepted' && cluster.members[item.node - 1].refused > 0
@@ -246,7 +250,8 @@ export const majority = (cluster, counter) => Math.floor(voters(cluster, counter
  * @param {Member} member
  */
 export function roleOf(cluster, { id, up, paused, role, leader, table }) {
-  if (!up) return isMember(cluster, id) ? 'down' : 'removed'
+  if (!up && !isMember(cluster, id)) return 'removed'
+  if (!up) return cluster.barrier ? 'unknown' : 'down'
   if (paused) return 'paused'
   if (role === 'leader' || role === 'candidate' || role === 'pre-candidate') return role
   // A node that does not follow the leader may have a vote of which the leader knows nothing.

@@ -1,5 +1,4 @@
 /** The parts of the page around the board: the bar and the controls. */
-import { verdict } from './health.js'
 import { LivePlayer } from './player.js'
 import { timeOfDay } from './words.js'
 import { h } from './vendor/preact.js'
@@ -58,10 +57,10 @@ export function bar(
       : takesLines
         ? `simulator, seed ${seed}`
         : 'recorded'
-  const health = visit && verdict(visit.cluster)
+  const health = visit?.verdict
   return [
     h('div', { class: 'name' }, logo(), h('span', null, 'Tercet')),
-    hasLive && views(showsStreams, actions.toggleView),
+    hasLive && visit?.hasBoard !== false && views(showsStreams, actions.toggleView),
     h('button', { class: 'shown', 'aria-haspopup': 'dialog', onClick: actions.menu }, title || 'Scenarios'),
     health &&
       h(
@@ -74,7 +73,8 @@ export function bar(
     h('span', { class: note ? 'origin note' : 'origin', role: 'status' }, note || origin),
     takesLines && h('button', { class: 'tool copy', onClick: actions.copyScript }, 'Copy script'),
     takesLines && !visit && h('button', { class: 'tool copy', onClick: actions.copyLink }, 'Copy link'),
-    h('button', { class: 'tool hall', onClick: actions.toggleHall }, 'Lecture hall'),
+    visit?.hasBoard !== false &&
+      h('button', { class: 'tool hall', onClick: actions.toggleHall }, 'Lecture hall'),
     h('button', { class: 'tool', onClick: actions.toggleTheme }, theme === 'dark' ? 'Light' : 'Dark'),
   ]
 }
@@ -94,7 +94,8 @@ const views = (showsStreams, toggle) =>
   )
 
 /** @param {Visit} visit */
-const liveOrigin = ({ host }) => (host === location.host ? 'live' : `live, from ${host}`)
+const liveOrigin = ({ host, barrier }) =>
+  barrier ? '' : host === location.host ? 'live' : `live, from ${host}`
 
 /**
  * Says whose nodes these are, if they are not Tercet's, and whether they have kept the rules.

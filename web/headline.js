@@ -1,4 +1,5 @@
 /** What stands above the board: the sentence, or the narrator, a question, its answer, a message, or a failure. */
+import { HEADINGS, remedy } from './barrier.js'
 import { failure, scriptError, withCode } from './errors.js'
 import { GLOSSES, fieldsOf, meaning, messageName } from './fields.js'
 import { EMPTY_HAND } from './hands.js'
@@ -36,9 +37,11 @@ const ERRORS = 5
  * @param {HeadlineActions} actions
  */
 export function headline(state, actions) {
-  const { player, problem } = state
+  const { player, problem, visit } = state
   const { play, moment } = player
   if (problem) return unopened(problem, state.isBlank ? null : actions.dismiss)
+  if (visit?.barrier && (visit.player.isNow || !visit.hasBoard))
+    return block('barrier', [h('h1', null, HEADINGS[visit.barrier.kind]), remedy(visit.barrier, visit)], null)
   if (state.hand?.flight) return message(state, state.hand.flight, actions)
   const [asked, answered, failed] = [player.question(), player.answered(), player.failure()]
   if (asked) return question(player, asked.item)

@@ -88,6 +88,7 @@ export function findings(cluster) {
  * @param {Cluster} cluster
  */
 export function verdict(cluster) {
+  if (cluster.barrier) return cluster.barrier.kind
   if (cluster.silentSince !== null || !cluster.members.some(isKnown)) return 'no answer'
   if (leaders(cluster).length === 0 || outage(cluster)) return 'no quorum'
   return findings(cluster).length > 0 || !voters(cluster).every(runs) ? 'degraded' : 'healthy'

@@ -58,7 +58,7 @@ const sections = () => [
         [entry(a, 'durable', { x: LEFT }), entry({}, 'durable', { x: RIGHT, term: 2 })],
         'Colour and number are the term in which a leader made the entry. Colours repeat after six terms.',
       ],
-      [entry(a, 'committed', { off: true }), 'Its node is down or paused.'],
+      [entry(a, 'committed', { off: true }), 'Its node is down, paused or unknown.'],
       [
         entry({ streams: [['orders', 500]] }),
         '500 records of the stream orders. With a +, other streams have some, too.',
@@ -103,7 +103,7 @@ const sections = () => [
         ],
         'A candidate asks for votes, again when the timer inside it runs out. In a pre-vote, a node only asks whether it could win.',
       ],
-      [node('down paused'), 'Down or paused. It keeps what is on its disk.'],
+      [node('down paused'), 'Down, paused or unknown. It keeps what is on its disk.'],
       [node('quarantined'), 'Quarantined: it runs, but has lost its state, and has no vote.'],
       [
         node('joining learner outside'),
@@ -185,7 +185,7 @@ const sections = () => [
       [line('lane t1'), 'It follows, in the term of this colour.'],
       [line('lane t0'), 'Grey from the start: it is in term 0, before any election.'],
       [line('lane quarantined'), 'Grey later on: it is quarantined.'],
-      [line('lane down'), 'It is down or paused.'],
+      [line('lane down'), 'It is down, paused or unknown.'],
       [[line('lane t1'), box('notch', X - 2, 4)], 'Some of its events are missing.'],
       [
         group({ class: 'tick' }, path(`M${X} ${Y - 4}v8`)),

@@ -4,6 +4,7 @@
  * Short times are stretched and long pauses are shortened; after an event that decides something,
  * the stage rests. All that the page draws is a function of a play and a moment.
  */
+import { HEADINGS } from './barrier.js'
 import { callsOf, requestsOf } from './client.js'
 import { lastUpTo } from './clock.js'
 import { isKnown, leaders, newCluster, reduce } from './cluster.js'
@@ -217,9 +218,11 @@ export function put(play, item, moment, cluster) {
           item: { ...item, kind: 'event', event: 'back', fields: {}, text: 'answers again' },
         })
       break
-    case 'silence':
-      step?.effects.push({ moment, item: { kind: 'told', at: item.at, text: 'No node answers.' } })
+    case 'silence': {
+      const text = item.barrier ? HEADINGS[item.barrier.kind] : 'No node answers.'
+      step?.effects.push({ moment, item: { kind: 'told', at: item.at, text } })
       break
+    }
     case 'gap':
       play.gaps[item.node - 1].push(moment)
       step?.effects.push({ moment, item })

@@ -11,7 +11,6 @@ import { flights, timers } from './flights.js'
 import { banner, bar, clock, controls } from './frame.js'
 import { hands, linkHands, messageHands } from './hands.js'
 import { headline } from './headline.js'
-import { verdict } from './health.js'
 import { lanePlace, lanes, xAt } from './lanes.js'
 import { ROWS_MOVE, boardHeight, layout } from './layout.js'
 import { pausedFlights, spotsOf } from './paused.js'
@@ -156,7 +155,7 @@ export class Screen {
       player.question() !== undefined,
       player.answered() !== undefined,
       player.pending()?.moment,
-      state.visit && verdict(state.visit.cluster),
+      state.visit?.verdict,
       player instanceof LivePlayer && `${player.isNow} ${player.window}`,
     ].join(' ')
     const isChanged = key !== this.#drawn || play !== this.#drawnOf
@@ -188,7 +187,7 @@ export class Screen {
    * @param {Actions} actions
    */
   #drawBarAlone(state, actions) {
-    const key = `streams ${state.version} ${state.visit && verdict(state.visit.cluster)}`
+    const key = `streams ${state.version} ${state.visit?.verdict}`
     if (key === this.#drawn) return
     this.#drawn = key
     dress(state)
@@ -291,9 +290,9 @@ function drawMoving({ player, hand }, actions, place, still) {
 }
 
 /** @param {PageState} state */
-function dress({ isHall, isBlank, showsStreams, theme }) {
+function dress({ isHall, isBlank, showsStreams, theme, visit }) {
   document.body.classList.toggle('hall', isHall && !showsStreams)
-  document.body.classList.toggle('blank', isBlank)
+  document.body.classList.toggle('blank', isBlank || visit?.hasBoard === false)
   document.documentElement.dataset.theme = theme
 }
 

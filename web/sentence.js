@@ -1,6 +1,7 @@
 /**
  * The sentence: the largest thing on the page says who leads, and what matters most now.
  */
+import { HEADINGS } from './barrier.js'
 import {
   holders,
   isKnown,
@@ -30,6 +31,7 @@ const WORDS = ['none', 'one', 'two', 'three', 'four', 'five', 'six', 'seven']
  * @returns {[string, string]}
  */
 export function sentence(cluster, isBusy = false) {
+  if (cluster.barrier) return [HEADINGS[cluster.barrier.kind], '']
   if (cluster.silentSince !== null) return ['No node answers', `since ${cluster.silentSince}.`]
   if (cluster.broken)
     return [`${spaced(cluster.broken.invariant)} is broken.`, `${capital(spelledOut(cluster.broken.text))}.`]

@@ -60,8 +60,9 @@
 /** So many items of a live node were lost. @typedef {{kind: 'gap', at: number, node: number, missed: number}} GapItem */
 
 /**
- * No live node answers this page. `since` is a time of day.
- * @typedef {{kind: 'silence', at: number, since: string}} SilenceItem
+ * This page hears nothing of live nodes: because of a `barrier`, or else because none answers. `since` is a
+ * time of day.
+ * @typedef {{kind: 'silence', at: number, since: string, barrier?: import('./barrier.js').Barrier}} SilenceItem
  */
 
 /**

@@ -1,10 +1,15 @@
 /** A visit to a live cluster: what is heard from it, and what is asked of it. */
-import { slots, tableOf } from './cluster.js'
+import { hasKey, ownPermissions, request, tokenIn, tryToken, useToken } from './access.js'
+import { shownIds, slots, tableOf } from './cluster.js'
+import { verdict } from './health.js'
 import { LIVE_MEMORY, Live } from './live.js'
+import { partName, scopeOf } from './permissions.js'
 import { LivePlayer } from './player.js'
 import { valuesOf, word } from './script.js'
 import { parseTrace } from './trace.js'
-import { Watch, at, pageTime } from './watch.js'
+import { Watch, pageTime } from './watch.js'
+/** @import { Barrier } from './barrier.js' */
+/** @import { Permissions, Scope } from './permissions.js' */
 /** @import { AnswerItem, ScriptError } from './trace.js' */
 /** @import { Welcome } from './watch.js' */
 
@@ -14,6 +19,9 @@ const FIRST_WORDS = 150
 /** How long a node may take for its diagnosis, in milliseconds. */
 const EXPLAIN_TIMEOUT = 4000
 
+/** How often the permissions are asked for while no node says them, in milliseconds. */
+const PERMISSIONS_EVERY = 2000
+
 /** How many values `read` shows. */
 const VALUES_READ = 10
 
@@ -22,8 +30,17 @@ const WITHOUT_LAB =
   'This page takes only “submit VALUE …”, “read” and “transfer to=NODE”. ' +
   'The page that “tercet dev --lab” prints takes all lines'
 
+/**
+ * `change` is called when another node answers, or none. `signIn` is called when there is a new token.
+ * @typedef {{change(): void, signIn(): void}} Observer
+ */
+
 export class Visit {
   player
+  /** What the token might do when the visit began, if there is one. @type {Permissions | undefined} */
+  permissions
+  /** @type {Scope} */
+  scope = 'cluster'
   /** What one may do here: `submit`, `transfer`, and `lab` for everything else. @type {string[]} */
   hands = []
   /** The addresses of the nodes when the stream began, by their numbers. @type {Record<string, string>} */
@@ -38,35 +55,61 @@ export class Visit {
   home
   #live
   #watch
+  #observer
+  /** Why the scope is `none`. @type {Barrier | undefined} */
+  #exclusion
 
   /**
-   * @param {Welcome} welcome
+   * @param {number} nodes
    * @param {Watch} watch
+   * @param {Observer} observer
+   * @param {Permissions | undefined} permissions
    */
-  constructor(welcome, watch) {
+  constructor(nodes, watch, observer, permissions) {
     this.#watch = watch
-    this.#live = new Live(welcome.nodes, pageTime() - LIVE_MEMORY * 1e6)
+    this.#observer = observer
+    this.#live = new Live(nodes, pageTime() - LIVE_MEMORY * 1e6)
     this.player = new LivePlayer(this.#live)
+    this.permissions = permissions
+    this.scope = scopeOf(permissions)
+    if (this.scope === 'none') this.#exclude({ kind: 'may not read' })
   }
 
   /**
    * Begins a visit to the cluster of the node that serves this page. Returns null if there is none.
    * Else it waits for a moment, until all nodes have said how they are.
-   * @param {() => void} onChange is called when another node answers
+   * @param {Observer} observer
    * @returns {Promise<Visit | null>}
    */
-  static begin(onChange) {
+  static async begin(observer) {
+    // Elsewhere there is no token, and perhaps no cluster: the browser would report a 404 as an error.
+    const mayHaveToken = location.protocol === 'https:' || hasKey()
+    const permissions = mayHaveToken ? await ownPermissions() : undefined
+    const visit = await Visit.#listen(observer, permissions)
+    if (hasKey() && !permissions && visit?.hasBoard) reloadIfLimited()
+    return visit
+  }
+
+  /**
+   * @param {Observer} observer
+   * @param {Permissions | undefined} permissions
+   * @returns {Promise<Visit | null>}
+   */
+  static #listen(observer, permissions) {
+    const hasStream = scopeOf(permissions) === 'cluster'
     return new Promise((resolve, reject) => {
       /** @type {Visit | undefined} */
       let visit
       const heard = new Set()
-      const watch = new Watch({
+      /** @type {import('./watch.js').Listener} */
+      const listener = {
+        change: observer.change,
         welcome(welcome, host) {
-          if (!visit) setTimeout(() => resolve(visit ?? null), FIRST_WORDS)
-          visit ??= new Visit(welcome, watch)
+          if (!visit) setTimeout(() => resolve(visit ?? null), hasStream ? FIRST_WORDS : 0)
+          visit ??= new Visit(welcome.nodes, watch, observer, permissions)
           visit.#greet(welcome, host)
           visit.isInsecure = welcome.insecure === true
-          onChange()
+          observer.change()
         },
         receive(item) {
           if (!visit) return
@@ -74,9 +117,73 @@ export class Visit {
           if (item.kind === 'state' || item.kind === 'away') heard.add(item.node)
           if (heard.size === visit.player.play.nodes) resolve(visit)
         },
-      })
-      watch.listen().then(() => resolve(null), reject)
+      }
+      const watch = new Watch(listener, hasStream)
+      const turnedAway = (/** @type {Barrier} */ barrier) => {
+        const excluded = new Visit(1, watch, observer, permissions)
+        Object.assign(excluded, { host: location.host, isOfNode: !hasKey() })
+        excluded.#exclude(barrier)
+        return excluded
+      }
+      watch.listen().then(barrier => resolve(barrier ? turnedAway(barrier) : null), reject)
     })
+  }
+
+  /** @param {Barrier} barrier */
+  #exclude(barrier) {
+    this.scope = 'none'
+    this.#exclusion = barrier
+    this.#live.add({ kind: 'silence', at: pageTime(), since: '', barrier })
+  }
+
+  /** Whether this page hears the events of the nodes. Without them, `cluster` knows nothing. */
+  get hasBoard() {
+    return this.scope === 'cluster'
+  }
+
+  /** What keeps this page from the cluster now. */
+  get barrier() {
+    return this.#watch.silence?.barrier ?? this.#exclusion
+  }
+
+  /** Whether `cluster` says how the nodes are now. */
+  get knowsNodes() {
+    return this.hasBoard && this.cluster.silentSince === null
+  }
+
+  /** The word for the bar, or null if the page works but may not know the cluster's health. */
+  get verdict() {
+    if (this.barrier) return this.barrier.kind
+    if (this.hasBoard) return verdict(this.cluster)
+    return this.#watch.silence && 'no answer'
+  }
+
+  /** The numbers of the nodes. */
+  get ids() {
+    return this.hasBoard ? shownIds(this.cluster) : Object.keys(this.addresses).map(Number)
+  }
+
+  /**
+   * Goes on with a token that the user has entered. Throws an error that says why it cannot.
+   * @param {string} text
+   */
+  async signIn(text) {
+    const token = tokenIn(text)
+    if (!token) throw new Error('Enter a token that `tercet token` has printed.')
+    const permissions = await tryToken(token, this.#watch.hosts)
+    if (scopeOf(permissions) === 'none') throw new Error('This token may neither read nor monitor.')
+    if (scopeOf(permissions) !== this.scope) {
+      // The page begins anew for other parts, and only its own node can serve it again.
+      await tryToken(token, [location.host]).catch(() => {
+        throw new Error('This token has other permissions. Use it on the page of a node that runs.')
+      })
+      useToken(token)
+      return location.reload()
+    }
+    useToken(token)
+    this.permissions = permissions
+    this.#watch.retry()
+    this.#observer.signIn()
   }
 
   /**
@@ -84,7 +191,9 @@ export class Visit {
    * @param {string} host
    */
   #greet({ hands, node, addresses }, host) {
-    this.addresses = node === undefined ? addresses : { [node]: host, ...addresses }
+    // A node knows only those that it has met, and without a board nothing else names the others.
+    const earlier = this.hasBoard ? {} : this.addresses
+    this.addresses = node === undefined ? addresses : { ...earlier, [node]: host, ...addresses }
     Object.assign(this, { hands, host, isOfNode: node !== undefined })
     if (host === location.host) this.home = node
     this.#live.greet()
@@ -101,15 +210,17 @@ export class Visit {
    * @returns {Promise<string[]>}
    */
   async findings() {
-    if (!this.isOfNode) return []
+    if (!this.isOfNode || !this.hasBoard) return []
     const signal = AbortSignal.timeout(EXPLAIN_TIMEOUT)
     const response = await this.#ask('explain', { signal }).catch(() => null)
     return response?.ok ? ((await response.json()).findings ?? []) : []
   }
 
-  /** Names the cluster by its present members. */
+  /** Names the cluster by its present members, or the token's part of it. */
   get title() {
-    const members = slots(tableOf(this.cluster))
+    if (this.permissions && this.scope === 'part') return partName(this.permissions)
+    if (this.scope === 'none') return location.host
+    const members = this.hasBoard ? slots(tableOf(this.cluster)) : this.ids
     return titleOf(
       members.length,
       members.flatMap(id => this.addresses[id] ?? []),
@@ -156,10 +267,10 @@ export class Visit {
 
   /**
    * @param {string} path
-   * @param {RequestInit} [options]
+   * @param {Parameters<typeof request>[2]} [options]
    */
   #ask(path, options) {
-    return fetch(at(this.host, path), options)
+    return request(this.host, `v1/${path}`, options)
   }
 
   /** Reads the newest values that are committed. */
@@ -196,6 +307,13 @@ export class Visit {
     }))
     this.#live.add({ kind: 'answer', at: pageTime(), value, ...answer })
   }
+}
+
+/** While all nodes are down, `tercet page` cannot say that its token may not watch them. */
+async function reloadIfLimited() {
+  const permissions = await ownPermissions()
+  if (!permissions) setTimeout(reloadIfLimited, PERMISSIONS_EVERY)
+  else if (scopeOf(permissions) !== 'cluster') location.reload()
 }
 
 /**

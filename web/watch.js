@@ -1,7 +1,10 @@
 /** Reads what the nodes of a live cluster report, from whichever node answers. */
+import { barrierOf, hasKey, noteRefusal, request } from './access.js'
+import { foremost } from './barrier.js'
 import { asItem } from './trace.js'
 import { timeOfDay } from './words.js'
-/** @import { Item } from './trace.js' */
+/** @import { Barrier } from './barrier.js' */
+/** @import { Item, SilenceItem } from './trace.js' */
 
 /**
  * The first line of a stream: what the cluster is, and what this page may do to it.
@@ -14,8 +17,11 @@ import { timeOfDay } from './words.js'
 /**
  * What is done with a stream. `welcome` is called each time that a node answers, with its address.
  * The times of items are microseconds since 1970 on the clock of this page.
- * @typedef {{welcome(welcome: Welcome, host: string): void, receive(item: Item): void}} Listener
+ * `change` is called when a silence begins, changes or ends.
+ * @typedef {{welcome(welcome: Welcome, host: string): void, receive(item: Item): void, change?(): void}} Listener
  */
+
+/** What came of asking a host. @typedef {{hasAnswered: boolean, barrier?: Barrier | null}} Outcome */
 
 /**
  * What is known of a node:
@@ -31,18 +37,23 @@ const PATIENCE = 4000
 /** How long the page waits after no node has answered, in milliseconds. */
 const PAUSE = 500
 
+/** How often a page without a stream asks for the nodes, in milliseconds. */
+const LOOK_EVERY = 2000
+
 /** The clock of this page, in microseconds since 1970. It never goes back. */
 export const pageTime = () => (performance.timeOrigin + performance.now()) * 1000
 
-/**
- * Returns the address of a request to a node.
- * @param {string} host
- * @param {string} path
- */
-export const at = (host, path) => `${location.protocol}//${host}/v1/${path}`
-
 /** Listens to one node at a time, and goes on at the next one when it dies. */
 export class Watch {
+  /** Set while no host gives this page the cluster. @type {SilenceItem | null} */
+  silence = null
+  #hasStream
+  /** Whether a program serves the page. Its silence says nothing of the nodes. */
+  #isRelayed = false
+  /** Ends the pause between two rounds. */
+  #wake = () => {}
+  /** What came of the requests since the last answer, by host. @type {Map<string, Outcome>} */
+  #failures = new Map()
   #listener
   #stop = new AbortController()
   /** Where nodes can be asked: the first serves this page. */
@@ -55,42 +66,138 @@ export class Watch {
   #nodes = []
   /** By node: the time of its last item, on the clock of this page. @type {Map<number, number>} */
   #latest = new Map()
+  /** The nodes that the last stream does not reach. @type {Set<number>} */
+  #away = new Set()
   /** When this page heard the last item, on its own clock. */
   #heard = 0
   /** The steps so far, with what they printed: a stream begins with all of them. @type {Set<string>} */
   #steps = new Set()
 
-  /** @param {Listener} listener */
-  constructor(listener) {
+  /**
+   * @param {Listener} listener
+   * @param {boolean} hasStream false for a token that may not watch: it gets only the welcome, again and again
+   */
+  constructor(listener, hasStream = true) {
     this.#listener = listener
+    this.#hasStream = hasStream
+  }
+
+  get hosts() {
+    return this.#hosts
   }
 
   stop() {
     this.#stop.abort()
   }
 
-  /** Listens until `stop` is called. Returns at once if the node that serves this page has no stream. */
+  /** Forgets what the nodes have said to the last token, and asks them again at once. */
+  retry() {
+    this.#failures = new Map()
+    if (this.silence) this.#fallSilent({ kind: 'connecting' })
+    this.#wake()
+  }
+
+  /**
+   * Listens until `stop` is called. Returns at once if the host of this page gives it no cluster, with the
+   * barrier if there is one.
+   */
   async listen() {
-    await this.#read(this.#hosts[0], '')
+    let outcome = await this.#ask(this.#hosts[0], '')
+    if (this.#heard === 0) return outcome.barrier
     let next = 0
-    let tried = 0
-    while (!this.#stop.signal.aborted && this.#heard > 0) {
-      next = (next + 1) % this.#hosts.length
+    while (!this.#stop.signal.aborted) {
+      if (outcome.hasAnswered && !this.#hasStream) await this.#pause(LOOK_EVERY)
+      else next = (next + 1) % this.#hosts.length
+      const host = this.#hosts[next]
       const missed = Math.ceil((pageTime() - this.#heard) / 1e6) + 1
-      tried = (await this.#read(this.#hosts[next], `?back=${missed}s`)) ? 0 : tried + 1
-      if (tried < this.#hosts.length) continue
-      if (tried === this.#hosts.length) {
-        const at = Math.max(pageTime(), ...this.#latest.values()) + 1
-        this.#listener.receive({ kind: 'silence', at, since: timeOfDay(this.#heard) })
-      }
-      await new Promise(resolve => setTimeout(resolve, PAUSE))
+      // An answer to the last token must not count after `retry`.
+      const failures = this.#failures
+      outcome = await this.#ask(host, `?back=${missed}s`)
+      if (outcome.hasAnswered) this.#failures.clear()
+      else failures.set(host, outcome)
+      if (!this.#hosts.every(one => this.#failures.has(one))) continue
+      this.#fallSilent(foremost([...this.#failures.values()].map(({ barrier }) => barrier)))
+      await this.#pause(PAUSE)
+    }
+    return null
+  }
+
+  /** @param {number} milliseconds */
+  #pause(milliseconds) {
+    return new Promise(resolve => {
+      this.#wake = () => resolve(undefined)
+      setTimeout(resolve, milliseconds)
+    })
+  }
+
+  /**
+   * Says that no host gives this page the cluster, unless that was said with the same reason.
+   * @param {Barrier | undefined} barrier
+   */
+  #fallSilent(barrier) {
+    if (this.#stop.signal.aborted || (this.silence && this.silence.barrier?.kind === barrier?.kind)) return
+    const at = Math.max(pageTime(), ...this.#latest.values()) + 1
+    // Only a later state ends the silence on the board, and an idle node repeats the one that it had.
+    this.#nodes.forEach((known, node) => {
+      known.state = 0
+      this.#latest.set(node, at)
+    })
+    this.silence = { kind: 'silence', at, since: timeOfDay(this.#heard), barrier }
+    this.#listener.receive(this.silence)
+    this.#listener.change?.()
+  }
+
+  #noteAnswer() {
+    this.#heard = pageTime()
+    if (!this.silence) return
+    this.silence = null
+    this.#listener.change?.()
+  }
+
+  /**
+   * @param {string} host
+   * @param {string} query of a stream
+   * @returns {Promise<Outcome>}
+   */
+  #ask(host, query) {
+    return this.#hasStream ? this.#read(host, query) : this.#look(host)
+  }
+
+  /**
+   * Returns the outcome of a request whose connection has failed.
+   * @param {string} host
+   * @param {unknown} error
+   * @returns {Outcome}
+   */
+  #lost(host, error) {
+    // A program that takes too long may be waiting for the nodes.
+    const hasEnded = this.#isRelayed && host === location.host && error instanceof TypeError
+    return { hasAnswered: false, barrier: hasEnded ? { kind: 'page ended' } : null }
+  }
+
+  /**
+   * Asks a node for the welcome alone.
+   * @param {string} host
+   * @returns {Promise<Outcome>}
+   */
+  async #look(host) {
+    try {
+      const response = await request(host, 'v1/about', { signal: AbortSignal.timeout(PATIENCE) })
+      if (response.ok) this.#take(await response.json(), host)
+      // Nodes up to 0.4.0 do not know this request, but serve the console.
+      else if (response.status === 404) this.#noteAnswer()
+      else return { hasAnswered: false, barrier: await barrierOf(host, response) }
+      return { hasAnswered: true }
+    } catch (error) {
+      return this.#lost(host, error)
     }
   }
 
   /**
-   * Reads the stream of a node to its end. Returns whether the node said anything.
+   * Reads the stream of a node to its end.
    * @param {string} host
    * @param {string} query
+   * @returns {Promise<Outcome>}
    */
   async #read(host, query) {
     const connection = new AbortController()
@@ -99,21 +206,32 @@ export class Watch {
     this.#stop.signal.addEventListener('abort', end)
     let answered = false
     try {
-      const response = await fetch(at(host, `watch${query}`), { signal: connection.signal })
-      if (!response.ok || !response.body) return false
+      const response = await request(host, `v1/watch${query}`, { signal: connection.signal })
+      if (!response.ok || !response.body)
+        return { hasAnswered: false, barrier: await barrierOf(host, response) }
       for await (const line of lines(response.body)) {
-        clearTimeout(patience)
-        patience = setTimeout(end, PATIENCE)
         this.#take(JSON.parse(line), host)
         answered = true
+        if (this.#mayBeRefused) continue
+        clearTimeout(patience)
+        patience = setTimeout(end, PATIENCE)
       }
     } catch (error) {
       if (error instanceof SyntaxError) throw error
+      if (!answered) return this.#lost(host, error)
     } finally {
       clearTimeout(patience)
       this.#stop.signal.removeEventListener('abort', end)
     }
-    return answered
+    return { hasAnswered: answered }
+  }
+
+  /**
+   * In the stream of `tercet page`, nodes that refuse its token when they return stay away. So that stream
+   * runs out while it reaches none, and the next request gets the reason.
+   */
+  get #mayBeRefused() {
+    return hasKey() && Object.keys(this.#addresses).every(node => this.#away.has(Number(node)))
   }
 
   /**
@@ -122,7 +240,10 @@ export class Watch {
    */
   #take(item, host) {
     if (this.#stop.signal.aborted) return
+    if (item.kind === 'away') this.#away.add(item.node)
+    if (item.kind === 'state') this.#away.delete(item.node)
     if (item.kind === 'live') this.#greet(item, host)
+    else if (item.kind === 'away' && item.refused) noteRefusal(host, item.why)
     else if (item.kind === 'clock') this.#meet(item)
     else if (item.kind === 'step' || item.kind === 'told') this.#passStep(item)
     else if (item.kind !== 'gap') {
@@ -201,10 +322,12 @@ export class Watch {
    * @param {string} host
    */
   #greet(welcome, host) {
-    this.#heard = pageTime()
+    this.#noteAnswer()
+    this.#isRelayed = welcome.node === undefined
     this.#shift = this.#heard - welcome.at
     Object.assign(this.#addresses, welcome.addresses)
-    this.#hosts = [...new Set([location.host, ...Object.values(this.#addresses)])]
+    // With a key, the program has the token, and the nodes would not let this page in.
+    if (!hasKey()) this.#hosts = [...new Set([location.host, ...Object.values(this.#addresses)])]
     this.#listener.welcome(welcome, host)
   }
 }

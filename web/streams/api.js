@@ -1,6 +1,7 @@
 /** Topics, groups and queues as docs/reference/http.md describes them, also from nodes that know only streams. */
 import { Failure } from './nodes.js'
 import { ofStream } from './place.js'
+/** @import { Permissions } from '../permissions.js' */
 /** @import { Nodes, Params } from './nodes.js' */
 /** @import { Place } from './place.js' */
 
@@ -65,7 +66,6 @@ import { ofStream } from './place.js'
 /** An answer `isOld` if it comes from a release without topics and groups. */
 /** @typedef {{topics: Topic[], more: boolean, isOld?: boolean}} Topics */
 /** @typedef {{groups: Group[], more: boolean, isOld?: boolean}} Groups */
-/** @typedef {{name: string, may: string[], isOld?: boolean}} Permissions */
 
 /** Reads are local, so that they work without a leader. */
 export const LOCAL = { consistency: 'local' }

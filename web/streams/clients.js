@@ -3,7 +3,7 @@ import { h } from '../vendor/preact.js'
 import { subject } from '../words.js'
 import { LISTED } from './api.js'
 import { duration, size } from './format.js'
-import { Failure, target } from './nodes.js'
+import { Failure, mostTelling, target } from './nodes.js'
 import { shortened, table, topicLink } from './parts.js'
 /** @import { Nodes } from './nodes.js' */
 /** @import { Place } from './place.js' */
@@ -16,7 +16,10 @@ import { shortened, table, topicLink } from './parts.js'
  * }} Client
  */
 /** A page of the list. The clients of the `missing` nodes are not in it. */
-/** @typedef {{clients: Client[], more: boolean, missing: {id: number}[]}} Clients */
+/** @typedef {{clients: Client[], more: boolean, missing: {id: number, failure: Failure}[]}} Clients */
+
+/** How long the list waits for a node that may be down, in milliseconds. */
+const PATIENCE = 2000
 
 const COUNTS = /** @type {const} */ ([
   'written_bytes',
@@ -67,11 +70,16 @@ export async function listClients(nodes, place, signal) {
   const { ids } = nodes
   const path = target('clients', { topic: place.name })
   // One that hangs would hold up the list.
-  const ask = async (/** @type {number} */ id) =>
-    nodes.runs(id) ? nodes.askNode(id, path, signal) : Promise.reject(new Failure('No node answers.'))
+  const ask = async (/** @type {number} */ id) => {
+    const runs = nodes.runs(id)
+    if (runs === false) throw new Failure('')
+    return nodes.askNode(id, path, signal, runs ? signal : AbortSignal.timeout(PATIENCE))
+  }
   const answers = await Promise.allSettled(ids.map(ask))
-  const failures = answers.flatMap(answer => (answer.status === 'rejected' ? answer.reason : []))
-  if (failures.length === ids.length) throw failures.find(failure => failure.isFinal) ?? failures[0]
+  const missing = answers.flatMap((answer, i) =>
+    answer.status === 'rejected' ? { id: ids[i], failure: answer.reason } : [],
+  )
+  if (missing.length === ids.length) throw mostTelling(missing.map(({ failure }) => failure))
   const rows = answers.flatMap(answer =>
     answer.status === 'fulfilled' ? JSON.parse(answer.value.text).clients : [],
   )
@@ -79,7 +87,7 @@ export async function listClients(nodes, place, signal) {
   return {
     clients: clients.slice(0, LISTED),
     more: clients.length > LISTED,
-    missing: ids.filter((_, i) => answers[i].status === 'rejected').map(id => ({ id })),
+    missing,
   }
 }
 

@@ -1,4 +1,5 @@
 /** One group: its state, its offsets and lag in each partition, and its members with their assignments. */
+import { allows, lacksGroup } from '../permissions.js'
 import { h } from '../vendor/preact.js'
 import { counted, duration, grouped, offset, sequence, sum } from './format.js'
 import { deleteGroup, resetGroup, setOffset, skipRecord } from './offsets.js'
@@ -9,7 +10,6 @@ import {
   lag,
   lagAge,
   link,
-  may,
   notices,
   partly,
   shortened,
@@ -26,8 +26,13 @@ import { ofStream, toAddress } from './place.js'
  * @param {ViewActions} actions
  */
 export function groupScreen(state, actions) {
-  const { place, group, failure } = state
+  const { place, group, failure, permissions, visit } = state
   const members = group?.members.length ?? 0
+  const isForeign = lacksGroup(permissions, place.name ?? '')
+  const isMovable = members === 0 && !isForeign
+  // A `tercet page` that may not operate does not tell the groups of its token.
+  const namesFlag = isForeign && (visit.isOfNode || allows(permissions, 'operate'))
+  const flag = h('code', null, '--group ', shortened(place.name ?? ''))
   const why = `Stop its ${counted(members, 'member')} to skip a record, or to reset or delete this group: the next commit would overwrite the offsets.`
   return h(
     'div',
@@ -44,9 +49,12 @@ export function groupScreen(state, actions) {
       ),
       group &&
         commands(state, [
-          ['Reset offsets', 'operate', members === 0 && (() => actions.ask(resetGroup(group)))],
-          ['Delete', 'operate', members === 0 && (() => actions.ask(deleteGroup(group)))],
+          ['Reset offsets', 'operate', isMovable && (() => actions.ask(resetGroup(group)))],
+          ['Delete', 'operate', isMovable && (() => actions.ask(deleteGroup(group)))],
         ]),
+      group &&
+        namesFlag &&
+        h('small', { class: 'needs' }, 'To change this group, the token needs ', flag, '.'),
       members > 0 && h('small', { class: 'needs' }, why),
     ),
     group &&
@@ -101,7 +109,10 @@ function offsets(topic, group, state, actions) {
           h('small', null, ` …${member.id.slice(-6)}`),
         )
       : '–'
-  const mayMove = group.members.length === 0 && may(state, 'operate')
+  const mayMove =
+    group.members.length === 0 &&
+    allows(state.permissions, 'operate') &&
+    !lacksGroup(state.permissions, group.name)
   const moves = (/** @type {Offset} */ one) =>
     h(
       'div',

@@ -3,7 +3,6 @@ import { h } from '../vendor/preact.js'
 import { NO_GROUPS, topicsOf } from './api.js'
 import { clientTable, missingClients } from './clients.js'
 import { counted, grouped, recordCount, retention, size, sum, totalSize, visible } from './format.js'
-import { tokenForm } from './overview.js'
 import {
   PLAIN,
   button,
@@ -19,6 +18,7 @@ import {
   shortened,
   stateOf,
   table,
+  tokenNotice,
   topicLink,
 } from './parts.js'
 import { ofStream } from './place.js'
@@ -139,18 +139,18 @@ export function queueList(state) {
  * @param {ViewActions} actions
  */
 export const clientsScreen = (state, actions) =>
-  screen(state, actions, h('h1', null, 'Clients'), false, clientList(state, actions))
+  screen(state, actions, h('h1', null, 'Clients'), false, clientList(state))
 
 /**
  * Draws a page of all clients, or of those of the open topic.
  * @param {ViewState} state
- * @param {ViewActions} actions
  */
-export function clientList(state, actions) {
+export function clientList(state) {
   const { place, clients: list } = state
   const missing = missingClients(list)
   return [
-    tokenForm(state, actions) || (missing && h('p', { class: 'notice' }, missing)),
+    missing && h('p', { class: 'notice' }, missing),
+    tokenNotice(state, list?.missing ?? []),
     list?.clients.length === 0 ? nothing(state, 'clients') : clientTable(list?.clients ?? [], place),
   ]
 }

@@ -1,5 +1,8 @@
 /** The requests of the console. Each goes to the next node when one fails. */
-import { leaders, runs, shownIds } from '../cluster.js'
+import { refusalBy, request } from '../access.js'
+import { HEADINGS } from '../barrier.js'
+import { leaders, runs } from '../cluster.js'
+/** @import { Barrier } from '../barrier.js' */
 /** @import { Visit } from '../visit.js' */
 
 /** @typedef {{[name: string]: string | number | boolean | undefined}} Params */
@@ -18,6 +21,9 @@ const OLD = 'The node runs an older release, which cannot do this. Upgrade the n
 
 /** A request that has failed. `reason` is that of docs/reference/errors.md, or empty if no node has said one. */
 export class Failure extends Error {
+  /** Set if the node has not accepted the token, or got none. @type {Barrier | undefined} */
+  barrier
+
   /**
    * @param {string} message
    * @param {number} status 0 without an answer
@@ -37,8 +43,6 @@ export class Failure extends Error {
 }
 
 export class Nodes {
-  /** What the user has entered for the other nodes: a browser sends a password only where it was asked for. */
-  token = ''
   /** The node that has answered last. */
   source = 0
   /** The client addresses, by the numbers of the nodes. @type {Record<string, string>} */
@@ -56,16 +60,16 @@ export class Nodes {
   }
 
   get ids() {
-    return shownIds(this.#visit.cluster)
+    return this.#visit.ids
   }
 
   /**
-   * Returns whether a node runs, as far as the events of the cluster tell.
+   * Returns whether a node runs, by the events of the cluster. Without them, it returns undefined.
    * @param {number} id
    */
   runs(id) {
-    const { members, silentSince } = this.#visit.cluster
-    return silentSince === null && runs(members[id - 1])
+    const { knowsNodes, cluster } = this.#visit
+    return knowsNodes ? runs(cluster.members[id - 1]) : undefined
   }
 
   /**
@@ -74,22 +78,17 @@ export class Nodes {
    * @param {string} path
    * @param {AbortSignal} signal
    * @param {AbortSignal} turn ends the request as one without an answer
-   * @param {{method?: string, body?: string, headers?: Record<string, string>}} request
+   * @param {{method?: string, body?: string, headers?: Record<string, string>}} options
    * @returns {Promise<{text: string, generation?: string, generationId?: string}>}
    */
-  async askNode(id, path, signal, turn = signal, request = {}) {
-    const { isOfNode, home } = this.#visit
-    const host = !isOfNode || id === home ? location.host : this.addresses[id]
+  async askNode(id, path, signal, turn = signal, options = {}) {
+    const { isOfNode, home, addresses } = this.#visit
+    const host = !isOfNode || id === home ? location.host : (this.addresses[id] ?? addresses[id])
     if (!host) throw new Failure(`The address of n${id} is not known.`)
-    const address = `${location.protocol}//${host}/${isOfNode ? '' : `v1/nodes/${id}/`}${path}`
     try {
-      const response = await fetch(address, {
-        ...request,
+      const response = await request(host, isOfNode ? path : `v1/nodes/${id}/${path}`, {
+        ...options,
         signal: AbortSignal.any([signal, turn, AbortSignal.timeout(TIMEOUT)]),
-        headers: {
-          ...request.headers,
-          ...(this.token && id !== home && { authorization: `Bearer ${this.token}` }),
-        },
         cache: 'no-store',
       })
       const text = await response.text()
@@ -101,6 +100,10 @@ export class Nodes {
     } catch (error) {
       signal.throwIfAborted()
       const failure = error instanceof Failure ? error : new Failure(`n${id} does not answer.`, 0, '', true)
+      if (failure.status === 401) {
+        failure.barrier = refusalBy(host, failure.message)
+        failure.message = HEADINGS[failure.barrier.kind]
+      }
       if (!failure.isFinal) this.#failed.add(id)
       throw failure
     }
@@ -125,12 +128,12 @@ export class Nodes {
    */
   async send({ method, path, params = {}, body }, key, signal, timeout = RETRY_FOR) {
     const headers = { 'idempotency-key': key, ...(body && { 'content-type': 'application/json' }) }
-    const request = { method, headers, body: JSON.stringify(body) }
+    const options = { method, headers, body: JSON.stringify(body) }
     /** @type {Failure[]} */
     const failures = []
     for (const deadline = performance.now() + timeout; ; await pause(RETRY_EVERY, signal)) {
       try {
-        return (await this.#round(target(path, params), signal, request, failures)).body
+        return (await this.#round(target(path, params), signal, options, failures)).body
       } catch (error) {
         if (!(error instanceof Failure)) throw error
         if (!error.isFinal && error.status !== 403 && performance.now() < deadline) continue
@@ -146,30 +149,27 @@ export class Nodes {
    * Asks the leader, which has the most, and then the others. Nodes that have failed come last.
    * @param {string} path
    * @param {AbortSignal} signal
-   * @param {Parameters<Nodes['askNode']>[4]} request
+   * @param {Parameters<Nodes['askNode']>[4]} options
    * @param {Failure[]} failures gets that of each node
    * @returns {Promise<{body: any, generation?: string, generationId?: string}>}
    */
-  async #round(path, signal, request, failures) {
+  async #round(path, signal, options, failures) {
     const leader = leaders(this.#visit.cluster)[0]?.id
     const rank = (/** @type {number} */ id) => (this.#failed.has(id) ? 2 : id === leader ? 0 : 1)
-    /** @type {Failure | undefined} */
-    let refusal
+    const earlier = failures.length
     for (const id of this.ids.toSorted((a, b) => rank(a) - rank(b))) {
       try {
         const turn = (this.#turns[id] ??= new AbortController()).signal
-        const { text, ...log } = await this.askNode(id, path, signal, turn, request)
+        const { text, ...log } = await this.askNode(id, path, signal, turn, options)
         this.source = id
         return { body: JSON.parse(text), ...log }
       } catch (error) {
         if (!(error instanceof Failure)) throw error
         failures.push(error)
         if (error.isFinal) throw error
-        // A node that got no token says the least.
-        if (error.reason && (!refusal || refusal.status === 401)) refusal = error
       }
     }
-    throw refusal ?? new Failure('No node answers.')
+    throw mostTelling(failures.slice(earlier))
   }
 
   /**
@@ -182,6 +182,17 @@ export class Nodes {
     delete this.#turns[id]
   }
 }
+
+/**
+ * Returns the failure that speaks for all nodes. A node that got no token says the least.
+ * @param {Failure[]} failures
+ */
+export const mostTelling = failures =>
+  failures.find(({ isFinal }) => isFinal) ??
+  failures.find(({ reason, barrier }) => reason && !barrier) ??
+  failures.find(({ barrier }) => barrier?.kind === 'token refused') ??
+  failures.find(({ reason }) => reason) ??
+  new Failure('No node answers.')
 
 /**
  * @param {string} path

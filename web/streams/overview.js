@@ -1,27 +1,30 @@
 /** The screen of the nodes: the diagnosis, the totals, a row for each node, and the graphs. */
+import { barrierNotice } from '../barrier.js'
 import { h } from '../vendor/preact.js'
 import { subject } from '../words.js'
 import { duration, grouped, size } from './format.js'
 import { graphs } from './graph.js'
-import { figures, form, link, table } from './parts.js'
+import { Failure } from './nodes.js'
+import { figures, link, table, tokenNotice } from './parts.js'
 import { clusterStatus } from './survey.js'
 /** @import { NodeRow } from './survey.js' */
-/** @import { ViewActions, ViewState } from './view.js' */
+/** @import { ViewState } from './view.js' */
 
 /** The levels of a diagnosis. @type {Record<number, string>} */
 const LEVELS = { 0: 'Healthy', 2: 'Degraded', 3: 'No quorum' }
 
-/**
- * @param {ViewState} state
- * @param {ViewActions} actions
- */
-export const nodesScreen = (state, actions) =>
+const ONLY_MONITORS = 'This token may only monitor. Topics, groups and the board need the permission read.'
+
+/** @param {ViewState} state */
+export const nodesScreen = state =>
   h(
     'div',
     { class: 'sheet overview', key: 'nodes' },
     diagnosis(state),
+    barrierNotice(state.visit.barrier, state.visit),
+    state.visit.scope === 'nodes' && h('p', { class: 'notice' }, ONLY_MONITORS),
     totals(state),
-    nodes(state, actions),
+    nodes(state),
     h(
       'section',
       { class: 'graphs', 'aria-label': 'The last minutes' },
@@ -30,12 +33,15 @@ export const nodesScreen = (state, actions) =>
   )
 
 /** @param {ViewState} state */
-function diagnosis({ explained }) {
-  const level = explained
-    ? (LEVELS[explained.level] ?? 'Degraded')
-    : explained === null
-      ? 'No answer'
-      : 'Asking the nodes …'
+function diagnosis({ explained, visit }) {
+  if (visit.barrier) return h('h1', null, 'Nodes')
+  if (explained instanceof Failure)
+    return h(
+      'h1',
+      null,
+      explained.reason ? ['No diagnosis', h('span', null, `: ${explained.message}`)] : 'No answer',
+    )
+  const level = explained ? (LEVELS[explained.level] ?? 'Degraded') : 'Asking the nodes …'
   const summary = explained?.summary.replace(/^(healthy|degraded|no quorum): /, '')
   return h(
     'header',
@@ -73,12 +79,9 @@ function totals(state) {
   ]
 }
 
-/**
- * @param {ViewState} state
- * @param {ViewActions} actions
- */
-function nodes(state, actions) {
-  const { rows, needsToken } = state
+/** @param {ViewState} state */
+function nodes(state) {
+  const { rows } = state
   const known = (
     /** @type {number | null | undefined} */ value,
     /** @type {(value: number) => string} */ write,
@@ -117,35 +120,17 @@ function nodes(state, actions) {
       null,
       h('small', null, 'Log files are allocated ahead, so they take more than the records that they hold.'),
     ),
-    !needsToken &&
-      unreached.length > 0 &&
+    unreached.length > 0 &&
       h(
         'p',
         { class: 'notice' },
         `${subject(unreached, 'runs', 'run')}, but this page gets no answer from there, so the graphs are incomplete. `,
         'This machine must reach each address, and the browser must trust its certificate.',
       ),
-    tokenForm(state, actions),
+    rows.map(
+      ({ id, failure }) =>
+        failure?.reason && !failure.barrier && h('p', { class: 'notice' }, `n${id} says: ${failure.message}`),
+    ),
+    tokenNotice(state, rows),
   )
 }
-
-/**
- * Asks for the token, if the other nodes want it.
- * @param {ViewState} state
- * @param {ViewActions} actions
- */
-export const tokenForm = ({ needsToken, hasToken }, actions) =>
-  needsToken &&
-  h(
-    'div',
-    { class: 'notice' },
-    hasToken
-      ? 'The other nodes refuse this token. '
-      : 'The browser sends your token only to the node of this page. ',
-    'Without the others, their figures are missing here.',
-    form(
-      actions.useToken,
-      { type: 'password', 'aria-label': 'The token', placeholder: 'Token' },
-      'Use for all nodes',
-    ),
-  )

@@ -1,10 +1,13 @@
 /** What several screens of the console draw. */
+import { barrierNotice, foremost } from '../barrier.js'
+import { allows } from '../permissions.js'
 import { h } from '../vendor/preact.js'
 import { lagsOf } from './api.js'
 import { duration, escapes, grouped, rounded } from './format.js'
 import { SORTS, toAddress } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Group, Topic } from './api.js' */
+/** @import { Failure } from './nodes.js' */
 /** @import { Place } from './place.js' */
 /** @import { ViewState } from './view.js' */
 
@@ -110,21 +113,14 @@ export const button = (name, action, kind) =>
   h('button', { type: 'button', class: kind, 'aria-disabled': !action, onClick: action || undefined }, name)
 
 /**
- * @param {ViewState} state
- * @param {string} permission
- */
-export const may = ({ permissions }, permission) =>
-  !!permissions?.may.some(one => [permission, 'operate'].includes(one))
-
-/**
  * Draws the buttons that change the cluster, and says which permission is missing for them.
  * @param {ViewState} state
  * @param {[name: string, permission: 'append' | 'operate', action: false | (() => void), kind?: string][]} all
  */
 export function commands(state, all) {
-  const { permissions, isRelayed } = state
+  const { permissions, visit } = state
   if (!permissions || permissions.isOld) return null
-  const lacks = (/** @type {string} */ permission) => !may(state, permission)
+  const lacks = (/** @type {string} */ permission) => !allows(permissions, permission)
   const needs = ['append', 'operate'].filter(lacks).flatMap(permission => {
     const names = all.filter(one => one[1] === permission).map(([name]) => name)
     if (names.length === 0) return []
@@ -140,28 +136,42 @@ export function commands(state, all) {
   return [
     h('div', { class: 'group commands' }, buttons),
     needs.length > 0 &&
-      h('small', { class: 'needs' }, needs, isRelayed && ['See ', h('code', null, 'tercet page --may'), '.']),
+      h(
+        'small',
+        { class: 'needs' },
+        needs,
+        !visit.isOfNode && ['See ', h('code', null, 'tercet page --may'), '.'],
+      ),
   ]
 }
 
 /**
- * Draws what the user must know here, after the result of their last change.
+ * Draws what the user must know here, after the result of their last change. A barrier is the cause of all else.
  * @param {ViewState} state
  * @param {ComponentChildren[]} more
  */
-export const notices = ({ done, failure, readFailure, isLeaderless, source }, ...more) =>
+export const notices = ({ done, failure, readFailure, isLeaderless, source, visit }, ...more) =>
   h(
     'div',
     { class: 'notices', role: 'alert' },
     done && h('p', { class: 'notice done' }, done),
-    [
-      ...more,
-      isLeaderless &&
-        !failure &&
-        !readFailure &&
-        `No leader is known. This is what n${source} has, which may be stale.`,
-    ].map(text => text && h('p', { class: 'notice' }, text)),
+    barrierNotice(visit.barrier, visit) ??
+      [
+        ...more,
+        isLeaderless &&
+          !failure &&
+          !readFailure &&
+          `No leader is known. This is what n${source} has, which may be stale.`,
+      ].map(text => text && h('p', { class: 'notice' }, text)),
   )
+
+/**
+ * Asks for a token if some nodes want one, while the page works through others.
+ * @param {ViewState} state
+ * @param {{failure?: Failure}[]} nodes
+ */
+export const tokenNotice = ({ visit }, nodes) =>
+  !visit.barrier && barrierNotice(foremost(nodes.map(({ failure }) => failure?.barrier)), visit)
 
 /**
  * @param {Place} place

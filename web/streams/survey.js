@@ -16,13 +16,13 @@ import { pause } from './nodes.js'
  */
 
 /**
- * A node `isUnreached` if it runs, but gives this page no status. `kept` is the size of its records in bytes.
- * @typedef {{id: number, role: string, address: string, status?: Status, kept?: number, isUnreached: boolean}} NodeRow
+ * A node `isUnreached` if it runs, but this page gets no answer from it. `kept` is the size of its records in bytes.
+ * @typedef {{id: number, role: string, address: string, status?: Status, kept?: number, isUnreached: boolean, failure?: Failure}} NodeRow
  */
 
 /**
  * The cluster as of the time `surveyed`.
- * @typedef {{surveyed: number, rows: NodeRow[], points: Point[], needsToken: boolean, hasToken: boolean}} Surveyed
+ * @typedef {{surveyed: number, rows: NodeRow[], points: Point[]}} Surveyed
  */
 
 /**
@@ -39,6 +39,16 @@ const ROUND_TIMEOUT = 1000
  * What a node has said since the last round; `old` is its scrape before. One that is late has only its `id`.
  * @typedef {{id: number, status?: Status, old?: Scrape, scrape?: Scrape, failure?: Failure}} Answer
  */
+
+/**
+ * Returns what stands for the role of a node that has not said it.
+ * @param {Failure | undefined} failure
+ * @param {Visit} visit
+ */
+function absence(failure, visit) {
+  if (failure?.barrier) return failure.barrier.kind
+  return failure?.reason || visit.barrier?.kind === 'page ended' ? 'unknown' : 'no answer'
+}
 
 /** Asks each node for its status and metrics on its own, so that one that hangs holds up no other. */
 export class Survey {
@@ -91,8 +101,9 @@ export class Survey {
       // An answer is also late if this page is busy. So only a failure, or the cluster, tells that none comes.
       const last = runs && !failure ? known.rows.find(row => row.id === id) : undefined
       const status = answer.status ?? last?.status
-      const isUnreached = !!failure && runs
-      const role = answer.status?.role ?? (runs ? visit.cluster.members[id - 1].role : 'no answer')
+      const isUnreached = !!failure && !failure.reason && !!runs
+      const role =
+        answer.status?.role ?? (runs ? visit.cluster.members[id - 1].role : absence(failure, visit))
       const { state = 'voter' } = status?.members?.find(member => member.id === id) ?? {}
       const kept = answer.scrape?.series.get('streams_bytes') ?? last?.kept
       return {
@@ -100,6 +111,7 @@ export class Survey {
         status,
         kept,
         isUnreached,
+        failure,
         address: nodes.addresses[id],
         role: state === 'voter' ? role : state,
       }
@@ -115,8 +127,6 @@ export class Survey {
       surveyed,
       rows,
       points: known.points.concat(point ?? []).filter(({ at }) => surveyed - at <= HISTORY),
-      needsToken: visit.isOfNode && answers.some(({ failure }) => failure?.status === 401),
-      hasToken: nodes.token !== '',
     }
   }
 

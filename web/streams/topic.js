@@ -63,7 +63,7 @@ export function topicScreen(state, actions) {
     topic && place.tab === 'partitions' && partitions(topic, state),
     topic && place.tab === 'groups' && groupList(state),
     topic && place.tab === 'queues' && queueList(state),
-    topic && place.tab === 'clients' && clientList(state, actions),
+    topic && place.tab === 'clients' && clientList(state),
     topic && place.tab && h('div', { class: 'tools' }, pager(state, actions)),
   )
 }

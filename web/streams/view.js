@@ -13,12 +13,13 @@ import { Rates } from './metrics.js'
 import { Failure, Nodes, pause } from './nodes.js'
 import { fromAddress, isSearch, queryOf, toAddress } from './place.js'
 import { beyond, openRecord } from './records.js'
-import { shell } from './shell.js'
+import { shell, within } from './shell.js'
 import { shortcuts } from './shortcuts.js'
 import { Survey } from './survey.js'
 /** @import { ComponentChildren } from 'preact' */
+/** @import { Permissions } from '../permissions.js' */
 /** @import { Visit } from '../visit.js' */
-/** @import { Bytes, Group, Groups, Permissions, Queue, Queues, Topic, Topics } from './api.js' */
+/** @import { Bytes, Group, Groups, Queue, Queues, Topic, Topics } from './api.js' */
 /** @import { Clients } from './clients.js' */
 /** @import { Format, Formats } from './decode.js' */
 /** @import { Result, Task } from './form.js' */
@@ -29,15 +30,15 @@ import { Survey } from './survey.js'
 
 /**
  * - `lists` are the pages of the lists that were shown last. `done` is the result of the user's last change.
- * - Of the cluster: what is surveyed, and its diagnosis `explained`, which is null if no node answers.
- *   The console `isRelayed` if a program serves it, whose `permissions` it then has.
+ * - Of the cluster: what is surveyed, and its diagnosis `explained`, or why there is none.
+ *   If a program serves the console, the `permissions` are that program's.
  * - Of the place: `topics`, `groups`, `queues`, `clients`, `topic`, `group` or `queue`,
  *   and why they could not be read, `failure`.
  * - Of its records: `excerpt`, `readFailure` and their `formats`. `remark` answers what was typed.
  *   `typed` and `mode` are the next search, and `someKey` tells how wide a number in it is.
  * @typedef {Surveyed & {
  *   place: Place, lists: Record<string, Place>, done?: ComponentChildren, source: number, isLeaderless: boolean,
- *   explained?: {level: number, summary: string, findings: string[]} | null, permissions?: Permissions, isRelayed?: boolean,
+ *   explained?: {level: number, summary: string, findings: string[]} | Failure, permissions?: Permissions, visit: Visit,
  *   topics?: Topics, groups?: Groups, clients?: Clients, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
  *   queues?: Queues, queue?: Queue,
  *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, formats: Formats, remark: string,
@@ -51,7 +52,7 @@ import { Survey } from './survey.js'
  *   focusSearch(): void, type(text: string): void, setMode(mode: Mode): void, find(text: string): void,
  *   stop(): void, searchOn(): void, jump(text: string): void, toggleFollow(): void, reload(): void,
  *   setFormat(part: keyof Formats, format: Format): void, download(): void, saveValue(): void,
- *   useToken(token: string): void, ask(task: Task): void,
+ *   ask(task: Task): void,
  * }} ViewActions
  */
 
@@ -99,29 +100,28 @@ export class StreamsView {
   #trail = new Map()
 
   /** @type {ViewState} */
-  #state = {
-    place: { screen: 'topics' },
-    lists: { topics: { screen: 'topics' }, groups: { screen: 'groups' }, queues: { screen: 'queues' } },
-    source: 0,
-    isLeaderless: false,
-    surveyed: 0,
-    rows: [],
-    points: [],
-    needsToken: false,
-    hasToken: false,
-    rates: new Rates(),
-    isReading: false,
-    remark: '',
-    typed: '',
-    mode: 'text',
-    formats: {},
-  }
+  #state
 
   /** @param {Visit} visit */
   constructor(visit) {
     this.#visit = visit
     this.#nodes = new Nodes(visit)
-    this.#state.isRelayed = !visit.isOfNode
+    this.#state = {
+      visit,
+      place: { screen: 'topics' },
+      lists: { topics: { screen: 'topics' }, groups: { screen: 'groups' }, queues: { screen: 'queues' } },
+      source: 0,
+      isLeaderless: false,
+      surveyed: 0,
+      rows: [],
+      points: [],
+      rates: new Rates(),
+      isReading: false,
+      remark: '',
+      typed: '',
+      mode: 'text',
+      formats: {},
+    }
   }
 
   /**
@@ -141,13 +141,17 @@ export class StreamsView {
 
   /** Shows the place that the address of the page names. */
   show() {
-    if (this.#isShown) return void this.#enter(fromAddress(location.hash))
+    const wanted = fromAddress(location.hash)
+    const place = within(wanted, this.#visit.scope)
+    if (place !== wanted) history.replaceState(null, '', toAddress(place))
+    if (this.#isShown) return void this.#enter(place)
     this.#display(true)
     const { signal } = (this.#shown = new AbortController())
     addEventListener('keydown', event => this.#onKey(event), { signal })
     this.#state.explained = undefined
-    const entered = this.#enter(fromAddress(location.hash), true)
+    const entered = this.#enter(place, true)
     repeat(signal, () => this.#explain(signal))
+    if (this.#visit.scope === 'part') return
     const survey = new Survey(this.#nodes, signal)
     const look = async () => {
       const surveyed = await survey.next(this.#visit, this.#state)
@@ -155,6 +159,19 @@ export class StreamsView {
     }
     // For its metrics a node goes through all its streams.
     Promise.race([entered, pause(HEAD_START, signal)]).then(() => repeat(signal, look, REFRESH))
+  }
+
+  /** Shows what has changed in the visit. */
+  redraw() {
+    this.#change({})
+  }
+
+  /** Asks for everything again, because the answers to another token do not count. */
+  restart() {
+    this.#state.rows = []
+    if (!this.#isShown) return
+    this.hide()
+    this.show()
   }
 
   hide() {
@@ -172,7 +189,7 @@ export class StreamsView {
 
   /** @param {Partial<ViewState>} changes */
   #change(changes) {
-    const isLeaderless = leaders(this.#visit.cluster).length === 0
+    const isLeaderless = this.#visit.knowsNodes && leaders(this.#visit.cluster).length === 0
     const state = Object.assign(this.#state, changes, { source: this.#nodes.source, isLeaderless })
     if (this.#isShown) render(shell(state, this.#actions), element('streams'))
   }
@@ -239,11 +256,13 @@ export class StreamsView {
    * @param {AbortSignal} signal
    */
   async #explain(signal) {
-    const [answer, permissions] = await Promise.all([
-      this.#nodes.ask('explain', {}, signal).catch(() => null),
+    const [explained, permissions] = await Promise.all([
+      this.#visit.scope === 'part'
+        ? undefined
+        : this.#nodes.ask('explain', {}, signal).then(({ body }) => body, asFailure),
       getPermissions(this.#nodes, signal).catch(() => this.#state.permissions),
     ])
-    if (!signal.aborted) this.#change({ explained: answer?.body ?? null, permissions })
+    if (!signal.aborted) this.#change({ explained, permissions })
   }
 
   /** Describes the place now, and from then on. Returns after the first time. */
@@ -412,10 +431,6 @@ export class StreamsView {
       chooseFormat(this.#state.place.name ?? '', part, format)
       this.#change({ formats: { ...this.#state.formats, [part]: format } })
     },
-    // It also takes all that `tercet token` prints.
-    useToken: token => {
-      this.#nodes.token = encodeURI(token.trim().replace(/^tercet:\/\/|@.*/g, ''))
-    },
     ask: task => {
       const onResult = (/** @type {Result} */ { said, place }) => {
         if (!this.#isShown) return
@@ -459,6 +474,9 @@ export class StreamsView {
  * @param {'from' | 'to'} side
  */
 const edges = (excerpt, side) => excerpt?.ranges.map(range => range[side])
+
+/** @param {unknown} error */
+const asFailure = error => (error instanceof Failure ? error : undefined)
 
 const revealOpen = () => document.querySelector('#streams .open')?.scrollIntoView({ block: 'nearest' })
 

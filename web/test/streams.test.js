@@ -1,7 +1,7 @@
 /** The parts of the console that need no browser. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { newCluster, reduce } from '../cluster.js'
+import { newCluster, reduce, shownIds } from '../cluster.js'
 import { grouped, hexDump, localTime, retention, size } from '../streams/format.js'
 import { ceiling, stretches } from '../streams/graph.js'
 import { indented, pieces } from '../streams/json.js'
@@ -246,8 +246,11 @@ test('a graph has a round top, and gaps where nothing is known', () => {
   )
 })
 
+/** Returns what the console needs of a visit through `tercet dev`. */
+const visitOf = cluster => ({ cluster, ids: shownIds(cluster), knowsNodes: true, addresses: {} })
+
 test('a node that hangs holds up neither the survey nor a read', { timeout: 4000 }, async context => {
-  globalThis.location = { protocol: 'http:', host: 'page' }
+  globalThis.location = { protocol: 'http:', pathname: '/', host: 'page' }
   const hung = []
   context.mock.method(globalThis, 'fetch', async (address, { signal }) => {
     const [, id, path] = /nodes\/(\d)\/(.*)/.exec(address)
@@ -260,7 +263,7 @@ test('a node that hangs holds up neither the survey nor a read', { timeout: 4000
     return new Response(path === 'metrics' ? 'tercet_records_total 1' : JSON.stringify({ role }))
   })
   const cluster = [1, 2, 3].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(3))
-  const nodes = new Nodes({ cluster, addresses: {} })
+  const nodes = new Nodes(visitOf(cluster))
   const { signal } = new AbortController()
   const survey = new Survey(nodes, signal)
   const roles = async () => (await survey.round(200)).map(({ status }) => status?.role)
@@ -275,7 +278,7 @@ test('a node that hangs holds up neither the survey nor a read', { timeout: 4000
 
 test('a node that runs is not called silent because this page was busy', async () => {
   const cluster = [1, 2].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(2))
-  const visit = { cluster, addresses: {} }
+  const visit = visitOf(cluster)
   const survey = new Survey(new Nodes(visit), new AbortController().signal)
   // The time of a round passes while a large value is drawn.
   survey.round = async () => [{ id: 1 }, { id: 2 }]
@@ -292,7 +295,7 @@ test('a node that runs is not called silent because this page was busy', async (
 })
 
 test('a change goes from node to node with one key, and an outcome that was unknown stays so', async context => {
-  globalThis.location = { protocol: 'http:', host: 'page' }
+  globalThis.location = { protocol: 'http:', pathname: '/', host: 'page' }
   const cluster = [1, 2, 3].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(3))
   const refusal = (status, reason, outcome = 'not_appended') =>
     Response.json({ detail: reason, reason, outcome }, { status })
@@ -303,7 +306,7 @@ test('a change goes from node to node with one key, and an outcome that was unkn
       assert.equal(headers['idempotency-key'], 'k')
       return answers.shift() ?? Promise.reject(new TypeError())
     })
-    const sent = new Nodes({ cluster, addresses: {} }).send(
+    const sent = new Nodes(visitOf(cluster)).send(
       { method: 'PUT', path: 'x' },
       'k',
       new AbortController().signal,

@@ -36,7 +36,7 @@ test('when a node dies, the page goes on at the next one, hears everything once,
   })
   const live = { kind: 'live', at: 2000, nodes: 2, hands: [], addresses: { 2: second.host } }
   const first = await node(() => [live, step, clock, event(1), event(2)])
-  Object.assign(globalThis, { location: { protocol: 'http:', host: first.host } })
+  Object.assign(globalThis, { location: { protocol: 'http:', pathname: '/', host: first.host } })
 
   /** @type {Item[]} */
   const heard = []
@@ -74,7 +74,7 @@ test('what a node reports stays in order, although the first answer was slow and
   ])
   const live = { kind: 'live', at: 0, nodes: 2, hands: [], addresses: { 2: second.host } }
   const first = await node(() => [live, clock(1), clock(2), state(1, 60e6), state(2, 60e6)])
-  Object.assign(globalThis, { location: { protocol: 'http:', host: first.host } })
+  Object.assign(globalThis, { location: { protocol: 'http:', pathname: '/', host: first.host } })
 
   /** @type {Item[]} */
   const heard = []
@@ -99,7 +99,7 @@ test('the page remembers a node whose address the next one does not know', async
   const third = await node(() => [live])
   const second = await node(() => [live])
   const first = await node(() => [{ ...live, addresses: { 2: second.host, 3: third.host } }])
-  Object.assign(globalThis, { location: { protocol: 'http:', host: first.host } })
+  Object.assign(globalThis, { location: { protocol: 'http:', pathname: '/', host: first.host } })
   const nodes = [first, second, third]
   /** @type {string[]} */
   const hosts = []
@@ -119,7 +119,7 @@ test('a page without a cluster does not wait for one', async () => {
   const none = createServer((_, response) => response.writeHead(404).end())
   await new Promise(resolve => none.listen(0, '127.0.0.1', () => resolve(undefined)))
   const { port } = /** @type {import('node:net').AddressInfo} */ (none.address())
-  Object.assign(globalThis, { location: { protocol: 'http:', host: `127.0.0.1:${port}` } })
+  Object.assign(globalThis, { location: { protocol: 'http:', pathname: '/', host: `127.0.0.1:${port}` } })
   const watch = new Watch({ welcome: () => assert.fail(), receive: () => assert.fail() })
   await watch.listen()
   none.close()

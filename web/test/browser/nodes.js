@@ -68,15 +68,25 @@ export const startLab = context => startPage(context, 'lab')
  * @param {string[]} command
  * @returns {Promise<string>}
  */
-export function startPage(context, ...command) {
-  const program = spawn(TERCET, [...command, '--port', '0'])
+export const startPage = async (context, ...command) => (await runPage(context, command)).address
+
+/**
+ * Does the same with more variables in the environment. `stop` ends the command before the test ends.
+ * @param {TestContext} context
+ * @param {string[]} command
+ * @param {Record<string, string>} [variables]
+ * @returns {Promise<{address: string, stop(): Promise<unknown>}>}
+ */
+export function runPage(context, command, variables) {
+  const program = spawn(TERCET, [...command, '--port', '0'], { env: { ...process.env, ...variables } })
   const ended = new Promise(resolve => program.once('exit', resolve))
-  context.after(() => {
+  const stop = () => {
     program.kill()
     return ended
-  })
+  }
+  context.after(stop)
   return new Promise((resolve, reject) => {
-    program.stdout.once('data', bytes => resolve(String(bytes).split(' ')[0]))
+    program.stdout.once('data', bytes => resolve({ address: String(bytes).split(' ')[0], stop }))
     ended.then(() => reject(new Error(`tercet ${command[0]} has ended`)))
   })
 }
@@ -91,7 +101,8 @@ function accepts(port) {
 }
 
 /**
- * Starts three nodes with a secret, and submits `first` to them. `run` runs a command as their client.
+ * Starts three nodes with a secret, and submits `first` to them. `run` runs a command as their client,
+ * and `kill` ends a node.
  * @param {TestContext} context
  */
 export async function startSecureNodes(context) {
@@ -127,6 +138,11 @@ export async function startSecureNodes(context) {
       if (program.exitCode !== null) throw new Error(`n${i + 1} has ended with ${program.exitCode}`)
       await setTimeout(50)
     }
+  run('form', '--config', config, '--timeout', '30s')
   run('submit', '--timeout', '30s', 'first')
-  return { config, token, run, nodes: ports.slice(0, 3).map(port => `https://127.0.0.1:${port}/`) }
+  const kill = (/** @type {number} */ id) => {
+    programs[id - 1].kill('SIGKILL')
+    return ended[id - 1]
+  }
+  return { config, token, run, kill, nodes: ports.slice(0, 3).map(port => `https://127.0.0.1:${port}/`) }
 }
