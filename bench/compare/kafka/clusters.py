@@ -86,6 +86,10 @@ class Cluster(ABC):
         """Prepares the node's files, and returns the arguments that start it."""
 
     @abstractmethod
+    def form(self) -> None:
+        """Makes a cluster of the nodes after their first start."""
+
+    @abstractmethod
     def clear(self) -> None:
         """Removes all topics, and frees their space."""
 
@@ -96,6 +100,7 @@ class Cluster(ABC):
         self.commands = {node: self.program + self.configure(node) for node in NODES}
         for node in NODES:
             self.start_node(node)
+        self.form()
         self.until("all nodes serve", self.is_whole)
 
     def start_node(self, node: int) -> None:
@@ -165,10 +170,19 @@ class Tercet(Cluster):
         hour = ["--kafka-transaction-timeout-max=1h"] if self.allows_hour else []
         return ["serve", "--config", str(file), *hour]
 
+    def form(self) -> None:
+        # Releases up to 0.4.0 lack the command, and form by themselves.
+        usage = subprocess.run([*self.program, "form", "--help"], capture_output=True, check=False)
+        if usage.returncode == 0:
+            self.run("form", f"--timeout={TIMEOUT}s")
+
     def transfer(self) -> None:
-        command = [*self.program, "transfer", "--node", ",".join(self.clients.values())]
+        self.run("transfer")
+
+    def run(self, *arguments: str) -> None:
+        command = [*self.program, *arguments, "--node", ",".join(self.clients.values())]
         if Process(command, stdout=sys.stderr).wait() != 0:
-            raise RuntimeError("the transfer has failed")
+            raise RuntimeError(f"`tercet {arguments[0]}` has failed")
 
     def clear(self) -> None:
         # After a deletion, cleaning would run during the turns of other systems.
@@ -214,6 +228,9 @@ class Kafka(Cluster):
         tool = ["kafka.tools.StorageTool", "format", "--cluster-id=compare", f"--config={file}"]
         subprocess.check_output([*self.program, QUICK_JIT, *tool])
         return [*self.FLAGS, "kafka.Kafka", str(file)]
+
+    def form(self) -> None:
+        """`configure` has done that, by formatting the storage."""
 
     def create(self, partitions: int, settings: dict[str, str]) -> list[str]:
         names = super().create(partitions, settings)

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import tempfile
 import threading
@@ -60,8 +61,10 @@ class Cluster:
         self.data = tempfile.mkdtemp(prefix="tercet-", dir="/dev/shm")
         self.logs.mkdir(parents=True, exist_ok=True)
         try:
+            self.prepare()
             for node in NODES:
                 self.start(node)
+            self.form()
             self.wait_until_healthy()
         except BaseException:
             self.__exit__()
@@ -73,25 +76,45 @@ class Cluster:
             self.kill(node)
         shutil.rmtree(self.data)
 
+    def client_address(self, node):
+        return f"127.0.0.1:{self.base + node}"
+
+    def peer_address(self, node):
+        return f"127.0.0.1:{self.base + 10 + node}"
+
     def kafka_address(self, node):
         return f"127.0.0.1:{self.base + 20 + node}"
 
+    def prepare(self):
+        """Writes the files that the nodes need."""
+
+    def address_flags(self, node):
+        peers = ",".join(f"{it}={self.peer_address(it)}" for it in NODES)
+        return [
+            f"--cluster={peers}",
+            f"--listen={self.client_address(node)}",
+            f"--kafka-listen={self.kafka_address(node)}",
+        ]
+
     def start(self, node):
-        peers = ",".join(f"{it}=127.0.0.1:{self.base + 10 + it}" for it in NODES)
         command = [
             self.program,
             "serve",
             f"--id={node}",
             f"--data={self.data}/n{node}",
-            f"--cluster={peers}",
-            f"--listen=127.0.0.1:{self.base + node}",
-            f"--kafka-listen={self.kafka_address(node)}",
+            *self.address_flags(node),
             "--busy-poll=0us",
         ]
         with open(self.logs / f"n{node}.log", "ab") as log:
             self.processes[node] = subprocess.Popen(
                 command, stdout=log, stderr=log, env=os.environ | self.settings
             )
+
+    def form(self):
+        """Releases up to 0.4.0 lack the command, and form by themselves."""
+        usage = subprocess.run([self.program, "form", "--help"], capture_output=True, check=False)
+        if usage.returncode == 0:
+            self.command("form", f"--timeout={TIMEOUT}s")
 
     def kill(self, node):
         process = self.processes.pop(node)
@@ -124,7 +147,7 @@ class Cluster:
 
     def command(self, *arguments):
         """Runs a command of `tercet` on the cluster, and returns its result."""
-        nodes = ",".join(f"127.0.0.1:{self.base + node}" for node in self.processes)
+        nodes = ",".join(self.client_address(node) for node in self.processes)
         command = [self.program, "--json", *arguments, f"--node={nodes}"]
         return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
@@ -155,5 +178,48 @@ class Cluster:
 
     def http(self, node, path, body=None):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://127.0.0.1:{self.base + node}{path}", body, TIMEOUT) as answer:
+        with opener.open(f"http://{self.client_address(node)}{path}", body, TIMEOUT) as answer:
             return json.load(answer)
+
+
+class SecureCluster(Cluster):
+    """Has a secret, so that each client needs TLS and a token."""
+
+    def prepare(self):
+        self.config = Path(self.data, "cluster.toml")
+        text = f'[cluster]\nsecret = "{self.output("secret")}"\n'
+        for node in NODES:
+            text += f"[[cluster.node]]\nid = {node}\n"
+            text += f'peer = "{self.peer_address(node)}"\n'
+            text += f'client = "{self.client_address(node)}"\n'
+            text += f'kafka = "{self.kafka_address(node)}"\n'
+        self.config.touch(0o600)
+        self.config.write_text(text)
+        self.authority = Path(self.data, "ca.pem")
+        self.authority.write_text(self.output("ca", f"--config={self.config}"))
+        self.bearer = self.token("test", "--may=operate", "--bearer")
+
+    def address_flags(self, _node):
+        return [f"--config={self.config}"]
+
+    def token(self, name, *flags):
+        return self.output("token", f"--config={self.config}", f"--name={name}", *flags)
+
+    def login(self):
+        """Returns the settings of a client of librdkafka that may do everything."""
+        lines = self.token("test", "--may=operate", "--format=librdkafka").splitlines()
+        settings = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
+        return settings | {"ssl.ca.location": str(self.authority)}
+
+    def command(self, *arguments):
+        return super().command(*arguments, f"--config={self.config}")
+
+    def http(self, node, path, body=None):
+        tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.authority))
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)
+        opener.addheaders = [("Authorization", f"Bearer {self.bearer}")]
+        with opener.open(f"https://{self.client_address(node)}{path}", body, TIMEOUT) as answer:
+            return json.load(answer)
+
+    def output(self, *arguments):
+        return subprocess.check_output([self.program, *arguments], text=True).strip()

@@ -1,5 +1,8 @@
 """Debezium, in a distributed Kafka Connect, brings each new row of PostgreSQL exactly once.
 
+A sink copies them on to a file. The cluster has a secret, and the worker's token names only its
+topics and groups.
+
 Usage: debezium.py TERCET PROGRAM PORT LOGS. The last line of the output has the figures.
 """
 
@@ -14,13 +17,21 @@ from functools import partial
 from pathlib import Path
 
 import install
-from cluster import TIMEOUT, Cluster, until
+from cluster import TIMEOUT, SecureCluster, until
 from faults import Traffic
-from pipeline import Pipeline
+from pipeline import Pipeline, refusal_of
 from suites import AS_STORED
 
+WORKER_GROUP = "connect"
+# The group of a sink is "connect-" and its name.
+SINK_GROUP = "connect-copy"
+# Only `operate` creates the worker's compacted topics.
+RIGHTS = ["--may=operate", "--prefix=connect-", "--prefix=out"]
+GROUPS = [f"--group={WORKER_GROUP}", f"--group={SINK_GROUP}"]
+# The worker and each kind of client of its connectors have properties of their own.
+CLIENTS = ["", "producer.", "consumer.", "admin."]
 WORKER = {
-    "group.id": "connect",
+    "group.id": WORKER_GROUP,
     "config.storage.topic": "connect-configs",
     "offset.storage.topic": "connect-offsets",
     "status.storage.topic": "connect-status",
@@ -28,8 +39,13 @@ WORKER = {
     "key.converter": "org.apache.kafka.connect.storage.StringConverter",
     "value.converter": "org.apache.kafka.connect.storage.StringConverter",
     "plugin.discovery": "service_load",
+    "consumer.isolation.level": "read_committed",
+    # The sink commits before the kill, and the next worker need not wait long for its session.
+    "offset.flush.interval.ms": 1000,
+    "consumer.session.timeout.ms": 10_000,
 }
-CONNECTOR = {
+SINK = {"connector.class": "FileSink", "topics": "out"}
+SOURCE = {
     "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
     "exactly.once.support": "required",
     "plugin.name": "pgoutput",
@@ -51,8 +67,8 @@ CONNECTOR = {
 class Rows(Traffic):
     """Writes the numbers to a table."""
 
-    def __init__(self, sql, brokers):
-        super().__init__(brokers)
+    def __init__(self, sql, brokers, login):
+        super().__init__(brokers, login)
         self.sql = sql
         print("CREATE TABLE numbers (number int PRIMARY KEY);", file=sql, flush=True)
 
@@ -95,11 +111,14 @@ def postgresql(cluster, port):
         yield start("psql", "--quiet", "--no-psqlrc", stdin=subprocess.PIPE).stdin
 
 
-def worker(cluster, port):
+def worker(cluster, port, groups):
     """Returns the command of a worker of Connect."""
-    addresses = {"bootstrap.servers": cluster.brokers, "listeners": f"http://127.0.0.1:{port}"}
+    login = cluster.token("connect", *RIGHTS, *groups, "--format=kafka").splitlines()
+    lines = [f"{key}={value}" for key, value in WORKER.items()]
+    lines += [f"listeners=http://127.0.0.1:{port}"]
+    lines += [client + line for client in CLIENTS for line in login]
     file = Path(cluster.data, "worker.properties")
-    file.write_text("".join(f"{key}={value}\n" for key, value in (WORKER | addresses).items()))
+    file.write_text("\n".join(lines))
     return [*install.java("debezium"), "org.apache.kafka.connect.cli.ConnectDistributed", file]
 
 
@@ -114,28 +133,62 @@ def ask(port, method, path, body=None):
         return answer.status, answer.read().decode()
 
 
-def run_faults(cluster, pipeline, database, port):
-    pipeline.start(worker(cluster, port))
-    pipeline.until("the worker is ready", lambda: ask(port, "GET", "/health")[0] == 200)
-    connector = json.dumps(CONNECTOR | {"database.port": database})
-    status, text = ask(port, "PUT", "/connectors/numbers/config", connector)
+def add_connector(port, name, settings):
+    status, text = ask(port, "PUT", f"/connectors/{name}/config", json.dumps(settings))
     assert status == 201, text
+
+
+def check_sink_without_group(cluster, pipeline, port):
+    file = Path(cluster.data, "unnamed.txt")
+    add_connector(port, "unnamed", SINK | {"file": str(file)})
+
+    def is_refused():
+        _, text = ask(port, "GET", "/connectors/unnamed/status")
+        return refusal_of("connect-unnamed") in text
+
+    pipeline.until("the sink is refused", is_refused)
+    assert not file.exists() or not file.read_text(), "the sink has worked without its group"
+    status, text = ask(port, "DELETE", "/connectors/unnamed")
+    assert status == 204, text
+
+
+def check_sink(pipeline, file):
+    """Waits for all numbers so far. A sink may get one twice."""
+    numbers = {str(it) for it in range(pipeline.checked)}
+    pipeline.until("the sink has all records", lambda: numbers <= set(file.read_text().split()))
+
+
+def run_faults(cluster, pipeline, database, port):
+    pipeline.check_refusal(worker(cluster, port, []), WORKER_GROUP)
+    pipeline.start(worker(cluster, port, GROUPS))
+    pipeline.until("the worker is ready", lambda: ask(port, "GET", "/health")[0] == 200)
+    copied = Path(cluster.data, "copied.txt")
+    copied.touch()
+    add_connector(port, "numbers", SOURCE | {"database.port": database})
+    add_connector(port, "copy", SINK | {"file": str(copied)})
     pipeline.check("of the snapshot")
+    check_sink_without_group(cluster, pipeline, port)
     pipeline.check("after the snapshot")
     pipeline.transfer_and_kill()
-    # The next worker has the connector and its position only from the compacted topics.
-    pipeline.process.terminate()
-    pipeline.process.wait(TIMEOUT)
+    check_sink(pipeline, copied)
+    # The next worker has the connectors and the source's position only from the compacted topics.
+    # After SIGTERM, Connect can hang for good while it stops its REST server.
+    pipeline.kill()
     assert cluster.compact("connect-offsets") > 0, "Connect has stored no position"
-    pipeline.start(worker(cluster, port))
-    pipeline.report("a transfer, a kill and a restart of the worker")
+    pipeline.start(worker(cluster, port, GROUPS))
+    pipeline.check("after the restart")
+    check_sink(pipeline, copied)
+    assert copied.read_text().split().count("0") == 1, "the sink has stored no offset"
+    pipeline.report("a transfer, and kills of the leader and of the worker")
 
 
 def main(tercet, _name, port, logs):
     database, connect = int(port) + 30, int(port) + 31
-    cluster = Cluster(tercet, int(port), logs, AS_STORED)
-    with cluster, postgresql(cluster, database) as sql, Pipeline(cluster, partial(Rows, sql)) as it:
-        run_faults(cluster, it, database, connect)
+    cluster = SecureCluster(tercet, int(port), logs, AS_STORED)
+    with cluster, postgresql(cluster, database) as sql:
+        pipeline = Pipeline(cluster, partial(Rows, sql), cluster.login())
+        with pipeline:
+            run_faults(cluster, pipeline, database, connect)
 
 
 if __name__ == "__main__":

@@ -70,9 +70,10 @@ EXACTLY_ONCE = {"quix-once"}
 class Traffic(threading.Thread):
     """Writes numbers to "in", and counts how often each arrives in "out"."""
 
-    def __init__(self, brokers):
+    def __init__(self, brokers, login=None):
         super().__init__(daemon=True)
         settings = {"bootstrap.servers": brokers, "reconnect.backoff.max.ms": 500, "log_level": 0}
+        settings |= login or {}
         self.producer = Producer(settings | {"enable.idempotence": True})
         self.consumer = Consumer(settings | {"group.id": "count", "enable.auto.commit": False})
         self.consumer.assign([TopicPartition("out", it, OFFSET_BEGINNING) for it in PARTITIONS])

@@ -165,7 +165,11 @@ def postgresql(directory):
 
 
 def debezium():
-    jars("debezium")
+    java_program("debezium", "FileSink")
+    # Connect finds its plug-ins in such lists.
+    services = jars("debezium") / "META-INF/services"
+    services.mkdir(parents=True, exist_ok=True)
+    (services / "org.apache.kafka.connect.sink.SinkConnector").write_text("FileSink\n")
     postgresql()
 
 

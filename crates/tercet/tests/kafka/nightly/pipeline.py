@@ -7,15 +7,25 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from faults import PARTITIONS, RECORDS_PER_SECOND
 
 
-class Pipeline:
-    """Owns the topics, the traffic and the program's process."""
+def refusal_of(group):
+    """Returns what Java says to a client whose token does not name the group."""
+    return f"GroupAuthorizationException: Not authorized to access group: {group}"
 
-    def __init__(self, cluster, make_traffic):
-        admin = AdminClient({"bootstrap.servers": cluster.brokers, "log_level": 0})
+
+class Pipeline:
+    """Owns the topics, the traffic and the program's process.
+
+    `login` has the settings with which librdkafka gets into a cluster with a secret.
+    """
+
+    def __init__(self, cluster, make_traffic, login=None):
+        settings = {"bootstrap.servers": cluster.brokers, "log_level": 0}
+        admin = AdminClient(settings | (login or {}))
         topics = [NewTopic(it, len(PARTITIONS)) for it in ["in", "out"]]
         for created in admin.create_topics(topics).values():
             created.result(TIMEOUT)
-        self.cluster, self.traffic = cluster, make_traffic(cluster.brokers)
+        self.cluster = cluster
+        self.traffic = make_traffic(cluster.brokers, login)
         self.log = cluster.logs / "program.log"
         self.process = None
         # The numbers below this have arrived once.
@@ -34,6 +44,18 @@ class Pipeline:
     def start(self, command):
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def check_refusal(self, command, group):
+        """Runs the program with a token that lacks its group. It must end, and name the group."""
+        log = self.cluster.logs / "refused.log"
+        with open(log, "wb") as file:
+            subprocess.run(command, stdout=file, stderr=file, timeout=TIMEOUT, check=False)
+        assert refusal_of(group) in log.read_text(errors="replace"), f"another failure: see {log}"
+        assert not self.traffic.arrived, "the program has worked without its group"
+        advice = f"--group '{group}'"
+        logs_of_nodes = [it.read_text() for it in self.cluster.logs.glob("n?.log")]
+        assert any(advice in it for it in logs_of_nodes), f"no node has logged {advice}"
+        print(f"refused without {advice}", flush=True)
 
     def kill(self):
         self.process.kill()

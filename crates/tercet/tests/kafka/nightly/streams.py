@@ -1,5 +1,7 @@
 """Kafka Streams counts exactly, through faults or through an upgrade from TERCET_RELEASE.
 
+For the faults, the cluster has a secret, and the token names only the program's topics and group.
+
 Usage: streams.py TERCET PROGRAM PORT LOGS. The last line of the output has the figures.
 """
 
@@ -7,9 +9,10 @@ import os
 import re
 import sys
 import tempfile
+from pathlib import Path
 
 import install
-from cluster import NODES, Cluster
+from cluster import NODES, Cluster, SecureCluster
 from faults import Traffic
 from pipeline import Pipeline
 from suites import AS_STORED
@@ -17,22 +20,40 @@ from suites import AS_STORED
 LOG_REQUESTS = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.NetworkClient=debug"
 # Java sends this version of EndTxn only in transactions of version 2.
 END_OF_VERSION_2 = 5
+# The application.id is the group, and begins the names of the internal topics.
+GROUP = "count"
+# Only `operate` creates those topics, and deletes the records of a repartition.
+RIGHTS = ["--may=operate", "--prefix=in", "--prefix=out", f"--prefix={GROUP}-"]
 
 
-def streams(cluster, *options):
+def streams(cluster, *options, properties=None):
     """Returns the command of an instance without local state."""
-    state = tempfile.mkdtemp(dir=cluster.data)
-    return [*install.java("streams"), *options, "StreamsCount", cluster.brokers, state]
+    directory = Path(tempfile.mkdtemp(dir=cluster.data))
+    file = directory / "client.properties"
+    file.write_text(properties or f"bootstrap.servers={cluster.brokers}")
+    return [*install.java("streams"), *options, "StreamsCount", file, directory / "state"]
+
+
+def is_trimmed(cluster, topic):
+    partitions = cluster.http(cluster.leader(), f"/v1/topics/{topic}")["partitions"]
+    return all(it["first_seq"] > 1 for it in partitions if it["next_seq"] > 1)
 
 
 def run_faults(cluster, pipeline):
-    pipeline.start(streams(cluster))
+    without_group = cluster.token("count", *RIGHTS, "--format=kafka")
+    pipeline.check_refusal(streams(cluster, properties=without_group), GROUP)
+    properties = cluster.token("count", *RIGHTS, f"--group={GROUP}", "--format=kafka")
+    pipeline.start(streams(cluster, properties=properties))
     pipeline.check("at the start")
     pipeline.transfer_and_kill()
     pipeline.kill()
     left = cluster.compact("count-counts-changelog")
     assert 0 < left < pipeline.checked, f"the changelog has {left} records"
-    pipeline.start(streams(cluster))
+    pipeline.start(streams(cluster, properties=properties))
+    pipeline.check("after the restore")
+    # Streams goes on if it may not delete these.
+    repartition = f"{GROUP}-counts-repartition"
+    pipeline.until("a trimmed repartition", lambda: is_trimmed(cluster, repartition))
     pipeline.report("a transfer, a kill and a loss of the state")
 
 
@@ -56,14 +77,13 @@ def run_upgrade(cluster, pipeline, tercet):
 
 
 def main(tercet, name, port, logs):
-    upgrades = name == "streams-upgrade"
-    cluster = Cluster(
-        os.environ["TERCET_RELEASE"] if upgrades else tercet, int(port), logs, AS_STORED
-    )
-    with cluster, Pipeline(cluster, Traffic) as pipeline:
-        if upgrades:
+    if name == "streams-upgrade":
+        cluster = Cluster(os.environ["TERCET_RELEASE"], int(port), logs, AS_STORED)
+        with cluster, Pipeline(cluster, Traffic) as pipeline:
             run_upgrade(cluster, pipeline, tercet)
-        else:
+    else:
+        cluster = SecureCluster(tercet, int(port), logs, AS_STORED)
+        with cluster, Pipeline(cluster, Traffic, cluster.login()) as pipeline:
             run_faults(cluster, pipeline)
 
 

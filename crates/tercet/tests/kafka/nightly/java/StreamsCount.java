@@ -1,3 +1,6 @@
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
@@ -6,16 +9,18 @@ import org.apache.kafka.streams.kstream.Materialized;
 
 /**
  * Counts the numbers of "in" by their remainder, and computes each number for "out" from its count.
- * A wrong count ends the program. Arguments: BROKERS STATE_DIRECTORY.
+ * A wrong count ends the program. Arguments: CLIENT_PROPERTIES_FILE STATE_DIRECTORY.
  */
 public final class StreamsCount {
     /** As many as "in" has partitions, so that the numbers of a key stay in order. */
     private static final int KEYS = 3;
 
-    public static void main(String[] arguments) {
+    public static void main(String[] arguments) throws IOException {
         var settings = new Properties();
+        try (var file = Files.newBufferedReader(Path.of(arguments[0]))) {
+            settings.load(file);
+        }
         settings.put("application.id", "count");
-        settings.put("bootstrap.servers", arguments[0]);
         settings.put("state.dir", arguments[1]);
         settings.put("processing.guarantee", "exactly_once_v2");
         settings.put("num.stream.threads", 2);
