@@ -148,6 +148,12 @@ class Transport:
         if self.closes != closes:
             raise _closed()
 
+    def renew(self, refused: Access) -> bool:
+        """Returns whether there is a newer token, which another request may have found."""
+        if self.access is refused:
+            self.access = refused.renewed()
+        return self.access is not refused
+
     async def get(self, path: str, query: Json, *, has_seq: bool = False, wait: float = 0) -> Json:
         """Reads. `has_seq` ties a request to the generation, since another has other records."""
         if wait:
@@ -220,7 +226,7 @@ class Transport:
                 return answer
             # No later refusal says anything about an attempt that may have got through.
             may_have_happened |= request.method != "GET" and error.may_have_happened
-            if error.reason in ("UNAUTHENTICATED", "FORBIDDEN") and self._renew(access):
+            if error.reason in ("UNAUTHENTICATED", "FORBIDDEN") and self.renew(access):
                 errors.clear()
                 continue
             if error.reason not in _RETRYABLE and error.reason not in _OF_ONE_NODE:
@@ -239,12 +245,6 @@ class Transport:
                 break
         error.outcome = "unknown" if may_have_happened else "not_appended"
         raise error
-
-    def _renew(self, refused: Access) -> bool:
-        """Returns whether there is a newer token, which another request may have found."""
-        if self.access is refused:
-            self.access = refused.renewed()
-        return self.access is not refused
 
     async def _attempt(
         self, access: Access, address: str, request: Request, has_seq: bool, limit: float

@@ -102,11 +102,14 @@ class Cluster:
         *,
         may: str = "append,read",
         prefixes: Sequence[str] = (),
+        groups: Sequence[str] = (),
         valid_for: timedelta | None = None,
     ) -> str:
         """Returns a URL with a new token. The arguments are those of `tercet token`."""
         prefixes = [prefixes] if isinstance(prefixes, str) else prefixes
         flags = [f"--name={name}", f"--may={may}", *(f"--prefix={it}" for it in prefixes)]
+        groups = [groups] if isinstance(groups, str) else groups
+        flags += [f"--group={it}" for it in groups]
         if valid_for is not None:
             flags.append(f"--valid-for={age_ms('valid_for', valid_for)}ms")
         return self._run_token(*flags)

@@ -165,8 +165,9 @@ class Config:
         with subprocess.Popen(command, stdin=subprocess.PIPE):
             yield
 
-    def url(self, name, may="append,read"):
-        return run("tercet", "token", "--config", self.path, "--name", name, "--may", may)
+    def url(self, name, may="append,read", groups=()):
+        flags = [f"--name={name}", f"--may={may}", *(f"--group={it}" for it in groups)]
+        return run("tercet", "token", "--config", self.path, *flags)
 
 
 def with_secret(directory):

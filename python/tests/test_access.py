@@ -140,9 +140,7 @@ def test_a_token_that_may_only_read(secure):
     stream = orders(secure.url("report", "read"))
     with fails("FORBIDDEN"):
         stream.append("a")
-    report = stream.consumer("report")
-    assert values(report.next_page(1)) == [b"first"]
-    report.commit()
+    assert next(stream.read()).value == b"first"
 
 
 @on_both_networks
@@ -259,17 +257,24 @@ def test_a_pki_of_its_own(tmp_path, monkeypatch):
     certify(tmp_path, "ca", "/CN=cluster", issuer="root")
     certify(tmp_path, "node", "/OU=tercet-node-1", leaf, "subjectAltName=IP:127.0.0.1", issuer="ca")
     certify(tmp_path, "shop", "/CN=shop/OU=tercet-append", leaf, issuer="ca")
+    certify(tmp_path, "mail", "/CN=mail/OU=tercet-read/OU=tercet-group-mail", leaf, issuer="ca")
     certify(tmp_path, "stranger", "/CN=stranger/OU=tercet-append", leaf)
     config = Config(tmp_path, '[tls]\ncert = "node.pem"\nkey = "node.key"\nca = "ca.pem"')
 
-    def append_as(name, ca):
+    def orders_as(name, ca):
         for variable, file in [("CERT", f"{name}.pem"), ("KEY", f"{name}.key"), ("CA", ca)]:
             monkeypatch.setenv(f"TERCET_{variable}", file and str(tmp_path / file))
         monkeypatch.setenv("TERCET_NODES", config.address)
-        return orders(None).append("a").first_seq
+        return orders(None)
+
+    def append_as(name, ca):
+        return orders_as(name, ca).append("a").first_seq
 
     with config.serve():
         assert append_as("shop", "ca.pem") == 1
+        assert values(orders_as("mail", "ca.pem").consumer("mail").next_page()) == [b"a"]
+        with fails("FORBIDDEN", match="OU=tercet-group-other"):
+            orders_as("mail", "ca.pem").consumer("other").next_page()
         with fails("UNAUTHENTICATED", match="is not trusted"):
             append_as("shop", "stranger.pem")
         with fails("UNAUTHENTICATED"):

@@ -161,7 +161,8 @@ def test_the_outcome_is_true_without_a_majority(tercet_cluster):
 
 def test_a_reader_does_not_continue_in_a_restored_log(tmp_path):
     config = with_secret(tmp_path)
-    orders = tercet.Client(config.url("shop"), timeout=TIMEOUT).stream("orders")
+    url = config.url("shop", groups=["billing"])
+    orders = tercet.Client(url, timeout=TIMEOUT).stream("orders")
     with config.serve():
         orders.append("a")
         run("tercet", "backup", "--config", config.path, tmp_path / "backup")

@@ -20,6 +20,7 @@ from .atomic import PARTS_MAX, Atomic
 from .fallbacks import after, is_about
 from .offset import Mark, Offset
 from .partitions import Partitions, partition_name
+from .permissions import check_may_commit
 from .reader import PAGE_RECORDS, Reader, page_limit, wait_seconds
 from .returned import Pages, Returned, partition_of
 from .source import Source, StreamSource, TopicSource
@@ -45,6 +46,7 @@ class Consumer:
         self._beginnings: dict[int, Mark] = {}
         # The partitions in which another has moved the offset.
         self._stale: set[int] = set()
+        self._may_commit = False
         self._returned = Returned()
         self._forget_pages()
 
@@ -199,6 +201,11 @@ class Consumer:
 
     async def _take(self, count: int, limit: int, wait: float) -> list[Record]:
         """Returns up to `count` records, and fetches `limit` if there are none."""
+        if not self._may_commit:
+            closes = self._transport.closes
+            await check_may_commit(self._transport, self.name)
+            self._may_commit = True
+            self._transport.raise_if_closed(closes)
         for partition in self._stale.copy():
             stream_id = self._source.readers[partition].stream_id
             await self._offsets[partition].load(stream_id)
