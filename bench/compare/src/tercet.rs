@@ -163,13 +163,17 @@ fn serve<'a>(command: &'a mut Command, node: &Node<'_>) -> &'a mut Command {
         .arg(&node.data)
 }
 
-/// Returns the node that leads.
+/// Returns the node that leads. Empty nodes are formed first.
 async fn leader(ports: &[u16]) -> anyhow::Result<usize> {
     for (node, port) in ports.iter().enumerate() {
         let mut client = Client::new(*port)?;
         let status: StatusDone = client.call("/tercet.v1.Cluster/Status", Status {}).await?;
         if status.role == "leader" {
             return Ok(node);
+        }
+        if status.role == "forming" {
+            // The caller asks again, and a node of 0.4.0 forms its cluster unasked.
+            let _ = client_of(*port)?.form(Duration::from_secs(1)).await;
         }
     }
     anyhow::bail!("none of them leads")

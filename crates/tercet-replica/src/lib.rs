@@ -90,8 +90,8 @@ pub use tercet_streams::format::{Receipt, has_new_records, is_readable, plain, t
 pub use tercet_streams::{
     Acquired, Acquisition, DeadJobs, DeadLetter, Delivery, Dispatcher, Holder, JobRun, JobState,
     LEASE_GRACE, LEASE_MAX, PENDING_MAX, QueueAction, QueueInfo, QueueObstacle, QueuePartition,
-    QueueRefusal, QueueSettings, QueueTotals, Scope as QueueScope, Task as QueueTask, Ticket,
-    Verdict, Want, Window, WindowRead,
+    QueueRefusal, QueueSettings, QueueTotals, Scope as QueueScope, SettingsReach,
+    Task as QueueTask, Ticket, Verdict, Want, Window, WindowRead,
 };
 pub use tercet_streams::{
     Action, Appended, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, Compaction,

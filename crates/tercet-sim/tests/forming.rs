@@ -9,20 +9,25 @@ use crate::support::{
     run_until, start, submit, submit_anywhere, value, wipe,
 };
 use tercet_raft::{NodeId, Random};
-use tercet_replica::IdentityState;
 use tercet_replica::gate::GateChange;
+use tercet_replica::{Formation, IdentityState};
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk};
 
 /// Returns nodes with empty directories. The seed decides the speed of the network and of the
 /// disks.
 fn empty(nodes: u8, seed: u64) -> (World, Random) {
+    let (config, random) = empty_config(nodes, seed);
+    (World::new(config), random)
+}
+
+fn empty_config(nodes: u8, seed: u64) -> (WorldConfig, Random) {
     let mut random = Random::new(seed ^ 0xf0);
     let mut config = WorldConfig::new(nodes, seed);
     config.latency = Duration::from_micros(50 + random.below(5_000));
     config.jitter = Duration::from_micros(random.below(20_000));
     config.sync = Duration::from_micros(50 + random.below(5_000));
-    (World::new(config), random)
+    (config, random)
 }
 
 fn any(world: &World, random: &mut Random) -> NodeId {
@@ -377,4 +382,82 @@ fn an_identity_that_was_cut_short_is_as_good_as_none() {
         let checked = check_one_cluster(&mut world, None);
         assert_eq!(checked, Ok(()), "an identity of {bytes} zeros");
     }
+}
+
+/// Returns empty nodes that wait for an order, all started.
+fn waiting(nodes: u8, seed: u64) -> (World, Random) {
+    let (mut config, random) = empty_config(nodes, seed);
+    config.forms_unasked = false;
+    let mut world = World::new(config);
+    for id in world.node_ids() {
+        world.start(id).unwrap();
+    }
+    (world, random)
+}
+
+fn has_a_log(world: &World) -> bool {
+    world.node_ids().into_iter().any(|id| world.replica(id).is_some_and(|it| it.raft().is_some()))
+}
+
+/// Repeats the order at any node, as `tercet form` does, until one has a cluster.
+fn order_until_formed(world: &mut World, random: &mut Random) -> Result<(), String> {
+    for _ in 0..1_000 {
+        let asked = any(world, random);
+        match world.order_forming(asked) {
+            Some(Formation::Runs { .. }) => return Ok(()),
+            Some(Formation::Refused(why)) => return Err(why),
+            Some(Formation::Begun | Formation::Waits(_)) | None => run_ms(world, 20),
+        }
+    }
+    Err("the order forms no cluster".to_owned())
+}
+
+#[test]
+fn nodes_that_wait_form_one_cluster_on_an_order_through_crashes_and_losses() {
+    for_seeds("an order", 0..100, |seed| {
+        let (mut world, mut random) = waiting([1, 3, 5][usize::try_from(seed % 3).unwrap()], seed);
+        run_ms(&mut world, 10_000);
+        if has_a_log(&world) {
+            return Err("the nodes have formed a cluster unasked".to_owned());
+        }
+        for _ in 0..3 {
+            let [asked, from, to, victim] = [(); 4].map(|()| any(&world, &mut random));
+            if from != to {
+                world.change_gate(from, GateChange::Lose(to, None, 3));
+            }
+            world.order_forming(asked);
+            run_ms(&mut world, random.below(150));
+            world.crash(victim, CrashSurvival::None);
+            world.start(victim).unwrap();
+        }
+        order_until_formed(&mut world, &mut random)?;
+        check_one_cluster(&mut world, None)
+    });
+}
+
+#[test]
+fn an_order_needs_all_members_and_does_not_outlast_its_command() {
+    for_seeds("a late member", 0..60, |seed| {
+        let (mut world, mut random) = waiting(3, seed);
+        run_ms(&mut world, 5_000);
+        let late = any(&world, &mut random);
+        let asked = world.node_ids().into_iter().find(|id| *id != late).unwrap();
+        world.crash(late, CrashSurvival::None);
+        // Its last answer is recent, so the order is taken.
+        if world.order_forming(asked) != Some(Formation::Begun) {
+            return Err("the order is not taken".to_owned());
+        }
+        run_ms(&mut world, 5_000);
+        let again = world.order_forming(asked);
+        if !matches!(&again, Some(Formation::Waits(why)) if why.ends_with(&late.to_string())) {
+            return Err(format!("without {late}: {again:?}"));
+        }
+        world.start(late).unwrap();
+        run_ms(&mut world, 10_000);
+        if has_a_log(&world) {
+            return Err("an old order has formed a cluster".to_owned());
+        }
+        order_until_formed(&mut world, &mut random)?;
+        check_one_cluster(&mut world, None)
+    });
 }

@@ -5,25 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_streams::{Catalog, ConsumerInfo, GroupInfo, GroupKind, QueueSettings};
+use tercet_streams::{Catalog, ConsumerInfo, GroupInfo, GroupKind, QueueSettings, SettingsReach};
 use tercet_text::shortened;
 
 use super::{Client, Host, Node, Outcome};
-use crate::Code;
 use crate::coordinator::{Answer, Ask, Call, Heartbeater, InLog, Joiner, Rights, TICK, WAIT_MAX};
 use crate::groups::{
     CONSUMER, ConsumerGroupDescription, ConsumerHeartbeat, Description, HEARTBEAT_INTERVAL, Listed,
     SESSION_TIMEOUT, SHARE, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
 };
+use crate::{Code, Refusal};
 
 /// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
 /// and let nobody in.
 pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     let Some(consumer) = consumer else { return InLog::Missing };
     if let Some(queue) = consumer.queue() {
-        let is_readable =
-            rights.may_read("") || queue.topics().iter().all(|it| rights.may_read(it));
-        return if is_readable { InLog::Visible } else { InLog::Foreign };
+        return if queue.is_visible_to(&rights.prefixes) { InLog::Visible } else { InLog::Foreign };
     }
     let readable = || consumer.streams().filter(|(stream, _)| rights.may_read(stream.split().0));
     // A consumer that is in use keeps a deleted group of its name from being swept.
@@ -36,6 +34,15 @@ pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     } else {
         InLog::Missing
     }
+}
+
+/// Returns the refusal of a topic for which the settings of a share group do not [hold](SettingsReach).
+pub fn out_of_reach(topic: &str) -> Refusal {
+    Code::GroupAuthorizationFailed.because(format!(
+        "the settings of this group are from a client that may not read the topic {:?}: choose another \
+         group.id, or let an operator delete the group",
+        shortened(topic)
+    ))
 }
 
 /// A consumer that the log does not know as a group may have been one before cluster version 4.
@@ -178,7 +185,18 @@ impl<N: Node> Host<N> {
             true => (Ask::ShareHeartbeat, SHARE_SESSION_TIMEOUT, SHARE_HEARTBEAT_INTERVAL),
             false => (Ask::ConsumerHeartbeat, SESSION_TIMEOUT.0, HEARTBEAT_INTERVAL.0),
         };
-        let time = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
+        let reach = SettingsReach::of(&settings);
+        if kind == GroupKind::Share
+            && let Some(topic) = topics.iter().flatten().find(|topic| !reach.has(topic))
+        {
+            return Answer::Denied(out_of_reach(topic));
+        }
+        // The times that a neighbour has stored under this name are not for this member.
+        let applies = reach.meets(&client.rights().prefixes);
+        let time = |name| {
+            let text = settings.get(name).filter(|_| applies)?;
+            text.parse().ok().map(Duration::from_millis)
+        };
         from.session_timeout = time(timeout).unwrap_or(from.session_timeout);
         from.interval = time(interval).unwrap_or(from.interval).min(from.session_timeout / 3);
         let in_log = in_log(stored, &client.rights());

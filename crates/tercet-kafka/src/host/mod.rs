@@ -20,7 +20,7 @@ use tercet_replica::{Command, Order, Request, SubmitError, Submitted};
 use tercet_streams::{Catalog, ClientName, GroupChange, GroupInfo, TransactionRequest};
 use tercet_text::shortened;
 
-pub use self::groups::{in_log, refusal_code};
+pub use self::groups::{in_log, out_of_reach, refusal_code};
 pub use self::node::{BARRIER_TIMEOUT, Client, Event, InFlight, Node, Unavailable};
 pub use self::offsets::{InTransaction, OffsetChange, Purpose};
 use crate::coordinator::{Answer, Call, Coordinator, Loaded, Output, Permit, Stored, TICK, Ticket};

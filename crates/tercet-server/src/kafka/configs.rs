@@ -9,7 +9,8 @@ use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_kafka::{Code, Refusal};
 use tercet_replica::{
-    Action, Catalog, ConsumerName, GroupInfo, Name, Operation, QueueSettings, TopicInfo,
+    Action, Catalog, ConsumerName, GroupInfo, Name, Operation, QueueSettings, SettingsReach,
+    TopicInfo,
 };
 
 use super::admin::without_repetitions;
@@ -114,7 +115,9 @@ impl Client {
         let look = move |catalog: &Catalog| {
             // The catalog does not say what the members of a group read.
             let is_listed = |group: GroupInfo| {
-                !group.settings.is_empty() && (group.members.is_none() || rights.may_read(""))
+                !group.settings.is_empty()
+                    && SettingsReach::of(&group.settings).meets(&rights.prefixes)
+                    && (group.members.is_none() || rights.may_read(""))
             };
             let groups = catalog.consumers().filter(|it| {
                 it.group().is_some_and(is_listed) && in_log(Some(*it), &rights) == InLog::Visible
@@ -200,16 +203,20 @@ impl Client {
             }
             Resource::GROUP => {
                 let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;
-                let (name, _) = self.settings_of_group(&resource.name).await?;
+                let (name, stored) = self.settings_of_group(&resource.name).await?;
                 self.own_group(name.as_str())?;
-                let (queue, changes) =
-                    (catalog.queue(name.as_str()), group::plan(edits, !is_incremental)?);
+                let queue = catalog.queue(name.as_str());
+                let mut changes = group::plan(edits, !is_incremental)?;
+                let reach = self.context.change_of_reach(&stored);
+                changes.push(
+                    reach.map_err(|why| Code::GroupAuthorizationFailed.because(why.message))?,
+                );
                 self.allow_queue_change(queue)?;
                 let target = changes.iter().find(|(name, _)| name == QueueSettings::DEAD_LETTERS);
                 if let Some(target) =
                     target.and_then(|it| it.1.as_deref()).filter(|it| !it.is_empty())
                 {
-                    // The group may later read topics that this client may not, and copy their records there.
+                    // The node appends there on its own, and creates the topic.
                     self.stream(Right::Operate, target, 0).and(self.stream(
                         Right::Append,
                         target,

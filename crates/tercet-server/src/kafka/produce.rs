@@ -167,7 +167,9 @@ impl Producer {
         taken.make_room(before + raw.memory_max()).await;
         let may_stay_compressed = client.is_upgraded() && !stream.is_default();
         let input_bytes = if is_compressed { bytes.len() } else { 0 };
-        let batch = run_decompression(input_bytes, move || raw.check(may_stay_compressed)).await;
+        let batch =
+            run_decompression(client.node(), input_bytes, move || raw.check(may_stay_compressed))
+                .await;
         taken.resize_anyway(before + batch.as_ref().map_or(0, |batch| batch.memory));
         // A bomb costs the time to decompress it, so the connection gets no second one.
         let batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;

@@ -14,15 +14,15 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt as _, stream};
 use tercet_client::v1;
 use tercet_kafka::coordinator::InLog;
-use tercet_kafka::host::in_log;
+use tercet_kafka::host::{in_log, out_of_reach};
 use tercet_kafka::shares::{
     Demand, SharePartition, ShareRequest, Shared, SharedPartition, Verdicts,
 };
 use tercet_kafka::{Code, Failure, Refusal, Topic, encode_page};
 use tercet_replica::{
     Catalog, ConsumerName, Delivery, Holder, Name, Operation, Order, PENDING_MAX, QueueAction,
-    QueueInfo, QueueRefusal, QueueScope, QueueSettings, Request, StreamInfo, StreamRefusal,
-    Verdict, Want,
+    QueueInfo, QueueRefusal, QueueScope, QueueSettings, Request, SettingsReach, StreamInfo,
+    StreamRefusal, Verdict, Want,
 };
 use tercet_text::shortened;
 
@@ -161,6 +161,10 @@ impl Client {
                 // The usual message would tell the name.
                 Some(topic) if !rights.may_read(topic.as_str()) => {
                     Err(Code::TopicAuthorizationFailed.because("use another token for this topic"))
+                }
+                Some(topic) if !SettingsReach::of(stored).has(topic.as_str()) => {
+                    Err(Code::TopicAuthorizationFailed
+                        .because(out_of_reach(topic.as_str()).message))
                 }
                 Some(topic) => stream_of(catalog, queue, (topic, *number)),
             };

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_kafka::coordinator::InLog;
-use tercet_kafka::host::in_log;
+use tercet_kafka::host::{in_log, out_of_reach};
 use tercet_kafka::requests::delete_share_group_offsets::Deleted;
 use tercet_kafka::requests::describe_share_group_offsets::{Described, Results, Wanted};
 use tercet_kafka::{Code, Refusal, TopicId, Topics};
 use tercet_replica::{
-    Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueInfo, Request, StreamRefusal,
+    Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueInfo, Request, SettingsReach,
+    StreamRefusal,
 };
 
 use super::{
@@ -117,12 +118,17 @@ impl Client {
         let (name, catalog) = self.look_for_queue(name).await?;
         let queue = catalog.queue(name.as_str());
         let own = queue.and_then(|queue| queue.settings().topic);
+        let group = catalog.consumer(name.as_str()).and_then(|consumer| consumer.group());
+        let settings = group.map(|group| group.settings).unwrap_or_default();
         remove_repeated_partitions(&mut topics);
         let cursors = map_partitions(self.streams(Right::Read, topics), |topic, _, stream| {
             let (stream, offset) = stream?;
             let id = catalog.id_of(stream.as_str()).ok_or_else(no_such_partition)?;
             if own.as_ref().is_some_and(|own| own.as_str() != topic) {
                 return Err(Code::InvalidRequest.because("this queue is for another topic"));
+            }
+            if !SettingsReach::of(&settings).has(topic) {
+                return Err(out_of_reach(topic));
             }
             // After a negative offset, the group begins as its settings say.
             Ok((id, u64::try_from(offset).ok().map(|offset| offset + 1)))

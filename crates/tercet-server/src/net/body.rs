@@ -67,7 +67,10 @@ pub(crate) async fn whole_body(
     if !matches!(coding, Coding::None) {
         let plain = body.len().saturating_mul(INFLATION_MAX).min(bytes_max);
         taken.prepare(body.len() + plain, timeout).await?;
-        body = run_decompression(body.len(), move || coding.decompress(body, bytes_max)).await?;
+        body = run_decompression(&context.node, body.len(), move || {
+            coding.decompress(body, bytes_max)
+        })
+        .await?;
     }
     taken.prepare(decoded_max(&body), timeout).await?;
     Ok((body, taken))

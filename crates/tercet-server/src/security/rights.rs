@@ -115,6 +115,9 @@ impl FromStr for GroupPattern {
         if name.contains(',') {
             return Err("name each group by itself, as in --group a --group b".to_owned());
         }
+        if text.is_empty() {
+            return Err("the name is empty: for all groups, write '*'".to_owned());
+        }
         if text != "*" {
             name.parse::<ConsumerName>()?;
         }
@@ -246,9 +249,14 @@ impl Principal {
 
     fn lack_of(&self, right: Right) -> String {
         let may = Vec::from_iter(self.grant.may.iter().map(|right| right.as_str()));
+        // Without its prefixes, the advised token would have that right for everything.
+        let rest = match self.grant.prefixes.is_empty() {
+            true => format!(", or a certificate with OU=tercet-{right}"),
+            false => " with the same --prefix and --group".to_owned(),
+        };
         format!(
             "\"{}\" may {}, but this needs the right to {right}: use a token from `tercet token --may \
-             {right}`, or a certificate with OU=tercet-{right}",
+             {right}`{rest}",
             self.name,
             may.join(" and "),
         )

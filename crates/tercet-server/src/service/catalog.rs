@@ -7,7 +7,6 @@
 //!
 //! So hundreds of lists take one core, and their answers reach the client's thread one by one, between writes.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Outcome, Reason, v1};
@@ -124,7 +123,7 @@ impl NodeHandle {
         // A view that waited would keep the old version of each row that changes meanwhile.
         let index = view.catalog.index();
         drop(view);
-        let turn = tokio::time::timeout(QUEUE_TIMEOUT, Arc::clone(&self.scans).lock_owned()).await;
+        let turn = tokio::time::timeout(QUEUE_TIMEOUT, self.scans.take(&self.client)).await;
         let busy = |_| {
             ApiError::new(Reason::Overloaded, "too many clients ask for lists: try again later")
         };

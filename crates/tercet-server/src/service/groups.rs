@@ -18,8 +18,8 @@ use tercet_kafka::embedded::assigned;
 use tercet_kafka::groups::CONSUMER;
 use tercet_kafka::host::in_log;
 use tercet_replica::{
-    CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name, Start,
-    StreamInfo, VERSION_GROUPS, offset_of_seq,
+    CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name,
+    SettingsReach, Start, StreamInfo, VERSION_GROUPS, offset_of_seq,
 };
 
 use super::ages::{Ages, Unread};
@@ -364,13 +364,33 @@ impl Context {
             .node
             .inspect(false, deadline, |catalog| catalog.consumer(name.as_str())?.group())
             .await?;
-        let is_hidden = stored.is_some()
-            && !rights_of(self.principal()?).may_read("")
-            && match self.find_group(name.clone(), false, deadline).await {
-                Err(error) if error.reason == Reason::NotFound => true,
-                found => found?.shares_name,
-            };
-        Ok((!is_hidden).then(|| stored.map(|group| group.settings).unwrap_or_default()))
+        let Some(GroupInfo { settings, .. }) = stored else { return Ok(Some(BTreeMap::new())) };
+        let rights = rights_of(self.principal()?);
+        if rights.may_read("") {
+            return Ok(Some(settings));
+        }
+        let is_hidden = match self.find_group(name.clone(), false, deadline).await {
+            Err(error) if error.reason == Reason::NotFound => true,
+            found => found?.shares_name || !SettingsReach::of(&settings).meets(&rights.prefixes),
+        };
+        Ok((!is_hidden).then_some(settings))
+    }
+
+    /// Returns the change that goes with the client's other changes of a group's settings.
+    ///
+    /// # Errors
+    /// `FORBIDDEN` if the `stored` ones hold for topics that the client may not read.
+    pub(crate) fn change_of_reach(
+        &self,
+        stored: &BTreeMap<String, String>,
+    ) -> Result<(String, Option<String>), ApiError> {
+        let prefixes = rights_of(self.principal()?).prefixes;
+        if SettingsReach::of(stored).is_within(&prefixes) {
+            return Ok(SettingsReach::change_by(&prefixes));
+        }
+        let why = "the settings of this group are from a client that may read more topics: use a token \
+                   with all of its prefixes";
+        Err(ApiError::new(Reason::Forbidden, why))
     }
 
     /// Returns a group with its members. One that is hidden from the client is not found.

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::ages::AgeCache;
 use super::clients::{Caller, Clients};
 use super::tombstones::Placements;
+use super::turns::Turns;
 use super::{Cursor, Mode, submit};
 use crate::budget::Budget;
 use crate::command::{
@@ -57,11 +58,13 @@ pub struct Shared {
     /// The driver notifies it while this node leads, and jobs wait for their dead letters.
     pub(crate) dead_jobs: Arc<tokio::sync::Notify>,
     /// Held during a scan of the catalog.
-    pub(crate) scans: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) scans: Turns,
     /// Held for each page of a scrape. So a write waits for one page, however many scrapers there are.
     pub(crate) scrapes: Arc<tokio::sync::Mutex<()>>,
     /// Held during a step of a search.
-    pub(crate) searches: tokio::sync::Mutex<()>,
+    pub(crate) searches: Turns,
+    /// Held during the decompression of long input.
+    pub(crate) decompressions: Turns,
     /// The last totals of a large catalog, and their time.
     pub(crate) totals: tokio::sync::Mutex<Option<(v1::StreamTotals, Instant)>>,
     pub(crate) ages: AgeCache,

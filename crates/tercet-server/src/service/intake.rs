@@ -15,7 +15,8 @@ use tercet_replica::{KEY_BYTES_MAX, Operation, RequestName, Submitted};
 use tokio::sync::Semaphore;
 
 use super::clients::{Flow, appends_in};
-use super::{Context, submit};
+use super::turns::Turns;
+use super::{Context, NodeHandle, submit};
 use crate::budget::{self, Reservation, SMALL_BYTES};
 use crate::command::{Submission, invalid};
 use crate::config::Limits;
@@ -110,19 +111,24 @@ impl Context {
     }
 }
 
+/// Returns the turns of [`run_decompression`], which takes two threads at most.
+pub(crate) fn decompressions() -> Turns {
+    Turns::new(2)
+}
+
 /// Runs the decompression of so many bytes of input. Tiny blocks can make it take a hundred times the usual time,
 /// so long input goes to another thread.
 pub(crate) async fn run_decompression<T: Send + 'static>(
+    node: &NodeHandle,
     input_bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    static THREADS: Semaphore = Semaphore::const_new(2);
     if input_bytes <= INLINE_BYTES_MAX {
         return work();
     }
-    let permit = THREADS.acquire().await;
+    let turn = node.decompressions.take(&node.client).await;
     let task = tokio::task::spawn_blocking(move || {
-        let _held = permit;
+        let _held = turn;
         work()
     });
     match task.await.map_err(tokio::task::JoinError::try_into_panic) {

@@ -35,6 +35,7 @@ pub(crate) mod submit;
 mod tombstones;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+pub(crate) mod turns;
 pub(crate) mod uncommitted;
 pub(crate) mod warnings;
 

@@ -238,7 +238,7 @@ async fn examine(
         if placement.next_seq >= end_seq {
             return Ok(placement);
         }
-        let _turn = node.searches.lock().await;
+        let _turn = node.searches.take(&node.client).await;
         // Another request may have gone on meanwhile.
         let mut placement = node.placements.get(stream.id, partitions);
         let page = read_from(node, stream, placement.next_seq, Isolation::Uncommitted).await?;
@@ -305,7 +305,7 @@ async fn alive_in(
     while next_seq < stream.next_seq.max(stable_seq) && !keys.is_empty() {
         let is_committed = next_seq < stable_seq;
         let isolation = if is_committed { Isolation::Committed } else { Isolation::Uncommitted };
-        let _turn = node.searches.lock().await;
+        let _turn = node.searches.take(&node.client).await;
         let page = read_from(node, stream, next_seq, isolation).await?;
         for StreamRecord { key, value, .. } in &page.records {
             let Some(key) = key.as_ref().and_then(|key| keys.get(key)) else { continue };

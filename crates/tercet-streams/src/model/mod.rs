@@ -18,6 +18,7 @@ mod name;
 mod operation;
 mod partitioning;
 mod queue;
+mod reach;
 mod record;
 mod refusal;
 mod results;
@@ -43,6 +44,7 @@ pub use self::queue::{
     Acquired, Acquisition, Holder, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueAction,
     QueueRefusal, QueueSettings, QueueTotals, Verdict,
 };
+pub use self::reach::SettingsReach;
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{Need, PartitionRefusal, StreamError, StreamRefusal};
 pub use self::results::{Appended, Placed};

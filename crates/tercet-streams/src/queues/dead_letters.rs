@@ -48,6 +48,8 @@ impl DeadJobs {
             let QueueSettings { dead_letters, copies_records, .. } = queue.settings();
             // A dead letter among the jobs would die again, without an end.
             let target = dead_letters.filter(|it| it.as_str() != read.stream.split().0);
+            // A leader of 0.4.0 knows no reach, and may have let the queue begin outside of it.
+            let target = target.filter(|_| queue.reach().has(read.stream.as_str()));
             let (owner, queue) = (queue.owner().clone(), queue.name.clone());
             Some(Self { queue, owner, target, read, copies_records, runs })
         })

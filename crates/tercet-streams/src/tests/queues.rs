@@ -336,6 +336,56 @@ fn a_full_table_delays_new_jobs_and_leaves_room_for_offsets() {
 }
 
 #[test]
+fn jobs_count_for_the_client_that_takes_them_and_not_for_the_creator() {
+    let mut pair = Pair { client: "ops".parse().unwrap(), ..Pair::extended() };
+    let of = |queue: &str, action: QueueAction| {
+        on(queue, Action::Queue(queue.parse().unwrap(), action.into()))
+    };
+    let mut take_all = |worker: &str, queue: &str| {
+        pair.client = "ops".parse().unwrap();
+        pair.run(queue, append(10_000, 0)).unwrap();
+        pair.decide(&[of(queue, create(&[(QueueSettings::PENDING, "10000")]))]).unwrap();
+        pair.client = worker.parse().unwrap();
+        pair.decide(&[of(queue, acquire(X, 10_000, 1..10_001, &[]))]).unwrap();
+        pair.check();
+        let queue = pair.follower.queue(queue).unwrap();
+        assert_eq!(queue.owner().as_str(), worker);
+        queue.partitions().map(|(_, partition)| partition.pending()).sum::<u64>()
+    };
+    let held = [0, 1, 2, 3, 4, 5, 6].map(|number| take_all("b", &format!("b{number}")));
+    // A client whose share is full gets one job of a further queue, which then counts for it.
+    assert_eq!(held[4..], [10_000, 7344, 1]);
+    assert_eq!(take_all("a", "a"), 7167);
+}
+
+#[test]
+fn the_settings_of_a_group_hold_only_for_the_topics_of_their_client() {
+    let mut pair = Pair::extended();
+    pair.decide(&[on("a", append(6, 1)), on("b", append(6, 1))]).unwrap();
+    let configure = |pair: &mut Pair, prefix: &str, name: &str, value: &str| {
+        let reach = SettingsReach::change_by(&[prefix.to_owned()]);
+        let changes = vec![(name.to_owned(), Some(value.to_owned())), reach];
+        pair.run("default", Action::GroupSettings("q".parse().unwrap(), changes)).err()
+    };
+    let refused = Some(StreamRefusal::from(Outdated));
+    assert_eq!(configure(&mut pair, "b", QueueSettings::DEAD_LETTERS, "b.loot"), None);
+    assert_eq!(configure(&mut pair, "a", QueueSettings::LEASE, "1000"), refused);
+    // An operator who changes another setting has not chosen the topic for dead letters.
+    assert_eq!(configure(&mut pair, "", QueueSettings::LEASE, "1000"), None);
+    pair.play(&[
+        (create(&[]), Ok("1")),
+        (Begin(vec![(1, 1)]), Err(Outdated)),
+        (Reset(vec![(1, Some(1))]), Err(Outdated)),
+        (take(X, 1), Err(Outdated)),
+    ]);
+    pair.decide(&[step("b", take(X, 1))]).unwrap();
+    assert_eq!(configure(&mut pair, "", QueueSettings::DEAD_LETTERS, "dead"), None);
+    pair.play(&[(take(Y, 1), Ok("1..2 Y 1, 2"))]);
+    // The queue has begun in a topic that this client may not read.
+    assert_eq!(configure(&mut pair, "b", QueueSettings::DEAD_LETTERS, "b.loot"), refused);
+}
+
+#[test]
 fn the_end_of_a_window_makes_no_short_batch() {
     let mut pair = Pair::with_queue(&[(QueueSettings::TOPIC, "a")]);
     pair.run("a", append(19, 1)).unwrap();

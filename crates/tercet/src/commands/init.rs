@@ -44,6 +44,8 @@ pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
         "# The members of the cluster, and the secret by which they trust each other. Anyone who has this\n\
          # file can act as any of them. Copy it to each machine, and run there:\n\
          #   tercet serve --config {path}\n\
+         # When all nodes of a new cluster run, form it, once:\n\
+         #   tercet form --config {path}\n\
          [cluster]\nname = \"{name}\"\nsecret = \"{}\"\n",
         secret.expose()
     );

@@ -53,7 +53,7 @@ fn a_service_user_runs_a_node() {
             file.display(),
             data.display()
         ))?;
-        node.expect("the cluster is formed")?;
+        node.expect("tercet form")?;
         let (resolve, ca) = (format!("log.example:{client}:127.0.0.1"), ca.display().to_string());
         let url = format!("https://log.example:{client}/livez");
         let (_, said) = said_by(

@@ -211,7 +211,8 @@ fn clients_log_in_and_keep_to_their_rights() {
         let plain = Target::start(cluster)?;
         plain.with_token(dir.path(), "--name=ops --may=operate --bearer")?.run_suite()?;
 
-        let shop = plain.with_token(dir.path(), "--name=shop --may=append,read --prefix=shop.")?;
+        let shop = plain
+            .with_token(dir.path(), "--name=shop --may=append,read --prefix=shop. --group=*")?;
         let reader = plain.with_token(dir.path(), "--name=reader --may=read")?;
         let write = |topic| format!("kcat.produce('{topic}', [Record(0, None, b'x', [])])");
         shop.call(&write("shop.a"))?;

@@ -335,8 +335,8 @@ fn a_neighbour_neither_takes_nor_sees_a_group() {
     let config = format!("--config={}", dir.path().join("demo.toml").display());
     on_three_with(name, 1, &[&config], |cluster, _| {
         let plain = Target::start(cluster)?;
-        let a = plain.with_token(dir.path(), "--name=a --may=append,read --prefix=a.")?;
-        let b = plain.with_token(dir.path(), "--name=b --may=append,read --prefix=b.")?;
+        let a = plain.with_token(dir.path(), "--name=a --may=append,read --prefix=a. --group=*")?;
+        let b = plain.with_token(dir.path(), "--name=b --may=append,read --prefix=b. --group=*")?;
         let write =
             |topic, value| format!("kcat.produce('{topic}', [Record(0, None, b'{value}', [])])");
         let read =

@@ -48,8 +48,8 @@ fn a_member_needs_the_right_to_read_and_changes_no_queue_of_an_operator() {
     on_three_with(NAME, 1, &[&config], |cluster, _| {
         let target = Target::start(cluster)?;
         let with = |arguments| target.with_token(dir.path(), arguments);
-        let shop = with("--name=shop --may=append,read --prefix=shop.")?;
-        let other = with("--name=other --may=append,read --prefix=other.")?;
+        let shop = with("--name=shop --may=append,read --prefix=shop. --group=*")?;
+        let other = with("--name=other --may=append,read --prefix=other. --group=*")?;
         with("--name=ops --may=operate --bearer")?.call(
             "from support import http; http('/v1/queues/mail?topic=shop.jobs', None, 'PUT')",
         )?;

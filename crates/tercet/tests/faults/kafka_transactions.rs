@@ -285,8 +285,8 @@ fn a_restore_aborts_what_was_open() {
 #[ignore = "run by cargo xtask test"]
 fn a_transaction_keeps_to_the_prefix_of_its_client() {
     with_tokens("a_transaction_keeps_to_the_prefix_of_its_client", |cluster, config, session| {
-        let mut shop = session("--name=shop --may=append,read --prefix=shop.")?;
-        let mut bank = session("--name=bank --may=append,read --prefix=bank.")?;
+        let mut shop = session("--name=shop --may=append,read --prefix=shop. --group=*")?;
+        let mut bank = session("--name=bank --may=append,read --prefix=bank. --group=*")?;
         session("--name=reader --may=read")?.gets("producer('p')", "TRANSACTIONAL_ID_AUTH")?;
 
         // Neither client fences the other, though both have the same transactional id.
@@ -309,8 +309,8 @@ fn an_operators_tool_names_and_fences_the_ids_of_other_clients() {
     with_tokens(
         "an_operators_tool_names_and_fences_the_ids_of_other_clients",
         |cluster, config, session| {
-            let mut shop = session("--name=shop --may=append,read")?;
-            let mut bank = session("--name=bank --may=append,read")?;
+            let mut shop = session("--name=shop --may=append,read --group=*")?;
+            let mut bank = session("--name=bank --may=append,read --group=*")?;
             let mut operator = session("--name=ops --may=operate")?;
             operator.run("from with_kafka_python import open_transactions")?;
             shop.run(

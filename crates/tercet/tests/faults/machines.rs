@@ -91,8 +91,7 @@ impl Machines {
             .current_dir(self.dir.path())
             .args(["netns", "exec", &self.namespace(id), TERCET])
             .args(command.split(' ').skip(1))
-            .arg("--stop-with-stdin")
-            .stdin(Stdio::piped())
+            .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()?;
@@ -192,6 +191,9 @@ fn machines_that_misread_their_own_names() {
             hosts.push(Hosts::write(&machines, id, &(own + &lines.concat()))?);
             machines.start(id, &format!("tercet serve --config demo.toml --id {id}"))?;
         }
+        let first = machines.ip(1);
+        machines
+            .shell(&format!("tercet form --config demo.toml --node {first}:7101 --timeout 60s"))?;
         for (id, why) in (1..).zip(["127.0.1.1 here", "does not resolve", "not of this machine"]) {
             let token = "TERCET_URL=$(tercet token --config demo.toml --name test --may append)";
             machines.shell(&format!(

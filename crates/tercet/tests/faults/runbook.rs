@@ -38,7 +38,7 @@ struct Site {
 }
 
 impl Site {
-    /// Starts a cluster that has records, and its id in all files.
+    /// Starts a cluster that has records.
     fn new() -> anyhow::Result<Self> {
         let (dir, ports) = (memory_dir()?, free_ports(2)?);
         let mut site = Self { dir, ports, url: None, nodes: BTreeMap::new() };
@@ -52,12 +52,6 @@ impl Site {
         fs::write(&file, &text)?;
         site.start_all()?;
         site.follow(RUNBOOK, "When something breaks")?;
-
-        site.follow(MEMBERS, "Keep the files up to date")?;
-        let members = eventually(|| site.succeed(OWN, "tercet members --toml"))?;
-        let id = members.lines().find(|line| line.starts_with("id = \"")).context("an id")?;
-        fs::write(&file, text.replace("[cluster]\n", &format!("[cluster]\n{id}\n")))?;
-        site.start_all()?;
         eventually(|| site.succeed(OWN, "tercet submit a b c --key first --wait all"))?;
         Ok(site)
     }
@@ -178,12 +172,14 @@ impl Site {
             let machine: u8 = host.trim_start_matches("10.0.0.").parse()?;
             let expect = || self.expect(machine, command, &example.output);
             match Vec::from_iter(command.split_whitespace())[..] {
-                ["systemctl", "start", "tercet"] | ["systemctl", "enable", "--now", "tercet"] => {
+                ["systemctl", "start", "tercet"] => self.start(machine)?,
+                ["./tercet", "install", "--config", "tercet.toml"] => {
+                    self.install(machine)?;
                     self.start(machine)?;
                 }
                 ["systemctl", "stop", "tercet"] => self.stop(machine)?,
                 ["install", .., "/etc/tercet/tercet.toml"] => self.install(machine)?,
-                ["install" | "scp" | "useradd", ..] => {}
+                ["scp", ..] => {}
                 ["export", ..] => {
                     let command = format!("{command}; printf %s \"$TERCET_URL\"");
                     self.url = Some(self.succeed(machine, &command)?);

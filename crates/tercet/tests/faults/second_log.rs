@@ -14,8 +14,7 @@ fn grow_from_one(cluster: &mut Cluster) -> anyhow::Result<String> {
     cluster.start(1)?;
     let id = cluster.status(cluster.await_leader()?).context("n1 runs")?.origin_id;
     says(&format!("submit first {}", at(cluster, &[1])), 0, "ok: 1 ")?;
-    let said = add(cluster, 2, "")?;
-    ensure!(said.contains("configuration of n1 lacks") && said.contains(&id), "{said}");
+    add(cluster, 2, "")?;
     add(cluster, 3, "")?;
     cluster.await_healed()?;
     Ok(id)
@@ -31,7 +30,6 @@ fn start_with_id(cluster: &mut Cluster, node: usize, id: &str) -> anyhow::Result
 fn a_wiped_founder_rejoins() {
     on_nodes("a_wiped_founder_rejoins", (3, 2), &[], |cluster, _| {
         let (id, all) = (grow_from_one(cluster)?, at(cluster, &[1, 2, 3]));
-        soon(|| says(&format!("explain {all}"), 0, &format!("id = \"{id}\"")))?;
         says(&format!("members --toml {all}"), 0, &format!("[cluster]\nid = \"{id}\"\n"))?;
         cluster.kill(1)?;
         cluster.wipe(1)?;
@@ -43,15 +41,11 @@ fn a_wiped_founder_rejoins() {
         start_with_id(cluster, 1, &"0".repeat(32))?;
         ensure!(cluster.await_end(1, crate::PATIENCE)?.code() == Some(11));
         start_with_id(cluster, 1, &id)?;
-        soon(|| {
-            let said = says(&format!("explain {all}"), 0, "healthy")?;
-            ensure!(!said.contains("configuration of"), "{said}");
-            Ok(())
-        })
+        soon(|| says(&format!("explain {all}"), 0, "healthy")).map(drop)
     });
 }
 
-/// The members are paused, so that the empty founder hears nobody.
+/// The members are paused, so that the empty founder hears nobody. The nodes of a test form unasked.
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_second_log_is_fenced() {

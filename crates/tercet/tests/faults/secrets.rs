@@ -175,7 +175,7 @@ fn see_page(cluster: &Cluster, url: &str) -> anyhow::Result<()> {
             ensure!(live.contains(&up), "the page does not see n{node}: {live}");
         }
         let (_, refused) = said_by("curl", &["-s", "-d", "x", &format!("{url}v1/records")])?;
-        ensure!(refused.contains("\"audit\" may read, but"), "{refused}");
+        ensure!(refused.contains("tercet page --may append"), "{refused}");
         Ok(())
     })();
     page.kill()?;

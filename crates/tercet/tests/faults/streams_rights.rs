@@ -36,9 +36,10 @@ fn a_token_holds_only_for_its_prefixes() {
             Ok(Port { url: format!("https://{}", cluster.address(follower)), options })
         };
         let all = port_of("--name=ops --may=operate")?;
-        let shop = port_of("--name=shop --may=append,read --prefix=shop. --prefix=cart.")?;
-        let reader = port_of("--name=reader --may=read --prefix=shop.")?;
-        let owner = port_of("--name=owner --may=operate --prefix=shop.")?;
+        let shop =
+            port_of("--name=shop --may=append,read --prefix=shop. --prefix=cart. --group=*")?;
+        let reader = port_of("--name=reader --may=read --prefix=shop. --group=c")?;
+        let owner = port_of("--name=owner --may=operate --prefix=shop. --group=*")?;
         says(&format!("token {config} --name=x --may=read --prefix=shop*"), 2, "wildcard")?;
 
         all.text("POST /v1/streams/pay.in/records", &["-d", "private"], 200)?;
@@ -96,7 +97,7 @@ fn a_token_holds_only_for_its_prefixes() {
         let answer = shop.text("POST /RPC2", &["-H", "content-type: text/xml", "-d", call], 200)?;
         ensure!(answer.contains("FORBIDDEN"), "{answer}");
 
-        let access = url_of("--name=app --may=append,read --prefix=default")?.access();
+        let access = url_of("--name=app --may=append,read --prefix=default --group=*")?.access();
         let client =
             cluster.run(async { Client::with_access(cluster.addresses(), Some(&access)) })?;
         ensure!(cluster.run(client.submit(["in a session"]))?.first_seq == 1);

@@ -186,7 +186,8 @@ impl Context {
             let input_bytes = parts.waiting.iter().map(|part| part.rest.batches.len()).sum();
             let operations;
             (operations, parts) =
-                run_decompression(input_bytes, move || (parts.next_entry(), parts)).await;
+                run_decompression(&self.node, input_bytes, move || (parts.next_entry(), parts))
+                    .await;
             taken.resize_anyway(held);
             answers.push(submit(operations));
         }

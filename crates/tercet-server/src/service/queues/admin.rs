@@ -53,9 +53,12 @@ impl Context {
                 ("create", vec![step(self.creation(&view, &name, new, deadline).await?)])
             }
             Some(Change::Configure(settings)) => {
-                let changes =
-                    self.setting_changes(settings, &self.find_queue(&view, &name)?.topics())?;
+                let queue = self.find_queue(&view, &name)?;
+                let mut changes = self.setting_changes(settings, &queue.topics())?;
                 changes.first().ok_or_else(|| invalid("say which setting to change"))?;
+                if queue.settings().topic.is_none() {
+                    changes.push(self.change_of_reach(queue.stored_settings())?);
+                }
                 ("change the settings of", vec![step(QueueAction::Configure(changes))])
             }
             Some(Change::Reset(start)) => {

@@ -1,7 +1,7 @@
 //! Writes dead letters while this node leads, and retries them for an operator. Each request fails if another one
 //! has done its work meanwhile, so both happen once for each dead job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ use crate::service::{Context, Cursor, Mode, NodeHandle};
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a queue is left out after a failure.
 const BACKOFF: Duration = Duration::from_secs(5);
-/// The most partitions of one queue in a round, so that the next queue gets its turn.
+/// The most partitions of one client in a round, so that the next client gets its turn.
 const PARTITIONS_MAX: usize = 16;
 /// The size of a dead letter without a value, beyond which it loses its key, too.
 const BARE_BYTES_MAX: usize = 4096;
@@ -36,27 +36,40 @@ pub(crate) async fn write_dead_letters(context: Context) {
     loop {
         context.node.dead_jobs.notified().await;
         failed.retain(|_, at| at.elapsed() < BACKOFF);
-        let names = context.node.scan(false, context.deadline(None), |catalog| {
-            let queues =
-                catalog.queues_from(Bound::Unbounded).filter(|queue| queue.has_dead_jobs());
-            Vec::from_iter(queues.map(|queue| queue.name.clone()))
-        });
-        for name in names.await.unwrap_or_default() {
-            if !failed.contains_key(&name)
-                && let Err(error) = context.give_up_all(&name).await
+        let resting = BTreeSet::from_iter(failed.keys().cloned());
+        let find = move |catalog: &Catalog| next_round(catalog, &resting);
+        let round = context.node.scan(false, context.deadline(None), find).await;
+        for dead in round.unwrap_or_default() {
+            if !failed.contains_key(&dead.queue)
+                && let Err(error) = context.give_up(&dead).await
                 // This node may not have applied the last round yet.
                 && error.reason != Reason::Conflict
             {
                 tracing::warn!(
                     "the queue {} cannot write its dead letters: {}",
-                    quoted(name.as_str()),
+                    quoted(dead.queue.as_str()),
                     error.message
                 );
-                failed.insert(name, Instant::now());
+                failed.insert(dead.queue, Instant::now());
             }
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Returns the oldest dead jobs of each client, apart from those of the `resting` queues.
+fn next_round(catalog: &Catalog, resting: &BTreeSet<ConsumerName>) -> Vec<DeadJobs> {
+    let queues = catalog.queues_from(Bound::Unbounded);
+    let queues = queues.filter(|queue| !resting.contains(queue.name));
+    let mut round = Vec::from_iter(queues.flat_map(|queue| DeadJobs::of(catalog, queue)));
+    round.sort_by_key(DeadJobs::since_ms);
+    let mut counts = BTreeMap::<ClientName, usize>::new();
+    round.retain(|dead| {
+        let count = counts.entry(dead.owner.clone()).or_default();
+        *count += 1;
+        *count <= PARTITIONS_MAX
+    });
+    round
 }
 
 /// What a retry makes of a dead letter.
@@ -67,23 +80,6 @@ enum Retry<'a> {
 }
 
 impl Context {
-    async fn give_up_all(&self, name: &ConsumerName) -> Result<(), ApiError> {
-        let find = |catalog: &Catalog| {
-            let dead = catalog
-                .queue(name.as_str())
-                .into_iter()
-                .flat_map(|queue| DeadJobs::of(catalog, queue));
-            let mut dead = Vec::from_iter(dead);
-            dead.sort_by_key(DeadJobs::since_ms);
-            dead.truncate(PARTITIONS_MAX);
-            dead
-        };
-        for dead in self.node.inspect(false, self.deadline(None), find).await? {
-            self.give_up(&dead).await?;
-        }
-        Ok(())
-    }
-
     async fn give_up(&self, dead: &DeadJobs) -> Result<(), ApiError> {
         let window = read_window(self.node.clone(), dead.read.clone()).await?;
         let (mut limit, mut bytes_max, mut client) =

@@ -162,9 +162,8 @@ impl Context {
             let refuses_records = self.node.condition.borrow().refuses_records;
             let look = move |catalog: &Catalog, log_ms| {
                 let is_wanted = |queue: &QueueInfo<'_>| {
-                    let topics = queue.topics();
-                    topics.iter().all(|it| rights.may_read(it))
-                        && topic.as_deref().is_none_or(|it| topics.contains(it))
+                    queue.is_visible_to(&rights.prefixes)
+                        && topic.as_deref().is_none_or(|it| queue.topics().contains(it))
                 };
                 let after = after.as_deref().filter(|after| **after >= *prefix);
                 let queues =

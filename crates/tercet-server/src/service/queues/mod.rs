@@ -149,7 +149,7 @@ impl Context {
         let rights = rights_of(self.principal()?);
         let queue = view.catalog.queue(name.as_str());
         queue
-            .filter(|queue| queue.topics().iter().all(|topic| rights.may_read(topic)))
+            .filter(|queue| queue.is_visible_to(&rights.prefixes))
             .ok_or_else(|| view.lacks_streams.clone().unwrap_or_else(|| no_such_queue(name)))
     }
 }

@@ -81,7 +81,8 @@ impl Context {
         // Searches take one core at most, and the matches of only one are outside of the budget.
         let busy =
             |_| ApiError::new(Reason::Overloaded, "too many clients search: try again later");
-        let turn = tokio::time::timeout_at(deadline.into(), self.node.searches.lock());
+        let turn =
+            tokio::time::timeout_at(deadline.into(), self.node.searches.take(&self.node.client));
         let _turn = turn.await.map_err(busy)?;
         let view = self.node.view(false, self.deadline(None)).await?;
         if view.catalog.index() < index {

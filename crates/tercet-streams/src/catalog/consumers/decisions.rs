@@ -9,7 +9,7 @@ use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
 use crate::{
     CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, GroupKind, NewRecord,
-    QueueRefusal, QueueSettings, StreamRefusal, offset_of_seq,
+    QueueRefusal, QueueSettings, SettingsReach, StreamRefusal, offset_of_seq,
 };
 
 /// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
@@ -176,7 +176,15 @@ impl<'a> Draft<'a> {
         changes: &[(String, Option<String>)],
     ) -> Result<(), StreamRefusal> {
         let old = self.group(name);
-        let settings = changed_settings(&old.settings, changes)?;
+        let mut settings = changed_settings(&old.settings, changes)?;
+        let is_allowed = SettingsReach::settle(&mut settings, &old.settings, changes);
+        let topics = self.catalog().queue(name.as_str()).map(|queue| queue.topics());
+        let is_in_reach =
+            topics.iter().flatten().all(|topic| SettingsReach::of(&settings).has(topic));
+        // The node that was asked has checked both, but a neighbour may have come first.
+        if !is_allowed || !is_in_reach {
+            return Err(QueueRefusal::Outdated.into());
+        }
         if settings == old.settings {
             return Ok(());
         }

@@ -10,10 +10,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::QueueInfo;
 use super::decisions::Steps;
 use super::partition::{are_ordered, gaps, overlaps};
-use crate::format::millis;
+use super::{QueueChange, QueueInfo};
+use crate::catalog::Feature;
+use crate::format::{Change, millis};
 use crate::leader::draft::Draft;
 use crate::{
     Acquired, Acquisition, ConsumerName, JobState, LEASE_MAX, PENDING_MAX, QueueRefusal,
@@ -119,12 +120,15 @@ impl Draft<'_> {
         request @ Acquisition { holder, limit, lease, window, present }: &Acquisition,
     ) -> Result<Acquired, StreamRefusal> {
         let queue = self.queue(name)?;
+        let mut new_owner = None;
         let (settings, partition) = (queue.settings(), queue.partition(id));
         let ends = self.catalog().ends(id).expect("the stream was looked up");
         let is_inside = |seqs: &Range<u64>| window.start <= seqs.start && seqs.end <= window.end;
         if window.is_empty() || !are_ordered(&**present) || !present.iter().all(is_inside) {
             return Err(StreamRefusal::Invalid("the records of an acquisition are out of order"));
-        } else if window.end > ends.next_seq() || !queue.has_cursor(id) && queue.room() == 0 {
+        }
+        let may_begin = || queue.room() > 0 && self.is_in_reach(queue, id);
+        if window.end > ends.next_seq() || !queue.has_cursor(id) && !may_begin() {
             return Err(QueueRefusal::Outdated.into());
         }
         let lease = lease.unwrap_or(settings.lease).clamp(Duration::from_millis(1), LEASE_MAX);
@@ -147,7 +151,18 @@ impl Draft<'_> {
         } else if *limit > 0 {
             choice.take_due(queue, id, (&settings, self.log_ms));
             let room = u64::from(settings.pending_max).saturating_sub(partition.pending());
-            choice.take_new(room.min(queue.room()));
+            let mut room = room.min(queue.room());
+            let changes_owner =
+                self.receipt.client != *queue.owner() && self.version().has(Feature::QueueOwners);
+            if changes_owner {
+                // A client whose share is full gets one job, and with it the queue. Dispatchers see only the
+                // room of its owner, and would ask in vain.
+                room = room.min(queue.room_for(&self.receipt.client).max(1));
+            }
+            let due = choice.jobs.len();
+            choice.take_new(room);
+            new_owner =
+                (changes_owner && choice.jobs.len() > due).then(|| self.receipt.client.clone());
         }
         drop(own);
         let Choice { steps, jobs, .. } = choice;
@@ -155,6 +170,9 @@ impl Draft<'_> {
             return Err(QueueRefusal::Outdated.into());
         }
         let acquired = Acquired { cursor: steps.cursor, lease, jobs };
+        if let Some(owner) = new_owner {
+            self.change(id, Change::Queue(name.clone(), QueueChange::Owner(owner)));
+        }
         self.make_steps(id, name, steps);
         Ok(acquired)
     }

@@ -11,7 +11,8 @@ use crate::format::{Change, millis};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::{
     ConsumerName, DEFAULT_ID, GroupKind, Holder, JobRun, JobState, LEASE_MAX, QueueAction,
-    QueueRefusal, QueueSettings, QueueTotals, SettingChanges, StreamRefusal, Verdict,
+    QueueRefusal, QueueSettings, QueueTotals, SettingChanges, SettingsReach, StreamRefusal,
+    Verdict,
 };
 
 /// The size of an entry's changes from which a sweep leaves further partitions to the next one.
@@ -68,6 +69,11 @@ fn ranges_of(seqs: &[u64]) -> Result<Vec<Range<u64>>, StreamRefusal> {
 impl Draft<'_> {
     pub(super) fn queue(&self, name: &ConsumerName) -> Result<QueueInfo<'_>, StreamRefusal> {
         Ok(self.catalog().queue(name.as_str()).ok_or(QueueRefusal::NotFound)?)
+    }
+
+    /// Returns whether the settings of a queue hold for the stream with an id.
+    pub(super) fn is_in_reach(&self, queue: QueueInfo<'_>, id: u64) -> bool {
+        self.catalog().name_of(id).is_some_and(|stream| queue.reach().has(stream.as_str()))
     }
 
     pub(super) fn make_steps(&mut self, id: u64, name: &ConsumerName, steps: Steps) {
@@ -130,7 +136,15 @@ impl Draft<'_> {
             return Ok((queue.settings() == wanted).then_some(()).ok_or(QueueRefusal::Exists)?);
         }
         self.check_kind(name, GroupKind::Share)?;
-        let old = self.group(name);
+        let mut old = self.group(name);
+        let topic = settings.iter().find(|(name, _)| name == QueueSettings::TOPIC);
+        if let Some((_, Some(topic))) = topic {
+            // Settings that a neighbour has stored under this name must not apply to the new queue.
+            if !SettingsReach::of(&old.settings).has(topic) {
+                old.settings.clear();
+            }
+            old.settings.remove(SettingsReach::SETTING);
+        }
         let settings = changed_settings(&old.settings, settings)?;
         self.set_group(name, Group { kind: GroupKind::Share, settings, ..old })?;
         self.retire_dead_letters(name);
@@ -172,6 +186,9 @@ impl Draft<'_> {
                 continue;
             };
             let seqs = catalog.seqs_of(stream);
+            if cursor.is_some() && !self.is_in_reach(queue, *id) {
+                return Err(QueueRefusal::Outdated.into());
+            }
             if cursor.is_some()
                 && !queue.has_cursor(*id)
                 && !catalog.consumers.usage.has_room(queue.owner(), ITEM_BYTES)

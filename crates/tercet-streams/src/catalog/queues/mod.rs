@@ -36,7 +36,7 @@ pub(super) const ROW_BYTES: usize = 144;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Queue {
-    /// The client in whose share its partitions and jobs count.
+    /// The client in whose share its partitions and jobs count: the last one that took new jobs, or else its creator.
     owner: ClientName,
     totals: QueueTotals,
     /// The id of a stream with dead letters, and the first one there that no retry has looked at.
@@ -98,6 +98,8 @@ pub(crate) enum QueueChange {
     Reset(Option<u64>),
     /// Retries have looked at the stream's dead letters before this one, and have taken so many more.
     Retried { next_seq: u64, count: u64 },
+    /// The queue counts for this client from now on.
+    Owner(ClientName),
 }
 
 impl QueueChange {
@@ -117,11 +119,19 @@ impl QueueChange {
                 out.put_u8(3);
                 [next_seq, count].into_iter().for_each(|number| put_varint(out, *number));
             }
+            Self::Owner(client) => {
+                out.put_u8(4);
+                put_text(out, client.as_str());
+            }
         }
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        Some(match (rest.try_get_u8().ok()?, get_small_varint(rest)?) {
+        let kind = rest.try_get_u8().ok()?;
+        if kind == 4 {
+            return get_client(rest).map(Self::Owner);
+        }
+        Some(match (kind, get_small_varint(rest)?) {
             (1, cursor) => Self::Jobs {
                 cursor,
                 updates: get_list(rest, get_update)?,
@@ -145,6 +155,7 @@ enum Part {
     Partition(u64, Option<QueuePartition>),
     Jobs(u64, Splice),
     Totals(QueueTotals, (u64, u64)),
+    Owner(ClientName),
 }
 
 impl QueueEdit {
@@ -153,7 +164,7 @@ impl QueueEdit {
         match &self.1 {
             Part::Partition(id, _) | Part::Jobs(id, _) => vec![*id],
             Part::Row(queue) => queue.iter().flat_map(|it| it.partitions.keys()).copied().collect(),
-            Part::Totals(..) => Vec::new(),
+            Part::Totals(..) | Part::Owner(_) => Vec::new(),
         }
     }
 }
@@ -196,6 +207,7 @@ impl Queue {
                 std::mem::replace(&mut self.totals, totals),
                 std::mem::replace(&mut self.retried, retried),
             ),
+            Part::Owner(owner) => Part::Owner(std::mem::replace(&mut self.owner, owner)),
             Part::Row(_) => unreachable!("the table replaces rows"),
         }
     }
@@ -245,6 +257,7 @@ impl Catalog {
             QueueChange::Retried { next_seq, count } => {
                 totals(QueueTotals { retried: count, ..QueueTotals::default() }, (id, next_seq))
             }
+            QueueChange::Owner(owner) => edit(name, Part::Owner(owner)),
         })
     }
 
@@ -265,6 +278,28 @@ impl Catalog {
     }
 }
 
+/// What a queue counts for in the shares of its owner, and among the dead jobs.
+struct Charge {
+    owner: ClientName,
+    job_bytes: usize,
+    /// Its jobs and its partitions, among the offsets.
+    offset_bytes: usize,
+    dead: u64,
+}
+
+impl Charge {
+    fn of(queue: &Queue) -> Self {
+        let job_bytes = queue.job_bytes();
+        let offset_bytes = job_bytes + queue.partitions.size() * ITEM_BYTES;
+        Self { owner: queue.owner.clone(), job_bytes, offset_bytes, dead: queue.dead }
+    }
+
+    /// Returns no charge, for the same owner.
+    fn nothing(&self) -> Self {
+        Self { owner: self.owner.clone(), job_bytes: 0, offset_bytes: 0, dead: 0 }
+    }
+}
+
 pub(super) struct QueueTable;
 
 impl CatalogTable for QueueTable {
@@ -272,26 +307,32 @@ impl CatalogTable for QueueTable {
 
     fn edit(catalog: &mut Catalog, QueueEdit(name, part): QueueEdit) -> QueueEdit {
         let Queues { rows, usage, dead } = &mut catalog.queues;
-        let sizes = |queue: Option<&Queue>| {
-            queue.map(|it| {
-                (it.owner.clone(), it.job_bytes(), it.partitions.size() * ITEM_BYTES, it.dead)
-            })
-        };
-        let before = sizes(rows.get(&name));
+        let before = rows.get(&name).map(Charge::of);
         let inverse = match part {
             Part::Row(new) => {
                 Part::Row(shared::replace(rows, &name, new.map(|it| *it)).map(Box::new))
             }
-            Part::Partition(..) | Part::Jobs(..) | Part::Totals(..) => {
+            Part::Partition(..) | Part::Jobs(..) | Part::Totals(..) | Part::Owner(_) => {
                 rows.get_mut(&name).expect("an edit is for a queue that exists").edit(part)
             }
         };
-        let after = sizes(rows.get(&name));
-        let owner = after.as_ref().or(before.as_ref()).map(|it| it.0.clone()).unwrap_or_default();
-        let [old, new] = [before, after].map(|it| it.map_or((0, 0, 0), |it| (it.1, it.2, it.3)));
-        usage.note(&owner, old.0, new.0);
-        catalog.consumers.usage.note(&owner, old.0 + old.1, new.0 + new.1);
-        *dead = *dead + new.2 - old.2;
+        let after = rows.get(&name).map(Charge::of);
+        let mut note = |old: &Charge, new: &Charge| {
+            usage.note(&new.owner, old.job_bytes, new.job_bytes);
+            catalog.consumers.usage.note(&new.owner, old.offset_bytes, new.offset_bytes);
+            *dead = *dead + new.dead - old.dead;
+        };
+        match (before, after) {
+            (Some(before), Some(after)) if before.owner == after.owner => note(&before, &after),
+            (before, after) => {
+                if let Some(before) = before {
+                    note(&before, &before.nothing());
+                }
+                if let Some(after) = after {
+                    note(&after.nothing(), &after);
+                }
+            }
+        }
         QueueEdit(name, inverse)
     }
 

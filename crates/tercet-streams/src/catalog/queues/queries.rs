@@ -5,7 +5,9 @@ use std::ops::Bound;
 
 use super::{ITEM_BYTES, Queue, QueuePartition};
 use crate::catalog::{Catalog, shared};
-use crate::{ClientName, ConsumerName, Ends, Name, QueueSettings, QueueTotals, StreamInfo};
+use crate::{
+    ClientName, ConsumerName, Ends, Name, QueueSettings, QueueTotals, SettingsReach, StreamInfo,
+};
 
 /// The room among the offsets that jobs leave free, so that the offsets which are there can still grow.
 const OFFSETS_RESERVE_BYTES: usize = 64 << 10;
@@ -46,7 +48,12 @@ impl<'a> QueueInfo<'a> {
         QueueSettings::of(self.stored_settings())
     }
 
-    /// Returns the client that has created it.
+    /// Returns the topics for which its settings hold. It gets no jobs from others.
+    pub fn reach(&self) -> SettingsReach<'a> {
+        SettingsReach::of(self.stored_settings())
+    }
+
+    /// Returns the client in whose share it counts: the last one that took new jobs, or else its creator.
     pub const fn owner(&self) -> &'a ClientName {
         &self.row.owner
     }
@@ -84,6 +91,12 @@ impl<'a> QueueInfo<'a> {
         self.partitions().map(|(id, _)| streams[&id].name.split().0).chain(named).collect()
     }
 
+    /// Returns whether a client with these prefixes may read all of its topics, and its settings are no neighbour's.
+    pub fn is_visible_to(&self, prefixes: &[String]) -> bool {
+        let may_read = |topic: &str| prefixes.iter().any(|prefix| topic.starts_with(prefix));
+        may_read("") || self.topics().into_iter().all(may_read) && self.reach().meets(prefixes)
+    }
+
     /// Describes all partitions of those topics.
     pub fn streams(&self) -> Vec<StreamInfo> {
         self.topics().into_iter().flat_map(|topic| self.catalog.partitions_of(topic)).collect()
@@ -111,9 +124,14 @@ impl<'a> QueueInfo<'a> {
 
     /// Returns how many more pending jobs the catalog has room for. Like a client, a queue leaves a part to others.
     pub(crate) fn room(&self) -> u64 {
-        let (Queue { owner, .. }, jobs) = (self.row, &self.catalog.queues.usage);
-        let of_offsets = self.catalog.consumers.usage.room_of(owner);
-        let bytes = jobs.room_of(owner).min(jobs.room_beside(self.row.job_bytes()));
+        self.room_for(self.owner())
+    }
+
+    /// Does the same for jobs that would count for this client.
+    pub(super) fn room_for(&self, client: &ClientName) -> u64 {
+        let jobs = &self.catalog.queues.usage;
+        let of_offsets = self.catalog.consumers.usage.room_of(client);
+        let bytes = jobs.room_of(client).min(jobs.room_beside(self.row.job_bytes()));
         (bytes.min(of_offsets.saturating_sub(OFFSETS_RESERVE_BYTES)) / ITEM_BYTES) as u64
     }
 

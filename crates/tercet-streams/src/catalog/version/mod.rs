@@ -8,8 +8,8 @@ mod three;
 use super::consumers::Consumers;
 use super::producers::Window;
 use super::{
-    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, Stream, StreamEdit, Table,
-    TransactionChange, Usage, require,
+    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, QueueChange, Stream, StreamEdit,
+    Table, TransactionChange, Usage, require,
 };
 use crate::format::{Change, varint_bytes};
 use crate::{ConsumerName, Lead, PARTITIONS_MAX_V4, StreamRefusal};
@@ -51,6 +51,8 @@ pub(crate) enum Feature {
     BatchChecksums,
     /// An offset knows which tombstones its consumer cannot miss.
     PurgedOffsets,
+    /// A queue counts for its worker, and not for its creator.
+    QueueOwners,
 }
 
 impl Version {
@@ -68,7 +70,10 @@ impl Version {
             | Feature::ManyPartitions
             | Feature::Queues
             | Feature::Imports => Self::Five,
-            Feature::Creations | Feature::BatchChecksums | Feature::PurgedOffsets => Self::Six,
+            Feature::Creations
+            | Feature::BatchChecksums
+            | Feature::PurgedOffsets
+            | Feature::QueueOwners => Self::Six,
         }
     }
 
@@ -107,6 +112,7 @@ impl Version {
                 Feature::TransactionEpochs
             }
             Change::Transaction(..) => Feature::Transactions,
+            Change::Queue(_, QueueChange::Owner(_)) => Feature::QueueOwners,
             Change::Queue(..) => Feature::Queues,
             Change::Import(_) => Feature::Imports,
             Change::CreatedAfter(_) => Feature::Creations,
