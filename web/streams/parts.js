@@ -170,8 +170,10 @@ export const notices = ({ done, failure, readFailure, isLeaderless, source, visi
  * @param {ViewState} state
  * @param {{failure?: Failure}[]} nodes
  */
-export const tokenNotice = ({ visit }, nodes) =>
-  !visit.barrier && barrierNotice(foremost(nodes.map(({ failure }) => failure?.barrier)), visit)
+export const tokenNotice = (state, nodes) =>
+  !state.visit.barrier &&
+  !state.failure &&
+  barrierNotice(foremost(nodes.map(({ failure }) => failure?.barrier)), state.visit)
 
 /**
  * @param {Place} place

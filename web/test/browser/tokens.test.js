@@ -140,6 +140,17 @@ test('when the node of the page dies, the others ask for the token, and then ser
   await close()
 })
 
+test('no token is asked for when all nodes are dead', async context => {
+  const { nodes, grant, kill } = await startShop(context)
+  const { page, close } = await signIn(`${nodes[0]}#clients`, grant('shop', 'read', '--prefix', 'shop.'))
+  await has(page, '.notice', 'The other nodes need your token.')
+  await Promise.all([1, 2, 3].map(kill))
+  await barSays(page, 'no answer')
+  await has(page, '.notice', 'No node answers.')
+  assert.equal(await page.getByLabel('The token').count(), 0)
+  await close()
+})
+
 test('the form judges the token that is in it, and a reload keeps a right one', async context => {
   const { nodes, grant } = await startShop(context)
   const url = grant('report', 'read')
