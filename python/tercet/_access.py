@@ -94,7 +94,8 @@ class Access:
         raise Error(
             "UNAUTHENTICATED",
             f"{address} has another secret than the URL is for, which has the fingerprint "
-            f"{self.fingerprint}: make a new one with `tercet token`",
+            f"{self.fingerprint}: make a new one with `tercet token`. If only this node differs, "
+            "give it the file of the others",
         )
 
 

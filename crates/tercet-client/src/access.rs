@@ -264,7 +264,8 @@ impl Door {
             let why = match (tls_error(&error), &self.authority) {
                 (Some(rustls::Error::InvalidCertificate(_)), Some(authority)) => format!(
                     "{address} has another secret than this access is for, which has the fingerprint \
-                     {authority}: make a new one with `tercet token`"
+                     {authority}: make a new one with `tercet token`. If only this node differs, give it \
+                     the file of the others"
                 ),
                 (Some(rustls::Error::InvalidMessage(_)), Some(_)) => format!(
                     "{address} answers without TLS: a cluster without a secret needs no token, so \

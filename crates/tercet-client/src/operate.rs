@@ -64,14 +64,15 @@ pub(crate) fn explain_older(status: Status, reason: Reason, why: String) -> Stat
 impl Client {
     /// Forms a new cluster of nodes that are all empty, and returns its id. It waits for members that do not
     /// run yet until `timeout` has passed. Call it once, and never at each start: if all disks were missing, it
-    /// would begin a second log.
+    /// would begin a second log. `members` are the ids of the nodes that you mean; with none, the nodes' own
+    /// list counts.
     ///
     /// # Errors
     /// [`Reason::Exists`] if the nodes have a cluster, and [`Reason::Conflict`] if one waits for its cluster,
-    /// a restore or a recovery.
-    pub async fn form(&self, timeout: Duration) -> Result<String, ApiError> {
+    /// a restore or a recovery, or lists other members.
+    pub async fn form(&self, members: &[u32], timeout: Duration) -> Result<String, ApiError> {
         let attempt = |node: Node, left| async move {
-            let mut request = Request::new(v1::FormRequest {});
+            let mut request = Request::new(v1::FormRequest { members: members.to_vec() });
             request.set_timeout(left);
             SetupClient::new(node.channel).form(request).await.map_err(|status| {
                 let why =

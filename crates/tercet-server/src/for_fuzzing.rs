@@ -235,7 +235,7 @@ pub(crate) fn answer(command: Command) {
         Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
         Command::Clean { reply, .. } => drop(reply.send(Ok(v1::CleanResponse::default()))),
         Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
-        Command::Form { reply } => {
+        Command::Form { reply, .. } => {
             drop(reply.send(tercet_replica::Formation::Refused(String::new())));
         }
         Command::SubmitHere { .. }

@@ -614,7 +614,7 @@ impl World {
         let mut answer = None;
         if !self.is_paused(id) {
             self.with_replica(id, |replica| {
-                answer = Some(replica.order_forming(now)?);
+                answer = Some(replica.order_forming(NodeSet::EMPTY, now)?);
                 Ok(())
             });
         }

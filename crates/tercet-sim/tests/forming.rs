@@ -461,3 +461,20 @@ fn an_order_needs_all_members_and_does_not_outlast_its_command() {
         check_one_cluster(&mut world, None)
     });
 }
+
+/// A node of release 0.4.0 does so.
+#[test]
+fn one_node_that_forms_unasked_begins_no_cluster() {
+    for_seeds("an older n1", 0..20, |seed| {
+        let (mut world, mut random) = waiting(3, seed);
+        world.crash(node(1), CrashSurvival::None);
+        world.reconfigure(|config| config.forms_unasked = true);
+        world.start(node(1)).unwrap();
+        run_ms(&mut world, 10_000);
+        if has_a_log(&world) {
+            return Err("n1 has formed a cluster unasked".to_owned());
+        }
+        order_until_formed(&mut world, &mut random)?;
+        check_one_cluster(&mut world, None)
+    });
+}

@@ -504,6 +504,9 @@ pub struct GetStreamRequest {
     pub stream: ::prost::alloc::string::String,
     #[prost(enumeration = "Consistency", tag = "2")]
     pub consistency: i32,
+    /// A consumer that is about to read. The call fails with FORBIDDEN if the client could not store its offset.
+    #[prost(string, tag = "3")]
+    pub for_consumer: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -1353,8 +1356,12 @@ pub struct History {
     #[prost(uint32, tag = "5")]
     pub cluster_version: u32,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FormRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormRequest {
+    /// The ids of the members that are meant. If there are any, a node that lists others refuses with CONFLICT.
+    #[prost(uint32, repeated, tag = "1")]
+    pub members: ::prost::alloc::vec::Vec<u32>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FormResponse {
     /// The id of the new cluster, 32 hex digits.

@@ -65,7 +65,7 @@ impl StreamHandle {
     /// Returns the consumer with this name. Without a stored offset, it begins at the first record.
     ///
     /// # Errors
-    /// No node answers, or the client may not read the stream.
+    /// No node answers, or the client may not read the stream or change this consumer.
     pub async fn consumer(&self, name: impl Into<String>) -> Result<Consumer, ApiError> {
         let name = name.into();
         if name.is_empty() {
@@ -190,8 +190,8 @@ impl Consumer {
 
     async fn resume(&mut self) -> Result<&mut Reader, ApiError> {
         if self.reading.is_none() {
-            let mut offset =
-                ConsumerOffset::new(&self.stream, &self.stream.info().await?, &self.name);
+            let info = self.stream.info_for_consumer(&self.name).await?;
+            let mut offset = ConsumerOffset::new(&self.stream, &info, &self.name);
             self.stream = offset.stream.clone();
             if self.has_offset && offset.stored.is_none() {
                 let why = format!(

@@ -247,7 +247,16 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream.
     pub async fn info(&self) -> Result<v1::StreamInfo, ApiError> {
-        self.describe(false).await
+        self.describe(Description::default()).await
+    }
+
+    /// Does what [`Self::info`] does, for a consumer that is about to read. One that could not store its offset
+    /// would repeat its first records at each start.
+    ///
+    /// # Errors
+    /// As [`Self::info`]. [`Reason::Forbidden`] also if the client may not change this consumer.
+    pub async fn info_for_consumer(&self, name: &str) -> Result<v1::StreamInfo, ApiError> {
+        self.describe(Description { local: false, for_consumer: name }).await
     }
 
     /// Returns the partitions of this topic, in order.
@@ -267,7 +276,7 @@ impl StreamHandle {
     }
 
     async fn describe_all(&self, local: bool) -> Result<Vec<v1::StreamInfo>, ApiError> {
-        let mut all = vec![self.describe_first(local).await?];
+        let mut all = vec![self.describe_first(Description { local, for_consumer: "" }).await?];
         if !self.name.contains(':') && &*self.name != DEFAULT_STREAM {
             let options =
                 ListOptions { prefix: format!("{}:", self.name), local, with_idle: false };
@@ -282,20 +291,21 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::NotFound`] if the node knows no such stream.
     pub async fn local_info(&self) -> Result<v1::StreamInfo, ApiError> {
-        self.describe(true).await
+        self.describe(Description { local: true, for_consumer: "" }).await
     }
 
-    async fn describe(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
+    async fn describe(&self, how: Description<'_>) -> Result<v1::StreamInfo, ApiError> {
         match self.id {
-            Some(_) => self.describe_first(local).await,
-            None => self.get_stream(local).await,
+            Some(_) => self.describe_first(how).await,
+            None => self.get_stream(how).await,
         }
     }
 
-    async fn get_stream(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
+    async fn get_stream(&self, how: Description<'_>) -> Result<v1::StreamInfo, ApiError> {
         let request = v1::GetStreamRequest {
             stream: self.name().to_owned(),
-            consistency: consistency(local),
+            consistency: consistency(how.local),
+            for_consumer: how.for_consumer.to_owned(),
         };
         let info = self.client.call(request, |node, call| async move {
             let described = streams_client(&node.channel).get_stream(call).await;
@@ -305,11 +315,11 @@ impl StreamHandle {
     }
 
     /// Describes this partition, or the first one of this topic.
-    async fn describe_first(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
+    async fn describe_first(&self, how: Description<'_>) -> Result<v1::StreamInfo, ApiError> {
         // The bare name comes first, because a node of release 0.4.0 refuses the number 0.
-        let info = match self.get_stream(local).await {
+        let info = match self.get_stream(how).await {
             Err(error) if error.reason == Reason::Partitioned => {
-                self.partition(0).get_stream(local).await?
+                self.partition(0).get_stream(how).await?
             }
             info => info?,
         };
@@ -477,6 +487,14 @@ impl v1::StreamInfo {
 
 impl Repeatable for v1::ListStreamsRequest {
     const CHANGES: bool = false;
+}
+
+/// How a stream is described.
+#[derive(Clone, Copy, Default)]
+struct Description<'a> {
+    local: bool,
+    /// Empty if no consumer asks.
+    for_consumer: &'a str,
 }
 
 impl Repeatable for v1::GetStreamRequest {

@@ -282,8 +282,12 @@ impl Forming {
         let is_lowest = self.peers.iter().all(|peer| self.identity.node < *peer);
         let is_new = self.identity.state == IdentityState::Fresh;
         let is_first = self.identity.generation.number <= 1;
-        let is_wanted = self.forms_unasked || self.order.is_some();
-        self.is_survivor() || is_new && is_lowest && is_first && is_wanted && self.may_form()
+        self.is_survivor() || is_new && is_lowest && is_first && self.is_wanted() && self.may_form()
+    }
+
+    /// Returns whether a new cluster is wanted now.
+    const fn is_wanted(&self) -> bool {
+        self.forms_unasked || self.order.is_some()
     }
 
     /// Asks all peers again, if that is due, and repeats the genesis to those that have not stored
@@ -368,11 +372,12 @@ impl Forming {
                 let for_me = members.get(&self.identity.node) == Some(&self.identity.incarnation);
                 let is_lowest =
                     self.peers.iter().all(|peer| from <= *peer) && from < self.identity.node;
-                let is_maker =
-                    generation.recovery.map_or(is_lowest && self.may_form(), |recovery| {
-                        recovery.survivor == from
-                            && self.joins.is_none_or(|id| generation.origin == Some(id))
-                    });
+                // The lowest slot may run an older program, which forms a cluster unasked.
+                let may_begin = is_lowest && self.may_form() && self.is_wanted();
+                let is_maker = generation.recovery.map_or(may_begin, |recovery| {
+                    recovery.survivor == from
+                        && self.joins.is_none_or(|id| generation.origin == Some(id))
+                });
                 let may_form = self.identity.state == IdentityState::Fresh
                     && generation.number >= self.identity.generation.number;
                 if for_me && is_maker && may_form && members.get(&from) == Some(&incarnation) {

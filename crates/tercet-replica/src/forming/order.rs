@@ -4,7 +4,7 @@
 //! its questions. An order is never stored, and ends within two rounds unless it is repeated. So it
 //! cannot form a cluster on a later day, from disks that were not meant.
 
-use tercet_raft::NodeId;
+use tercet_raft::{NodeId, NodeSet};
 
 use super::{FormStep, Forming, PeerAnswer, Standing};
 use crate::identity::IdentityState;
@@ -46,9 +46,9 @@ impl Forming {
     }
 
     /// Takes an operator's order, if all members are empty.
-    pub(crate) fn order(&mut self) -> (Formation, Vec<FormStep>) {
+    pub(crate) fn order(&mut self, meant: NodeSet) -> (Formation, Vec<FormStep>) {
         let mut steps = Vec::new();
-        if let Some(objection) = self.objection() {
+        if let Some(objection) = self.objection_to(meant).or_else(|| self.objection()) {
             return (objection, steps);
         }
         self.order = Some(Order { round: self.round, is_direct: true });
@@ -60,6 +60,23 @@ impl Forming {
         if !self.order.is_some_and(|order| order.is_direct) {
             self.order = Some(Order { round: self.round, is_direct: false });
         }
+    }
+
+    /// A node with an old list would form another cluster than the operator's file describes.
+    fn objection_to(&self, meant: NodeSet) -> Option<Formation> {
+        let me = self.identity.node;
+        let listed: NodeSet = self.peers.iter().copied().chain([me]).collect();
+        if meant == NodeSet::EMPTY || meant == listed {
+            return None;
+        }
+        let names =
+            |nodes: NodeSet| Vec::from_iter(nodes.iter().map(|it| it.to_string())).join(", ");
+        Some(Formation::Refused(format!(
+            "the members are to be {}, but {me} was started with {}: give all nodes the same file, and \
+             restart them",
+            names(meant),
+            names(listed)
+        )))
     }
 
     fn objection(&self) -> Option<Formation> {

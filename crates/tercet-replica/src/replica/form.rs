@@ -1,6 +1,6 @@
 //! Forming a cluster, and leaving it when it has another generation.
 
-use tercet_raft::{Incarnation, NodeId, Profile, Time};
+use tercet_raft::{Incarnation, NodeId, NodeSet, Profile, Time};
 use tercet_wal::Disk;
 
 use super::{LEADERLESS_TIMEOUTS, LOST_DIR, Phase, Replica};
@@ -11,17 +11,18 @@ use crate::identity::{Generation, IdentityState};
 use crate::io::{Effect, PeerMessage};
 
 impl<D: Disk> Replica<D> {
-    /// Takes an operator's order to form a new cluster of empty nodes.
+    /// Takes an operator's order to form a new cluster of empty nodes. `meant` are the members that the
+    /// operator expects, or none if any will do.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
-    pub fn order_forming(&mut self, now: Time) -> Result<Formation, Fatal> {
+    pub fn order_forming(&mut self, meant: NodeSet, now: Time) -> Result<Formation, Fatal> {
         if let Some(why) = &self.fenced {
             return Ok(Formation::Refused(why.clone()));
         }
         match &mut self.phase {
             Phase::Forming(forming) => {
-                let (formation, steps) = forming.order();
+                let (formation, steps) = forming.order(meant);
                 self.go_on_forming(steps, now)?;
                 Ok(formation)
             }

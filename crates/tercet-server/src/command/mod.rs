@@ -86,7 +86,7 @@ pub(crate) enum Command {
     /// Repair an entry that a read has found corrupt. There is no answer.
     Suspect { index: u64 },
     /// Make a step of `tercet form`.
-    Form { reply: oneshot::Sender<Formation> },
+    Form { members: NodeSet, reply: oneshot::Sender<Formation> },
     /// Raise the version of the cluster, if this node leads.
     Upgrade { reply: oneshot::Sender<Result<Upgrade, ApiError>> },
     /// Make a step of `tercet clean`.

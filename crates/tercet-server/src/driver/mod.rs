@@ -608,7 +608,9 @@ impl Driver<'_> {
             Command::Entries { from, reply } => drop(reply.send(self.entries(from))),
             Command::Suspect { index } => self.replica.suspect(index),
             Command::Clean { request, reply } => drop(reply.send(self.clean(request)?)),
-            Command::Form { reply } => drop(reply.send(self.replica.order_forming(self.now())?)),
+            Command::Form { members, reply } => {
+                drop(reply.send(self.replica.order_forming(members, self.now())?));
+            }
             Command::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
             Command::Status { reply } => drop(reply.send(self.status())),
             Command::Members { reply } => drop(reply.send(self.members())),

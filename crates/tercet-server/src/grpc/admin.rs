@@ -30,8 +30,8 @@ pub(super) fn routes(context: &Context) -> Router {
 }
 
 async fn form(mut call: Call) -> Reply {
-    let _: v1::FormRequest = call.request().await?;
-    answer(call.context.node.form(call.deadline()).await?)
+    let request: v1::FormRequest = call.request().await?;
+    answer(call.context.node.form(&request.members, call.deadline()).await?)
 }
 
 async fn read_entries(mut call: Call) -> Reply {

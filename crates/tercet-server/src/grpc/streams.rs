@@ -104,6 +104,9 @@ async fn get_stream(mut call: Call) -> Reply {
     let request: v1::GetStreamRequest = call.request().await?;
     let target = Target::parse(&request.stream)?;
     let linearizable = is_linearizable(request.consistency)?;
+    if !request.for_consumer.is_empty() {
+        call.context.allow_group(&request.for_consumer)?;
+    }
     description(call.context.stream(target, linearizable, call.deadline()).await?)
 }
 

@@ -285,7 +285,9 @@ fn admit(
         Need::AnyChange => {
             allow(Right::Append, Scope::Any).map_err(|mut error| {
                 if principal.may(Right::Read, Scope::Any) {
-                    error.message.push_str(". To store offsets or finish jobs, it needs --group");
+                    error
+                        .message
+                        .push_str(". To store offsets or finish jobs, it needs only --group NAME");
                 }
                 error
             })?;

@@ -19,7 +19,9 @@ pub(crate) async fn run(args: FormArgs, json: bool) -> anyhow::Result<u8> {
     // The nodes may still be starting, so it is no error if none accepts connections yet.
     let (addresses, access) = args.nodes.resolve()?;
     let client = Client::with_access(addresses, access.as_ref())?;
-    let id = match client.form(args.timeout).await {
+    let file = args.nodes.config.as_deref().map(ClusterFile::read).transpose()?;
+    let members = file.map(|file| file.member_ids()).unwrap_or_default();
+    let id = match client.form(&members, args.timeout).await {
         Ok(id) => id,
         Err(error) => return Err(failure(&client, &error).await.into()),
     };

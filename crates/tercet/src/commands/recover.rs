@@ -105,11 +105,10 @@ pub(crate) fn run(
         }
         output::line(format!(
             "\ndone: {node} holds the log of generation {number}. Next:\n\
-             1. Give all files the line id = \"{id:032x}\" under [cluster]. Without it, empty nodes \
-             may form a new cluster.\n\
-             2. List in all files each member that goes on, with its present address.\n\
-             3. Start {node}, and then the others. The generation begins when all of them have met.\n\
-             Nodes of `tercet node` have no files, and need only step 3.",
+             1. List in all files each member that goes on, with its present address.\n\
+             2. Start {node}, and then the others. The generation begins when all of them have met, and needs no \
+             `tercet form`.\n\
+             Nodes of `tercet node` have no files, and need only step 2.",
             node = identity.node
         ))?;
     }

@@ -53,6 +53,10 @@ impl ClusterFile {
         if listed.is_empty() { Vec::from_iter(own) } else { listed }
     }
 
+    pub(crate) fn member_ids(&self) -> Vec<u32> {
+        self.file.cluster.node.iter().map(|member| u32::from(*member.id.get_ref())).collect()
+    }
+
     pub(crate) fn client_address_of(&self, id: u32) -> Option<String> {
         let mut members = self.file.cluster.node.iter();
         members.find(|member| u32::from(*member.id.get_ref()) == id)?.client.clone()

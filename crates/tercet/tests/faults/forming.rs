@@ -98,6 +98,21 @@ fn empty_nodes_wait_until_they_are_formed_and_never_begin_a_second_log() -> anyh
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_node_with_other_members_than_the_file_forms_nothing() -> anyhow::Result<()> {
+    let nodes = Nodes::new()?;
+    let ports = free_ports(2)?;
+    let address = format!("127.0.0.1:{}", ports[1]);
+    let alone = format!("--cluster=1=127.0.0.1:{} --listen={address}", ports[0]);
+    let mut node = nodes.start(1, "disks", &alone)?;
+    node.expect("tercet form")?;
+    let refusal = "are to be n1, n2, n3, but n1 was started with n1:";
+    nodes.says(&format!("form --node={address}"), 1, refusal)?;
+    nodes.says(&format!("explain --node={address}"), 3, "`tercet form`")?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_single_node_prints_a_command_that_forms_it() -> anyhow::Result<()> {
     let dir = dirs::memory_dir()?;
     let ports = free_ports(2)?;

@@ -213,7 +213,7 @@ fn clients_log_in_and_keep_to_their_rights() {
 
         let shop = plain
             .with_token(dir.path(), "--name=shop --may=append,read --prefix=shop. --group=*")?;
-        let reader = plain.with_token(dir.path(), "--name=reader --may=read")?;
+        let reader = plain.with_token(dir.path(), "--name=reader --may=read --group=g")?;
         let write = |topic| format!("kcat.produce('{topic}', [Record(0, None, b'x', [])])");
         shop.call(&write("shop.a"))?;
         shop.call("assert confluent.topics() == {'shop.a': 1}")?;

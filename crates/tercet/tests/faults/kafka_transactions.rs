@@ -395,7 +395,7 @@ fn a_group_and_a_neighbours_consumer_share_a_name() {
     init(dir.path(), "demo").expect("a file is written");
     let (file, authority) = (dir.path().join("demo.toml"), dir.path().join("authority.pem"));
     on_three_with(name, 1, &[&format!("--config={}", file.display())], |cluster, _| {
-        let rights = |name| format!("--name={name} --may=operate --prefix={name}.");
+        let rights = |name| format!("--name={name} --may=operate --prefix={name}. --group=*");
         let mut kafka =
             Session::new(&Target::start(cluster)?.with_token(dir.path(), &rights("a"))?)?;
         std::fs::write(&authority, told("ca", &file, &[])?)?;

@@ -250,6 +250,7 @@ fn follow_tour(machines: &mut Machines) -> anyhow::Result<ClusterUrl> {
     for expected in expected {
         // Which two of the three nodes are the first to have a record differs from run to run.
         let (certain, _) = expected.split_once(" on n1").unwrap_or((expected, ""));
+        let certain = certain.trim_end_matches('…');
         let said = said.next().unwrap_or_default();
         ensure!(said.starts_with(certain), "the tour says {expected}, and not {said}");
     }

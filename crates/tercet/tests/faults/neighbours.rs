@@ -72,6 +72,15 @@ fn no_record_reaches_a_neighbour_as_a_dead_letter() {
         a.call(produce)?;
         b.refuses(&configure("billing", "b.loot"), refused)?;
 
+        let a_client = client(cluster, dir, "--name=a --may=operate --prefix=a. --group=*")?;
+        let b_client = client(cluster, dir, "--name=b --may=operate --prefix=b. --group=*")?;
+        for (client, queue, topic) in
+            [(&a_client, "first", "a.jobs"), (&b_client, "billing", "b.jobs")]
+        {
+            let created = cluster.run(client.queue(queue).create(topic));
+            ensure!(created.is_err_and(|error| error.message.ends_with("choose another")));
+        }
+
         // A queue that an operator creates under the name has none of the neighbour's settings.
         b.call(&format!("{IMPORTS}; configure('first', 'share.delivery.count.limit', '1')"))?;
         as_operator(cluster, dir, "queue create first --topic=a.jobs", "")?;
@@ -111,6 +120,22 @@ fn a_worker_gets_jobs_while_a_neighbour_holds_all_that_it_may() {
         cluster.run(a.stream("a.0").append(jobs(1000)))?;
         let taken = cluster.run(a.queue("a.0").acquire(1000, Duration::ZERO))?;
         ensure!(!taken.is_empty(), "a gets no job");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_consumer_that_could_store_no_offset_gets_no_record() {
+    on_secured("a_consumer_that_could_store_no_offset_gets_no_record", |cluster, dir| {
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        as_operator(cluster, dir, "submit first --stream=a.t", "ok")?;
+        let reader = client(cluster, dir, "--name=a --may=read --group=own")?;
+        let foreign = cluster.run(reader.stream("a.t").consumer("billing"));
+        ensure!(foreign.is_err_and(|error| error.message.contains("--group 'billing'")));
+        let mut own = cluster.run(reader.stream("a.t").consumer("own"))?;
+        ensure!(cluster.run(own.next_page())?.len() == 1 && cluster.run(own.commit())?);
         Ok(())
     });
 }

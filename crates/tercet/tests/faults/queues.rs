@@ -289,8 +289,10 @@ fn a_queue_is_for_those_who_may_read_its_topic() {
     let config = format!("--config={}", dir.path().join("demo.toml").display());
     on_three_with("a_queue_is_for_those_who_may_read_its_topic", 1, &[&config], |cluster, _| {
         let with = |right: &str, prefix: &str, command: &str| {
-            let token =
-                format!("tercet token {config} --name {right} --may {right} --prefix {prefix}");
+            let group = if right == "append" { "" } else { " --group q" };
+            let token = format!(
+                "tercet token {config} --name {right} --may {right} --prefix {prefix}{group}"
+            );
             format!("export TERCET_URL=$({token}); tercet {command}")
         };
         let (forbidden, hidden) =

@@ -521,7 +521,7 @@ fn a_class_that_wiped_two_nodes_is_led_back_to_its_values() -> anyhow::Result<()
 
     windows.kill(1)?;
     let recover = ["recover", "--from", "tercet-data/n1", "--accept-loss", "--yes"];
-    windows.await_output(&recover, "need only step 3")?;
+    windows.await_output(&recover, "need only step 2")?;
     windows.nodes[0] = windows.start(1)?;
     windows.await_sentence("node1 loaded its log: ")?;
     windows.await_output(&["read"], "kept")?;

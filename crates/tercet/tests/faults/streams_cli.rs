@@ -252,7 +252,10 @@ fn each_command_needs_only_its_own_right() {
     let config = format!("--config={}", file.display());
     on_three_with("each_command_needs_only_its_own_right", 1, &[&config], |cluster, _| {
         cluster.start_all()?;
-        let url = |right: &str| told("token", &file, &["--name=app", &format!("--may={right}")]);
+        let url = |rights: &str| {
+            let arguments = format!("--name=app --may={rights}");
+            told("token", &file, &Vec::from_iter(arguments.split(' ')))
+        };
         let with = |right: &str, line: &str| -> anyhow::Result<String> {
             Ok(format!("export TERCET_URL='{}'; tercet {line}", url(right)?))
         };
@@ -266,7 +269,11 @@ fn each_command_needs_only_its_own_right() {
             cluster.dir(),
             &cluster.addresses(),
             &[
-                (&with("read", "read --stream s --consumer c --limit 1")?, "a\n"),
+                (
+                    &with("read", "read --stream s --consumer c")?,
+                    "error: [..]--group 'c'[..]\n[exit 1]",
+                ),
+                (&with("read --group=c", "read --stream s --consumer c --limit 1")?, "a\n"),
                 (&with("read", "streams")?, "stream [..]\ndefault [..]\ns [..] c (lag 1)\n"),
                 (
                     &with("read", "submit --stream s c")?,

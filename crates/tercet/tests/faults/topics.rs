@@ -212,7 +212,7 @@ fn a_token_sees_and_changes_only_its_own_topics_and_groups() {
         };
         let all = port_of("--name=ops --may=operate")?;
         let reader = port_of("--name=reader --may=read --prefix=shop.")?;
-        let owner = port_of("--name=owner --may=operate --prefix=shop.")?;
+        let owner = port_of("--name=owner --may=operate --prefix=shop. --group=*")?;
         for topic in ["pay", "shop.a", "shop.a-b"] {
             all.text(&format!("PUT /v1/streams/{topic}?partitions=2"), &[], 200)?;
         }

@@ -8,7 +8,7 @@ use tercet_client::v1::change_queue_request::Change;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
     Action, ConsumerName, NAME_BYTES_MAX, Name, Operation, PENDING_MAX, QueueAction, QueueSettings,
-    SettingChanges, Start, StreamInfo,
+    SettingChanges, SettingsReach, Start, StreamInfo,
 };
 
 use super::{LEASE_MIN, queue_name, time_of};
@@ -105,6 +105,7 @@ impl Context {
             return Err(invalid(why));
         }
         self.allow(Right::Operate, &name_of("topic", &topic)?)?;
+        self.check_name_is_free(view, name)?;
         let mut settings = settings.unwrap_or_default();
         settings.dead_letters.get_or_insert_with(|| format!("{topic}.dead"));
         let mut changes = self.setting_changes(settings, &BTreeSet::from([&*topic]))?;
@@ -122,6 +123,22 @@ impl Context {
             changes,
             self.cursors(streams, start.unwrap_or_default(), deadline).await?,
         ))
+    }
+
+    /// Checks that a new queue takes neither the name nor the settings of a neighbour.
+    fn check_name_is_free(&self, view: &View, name: &ConsumerName) -> Result<(), ApiError> {
+        let prefixes = rights_of(self.principal()?).prefixes;
+        let queue = view.catalog.queue(name.as_str());
+        let group = view.catalog.consumer(name.as_str()).and_then(|it| it.group());
+        let is_hidden = queue.is_some_and(|queue| !queue.is_visible_to(&prefixes));
+        let has_foreign_settings =
+            group.is_some_and(|group| !SettingsReach::of(&group.settings).is_within(&prefixes));
+        if is_hidden || has_foreign_settings {
+            let name = quoted(name.as_str());
+            let why = format!("a client with other prefixes uses the name {name}: choose another");
+            return Err(ApiError::new(Reason::Exists, why));
+        }
+        Ok(())
     }
 
     /// Checks the settings of a queue with these topics, and returns them as they are stored.

@@ -64,8 +64,13 @@ struct Permissions {
     name: String,
     may: Vec<Right>,
     prefixes: Vec<String>,
-    #[serde(default)]
+    #[serde(default = "every_group")]
     groups: Vec<String>,
+}
+
+/// A node of release 0.4.0 names no groups, and lets a client change all.
+fn every_group() -> Vec<String> {
+    vec!["*".to_owned()]
 }
 
 impl Live {

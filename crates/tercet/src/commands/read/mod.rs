@@ -257,7 +257,8 @@ impl Printer {
     ) -> anyhow::Result<Self> {
         let mut offset = None;
         if let Some(name) = &what.consumer {
-            let info = stream.info().await.map_err(|error| read_failure(&error))?;
+            let info =
+                stream.info_for_consumer(name).await.map_err(|error| read_failure(&error))?;
             let found = offset.insert(ConsumerOffset::new(&stream, &info, name));
             (stream, what.start) = (stream.with_id(info.id), found.start());
         }

@@ -1,12 +1,14 @@
 //! The rows of gRPC.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::Pin;
 
+use axum::body::HttpBody as _;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use tercet_client::v1;
 use tercet_testkit::Cluster;
-use tokio_stream::StreamExt as _;
 
 use super::*;
 
@@ -27,13 +29,15 @@ async fn call(caller: &mut Caller, name: &str, message: &[u8]) -> anyhow::Result
     let frame = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), message].concat();
     let request = format!("POST /tercet.v1.{name}");
     let response = caller.http.send(&request, "application/grpc", frame).await?;
-    let is_denied = response.headers().get("grpc-status").is_some_and(|status| status == DENIED);
-    let mut text = format!("{:?}", response.headers().get("grpc-message"));
-    if let Some(first) = response.into_body().into_data_stream().next().await {
-        text.push_str(&String::from_utf8_lossy(&first?));
-    }
-    // A call with many requests refuses each in its own answer.
-    Ok(Answer { is_refused: is_denied || text.contains("use a token"), text })
+    let (head, mut body) = response.into_parts();
+    let first = poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await.transpose()?;
+    let ending = first.as_ref().and_then(|frame| frame.trailers_ref()).unwrap_or(&head.headers);
+    let is_denied = ending.get("grpc-status").is_some_and(|status| status == DENIED);
+    let data = first.as_ref().and_then(|frame| frame.data_ref()).cloned().unwrap_or_default();
+    let text = format!("{:?} {}", ending.get("grpc-message"), data.escape_ascii());
+    // This call refuses each of its requests in an answer.
+    let is_refused = is_denied || name == "Streams/AppendMany" && text.contains("use a token");
+    Ok(Answer { is_refused, text })
 }
 
 fn row(

@@ -48,10 +48,17 @@ fn text<T: From<StrBytes>>(text: &'static str) -> T {
     StrBytes::from_static_str(text).into()
 }
 
-pub(super) struct Connection(StreamOwned<ClientConnection, TcpStream>);
+/// What a client needs to connect. Each request gets a connection of its own, because some end theirs.
+pub(super) struct Login {
+    pub(super) address: String,
+    pub(super) authority: String,
+    pub(super) token: String,
+}
+
+struct Connection(StreamOwned<ClientConnection, TcpStream>);
 
 impl Connection {
-    pub(super) fn new(address: &str, authority: &str, token: &str) -> anyhow::Result<Self> {
+    fn new(Login { address, authority, token }: &Login) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
         let tls = ClientConfig::builder_with_provider(tercet_client::tls_provider())
@@ -101,7 +108,8 @@ where
 {
     let text = format!("{request:?}");
     let send = move |_: &Cluster, caller: &mut Caller| {
-        let text = format!("{:?}", caller.kafka.call::<Q, A>(api, version, &request)?);
+        let text =
+            format!("{:?}", Connection::new(&caller.kafka)?.call::<Q, A>(api, version, &request)?);
         let has = |code: &Code| text.contains(&format!("error_code: {},", *code as i16));
         Ok(Answer { is_refused: REFUSALS.iter().any(has), text })
     };
@@ -110,7 +118,8 @@ where
 
 pub(super) fn offered(caller: &mut Caller) -> anyhow::Result<BTreeSet<String>> {
     let request = make!(ApiVersionsRequest {});
-    let versions: k::ApiVersionsResponse = caller.kafka.call(Api::ApiVersions, 0, &request)?;
+    let versions: k::ApiVersionsResponse =
+        Connection::new(&caller.kafka)?.call(Api::ApiVersions, 0, &request)?;
     Ok(versions.api_keys.iter().map(|api| format!("Kafka's request {}", api.api_key)).collect())
 }
 

@@ -59,7 +59,7 @@ const VALUE: &str = "hush-hush";
 struct Caller {
     letter: char,
     http: http::Connection,
-    kafka: kafka::Connection,
+    kafka: kafka::Login,
 }
 
 /// What a node has answered.
@@ -112,7 +112,11 @@ fn callers(cluster: &Cluster, file: &Path, broker: &str) -> anyhow::Result<Vec<C
     urls.push(('l', ClusterUrl { token: READER_OF_0_4_0.to_owned(), ..urls[0].1.clone() }));
     let connect = |(letter, url): (char, ClusterUrl)| {
         let http = http::Connection::new(cluster, &url)?;
-        let kafka = kafka::Connection::new(broker, &authority, &url.token)?;
+        let kafka = kafka::Login {
+            address: broker.to_owned(),
+            authority: authority.clone(),
+            token: url.token,
+        };
         Ok(Caller { letter, http, kafka })
     };
     urls.into_iter().map(connect).collect()
