@@ -188,6 +188,7 @@ pub const RARE_WITH_QUEUES: &[&str] = &[
     "a lease ran out",
     "a member's job released by the next leader",
     "a late acknowledgement refused",
+    "a neighbour configured a group first",
     "a dead letter",
     "a job revived",
     "a cursor passed a hole",

@@ -13,6 +13,7 @@ use tercet_replica::{
 };
 use tercet_wal::Entry;
 
+use super::tenants::check_privacy;
 use crate::swarm::run::Found;
 use crate::swarm::streams::model::{OpenJobs, State};
 use crate::swarm::streams::oracle::ensure;
@@ -253,6 +254,7 @@ impl History {
         self.term = if self.term.0 == term { self.term } else { (term, log_ms) };
         self.replay.take(entry);
         let Some(catalog) = self.replay.catalog() else { return Ok(()) };
+        check_privacy(catalog, watch)?;
         let old = std::mem::replace(&mut self.partitions, partitions_in(catalog));
         let results = Receipt::of(entry).map_or_else(Vec::new, |it| it.results().collect());
         let acquired = Acquired::from_results(&results);

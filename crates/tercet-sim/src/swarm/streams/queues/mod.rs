@@ -8,6 +8,7 @@
 //! After the faults the workers go on failing until leases have run out. Then they must finish every job.
 
 pub(super) mod history;
+mod tenants;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use tercet_replica::{
 };
 
 use self::history::partitions_in;
+use self::tenants::Tenants;
 use self::worker::Worker;
 use super::PATIENCE;
 use super::oracle::{Oracle, ensure};
@@ -57,6 +59,7 @@ pub(super) struct Queues {
     /// The request that creates each queue.
     created: BTreeMap<ConsumerName, QueueAction>,
     workers: Vec<Worker>,
+    tenants: Option<Tenants>,
     dispatchers: BTreeMap<Process, Dispatcher<Waiter, ()>>,
     attempts: BTreeMap<OpId, Attempt>,
     /// Whether workers and operators make mistakes.
@@ -99,9 +102,21 @@ impl Queues {
             workers.extend((0..=random.below(3)).map(|_| Worker::new(queue.clone(), &mut random)));
             created.insert(queue, QueueAction::Create(settings.into(), Vec::new()));
         }
+        let tenants = Tenants::new(seed);
+        workers.extend(tenants.iter().map(|it| Worker::new(it.group.clone(), &mut random)));
         let (dispatchers, attempts) = Default::default();
         let (has_mishaps, serial, next_at) = (true, 0, begins_at);
-        Some(Self { random, created, workers, dispatchers, attempts, has_mishaps, serial, next_at })
+        Some(Self {
+            random,
+            created,
+            workers,
+            tenants,
+            dispatchers,
+            attempts,
+            has_mishaps,
+            serial,
+            next_at,
+        })
     }
 
     pub(super) const fn next_at(&self) -> Time {
@@ -181,6 +196,9 @@ impl Queues {
         let mut requests = Vec::from_iter(
             missing.map(|(name, create)| vec![Operation::of_queue(name, create.clone())]),
         );
+        if let Some(tenants) = self.tenants.as_mut().filter(|_| self.has_mishaps) {
+            requests.push(vec![tenants.request(&catalog)]);
+        }
         for queue in catalog.queues_from(Bound::Unbounded) {
             for dead in DeadJobs::of(&catalog, queue) {
                 let window = read(world, id, dead.read.clone());
