@@ -8,6 +8,8 @@ use anyhow::ensure;
 use crate::{cargo, output, program, skipped, step, target};
 
 const TARGET: &str = "wasm32-unknown-unknown";
+/// Without this flag, the linker pads each address to five bytes.
+const RUSTFLAGS: &str = "-D warnings -C link-arg=--compress-relocations";
 /// The largest size of the compressed module, in bytes.
 pub(crate) const SIZE_MAX: usize = 940_000;
 
@@ -42,9 +44,6 @@ pub(crate) fn build() -> anyhow::Result<PathBuf> {
     let arguments =
         ["build", "--package", "tercet-wasm", "--target", TARGET, "--locked", "--quiet"];
     let mut command = cargo(&arguments);
-    step(
-        "build for WebAssembly",
-        command.args(["--profile", "wasm"]).env("RUSTFLAGS", "-D warnings"),
-    )?;
+    step("build for WebAssembly", command.args(["--profile", "wasm"]).env("RUSTFLAGS", RUSTFLAGS))?;
     Ok(std::path::absolute(target().join(TARGET).join("wasm/tercet_wasm.wasm"))?)
 }
