@@ -66,8 +66,6 @@ export class Watch {
   #nodes = []
   /** By node: the time of its last item, on the clock of this page. @type {Map<number, number>} */
   #latest = new Map()
-  /** The nodes that the last stream does not reach. @type {Set<number>} */
-  #away = new Set()
   /** When this page heard the last item, on its own clock. */
   #heard = 0
   /** The steps so far, with what they printed: a stream begins with all of them. @type {Set<string>} */
@@ -212,7 +210,6 @@ export class Watch {
       for await (const line of lines(response.body)) {
         this.#take(JSON.parse(line), host)
         answered = true
-        if (this.#mayBeRefused) continue
         clearTimeout(patience)
         patience = setTimeout(end, PATIENCE)
       }
@@ -227,21 +224,11 @@ export class Watch {
   }
 
   /**
-   * In the stream of `tercet page`, nodes that refuse its token when they return stay away. So that stream
-   * runs out while it reaches none, and the next request gets the reason.
-   */
-  get #mayBeRefused() {
-    return hasKey() && Object.keys(this.#addresses).every(node => this.#away.has(Number(node)))
-  }
-
-  /**
    * @param {any} item as it stands in the stream
    * @param {string} host
    */
   #take(item, host) {
     if (this.#stop.signal.aborted) return
-    if (item.kind === 'away') this.#away.add(item.node)
-    if (item.kind === 'state') this.#away.delete(item.node)
     if (item.kind === 'live') this.#greet(item, host)
     else if (item.kind === 'away' && item.refused) noteRefusal(host, item.why)
     else if (item.kind === 'clock') this.#meet(item)

@@ -71,7 +71,7 @@ pub mod node {
 /// docs/internals/trace-format.md describes the lines.
 pub mod watch {
     pub use crate::http::cluster::wanted;
-    pub use crate::net::watch::{Reports, answer, now, reports_of, watch_cluster};
+    pub use crate::net::watch::{Reports, answer, now, reports_of, root_cause, watch_cluster};
 }
 
 pub use config::{

@@ -133,12 +133,12 @@ pub(crate) fn missed(reports: &[Report], last: &mut Option<u64>) -> u64 {
 /// Connects to the node that serves clients at this address, and returns its reports.
 ///
 /// # Errors
-/// Returns the reason if the node does not answer.
+/// The node does not answer, or refuses. [`root_cause`] has the reason in a few words.
 pub async fn reports_of(
     address: &str,
     access: Option<&Access>,
     wanted: v1::WatchRequest,
-) -> Result<Reports, String> {
+) -> Result<Reports, Status> {
     reports_for(&ClientName::ANONYMOUS, address, access, wanted).await
 }
 
@@ -148,17 +148,17 @@ async fn reports_for(
     address: &str,
     access: Option<&Access>,
     wanted: v1::WatchRequest,
-) -> Result<Reports, String> {
+) -> Result<Reports, Status> {
     let mut wanted = Request::new(wanted);
     if !client.is_anonymous() {
         wanted
             .metadata_mut()
             .insert_bin(FOR_CLIENT, MetadataValue::from_bytes(client.as_str().as_bytes()));
     }
-    let mut client = cluster_client(address, access)?;
+    let mut client = cluster_client(address, access).map_err(Status::unavailable)?;
     let answer = tokio::time::timeout(2 * PATIENCE, client.watch(wanted)).await;
-    let answer = answer.map_err(|_| "it does not answer".to_owned())?;
-    Ok(answer.map_err(|status| root_cause(&status))?.into_inner().boxed())
+    let answer = answer.map_err(|_| Status::unavailable("it does not answer"))?;
+    Ok(answer?.into_inner().boxed())
 }
 
 /// Returns a client of the node at this address, which connects at its first call.
@@ -190,7 +190,7 @@ pub(crate) async fn reports_of_peer(
     match peer.map(|peer| peer.client_address).filter(|address| !address.is_empty()) {
         Some(address) => {
             // While secrets are being replaced, the other node may accept only one of them.
-            let mut reports = Err(String::new());
+            let mut reports = Err(Status::unavailable(""));
             for access in &node.guard.trust().accesses {
                 reports =
                     reports_for(&node.client, &address, access.as_ref(), wanted.clone()).await;
@@ -198,7 +198,7 @@ pub(crate) async fn reports_of_peer(
                     break;
                 }
             }
-            reports
+            reports.map_err(|status| root_cause(&status))
         }
         None => Err("it was not seen yet".to_owned()),
     }
@@ -216,7 +216,7 @@ pub fn answer(lines: impl Stream<Item = String> + Send + 'static) -> Response {
 }
 
 /// Returns the innermost reason of an error, such as `Connection refused`.
-fn root_cause(status: &Status) -> String {
+pub fn root_cause(status: &Status) -> String {
     let mut reason = status.message().to_owned();
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Bytes, to_bytes};
@@ -32,6 +33,8 @@ use crate::output::{Failure, shown};
 
 /// The size of the largest answer that this program reads itself.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The time in which all nodes learn of a revocation that one has applied.
+const REVOCATION_SPREADS: Duration = Duration::from_millis(500);
 
 /// Running nodes, for their page.
 #[derive(Clone, Debug)]
@@ -365,7 +368,7 @@ async fn watch_nodes(
     Ok(watch::answer(lines.merge(steps).take_while(move |_| !is_refused.load(Ordering::SeqCst))))
 }
 
-/// Returns the reports of a node. Sets `is_refused` if it ends them because it refuses the access.
+/// Returns the reports of a node. Sets `is_refused` if the cluster refuses the access.
 async fn reports_of(
     live: Live,
     slot: u8,
@@ -374,7 +377,18 @@ async fn reports_of(
 ) -> Result<watch::Reports, String> {
     let address = live.addresses()[&slot].clone();
     let client = live.client();
-    let reports = watch::reports_of(&address, client.access(), wanted).await?;
+    let reports = match watch::reports_of(&address, client.access(), wanted).await {
+        Ok(reports) => reports,
+        Err(status) => {
+            if status.code() == tonic::Code::Unauthenticated {
+                // One node that refuses alone must not end the stream of the others.
+                tokio::time::sleep(REVOCATION_SPREADS).await;
+                is_refused
+                    .fetch_or(live.permissions_unless_refused().await.is_err(), Ordering::SeqCst);
+            }
+            return Err(watch::root_cause(&status));
+        }
+    };
     Ok(Box::pin(reports.map(move |report| {
         if report.as_ref().is_err_and(|status| status.code() == tonic::Code::Unauthenticated) {
             is_refused.store(true, Ordering::SeqCst);
