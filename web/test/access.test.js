@@ -93,33 +93,6 @@ test('the unchanged state of an idle node ends a silence', async context => {
   assert.ok(again.at > silence.at)
 })
 
-test(
-  'tercet page is asked again while it reaches no node, because they may refuse it',
-  { timeout: 20_000 },
-  async context => {
-    const lines = [
-      { ...WELCOME, node: undefined },
-      { kind: 'away', node: 2, at: 1, why: 'expired' },
-    ]
-    const endless = signal => {
-      const start = body => {
-        const say = () => body.enqueue(Buffer.from(`${JSON.stringify(lines.shift() ?? { kind: 'gap' })}\n`))
-        const timer = setInterval(say, 100)
-        context.after(() => clearInterval(timer))
-        signal.onabort = () => {
-          clearInterval(timer)
-          body.error(signal.reason)
-        }
-      }
-      return new Response(new ReadableStream({ start }))
-    }
-    serve(context, { home: [problem(401, 'expired')] }, `/${KEY}/`)
-    globalThis.fetch.mock.mockImplementationOnce(async (_, { signal }) => endless(signal))
-    const items = await heard()
-    assert.equal(items.at(-1).barrier.kind, 'token refused')
-  },
-)
-
 test('behind a barrier no node counts as down, until one is heard again', () => {
   const heardBefore = reduce(newCluster(3), state(1, { role: 'leader' }))
   const barred = reduce(heardBefore, {

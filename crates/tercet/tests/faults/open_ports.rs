@@ -1,5 +1,7 @@
 //! Commands that open a port without being told to: `tercet page`, and `tercet node` on a network.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, ensure};
 
 use crate::machines::Machines;
@@ -66,6 +68,20 @@ fn the_page_needs_its_key_and_only_reads_unless_it_is_told_otherwise() {
         watch.end()?;
         ensure!(watch.expect("\"kind\":\"away\"").is_err(), "{}", watch.said);
         ensure!(soon(|| port.text("GET /v1/about", &[], 401))?.contains("is revoked"));
+
+        // Nor is a token that has expired while the nodes were down.
+        let guest = told("token", &file, &["--name=guest", "--may=read", "--valid-for=10s"])?;
+        let expires_at = Instant::now() + Duration::from_secs(11);
+        let (_running, port) =
+            page(&format!("env TERCET_URL={guest} {TERCET} page --port=0 {nodes}"))?;
+        let mut watch = Running::start(&format!("curl -sN {}/v1/watch", port.url))?;
+        watch.expect("\"kind\":\"clock\"")?;
+        cluster.stop_all()?;
+        watch.expect("\"kind\":\"away\"")?;
+        std::thread::sleep(expires_at.saturating_duration_since(Instant::now()));
+        cluster.start_all()?;
+        watch.end()?;
+        ensure!(soon(|| port.text("GET /v1/about", &[], 401))?.contains("expired"));
         Ok(())
     });
 }
