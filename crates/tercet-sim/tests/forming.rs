@@ -396,7 +396,10 @@ fn waiting(nodes: u8, seed: u64) -> (World, Random) {
 }
 
 fn has_a_log(world: &World) -> bool {
-    world.node_ids().into_iter().any(|id| world.replica(id).is_some_and(|it| it.raft().is_some()))
+    world
+        .node_ids()
+        .into_iter()
+        .any(|id| world.replica(id).is_some_and(|replica| replica.raft().is_some()))
 }
 
 /// Repeats the order at any node, as `tercet form` does, until one has a cluster.

@@ -70,7 +70,7 @@ impl Forming {
             return None;
         }
         let names =
-            |nodes: NodeSet| Vec::from_iter(nodes.iter().map(|it| it.to_string())).join(", ");
+            |nodes: NodeSet| Vec::from_iter(nodes.iter().map(|node| node.to_string())).join(", ");
         Some(Formation::Refused(format!(
             "the members are to be {}, but {me} was started with {}: give all nodes the same file, and \
              restart them",

@@ -136,6 +136,7 @@ impl View {
 
 /// Returns whether a stream has records, and nothing ever deletes one.
 fn grows_for_ever(stream: &StreamInfo) -> bool {
-    let is_compacted = stream.compaction.as_ref().is_some_and(|it| it.settings.is_some());
+    let is_compacted =
+        stream.compaction.as_ref().is_some_and(|compaction| compaction.settings.is_some());
     stream.records() > 0 && stream.retention == Retention::default() && !is_compacted
 }

@@ -153,7 +153,7 @@ impl Client {
     pub(super) fn may_see(&self, name: &Name) -> bool {
         [Right::Read, Right::Append]
             .into_iter()
-            .any(|it| self.principal.may(it, Scope::Stream(name)))
+            .any(|right| self.principal.may(right, Scope::Stream(name)))
     }
 
     /// Returns what was found of a topic, if the client may know whether it exists.

@@ -32,7 +32,8 @@ impl Nodes {
     /// Starts a node with a directory on these disks.
     fn start(&self, id: usize, disks: &str, options: &str) -> anyhow::Result<Running> {
         let data = self.dir.path().join(format!("{disks}/n{id}"));
-        let (file, data) = (self.file.display(), data.display());
+        let file = self.file.display();
+        let data = data.display();
         Running::start(&format!("{TERCET} serve --config={file} --id={id} --data={data} {options}"))
     }
 

@@ -129,7 +129,7 @@ impl Context {
     fn check_name_is_free(&self, view: &View, name: &ConsumerName) -> Result<(), ApiError> {
         let prefixes = rights_of(self.principal()?).prefixes;
         let queue = view.catalog.queue(name.as_str());
-        let group = view.catalog.consumer(name.as_str()).and_then(|it| it.group());
+        let group = view.catalog.consumer(name.as_str()).and_then(|consumer| consumer.group());
         let is_hidden = queue.is_some_and(|queue| !queue.is_visible_to(&prefixes));
         let has_foreign_settings =
             group.is_some_and(|group| !SettingsReach::of(&group.settings).is_within(&prefixes));

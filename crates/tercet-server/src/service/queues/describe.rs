@@ -163,7 +163,7 @@ impl Context {
             let look = move |catalog: &Catalog, log_ms| {
                 let is_wanted = |queue: &QueueInfo<'_>| {
                     queue.is_visible_to(&rights.prefixes)
-                        && topic.as_deref().is_none_or(|it| queue.topics().contains(it))
+                        && topic.as_deref().is_none_or(|topic| queue.topics().contains(topic))
                 };
                 let after = after.as_deref().filter(|after| **after >= *prefix);
                 let queues =

@@ -467,7 +467,8 @@ async fn read(
     State(live): State<Live>,
     Query(ReadParams { from, limit }): Query<ReadParams>,
 ) -> Result<Response, Refused> {
-    let (from, limit) = (from.unwrap_or(1), limit.unwrap_or(100).clamp(1, 100));
+    let from = from.unwrap_or(1);
+    let limit = limit.unwrap_or(100).clamp(1, 100);
     let records = live.client().read(from, limit).await.map_err(|error| refused(&error))?;
     let lines = records.iter().flat_map(|record| [shown(&record.value), b"\n".to_vec()].concat());
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];

@@ -117,7 +117,8 @@ pub(crate) struct PageStory(Sender<Vec<String>>);
 impl PageStory {
     /// Shows a step.
     pub(crate) fn begin(&self, text: &str) {
-        let (at, text) = (watch::now(), text.to_owned());
+        let at = watch::now();
+        let text = text.to_owned();
         self.push(Item::Step { at, line: None, text, ok: true, found: None });
     }
 

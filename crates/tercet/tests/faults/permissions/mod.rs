@@ -168,8 +168,9 @@ fn each_token_may_make_only_the_requests_of_its_rows() {
         for is_quiet in [true, false] {
             for row in &rows {
                 let before = last_index(cluster)?;
-                let own =
-                    callers.iter_mut().filter(|it| changes_nothing(row, it.letter) == is_quiet);
+                let own = callers
+                    .iter_mut()
+                    .filter(|caller| changes_nothing(row, caller.letter) == is_quiet);
                 for caller in own {
                     faults.extend(row.fault(cluster, caller)?);
                 }

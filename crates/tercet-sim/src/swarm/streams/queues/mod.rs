@@ -103,7 +103,7 @@ impl Queues {
             created.insert(queue, QueueAction::Create(settings.into(), Vec::new()));
         }
         let tenants = Tenants::new(seed);
-        workers.extend(tenants.iter().map(|it| Worker::new(it.group.clone(), &mut random)));
+        workers.extend(tenants.iter().map(|tenant| Worker::new(tenant.group.clone(), &mut random)));
         let (dispatchers, attempts) = Default::default();
         let (has_mishaps, serial, next_at) = (true, 0, begins_at);
         Some(Self {

@@ -50,7 +50,8 @@ impl Tenants {
             }
             _ => {
                 let partitions = catalog.partitions_of(TOPIC);
-                let cursors = partitions.iter().map(|it| (it.id, it.first_seq)).collect();
+                let cursors =
+                    partitions.iter().map(|stream| (stream.id, stream.first_seq)).collect();
                 Operation::of_queue(&self.group, QueueAction::Begin(cursors))
             }
         }
@@ -77,7 +78,7 @@ impl Tenants {
 pub(super) fn check_privacy(catalog: &Catalog, watch: &mut Watch) -> Found {
     let Some(queue) = catalog.queue(GROUP) else { return Ok(()) };
     let has_jobs = queue.topics().contains(TOPIC);
-    let feeds_neighbour = queue.settings().dead_letters.is_some_and(|it| it.as_str() == LOOT);
+    let feeds_neighbour = queue.settings().dead_letters.is_some_and(|topic| topic.as_str() == LOOT);
     if feeds_neighbour {
         watch.count("a neighbour configured a group first");
     }
