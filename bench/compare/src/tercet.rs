@@ -172,11 +172,16 @@ async fn leader(ports: &[u16]) -> anyhow::Result<usize> {
             return Ok(node);
         }
         if status.role == "forming" {
-            // The caller asks again, and a node of 0.4.0 forms its cluster unasked.
-            let _ = client_of(*port)?.form(Duration::from_secs(1)).await;
+            form(&client_of(*port)?).await;
         }
     }
     anyhow::bail!("none of them leads")
+}
+
+/// Tries to form the cluster. A refusal does not matter: the caller asks again until a node leads, and
+/// nodes of 0.4.0 form their cluster unasked.
+async fn form(client: &tercet_client::Client) {
+    let _ = client.form(&[], Duration::from_secs(1)).await;
 }
 
 fn client_of(port: u16) -> anyhow::Result<tercet_client::Client> {
@@ -202,7 +207,11 @@ impl Tercet {
         tokio::runtime::Runtime::new()?.block_on(async {
             let client =
                 tercet_client::Client::with_access(addresses(&cluster).split(','), Some(&access))?;
-            until("Tercet's leader", || async { Ok(client.submit(["first"]).await?) }).await
+            let first_record = || async {
+                form(&client).await;
+                Ok(client.submit(["first"]).await?)
+            };
+            until("Tercet's leader", first_record).await
         })?;
         self.bench(&cluster, Some(url.trim()), load, run)
     }
