@@ -149,7 +149,9 @@ class Side:
         """Returns the committed records."""
         records: Records = defaultdict(dict)
         left = set(places(*topics))
-        with self.consumer(enable_partition_eof=True, check_crcs=True) as consumer:
+        # Only an empty fetch shows the end, so a fetch must not wait for the load's next round.
+        settings = {"enable_partition_eof": True, "fetch_wait_max_ms": 20, "check_crcs": True}
+        with self.consumer("none", **settings) as consumer:
             consumer.assign([TopicPartition(*it, OFFSET_BEGINNING) for it in left])
             while left:
                 message: Any = consumer.poll(TIMEOUT)
