@@ -152,6 +152,8 @@ impl Client {
         let (mut pause, mut foreign) = (PAUSE.0, 0);
         let mut at = self.preferred.load(Ordering::Relaxed) % self.nodes.len();
         let mut is_behind_transaction = false;
+        // The answer to the previous attempt, if that node knew no leader.
+        let mut no_leader: Option<ApiError> = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let has_all_time = self.nodes.len() == 1 || is_behind_transaction || left <= ATTEMPT;
@@ -163,13 +165,16 @@ impl Client {
                 tokio::time::timeout(patience, call(self.nodes[at].clone(), attempt)).await;
             let is_untrusted =
                 matches!(&answer, Ok(Err(status)) if cause::<NotOfCluster>(status).is_some());
+            let is_silent =
+                answer.as_ref().map_or(true, |answer| answer.as_ref().is_err_and(is_timeout));
+            let is_reached = matches!(&answer, Ok(Err(status)) if !is_unreached(status));
             let error = match answer {
                 Ok(Ok(response)) => {
                     self.preferred.store(at, Ordering::Relaxed);
                     self.pin.note(response.metadata());
                     return Ok(response.into_inner());
                 }
-                Ok(Err(status)) => {
+                Ok(Err(status)) if !is_silent => {
                     let mut error = from_status(&status);
                     if let Some(why) = cause::<NotOfCluster>(&status) {
                         error = ApiError::new(Reason::Unauthenticated, why.to_string());
@@ -191,7 +196,7 @@ impl Client {
                     }
                     error
                 }
-                Err(_) => {
+                _ => {
                     let why = format!("{} did not answer in time", self.nodes[at].address);
                     ApiError::new(Reason::Deadline, why)
                 }
@@ -200,6 +205,14 @@ impl Client {
             *maybe_appended |=
                 error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
             let is_over = Instant::now() + pause + LEAST_TIME >= deadline;
+            // A node without a leader waits for one until just before the limit, so its refusal can be late.
+            if is_over
+                && is_silent
+                && let Some(refusal) = no_leader
+            {
+                return Err(refusal.with_outcome(error.outcome));
+            }
+            no_leader = (is_reached && error.reason == Reason::NoLeader).then(|| error.clone());
             // This node is alive, and each new attempt would also wait for the transactions that began since.
             is_behind_transaction = error.is_behind_transaction();
             if is_behind_transaction {
@@ -239,10 +252,14 @@ fn is_unreached(status: &Status) -> bool {
     cause::<tonic::ConnectError>(status).is_some() || cause(status).is_some_and(is_refused)
 }
 
+/// Returns whether the client's own timer has ended the attempt.
+fn is_timeout(status: &Status) -> bool {
+    cause::<tonic::TimeoutExpired>(status).is_some()
+}
+
 /// Returns whether the connection broke, or the answer is not gRPC. A node's own errors have details.
 fn is_broken(status: &Status) -> bool {
-    let is_timeout = cause::<tonic::TimeoutExpired>(status).is_some();
-    cause::<tonic::transport::Error>(status).is_some() && !is_timeout
+    cause::<tonic::transport::Error>(status).is_some()
         || status.code() == Code::Internal && status.details().is_empty()
 }
 
@@ -315,6 +332,27 @@ mod tests {
             assert_eq!(outcome_of(v1::RevokeRequest::default(), first).await, outcome);
             assert_eq!(outcome_of(v1::ReadRequest::default(), first).await, Outcome::NotAppended);
         }
+    }
+
+    #[tokio::test]
+    async fn a_last_attempt_that_times_out_does_not_hide_that_nobody_leads() {
+        let client = Client::new(["127.0.0.1:1"]).unwrap();
+        let attempts = AtomicU64::new(0);
+        let answer = |_, left| {
+            let is_first = attempts.fetch_add(1, Ordering::Relaxed) == 0;
+            async move {
+                if is_first {
+                    return Err(to_status(&ApiError::new(Reason::NoLeader, "nobody leads")));
+                }
+                tokio::time::sleep(left).await;
+                Err::<Response<()>, _>(Status::from_error(Box::new(tonic::TimeoutExpired(()))))
+            }
+        };
+        let limits = (Duration::from_secs(1), Duration::ZERO);
+        let error = client.retry(limits, answer, &mut false).await.unwrap_err();
+        assert_eq!((error.reason, &*error.message), (Reason::NoLeader, "nobody leads"));
+        // The last attempt may have arrived.
+        assert_eq!(error.outcome, Outcome::Unknown);
     }
 
     #[tokio::test]
