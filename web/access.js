@@ -16,10 +16,11 @@ const TOKEN_KEY = 'token'
 let token = tabStorage()?.getItem(TOKEN_KEY) ?? ''
 
 /**
- * Why the node of this page has refused the password. It is not asked with that one again, because the
- * browser would open its dialog at each request.
+ * By host: why it has refused the password or the token. It is not asked with that one again, because the
+ * browser would open its dialog at each request, and a node that is cut off would let a revoked token in.
+ * @type {Map<string, string>}
  */
-let passwordRefusal = ''
+const refusals = new Map()
 
 /** Returns the storage that lasts until the tab closes, unless the browser blocks it. */
 function tabStorage() {
@@ -41,10 +42,15 @@ export const hasKey = () => /^\/[\w-]{20,}\/$/.test(folder())
  * @param {string} host
  * @param {string} path without a slash at its beginning
  * @param {Omit<RequestInit, 'headers'> & {headers?: Record<string, string>}} [options]
- * @param {string} [bearer] a token to try in place of the entered one
+ * @param {string} [candidate] a token to try in place of the entered one
  * @returns {Promise<Response>}
  */
-export async function request(host, path, options = {}, bearer = token) {
+export async function request(host, path, options = {}, candidate = '') {
+  if (!candidate && refusals.has(host)) {
+    const problem = { reason: 'UNAUTHENTICATED', detail: refusals.get(host), outcome: 'not_appended' }
+    return Response.json(problem, { status: 401 })
+  }
+  const bearer = candidate || token
   const isHome = host === location.host
   const address = `${location.protocol}//${host}${isHome ? folder() : '/'}${path}`
   if (bearer) {
@@ -52,13 +58,10 @@ export async function request(host, path, options = {}, bearer = token) {
     // Without its own credentials, the browser does not ask for a password when the token is refused.
     return fetch(address, { ...options, headers, credentials: 'omit' })
   }
-  if (isHome && passwordRefusal) {
-    const problem = { reason: 'UNAUTHENTICATED', detail: passwordRefusal, outcome: 'not_appended' }
-    return Response.json(problem, { status: 401 })
-  }
+  const noteRefusal = refusalRecorder(host)
   const response = await fetch(address, options)
   const asksForPassword = response.status === 401 && response.headers.has('www-authenticate')
-  if (isHome && asksForPassword) passwordRefusal = await detailOf(response.clone())
+  if (isHome && asksForPassword) noteRefusal(await detailOf(response.clone()))
   return response
 }
 
@@ -74,12 +77,16 @@ export const refusalBy = (host, why) => ({
 })
 
 /**
- * Notes that a node has ended a stream because it does not accept the token any more.
+ * Returns a function that notes why a host refuses the present password or token. It does nothing once the
+ * user has entered another token.
  * @param {string} host
- * @param {string} why
+ * @returns {(why: string) => void}
  */
-export function noteRefusal(host, why) {
-  if (host === location.host && !token) passwordRefusal = why
+export function refusalRecorder(host) {
+  const sent = token
+  return why => {
+    if (token === sent) refusals.set(host, why)
+  }
 }
 
 /**
@@ -154,6 +161,7 @@ export const tokenIn = text => encodeURI(text.trim().replace(/^tercet:\/\/|@.*/g
  */
 export function useToken(accepted) {
   token = accepted
+  refusals.clear()
   try {
     tabStorage()?.setItem(TOKEN_KEY, accepted)
   } catch {

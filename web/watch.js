@@ -1,5 +1,5 @@
 /** Reads what the nodes of a live cluster report, from whichever node answers. */
-import { barrierOf, hasKey, noteRefusal, request } from './access.js'
+import { barrierOf, hasKey, refusalRecorder, request } from './access.js'
 import { foremost } from './barrier.js'
 import { asItem } from './trace.js'
 import { timeOfDay } from './words.js'
@@ -202,13 +202,16 @@ export class Watch {
     const end = () => connection.abort()
     let patience = setTimeout(end, PATIENCE)
     this.#stop.signal.addEventListener('abort', end)
+    const noteRefusal = refusalRecorder(host)
     let answered = false
     try {
       const response = await request(host, `v1/watch${query}`, { signal: connection.signal })
       if (!response.ok || !response.body)
         return { hasAnswered: false, barrier: await barrierOf(host, response) }
       for await (const line of lines(response.body)) {
-        this.#take(JSON.parse(line), host)
+        const item = JSON.parse(line)
+        if (item.kind === 'away' && item.refused) noteRefusal(item.why)
+        else this.#take(item, host)
         answered = true
         clearTimeout(patience)
         patience = setTimeout(end, PATIENCE)
@@ -230,7 +233,6 @@ export class Watch {
   #take(item, host) {
     if (this.#stop.signal.aborted) return
     if (item.kind === 'live') this.#greet(item, host)
-    else if (item.kind === 'away' && item.refused) noteRefusal(host, item.why)
     else if (item.kind === 'clock') this.#meet(item)
     else if (item.kind === 'step' || item.kind === 'told') this.#passStep(item)
     else if (item.kind !== 'gap') {

@@ -1,7 +1,7 @@
 /** What a token gets of the page, and what the page says when it gets nothing. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { request } from '../access.js'
+import { request, useToken } from '../access.js'
 import { newCluster, reduce, roleOf } from '../cluster.js'
 import { verdict } from '../health.js'
 import { lacksGroup, scopeOf } from '../permissions.js'
@@ -105,6 +105,30 @@ test('behind a barrier no node counts as down, until one is heard again', () => 
   assert.equal(sentence(barred)[0], 'The token is refused.')
   assert.equal(roleOf(barred, barred.members[0]), 'unknown')
   assert.equal(reduce(barred, state(1, {})).barrier, undefined)
+})
+
+test('a node that is cut off does not get an entered token again, once a peer has refused it', async context => {
+  const refusal = { kind: 'away', at: 1, node: 2, why: 'revoked', refused: true }
+  const home = [stream(WELCOME, refusal), stream(WELCOME, refusal)]
+  serve(context, { home, n2: [problem(401, 'revoked')] })
+  useToken('leaver')
+  context.after(() => useToken(''))
+  const [first] = await heard()
+  assert.deepEqual(first.barrier, { kind: 'token refused', why: 'revoked' })
+  assert.equal(home.length, 1)
+  useToken('successor')
+  assert.equal((await request('home', 'v1/watch')).status, 200)
+})
+
+test('the refusal of an old token does not count against a new one', async context => {
+  const refusal = { kind: 'away', at: 1, node: 1, why: 'expired', refused: true }
+  serve(context, { home: [stream(WELCOME, refusal)] })
+  useToken('old')
+  context.after(() => useToken(''))
+  const hearing = heard()
+  useToken('new')
+  const [silence] = await hearing
+  assert.equal(silence.barrier, undefined)
 })
 
 // This test is the last, because the page remembers the refusal.

@@ -20,6 +20,7 @@ use tonic::{Request, Status};
 
 use super::response::streamed;
 use crate::history::{KEPT_FOR, Place, Report};
+use crate::security::is_revocation;
 use crate::service::NodeHandle;
 
 /// How long reports are collected before they are sent.
@@ -89,7 +90,7 @@ pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
     end_with(read.flatten(), end).boxed()
 }
 
-/// Returns the items of an endless stream until `last` completes, and then its result.
+/// Returns the items of a stream. If `last` completes before they end, its result is the last item.
 pub(crate) fn end_with<T: Send>(
     items: impl Stream<Item = T> + Send,
     last: impl Future<Output = T> + Send,
@@ -99,7 +100,7 @@ pub(crate) fn end_with<T: Send>(
         tokio::select! {
             biased;
             item = &mut last => Some((item, None)),
-            Some(item) = items.next() => Some((item, Some((items, last)))),
+            item = items.next() => Some((item?, Some((items, last)))),
         }
     })
 }
@@ -194,8 +195,9 @@ pub(crate) async fn reports_of_peer(
             for access in &node.guard.trust().accesses {
                 reports =
                     reports_for(&node.client, &address, access.as_ref(), wanted.clone()).await;
-                if reports.is_ok() {
-                    break;
+                match &reports {
+                    Err(status) if !is_revocation(status.message()) => {}
+                    _ => break,
                 }
             }
             reports.map_err(|status| root_cause(&status))
@@ -226,7 +228,8 @@ pub fn root_cause(status: &Status) -> String {
     reason
 }
 
-/// Returns what happens on these nodes, as lines, without an end. The first line is `about`.
+/// Returns what happens on these nodes, as lines. The first line is `about`. They end only if a node
+/// says that the client's name is revoked: the node that is asked may be the last to know.
 /// `connect` returns the reports of a node. It is called again when they have ended.
 /// `members` is called again and again, and each new node that it returns is watched, too.
 pub fn watch_cluster<C, F, M, G>(
@@ -239,7 +242,7 @@ pub fn watch_cluster<C, F, M, G>(
 where
     C: Fn(u8, v1::WatchRequest) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<Reports, String>> + Send + 'static,
-    M: Fn() -> G + Send + 'static,
+    M: Fn() -> G + Send + Sync + 'static,
     G: Future<Output = Vec<u8>> + Send,
 {
     let (lines, received) = mpsc::channel(16);
@@ -248,14 +251,23 @@ where
         // The followers end when this set is dropped.
         let mut followers = tokio::task::JoinSet::new();
         let mut followed = BTreeSet::new();
-        loop {
+        let refusal = loop {
             for node in nodes.into_iter().filter(|node| followed.insert(*node)) {
                 let (lines, wanted, connect) = (lines.clone(), wanted.clone(), connect.clone());
                 followers.spawn(Follower { node, lines, wanted, connect }.follow());
             }
-            tokio::time::sleep(MEMBERS_EVERY).await;
-            nodes = members().await;
-        }
+            let look_again = async {
+                tokio::time::sleep(MEMBERS_EVERY).await;
+                members().await
+            };
+            nodes = tokio::select! {
+                nodes = look_again => nodes,
+                Some(Ok(refusal)) = followers.join_next() => break refusal,
+            };
+        };
+        followers.shutdown().await;
+        // The reader may have left.
+        let _ = lines.send(refusal).await;
     };
     tokio::spawn(async move {
         tokio::select! {
@@ -279,9 +291,9 @@ where
     C: Fn(u8, v1::WatchRequest) -> F,
     F: Future<Output = Result<Reports, String>>,
 {
-    /// Follows the node for as long as somebody reads the lines. If the node does not answer, says
-    /// so once, and tries again and again.
-    async fn follow(mut self) {
+    /// Follows the node until it says that the client's name is revoked, and returns the line for that.
+    /// If the node does not answer, says so once, and tries again and again.
+    async fn follow(mut self) -> String {
         let mut told = String::new();
         loop {
             let mut heard = Instant::now();
@@ -297,10 +309,12 @@ where
                 }
                 Err(why) => why,
             };
+            if is_revocation(&why) {
+                return refused(self.node, &why);
+            }
             if told != why {
-                if self.lines.send(away(self.node, &why)).await.is_err() {
-                    return;
-                }
+                // If the reader has left, this task is about to be dropped.
+                let _ = self.lines.send(away(self.node, &why)).await;
                 told = why;
             }
             tokio::time::sleep(RETRY).await;
@@ -362,6 +376,38 @@ mod tests {
         assert_eq!(ahead(150, 100, 900), 0);
         assert_eq!(ahead(950, 100, 900), 50);
         assert_eq!(ahead(70, 100, 900), -30);
+    }
+
+    /// Returns the first lines after the welcome, if n1 is silent and n2 ends its reports with `error`.
+    async fn lines_after(error: ApiError, count: usize) -> Vec<serde_json::Value> {
+        let connect = move |node, _| {
+            let reports = match node {
+                1 => stream::pending().boxed(),
+                _ => stream::iter([Err(to_status(&error))]).boxed(),
+            };
+            async { Ok(reports) }
+        };
+        let wanted = v1::WatchRequest::default();
+        let lines = watch_cluster(&json!({}), vec![1, 2], || async { vec![] }, &wanted, connect);
+        let lines = end_with(lines, std::future::pending()).skip(1).take(count);
+        lines.map(|line| serde_json::from_str(&line).expect("a line is JSON")).collect().await
+    }
+
+    #[tokio::test]
+    async fn a_revocation_that_only_a_peer_knows_ends_the_lines() {
+        let error = crate::security::revoked(ClientName::new("leaver").as_ref());
+        let lines = lines_after(error.clone(), 2).await;
+        assert_eq!(lines[0]["refused"], true, "{lines:?}");
+        assert_eq!(lines[0]["why"], error.message);
+        assert_eq!(lines.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_peer_with_another_secret_is_only_away() {
+        let error = ApiError::new(Reason::Unauthenticated, "the token is of another secret");
+        let lines = lines_after(error, 2).await;
+        assert_eq!(lines.len(), 2);
+        assert!(lines.iter().all(|line| line["kind"] == "away" && line["refused"].is_null()));
     }
 
     #[test]

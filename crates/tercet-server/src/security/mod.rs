@@ -245,11 +245,18 @@ impl Guard {
     }
 }
 
+/// The end of the message for a revoked name. Nodes know a peer's refusal by it, so it must not change.
+const IS_REVOKED: &str = "is revoked: use a token or a certificate with another name";
+
 /// Returns the error for a client whose name is revoked.
 pub(crate) fn revoked(name: Option<&ClientName>) -> ApiError {
     let name = name.map_or("of this client".to_owned(), |name| format!("\"{name}\""));
-    let why = format!("the name {name} is revoked: use a token or a certificate with another name");
-    ApiError::new(Reason::Unauthenticated, why)
+    ApiError::new(Reason::Unauthenticated, format!("the name {name} {IS_REVOKED}"))
+}
+
+/// Returns whether a message is that of [`revoked`]. Unlike other refusals, it holds at all nodes, for good.
+pub(crate) fn is_revocation(message: &str) -> bool {
+    message.ends_with(IS_REVOKED)
 }
 
 /// Returns the time of day.

@@ -44,12 +44,14 @@ fn a_node_that_cannot_know_serves_no_data() {
             vec![format!("--peer-listen=127.0.0.1:{}", tercet_testkit::cluster::free_ports(1)?[0])];
         cluster.start_with(3, &tercet_testkit::StartOptions { arguments, ..Default::default() })?;
         cluster.run(cluster.client().submit(["after"]))?;
-        let watch = soon(|| {
+        let mut watch = soon(|| {
             let mut watch = get(&cluster.address(3), "/v1/watch")?;
             watch.expect("is revoked")?;
             Ok(watch)
         })?;
+        watch.end()?;
         ensure!(!watch.said.contains("after"), "{}", watch.said);
+        ensure!(watch.said.contains("\"refused\":true"), "{}", watch.said);
         Ok(())
     });
 }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Bytes, to_bytes};
@@ -33,8 +32,6 @@ use crate::output::{Failure, shown};
 
 /// The size of the largest answer that this program reads itself.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The time in which all nodes learn of a revocation that one has applied.
-const REVOCATION_SPREADS: Duration = Duration::from_millis(500);
 
 /// Running nodes, for their page.
 #[derive(Clone, Debug)]
@@ -365,7 +362,10 @@ async fn watch_nodes(
         reports_of(live.clone(), slot, wanted, Arc::clone(&noted))
     });
     // A node that refuses the access is not away. The stream ends, and the page's next request gets the reason.
-    Ok(watch::answer(lines.merge(steps).take_while(move |_| !is_refused.load(Ordering::SeqCst))))
+    let lines = lines.take_while(move |_| !is_refused.load(Ordering::SeqCst));
+    // The steps have no end, so `None` marks that of the lines.
+    let lines = lines.map(Some).chain(tokio_stream::once(None));
+    Ok(watch::answer(lines.merge(steps.map(Some)).map_while(|line| line)))
 }
 
 /// Returns the reports of a node. Sets `is_refused` if the cluster refuses the access.
@@ -382,7 +382,6 @@ async fn reports_of(
         Err(status) => {
             if status.code() == tonic::Code::Unauthenticated {
                 // One node that refuses alone must not end the stream of the others.
-                tokio::time::sleep(REVOCATION_SPREADS).await;
                 is_refused
                     .fetch_or(live.permissions_unless_refused().await.is_err(), Ordering::SeqCst);
             }
