@@ -1,5 +1,5 @@
 # In the root of the repository: docker build --file deploy/Dockerfile --tag tercet:local .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --profile packaged --locked --package tercet --features s3

@@ -287,7 +287,8 @@ impl Access {
             Self::Lab(secret) => (HeaderName::from_static("lab-token"), secret.clone()),
             Self::Certificate(_) => return Ok(None),
         };
-        let mut value = HeaderValue::from_str(&text)
+        // People choose the lab's secret, so it need not be ASCII.
+        let mut value = HeaderValue::from_bytes(text.as_bytes())
             .map_err(|_| "the token has characters that no token has".to_owned())?;
         value.set_sensitive(true);
         Ok(Some((name, value)))
@@ -360,6 +361,12 @@ impl ServerCertVerifier for PinnedAuthority {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lab_secret_may_have_any_letters() {
+        let (_, value) = Access::Lab("Übungsgruppe".to_owned()).header().unwrap().unwrap();
+        assert_eq!(value.as_bytes(), "Übungsgruppe".as_bytes());
+    }
 
     #[test]
     fn a_url_is_one_string() {

@@ -88,7 +88,7 @@ impl Token {
         // Nodes without the lab need no token. A node with the lab refuses an empty one, and the
         // caller reports that.
         let token = lab_token().unwrap_or_default();
-        AsciiMetadataValue::try_from(token).map(Self).map_err(|_| {
+        AsciiMetadataValue::try_from(token.as_bytes()).map(Self).map_err(|_| {
             WorldError(
                 "the lab's token has characters that cannot be sent: use plain ASCII".to_owned(),
             )

@@ -83,8 +83,13 @@ fn split(text: &str, is_part: impl Fn(char) -> bool) -> (&str, &str) {
 pub fn parse_size(text: &str) -> Result<u64, String> {
     let bad = || format!("\"{}\" is not a size such as 64MiB, 1.5GB or 4096", visible(text));
     let trimmed = with_point(text.trim()).map_err(|why| format!("{}: {why}", bad()))?;
+    let (number, unit) = split(&trimmed, |c| c.is_ascii_digit() || c == '.');
+    // The library would take `1.5` as one byte.
+    if unit.is_empty() && number.contains('.') {
+        return Err(format!("{}: it needs a unit", bad()));
+    }
     // The library saturates.
-    let size = trimmed.parse::<ByteSize>().ok().filter(|size| size.0 < u64::MAX);
+    let size = format!("{number} {unit}").parse::<ByteSize>().ok().filter(|size| size.0 < u64::MAX);
     size.map(|size| size.0).ok_or_else(bad)
 }
 
@@ -198,7 +203,7 @@ mod tests {
             (&["1TiB", "1Ti"], 1 << 40, "1 TiB"),
             (&["1.5GiB", "1536 MiB", "1,5GiB", "1,50 Gi"], 3 << 29, "1.5 GiB"),
             (&["10Gi", "10gib"], 10 << 30, "10 GiB"),
-            (&["10gb", "10G", " 10 GB "], 10_000_000_000, "10 GB"),
+            (&["10gb", "10G", " 10 GB ", "10\u{a0}GB"], 10_000_000_000, "10 GB"),
             (&["4096", "4096B", "4KiB"], 4096, "4 KiB"),
         ] {
             texts.iter().for_each(|text| assert_eq!(parse_size(text), Ok(bytes), "{text}"));
@@ -209,6 +214,7 @@ mod tests {
             "GB",
             "1.5",
             "1,5",
+            "500.0",
             "1,500GB",
             "1,50,000",
             "-1",

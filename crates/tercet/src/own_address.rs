@@ -12,7 +12,7 @@ use std::net::{
 fn named(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let is_name = host != "localhost" && host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
-    Some((host, port.parse().ok()?)).filter(|_| is_name)
+    is_name.then_some((host, port.parse().ok()?))
 }
 
 fn resolve(address: &str) -> Vec<IpAddr> {

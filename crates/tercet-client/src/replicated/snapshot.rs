@@ -106,7 +106,7 @@ pub(super) fn unusable(stream: &StreamHandle, why: &str) -> ApiError {
 async fn check_owner(stream: &StreamHandle, source: &str) -> Result<(), ApiError> {
     let mut reader = stream.read(Start::First).await?;
     while let Some(record) = reader.next().await? {
-        let end = Some(record.value()).filter(|_| record.key() == END);
+        let end = (record.key() == END).then_some(record.value());
         let why = match end.and_then(|end| serde_json::from_slice::<End>(end).ok()) {
             Some(end) if end.source == source => break,
             Some(end) => format!("it has the snapshot of {}", end.source),

@@ -368,7 +368,7 @@ impl Reader {
         if self.breaks > 1 {
             tokio::time::sleep(jittered(PAUSE.1)).await;
         }
-        let limit = Some(self.end() - self.resume_seq).filter(|_| self.end() < u64::MAX);
+        let limit = (self.end() < u64::MAX).then(|| self.end() - self.resume_seq);
         let options = ReadOptions { limit, purged_seq: Some(self.purged_seq), ..self.options };
         let (call, page) = self.stream.begin(Start::Seq(self.resume_seq), options).await?;
         self.call = Some(call);

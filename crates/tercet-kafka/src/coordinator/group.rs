@@ -447,7 +447,7 @@ impl<W> Group<W> {
             return Answer::Described(Description { state: "Dead", ..Description::default() });
         }
         let protocol =
-            Some(&self.protocol).filter(|_| matches!(self.state, State::Stable | State::Consumer));
+            matches!(self.state, State::Stable | State::Consumer).then_some(&self.protocol);
         let member = |(id, member): (&String, &Member<W>)| MemberDescription {
             member: member.named(id),
             client_id: member.profile.client_id.clone(),

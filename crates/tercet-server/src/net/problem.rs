@@ -102,7 +102,7 @@ pub(crate) fn locate(uri: &Uri, mut response: Response) -> Response {
     if let Some(RedirectTo(address)) = response.extensions_mut().remove()
         && let Some(target) = uri.path_and_query()
         // Without a scheme, the client keeps to http or https.
-        && let Ok(location) = HeaderValue::from_str(&format!("//{address}{target}"))
+        && let Ok(location) = HeaderValue::from_bytes(format!("//{address}{target}").as_bytes())
     {
         response.headers_mut().insert(header::LOCATION, location);
     }
@@ -160,4 +160,18 @@ pub(crate) fn problem(error: &ApiError, status: u16) -> String {
         title: error.reason.as_str(),
     };
     serde_json::to_string(&problem).expect("all keys are text")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_keeps_a_query_that_is_not_encoded() {
+        let mut response = Response::default();
+        response.extensions_mut().insert(RedirectTo("127.0.0.1:7102".to_owned()));
+        let located = locate(&"/v1/records?key=größe".parse().unwrap(), response);
+        let location = located.headers()[header::LOCATION].as_bytes();
+        assert_eq!(location, "//127.0.0.1:7102/v1/records?key=größe".as_bytes());
+    }
 }

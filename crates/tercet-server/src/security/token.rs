@@ -214,7 +214,7 @@ mod tests {
     }
 
     fn with(authorization: &str) -> HeaderMap {
-        let value = HeaderValue::from_str(authorization).unwrap();
+        let value = HeaderValue::from_bytes(authorization.as_bytes()).unwrap();
         [(axum::http::header::AUTHORIZATION, value)].into_iter().collect()
     }
 

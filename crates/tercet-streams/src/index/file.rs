@@ -160,7 +160,8 @@ impl<F: DiskFile> IndexFile<F> {
         let bytes = read(&self.file, start..self.label.bytes().min(start + BLOCK_BYTES));
         match bytes.as_ref().and_then(|bytes| bytes.split_last_chunk()) {
             Some((rows, crc)) if *crc == self.label.checksum(block, rows) => {
-                Ok(rows.chunks_exact(ROW_BYTES).map(Row::decode).collect())
+                let (rows, _) = rows.as_chunks::<ROW_BYTES>();
+                Ok(rows.iter().map(|row| Row::decode(row)).collect())
             }
             Some(_) | None => {
                 self.is_corrupt.store(true, Ordering::Relaxed);

@@ -326,7 +326,7 @@ impl<F: DiskFile> Streams<F> {
             let last = plain_trims::plan(&view, &mut self.plain_check_at, wait);
             return Vec::from_iter(last.map(|last| Proposal::Trim { last, corrupt: None }));
         }
-        let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
+        let index = (self.applied >= catalog.index).then_some(&self.index);
         leader.expiry.plan(&view, index);
         let tip = leader.tip.as_ref().map_or(view.catalog, |tip| &tip.catalog);
         let waiting = leader.expiry.waiting.iter().chain(&leader.compactor.waiting);

@@ -103,7 +103,7 @@ impl Reading {
             self.take_from(&mut records, &mut rest.rank, &rest.records.bytes).ok_or(rest.error)?;
         self.release(is_sparse(rest.bytes, self.memory() - held));
         rest.records = records.into_owned(&rest.records.bytes);
-        self.remainder = Some(rest).filter(|_| !is_through && self.is_full());
+        self.remainder = (!is_through && self.is_full()).then_some(rest);
         Ok(())
     }
 

@@ -240,7 +240,7 @@ impl<D: Disk> Wal<D> {
         let offset = segment.end;
         // Descriptors are written downwards: first that of the frame, then those of its entries.
         let mut ids = vec![0; (1 + entries.len()) * ID_BYTES];
-        let mut id_slots = ids.chunks_exact_mut(ID_BYTES).rev();
+        let mut id_slots = ids.as_chunks_mut::<ID_BYTES>().0.iter_mut().rev();
         let mut add_id = |id: Descriptor| {
             id_slots.next().expect("one for each").copy_from_slice(&id.encode());
             segment.ids -= ID_BYTES as u64;

@@ -270,7 +270,8 @@ impl Connection {
         }
         body.put_slice(b"\0\0");
         let response = self.call(Api::ListOffsets, 7, &body)?;
-        let found = response[9..].chunks_exact(27).map(|it| &it[4..]);
+        let (partitions, _) = response[9..].as_chunks::<27>();
+        let found = partitions.iter().map(|it| &it[4..]);
         Ok(found.map(|mut it| (it.get_i16(), it.get_i64(), it.get_i64())).collect())
     }
 

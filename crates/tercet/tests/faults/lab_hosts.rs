@@ -18,7 +18,7 @@ use crate::lab::processes_of;
 use crate::machines::Machines;
 use crate::{TERCET, has, is_root, not_run};
 
-const TOKEN: &str = "not-for-everyone";
+const TOKEN: &str = "die Übungsgruppe";
 
 /// How long a test waits for a condition.
 const PATIENCE: Duration = Duration::from_secs(30);

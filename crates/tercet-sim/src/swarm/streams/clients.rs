@@ -443,7 +443,7 @@ impl Clients {
                     ReadPlan::new(read.queries.iter().map(reading_of).collect(), usize::MAX).into(),
                 )
             }
-            Stage::Catalog(_) | Stage::Barrier(_) => return Ok(Some(read).filter(|_| !is_late)),
+            Stage::Catalog(_) | Stage::Barrier(_) => return Ok((!is_late).then_some(read)),
         };
         let needs = plan.advance(|reading| replica.find(reading));
         for (at, result) in plan.take_pages() {

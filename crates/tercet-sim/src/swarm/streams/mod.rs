@@ -357,7 +357,8 @@ impl SimulationRun<'_> {
         let mut random = Random::new(self.options.seed ^ 0x6669_6c6c);
         let is_whole = |id: &NodeId| !self.watch.is_quarantined(*id);
         let may_crash = self.options.world.nodes > 2 && self.world.node_ids().iter().all(is_whole);
-        let down = Some(self.led()?).filter(|_| may_crash && random.chance(40));
+        let led = self.led()?;
+        let down = (may_crash && random.chance(40)).then_some(led);
         down.into_iter().for_each(|id| self.world.crash(id, CrashSurvival::All));
         let (filler, stays, stays_percent) = (name("filler"), name("stays"), random.below(40));
         let mut append = |life: &mut Self| {

@@ -74,9 +74,9 @@ impl Requests {
     pub(super) fn small_record(&mut self) -> NewRecord {
         let bytes = self.random.below(200);
         NewRecord {
-            value: Some(self.value(bytes)).filter(|_| !bytes.is_multiple_of(8)),
+            value: (!bytes.is_multiple_of(8)).then_some(self.value(bytes)),
             key: Some(format!("k{}", self.random.below(self.keys)).into()),
-            time_ms: Some(bytes).filter(|_| bytes > 10),
+            time_ms: (bytes > 10).then_some(bytes),
             ..NewRecord::default()
         }
     }

@@ -107,10 +107,10 @@ impl Format {
             None => "(null)".to_owned(),
         };
         if let Some(form) = self.forms.key_as {
-            lines.extend(text(&record.key, form).bytes().chain([b'\t']));
+            lines.extend(text(&record.key, form).bytes().chain(*b"\t"));
         }
         match self.forms.value_as.or(record.value.is_none().then_some(Form::Text)) {
-            Some(form) => lines.extend(text(&record.value, form).bytes().chain([b'\n'])),
+            Some(form) => lines.extend(text(&record.value, form).bytes().chain(*b"\n")),
             None => self.add_value(record.seq, record.value(), lines),
         }
     }
