@@ -3,15 +3,13 @@
 It needs aiohttp. Usage: PYTHONPATH=python python3 bench/python.py target/release/tercet
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os
 import statistics
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Callable
 
 from tercet.testing import Cluster
 

@@ -11,7 +11,7 @@ is, they are those in TERCET_NODES, or else those of `tercet dev`: 127.0.0.1:710
 A name such as node2 says which of them is asked first. Any node takes any call; this client asks
 the next one if one is down.
 
-For a cluster with a secret, set TERCET_URL to what `tercet token` prints (Python 3.10 or newer).
+For a cluster with a secret, set TERCET_URL to what `tercet token` prints.
 
 Exit codes: 0 done; 1 refused, or no node answers; 2 the arguments are wrong.
 """
@@ -105,9 +105,7 @@ class Access:
         anybody.check_hostname = False
         anybody.verify_mode = ssl.CERT_NONE
         with connect(node, anybody, self.name) as tls:
-            # Before Python 3.13 only this inner object has the method.
-            last = tls._sslobj.get_unverified_chain()[-1]
-        certificate = ssl.PEM_cert_to_DER_cert(last.public_bytes())
+            certificate = tls.get_unverified_chain()[-1]
         if not hashlib.sha256(certificate).hexdigest().startswith(self.fingerprint):
             raise Unreachable(f"{node} has another secret than TERCET_URL is for")
         return certificate

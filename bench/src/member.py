@@ -3,8 +3,6 @@
 usage: member.py BROKERS TOPIC
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

@@ -6,8 +6,6 @@ It hands the library whole batches. With kcat or Python's binding, their own wor
 measured, too. With a transactional id, each batch is one transaction.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import random

@@ -1,7 +1,5 @@
 """Usage: grpc_client.py append VALUE... | follow [COUNT]"""
 
-from __future__ import annotations
-
 import itertools
 import os
 import sys

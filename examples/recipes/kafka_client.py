@@ -1,7 +1,5 @@
 """Usage: kafka_client.py produce VALUE... | consume [COUNT]"""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

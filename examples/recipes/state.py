@@ -1,7 +1,5 @@
 """Rebuilds a map from a stream of JSON objects. A null deletes its name."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any

@@ -8,9 +8,6 @@
 `tercet.aio` has the same for asyncio, and `tercet.testing` starts real clusters for tests.
 """
 
-import importlib
-from typing import TYPE_CHECKING
-
 from . import aio as aio
 from ._version import __version__ as __version__
 from .client import Atomic, Batch, Client, Consumer, Job, Queue, Stream, Topic
@@ -18,6 +15,9 @@ from .errors import Closed, Conflict, Error, LeaseLost, StillNeeded
 from .reader import Reader, Search, TopicReader
 from .records import Appended, Match, NewRecord, Record
 from .settings import QueueInfo, TopicInfo
+
+# A program that runs no tests should not pay for their imports.
+lazy from . import testing as testing
 
 __all__ = [
     "Appended",
@@ -43,13 +43,3 @@ __all__ = [
     "TopicInfo",
     "TopicReader",
 ]
-
-if TYPE_CHECKING:
-    from . import testing as testing
-else:
-
-    def __getattr__(name: str) -> object:
-        # A program that runs no tests should not pay for their imports.
-        if name == "testing":
-            return importlib.import_module(".testing", __name__)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -5,8 +5,6 @@ connection, which carries no request, fetches the authority's certificate. If th
 fingerprint, it is the only one that later connections trust.
 """
 
-from __future__ import annotations
-
 import codecs
 import hashlib
 import os
@@ -14,7 +12,6 @@ import re
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Iterator
 
 from .errors import Error
 
@@ -27,9 +24,6 @@ _URL = re.compile(r"tercet://(?:([\w.~+=-]+)@([^@/]+)/([0-9a-f]{32})|([^@/]+)/?)
 _HOST = r"(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|\[[0-9A-Fa-f:.]+(?:%\w+)?\]"
 _ADDRESS = re.compile(rf"({_HOST}):(\d{{1,5}})", re.ASCII)
 _URL_FILE_BYTES_MAX = 64 << 10
-_HANDSHAKE_BYTES_MAX = 256 << 10
-# `ssl.VERIFY_X509_PARTIAL_CHAIN`, which has no name before Python 3.10.
-_PARTIAL_CHAIN = 0x80000
 
 
 @dataclass
@@ -84,9 +78,9 @@ class Access:
         # All nodes have the first name, so a client can reach them through a tunnel, too.
         return f"node.{self.fingerprint}.tercet" if self.fingerprint else split(address)[0]
 
-    def authority_in(self, address: str, handshake: bytes) -> ssl.SSLContext:
+    def authority_in(self, address: str, chain: list[bytes]) -> ssl.SSLContext:
         """Returns a context that trusts only the authority with the fingerprint."""
-        for certificate in _certificates(handshake):
+        for certificate in chain:
             if hashlib.sha256(certificate).hexdigest()[:32] == self.fingerprint:
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 context.load_verify_locations(cadata=certificate)
@@ -99,35 +93,12 @@ class Access:
         )
 
 
-class Handshake:
-    """Records what a server sends in a handshake of TLS 1.2, where certificates are in the clear.
-
-    Before Python 3.13, `ssl` shows no chain that it has not verified.
-    """
-
-    def __init__(self, server_name: str) -> None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-        context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=server_name)
-        self.received = b""
-
-    def to_send(self) -> bytes | None:
-        """Returns what to send before the next `receive`, or `None` at the end."""
-        try:
-            self._tls.do_handshake()
-        except ssl.SSLWantReadError:
-            if len(self.received) < _HANDSHAKE_BYTES_MAX:
-                return self._outgoing.read()
-        return None
-
-    def receive(self, data: bytes) -> None:
-        if not data:
-            raise ConnectionError("it closed the connection in the TLS handshake")
-        self._incoming.write(data)
-        self.received += data
+def trusting_anybody() -> ssl.SSLContext:
+    """Returns the context of the connection that only fetches a node's certificates."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 def split(address: str) -> tuple[str, int]:
@@ -162,7 +133,7 @@ def _own_pki() -> ssl.SSLContext | None:
         raise ValueError("a client with a certificate needs TERCET_CERT, TERCET_KEY and TERCET_CA")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # The authority of a cluster may be an intermediate one.
-    context.verify_flags |= _PARTIAL_CHAIN
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(ca)
         context.load_cert_chain(cert, key)
@@ -172,23 +143,3 @@ def _own_pki() -> ssl.SSLContext | None:
             f"certificate; {cert}, {key} and {ca} give: {error}"
         ) from error
     return context
-
-
-def _certificates(handshake: bytes) -> list[bytes]:
-    """Returns the chain in a handshake (RFC 5246, sections 6.2.1, 7.4 and 7.4.2)."""
-    handshake_record, certificate_message = 22, 11
-    records = _frames(handshake, tag_bytes=3, length_bytes=2)
-    messages = b"".join(body for tag, body in records if tag[0] == handshake_record)
-    for tag, body in _frames(messages, tag_bytes=1, length_bytes=3):
-        if tag[0] == certificate_message:
-            return [der for _, der in _frames(body[3:], tag_bytes=0, length_bytes=3)]
-    return []
-
-
-def _frames(data: bytes, tag_bytes: int, length_bytes: int) -> Iterator[tuple[bytes, bytes]]:
-    """Splits a sequence of tag, length and body into its tags and bodies."""
-    start = tag_bytes + length_bytes
-    while data:
-        end = start + int.from_bytes(data[tag_bytes:start], "big")
-        yield data[:tag_bytes], data[start:end]
-        data = data[end:]

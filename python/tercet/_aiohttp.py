@@ -3,30 +3,26 @@
 aiohttp closes a connection whose request is cancelled, so no later request gets its response.
 """
 
-from __future__ import annotations
-
 import asyncio
-import socket
 import ssl
-from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from typing import Any
 
-from ._access import Access, Handshake, split
+from ._access import Access, split, trusting_anybody
 from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
 
-_NEEDS = "tercet.aio.Client needs aiohttp 3.12 or newer: install the extra tercet[aio]"
+_NEEDS = "tercet.aio.Client needs aiohttp 3.14 or newer: install the extra tercet[aio]"
 try:
     import aiohttp
     from yarl import URL
 except ImportError as missing:
     raise ImportError(_NEEDS) from missing
-# An older one may repeat a request, whatever `_retry_connection` says.
-if tuple(map(int, aiohttp.__version__.split(".")[:2])) < (3, 12):
+# An old one may repeat a request, whatever `_retry_connection` says.
+if tuple(map(int, aiohttp.__version__.split(".")[:2])) < (3, 14):
     raise ImportError(_NEEDS)
 
 # More calls queue. In a burst of thousands, all would otherwise time out while they connect.
 _CALLS_MAX = 100
-
-_T = TypeVar("_T")
 
 
 class Sessions:
@@ -40,7 +36,7 @@ class Sessions:
         self._turns: dict[asyncio.AbstractEventLoop, asyncio.Semaphore] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    async def in_turn(self, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def in_turn[T](self, call: Callable[[], Awaitable[T]]) -> T:
         loop = asyncio.get_running_loop()
         if loop not in self._turns:
             self._turns[loop] = asyncio.Semaphore(_CALLS_MAX)
@@ -56,16 +52,16 @@ class Sessions:
         try:
             return await self._run(sending, timeout if chunks else None, chunks)
         except aiohttp.ConnectionTimeoutError as error:
-            raise no_connection(address, socket.timeout("timed out")) from error
+            raise no_connection(address, TimeoutError("timed out")) from error
         except aiohttp.ClientConnectorError as error:
             raise no_connection(address, _cause(error)) from error
-        except asyncio.TimeoutError as error:
-            raise no_answer(address, socket.timeout()) from error
+        except TimeoutError as error:
+            raise no_answer(address, TimeoutError()) from error
         except (aiohttp.ClientError, OSError) as error:
             raise no_answer(address, _cause(error)) from error
 
-    async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
-        return await self._run(_shake_hands(address, server_name), timeout, None)
+    async def fetch_chain(self, address: str, server_name: str, timeout: float) -> list[bytes]:
+        return await self._run(_fetch_chain(address, server_name), timeout, None)
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
         task = self._start(work())
@@ -83,9 +79,9 @@ class Sessions:
         closing = [self._sessions.pop(loop).close()] if loop in self._sessions else []
         await asyncio.gather(*tasks, *closing, return_exceptions=True)
 
-    async def _run(
-        self, work: Coroutine[Any, Any, _T], timeout: float | None, chunks: _Chunks | None
-    ) -> _T:
+    async def _run[T](
+        self, work: Coroutine[Any, Any, T], timeout: float | None, chunks: _Chunks | None
+    ) -> T:
         """Runs work until it ends, `close` cancels it, or `timeout` passes without a chunk sent.
 
         Closing a session is not enough: that can leave a read of a body waiting forever.
@@ -96,14 +92,14 @@ class Sessions:
                 sent = chunks and chunks.sent
                 await asyncio.wait([task], timeout=timeout)
                 if not task.done() and sent == (chunks and chunks.sent):
-                    raise socket.timeout("timed out")
+                    raise TimeoutError("timed out")
         finally:
             task.cancel()
         if task.cancelled():
             raise ConnectionError("the client was closed")
         return task.result()
 
-    def _start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+    def _start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -161,16 +157,16 @@ async def _send(
         return Response(it.status, it.reason or "", cluster, generation, generation_id, content)
 
 
-async def _shake_hands(address: str, server_name: str) -> bytes:
-    handshake = Handshake(server_name)
-    reader, writer = await asyncio.open_connection(*split(address))
+async def _fetch_chain(address: str, server_name: str) -> list[bytes]:
+    host, port = split(address)
+    context = trusting_anybody()
+    _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=server_name)
     try:
-        while (data := handshake.to_send()) is not None:
-            writer.write(data)
-            handshake.receive(await reader.read(CHUNK_BYTES))
+        tls: ssl.SSLObject = writer.get_extra_info("ssl_object")
+        return tls.get_unverified_chain()
     finally:
-        writer.close()
-    return handshake.received
+        # `close` would wait for the node's answer, maybe beyond the end of the loop.
+        writer.transport.abort()
 
 
 def _cause(error: BaseException) -> BaseException:

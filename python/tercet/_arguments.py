@@ -1,17 +1,13 @@
 """Checks of arguments, whose errors name the argument, and warnings that name the caller's line."""
 
-from __future__ import annotations
-
 import inspect
 import numbers
 import warnings
 from datetime import timedelta
-from typing import Any, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any
 
 
-def instance(what: str, value: _T, kind: type, expected: str) -> _T:
+def instance[T](what: str, value: T, kind: type, expected: str) -> T:
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be {expected}, not {type(value).__name__}")
     return value

@@ -4,8 +4,6 @@ A coroutine that awaits only this network is never suspended, so one `send` runs
 A connection belongs to one request at a time, and returns to the pool only after a whole response.
 """
 
-from __future__ import annotations
-
 import http.client
 import os
 import socket
@@ -14,47 +12,38 @@ import threading
 import time
 import weakref
 from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack, suppress
 from typing import (
     Any,
-    Awaitable,
-    Callable,
-    Coroutine,
-    Deque,
-    Dict,
-    Generic,
-    Optional,
-    Tuple,
-    TypeVar,
     cast,
 )
 
-from ._access import Access, Handshake, split
+from ._access import Access, split, trusting_anybody
 from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
 
-_T = TypeVar("_T")
 # By address, and by the fingerprint of the authority that has verified them.
-_Pool = Dict[Tuple[str, Optional[str]], Deque[http.client.HTTPConnection]]
+_Pool = dict[tuple[str, str | None], deque[http.client.HTTPConnection]]
 
 
-def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     try:
         coroutine.send(None)
     except StopIteration as end:
-        return cast(_T, end.value)
+        return cast(T, end.value)
     raise AssertionError("a coroutine on blocking sockets is never suspended")
 
 
-class Forwarded(Generic[_T]):
+class Forwarded[T]:
     """An attribute of a blocking object that its `_core` holds under the same name."""
 
     def __set_name__(self, _: type, name: str) -> None:
         self._name = name
 
-    def __get__(self, wrapper: Any, _: type | None = None) -> _T:
-        return cast(_T, self if wrapper is None else getattr(wrapper._core, self._name))
+    def __get__(self, wrapper: Any, _: type | None = None) -> T:
+        return cast(T, self if wrapper is None else getattr(wrapper._core, self._name))
 
-    def __set__(self, wrapper: Any, value: _T) -> None:
+    def __set__(self, wrapper: Any, value: T) -> None:
         setattr(wrapper._core, self._name, value)
 
 
@@ -69,7 +58,7 @@ class Sockets:
         self._waiting: set[socket.socket] = set()
         weakref.finalize(self, _close_all, self._idle)
 
-    async def in_turn(self, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def in_turn[T](self, call: Callable[[], Awaitable[T]]) -> T:
         return await call()  # The number of threads is the limit.
 
     async def exchange(
@@ -97,13 +86,12 @@ class Sockets:
             connection.close()
         return response
 
-    async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
-        handshake = Handshake(server_name)
-        with _dial(address, timeout) as sock:
-            while (data := handshake.to_send()) is not None:
-                sock.sendall(data)
-                handshake.receive(sock.recv(CHUNK_BYTES))
-        return handshake.received
+    async def fetch_chain(self, address: str, server_name: str, timeout: float) -> list[bytes]:
+        with (
+            _dial(address, timeout) as sock,
+            trusting_anybody().wrap_socket(sock, server_hostname=server_name) as tls,
+        ):
+            return tls.get_unverified_chain()
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
         thread = threading.Thread(target=lambda: run(work()), name="tercet", daemon=True)

@@ -4,16 +4,14 @@ This is the one retry loop of both clients. It waits only in its `Network`, whic
 yields to asyncio. There are no locks, so that neither `fork` nor an exception can leave one held.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
 import random
-import socket
 import ssl
 import time
-from typing import Any, Awaitable, Callable, Coroutine, Dict, NamedTuple, Protocol
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
 from ._access import Access
@@ -21,7 +19,7 @@ from ._arguments import instance, seconds, text
 from ._version import __version__
 from .errors import Closed, Conflict, Error, StillNeeded
 
-Json = Dict[str, Any]
+Json = dict[str, Any]
 
 # The reasons with which the same request may succeed later, or on another node.
 _RETRYABLE = {
@@ -100,8 +98,8 @@ class Network(Protocol):
     ) -> Response:
         """Sends a request once. Raises the `Error` of `no_connection` or of `no_answer`."""
 
-    async def shake_hands(self, address: str, server_name: str, timeout: float) -> bytes:
-        """Returns what a `Handshake` has received, or raises `OSError`."""
+    async def fetch_chain(self, address: str, server_name: str, timeout: float) -> list[bytes]:
+        """Returns the certificates that a node shows, unverified, or raises `OSError`."""
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
         """Starts work in the background. The result tells whether it still runs."""
@@ -252,10 +250,10 @@ class Transport:
         if access.fingerprint and not access.tls:
             closes, name = self.closes, access.server_name(address)
             try:
-                handshake = await self.network.shake_hands(address, name, limit + _GRACE)
+                chain = await self.network.fetch_chain(address, name, limit + _GRACE)
             except OSError as error:
                 raise no_connection(address, error) from error
-            access.tls = access.tls or access.authority_in(address, handshake)
+            access.tls = access.tls or access.authority_in(address, chain)
             if self.network.close_ends_all:
                 self.raise_if_closed(closes)
         known = {
@@ -312,7 +310,7 @@ def no_answer(address: str, error: BaseException) -> Error:
     alert = getattr(error, "reason", None) or ""
     if "ALERT" in alert and ("CERTIFICATE" in alert or "UNKNOWN_CA" in alert):
         return Error("UNAUTHENTICATED", f"{address} refuses the client's certificate: {alert}")
-    if isinstance(error, socket.timeout):
+    if isinstance(error, TimeoutError):
         return Error("DEADLINE", f"{address} did not answer in time", "unknown")
     why = f"{type(error).__name__}: {error}"
     return Error("LEADERSHIP_LOST", f"{address} gave no answer in HTTP: {why}", "unknown")

@@ -1,12 +1,11 @@
 """The blocking client. Each class runs its namesake in `tercet.aio` on blocking sockets."""
 
-from __future__ import annotations
-
 import atexit
 import ssl
 import weakref
+from collections.abc import Iterator
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Iterator, TypeVar, overload
+from typing import Self, Unpack, overload
 
 from . import aio
 from ._arguments import instance
@@ -21,10 +20,6 @@ from .reader import Blocking, Reader, Search, TopicReader
 from .records import Appended, Data, Headers, Record, Values
 from .settings import QueueInfo, QueueSettings, Settings, TopicInfo
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-_Self = TypeVar("_Self", bound="_Held")
 _keepers: weakref.WeakSet[Keeper] = weakref.WeakSet()
 
 
@@ -86,7 +81,7 @@ class Client:
         """
         run(self._core.close())
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -409,7 +404,7 @@ class _Held:
         """Says that no attempt can succeed, which makes a dead letter."""
         run(self._core.reject())
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self) -> Self:
         run(self._core.__aenter__())
         return self
 

@@ -1,7 +1,5 @@
 """The errors of requests. Wrong arguments raise `ValueError` or `TypeError` instead."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 Outcome = Literal["not_appended", "unknown"]

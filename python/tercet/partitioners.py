@@ -1,10 +1,9 @@
 """The hashes by which Kafka's clients choose the partition of a key: the hash modulo their count."""
 
-from __future__ import annotations
-
 import struct
 import zlib
-from typing import Callable, Literal
+from collections.abc import Callable
+from typing import Literal
 
 Partitioner = Literal["murmur2", "crc32"]
 

@@ -1,8 +1,6 @@
 """The fixture `tercet_cluster`. pytest finds it in any environment that has this package."""
 
-from __future__ import annotations
-
-from typing import Iterator
+from collections.abc import Iterator
 
 import pytest
 

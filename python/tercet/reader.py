@@ -1,30 +1,26 @@
 """The blocking iterators. Each runs its namesake in `tercet.aio`."""
 
-from __future__ import annotations
-
-from typing import AsyncIterator, Iterator, TypeVar
+from collections.abc import AsyncIterator, Iterator
 
 from . import aio
 from ._blocking import Forwarded, run
 from .aio.reader import PAGE_RECORDS
 from .records import Match, Record
 
-_T = TypeVar("_T")
 
-
-class Blocking(Iterator[_T]):
+class Blocking[T](Iterator[T]):
     """Unlike a generator, it goes on after an error."""
 
-    def __init__(self, core: AsyncIterator[_T]) -> None:
+    def __init__(self, core: AsyncIterator[T]) -> None:
         self._core = core
 
-    def __next__(self) -> _T:
+    def __next__(self) -> T:
         try:
             return run(self._next())
         except StopAsyncIteration:
             raise StopIteration from None
 
-    async def _next(self) -> _T:
+    async def _next(self) -> T:
         return await self._core.__anext__()
 
 

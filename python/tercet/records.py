@@ -1,20 +1,19 @@
 """Records, and their form in the JSON of the HTTP API."""
 
-from __future__ import annotations
-
 import base64
 import json
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
-from typing import Any, Iterable, Mapping, NamedTuple, Optional, Tuple, Union
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
 
-Data = Union[bytes, bytearray, memoryview, str]
+Data = bytes | bytearray | memoryview | str
 """Bytes, or text that is stored as UTF-8."""
-Headers = Union[Mapping[str, Optional[Data]], Iterable[Tuple[str, Optional[Data]]]]
+Headers = Mapping[str, Data | None] | Iterable[tuple[str, Data | None]]
 
 _DATA = (bytes, bytearray, memoryview, str)
 _HEADERS = "headers must be a dict, or a list of (name, value), with str as names"
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Record(NamedTuple):
@@ -59,7 +58,7 @@ class NewRecord:
     time: datetime | None = None
 
 
-Values = Union[Data, NewRecord, None, Iterable[Union[Data, NewRecord, None]]]
+Values = Data | NewRecord | None | Iterable[Data | NewRecord | None]
 """One value or record, or a batch of them."""
 
 

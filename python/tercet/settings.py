@@ -1,10 +1,9 @@
 """The settings of topics and queues, and their form in the HTTP API."""
 
-from __future__ import annotations
-
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Mapping, TypedDict
+from typing import Any, TypedDict
 
 from ._arguments import age_ms, count, instance, text
 

@@ -10,8 +10,6 @@
 standard input closes, which the operating system does however this process ends.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets
@@ -22,11 +20,12 @@ import tempfile
 import threading
 import time
 import weakref
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from importlib import metadata
 from pathlib import Path
-from typing import IO, Any, Mapping, Sequence
+from typing import IO, Any, Self
 
 from . import aio
 from ._arguments import age_ms, instance
@@ -158,7 +157,7 @@ class Cluster:
         """Stops the nodes, and deletes their data."""
         self._stop()
 
-    def __enter__(self) -> Cluster:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -20,8 +20,7 @@ from support import (
     values,
     with_secret,
 )
-from tercet import _blocking
-from tercet._access import Access, _certificates
+from tercet._access import Access
 
 SEED = int(os.getenv("SEED", "1"))
 FINGERPRINT = "171e96a6f9886c36d9cde4fab58ab802"
@@ -239,15 +238,6 @@ def test_a_server_that_only_shows_the_authority_gets_no_token(secure, tmp_path):
         with fails("UNAUTHENTICATED", match="is not trusted"):
             orders(url.replace(secure.address, f"127.0.0.1:{listener.getsockname()[1]}")).read()
         assert received.result(TIMEOUT) == b""
-
-
-def test_a_cut_handshake_gives_no_other_authority(secure):
-    handshake = _blocking.run(_blocking.Sockets().shake_hands(secure.address, "localhost", TIMEOUT))
-    chain = _certificates(handshake)
-    assert chain[-1] == ssl.PEM_cert_to_DER_cert(run("tercet", "ca", "--config", secure.path))
-    for end in range(len(handshake)):
-        parts = _certificates(handshake[:end])
-        assert all(whole.startswith(part) for whole, part in zip(chain, parts))
 
 
 @on_both_networks

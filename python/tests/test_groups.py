@@ -1,7 +1,7 @@
 """A token changes only the consumers and queues that it names."""
 
 import itertools
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 import tercet
@@ -48,7 +48,7 @@ def test_reading_needs_no_group(cluster, name):
     with reader(cluster) as client:
         for source in [client.stream(name), client.topic(name)]:
             assert values(source.read()) == [b"a", b"b"]
-            assert values(source.read(since=datetime.fromtimestamp(0, timezone.utc)))[0] == b"a"
+            assert values(source.read(since=datetime.fromtimestamp(0, UTC)))[0] == b"a"
             assert values(source.follow(last=1).next_page()) == [b"b"]
             assert source.consumer(name).offsets == [2]
         topic = client.topic(name)

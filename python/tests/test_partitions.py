@@ -2,7 +2,7 @@
 
 import pickle
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import groupby, islice
 
 import pytest
@@ -39,7 +39,7 @@ def test_a_read_has_all_partitions_and_a_further_loop_continues(topic):
 
 
 def test_a_read_begins_in_each_partition_at_a_time_or_at_its_last_records(topic):
-    noon = datetime(2020, 1, 1, 12, tzinfo=timezone.utc)
+    noon = datetime(2020, 1, 1, 12, tzinfo=UTC)
     for partition in topic.partitions():
         partition.append([NewRecord("old", time=noon - timedelta(hours=1)), "new"], time=noon)
     assert values(topic.read(since=noon)) == values(topic.read(last=1)) == [b"new"] * 4

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 from contextlib import contextmanager, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import takewhile
 
 import pytest
@@ -411,7 +411,7 @@ def test_only_killed_and_paused_workers_lose_their_jobs(shared, client, stream, 
 
 @on_both_networks
 def test_a_queue_is_managed(client, stream):
-    noon = datetime(2020, 1, 1, 12, tzinfo=timezone.utc)
+    noon = datetime(2020, 1, 1, 12, tzinfo=UTC)
     stream.append([tercet.NewRecord("a", time=noon - LONG), tercet.NewRecord("b", time=noon)])
     queue = client.queue(f"{stream.name}.q").create(stream.name, start="end").create(stream.name)
     with fails("EXISTS"):

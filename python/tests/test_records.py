@@ -2,7 +2,7 @@
 
 import multiprocessing
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from itertools import islice
 
 import pytest
@@ -40,7 +40,7 @@ def test_keys_headers_and_times(stream):
     assert (second.key, second.headers) == (b"\xff", (("a", b"1"), ("a", None), ('ü"', b"\xfe")))
     assert (tombstone.value, tombstone.is_tombstone) == (b"", True)
     assert (empty.value, empty.is_tombstone, empty.key, empty.headers) == (b"", False, b"", ())
-    assert abs(empty.time - datetime.now(timezone.utc)) < timedelta(minutes=5)
+    assert abs(empty.time - datetime.now(UTC)) < timedelta(minutes=5)
 
 
 @pytest.mark.parametrize(
@@ -233,7 +233,7 @@ def test_ctrl_c_ends_a_wait_and_leaves_the_client_usable(shared, stream):
 
 
 def test_times_and_sizes_are_never_taken_for_another_unit(client, stream):
-    early = datetime(1975, 1, 1, tzinfo=timezone.utc) - timedelta(days=1000)
+    early = datetime(1975, 1, 1, tzinfo=UTC) - timedelta(days=1000)
     topic = client.topic(stream.name)
     for change in [topic.create, topic.configure]:
         for size in [5000, "5000"]:

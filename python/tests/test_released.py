@@ -3,8 +3,9 @@
 import inspect
 import os
 import re
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Iterator
+from typing import Any
 
 import tercet
 from tercet import aio, pytest_plugin, testing

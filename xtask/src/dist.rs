@@ -42,7 +42,7 @@ pub(crate) fn build() -> anyhow::Result<()> {
     let names = TARGETS.map(|(target, _)| target);
     step("targets", Command::new("rustup").args(["target", "add"]).args(names))?;
     let tools = environment(TOOLS)?;
-    step("tools", pip(&tools).args(["maturin==1.16.0", "ziglang==0.17.1"]))?;
+    step("tools", pip(&tools).args(["maturin==1.17.3", "ziglang==0.17.1"]))?;
     if Path::new(DIST).exists() {
         fs::remove_dir_all(DIST)?;
     }

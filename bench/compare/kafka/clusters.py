@@ -1,7 +1,5 @@
 """Three nodes of Tercet or of Apache Kafka on loopback, and what Linux counts for a process."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil
@@ -11,9 +9,10 @@ import subprocess
 import sys
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import (  # type: ignore[attr-defined]

@@ -1,7 +1,5 @@
 """Measures Tercet and Apache Kafka in turns, with Kafka's clients. ../README.md has the method."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -10,12 +8,12 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from statistics import median
 from subprocess import PIPE, CalledProcessError, check_output
-from typing import Callable
 
 import confluent_kafka
 import flink

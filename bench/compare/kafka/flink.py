@@ -3,8 +3,6 @@
 A second job takes as many while the first is down. Neighbours must keep their ids, and get new ones.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 import time

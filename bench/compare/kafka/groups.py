@@ -1,7 +1,5 @@
 """The rows of a group with Kafka 4's protocol. Members.java is the group, and counts."""
 
-from __future__ import annotations
-
 import json
 import random
 from argparse import Namespace

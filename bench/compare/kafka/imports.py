@@ -3,8 +3,6 @@
 The source is Kafka with one replica of each partition. kcat writes the same file to both systems.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from argparse import Namespace

@@ -1,15 +1,14 @@
 """The loads of Loads.java under librdkafka: kcat replays, and confluent-kafka does the rest."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from threading import Thread
-from typing import Any, Callable
+from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 

@@ -4,8 +4,6 @@ The clients have default settings, TLS and tokens, and send 50 records a second.
 Exits with 1 after a delay above 2 s or a rebalance. Needs root, HAProxy, a JDK and Maven.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

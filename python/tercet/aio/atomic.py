@@ -1,10 +1,8 @@
 """Atomic requests. Every append and every commit is one."""
 
-from __future__ import annotations
-
 import json
+from collections.abc import Awaitable
 from datetime import datetime, timedelta
-from typing import Awaitable
 
 from .._arguments import age_ms, counts, instance, text
 from .._transport import Json, Transport, key_or_random, path_of

@@ -1,9 +1,8 @@
 """The client: it hands out streams, topics, queues and atomic requests that share one transport."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import timedelta
+from typing import Self
 
 from .._arguments import instance, text
 from .._transport import Json, Network, Transport, path_of
@@ -62,7 +61,7 @@ class Client:
         await self._transport.close()
         await self._keeper.release_all()
 
-    async def __aenter__(self) -> Client:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -6,11 +6,9 @@ The records between the two have been returned, and are not committed. A rewind 
 A commit that names no record is refused if there is a sign that the work on one has failed.
 """
 
-from __future__ import annotations
-
+from collections.abc import AsyncIterator
 from itertools import islice
 from shlex import quote
-from typing import AsyncIterator
 
 from .._arguments import instance, text
 from .._transport import Transport

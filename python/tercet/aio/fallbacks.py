@@ -1,9 +1,7 @@
 """A request that a node has refused for one field is sent again in another form."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Iterator
 
 from ..errors import Error
 

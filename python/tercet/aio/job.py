@@ -1,11 +1,10 @@
 """Jobs and batches. Both are some claims of one lease, and take the same verdicts."""
 
-from __future__ import annotations
-
 import os
 import sys
+from collections.abc import Iterator
 from datetime import datetime, timedelta
-from typing import Iterator, TypeVar, overload
+from typing import Self, overload
 
 from .._arguments import age_ms, instance
 from .._transport import Json
@@ -14,8 +13,6 @@ from ..records import Appended, decode
 from .atomic import Atomic
 from .leases import Claim, Lease, log
 from .loops import Loops
-
-_Self = TypeVar("_Self", bound="Held")
 
 
 class Held:
@@ -51,7 +48,7 @@ class Held:
         """Says that no attempt can succeed, which makes a dead letter."""
         await self._acknowledge("reject", {})
 
-    async def __aenter__(self: _Self) -> _Self:
+    async def __aenter__(self) -> Self:
         self._pid = os.getpid()
         for claim in self._claims:
             claim.is_in_block = True

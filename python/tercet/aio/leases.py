@@ -4,15 +4,13 @@ A request fails whole if it names one job that its lease lacks. So a job whose a
 have arrived is renewed apart from the others, and neither side has to wait for a lock.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Callable
 
 from .._transport import Json, Transport, path_of
 from ..errors import Conflict, Error, LeaseLost

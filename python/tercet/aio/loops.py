@@ -4,12 +4,8 @@ A `for` statement tells its iterator nothing of a `break` or an exception. But a
 asked for the item after the last one has not finished, and so neither has the work on its item.
 """
 
-from __future__ import annotations
-
 import weakref
-from typing import Generic, Iterator, List, Sequence, TypeVar
-
-_T = TypeVar("_T")
+from collections.abc import Iterator, Sequence
 
 
 class Loops:
@@ -21,18 +17,18 @@ class Loops:
         self.taken: set[int] = set()
         """The indexes of the items that the program has got."""
 
-    def over(self, items: Sequence[_T], order: range | None = None) -> Iterator[_T]:
+    def over[T](self, items: Sequence[T], order: range | None = None) -> Iterator[T]:
         return _Loop(self, items, range(len(items)) if order is None else order)
 
-    def backwards(self, items: Sequence[_T]) -> Iterator[_T]:
+    def backwards[T](self, items: Sequence[T]) -> Iterator[T]:
         return self.over(items, range(len(items))[::-1])
 
-    def item(self, items: Sequence[_T], index: int) -> _T:
+    def item[T](self, items: Sequence[T], index: int) -> T:
         item = items[index]
         self.taken.add(index % len(items))
         return item
 
-    def part(self, items: Sequence[_T], indexes: slice) -> list[_T]:
+    def part[T](self, items: Sequence[T], indexes: slice) -> list[T]:
         order = range(len(items))[indexes]
         self.taken.update(order)
         return _Part(self, items, order)
@@ -52,18 +48,18 @@ class Loops:
                 self._rests[left] = rest
 
 
-class _Loop(Generic[_T]):
-    def __init__(self, loops: Loops, items: Sequence[_T], order: range) -> None:
+class _Loop[T]:
+    def __init__(self, loops: Loops, items: Sequence[T], order: range) -> None:
         self._loops = loops
         self._items = items
         self._order = order
         self._steps = 0
         self._name: weakref.ref[object] = weakref.ref(self)
 
-    def __iter__(self) -> Iterator[_T]:
+    def __iter__(self) -> Iterator[T]:
         return self
 
-    def __next__(self) -> _T:
+    def __next__(self) -> T:
         if self._steps == 0:
             self._loops._replace_left(self._order)
         rest = self._order[self._steps :]
@@ -75,19 +71,19 @@ class _Loop(Generic[_T]):
         return self._loops.item(self._items, rest[0])
 
 
-class _Part(List[_T]):
+class _Part[T](list[T]):
     """A slice whose loops count as loops over the whole, unless the program has changed it."""
 
-    def __init__(self, loops: Loops, items: Sequence[_T], order: range) -> None:
+    def __init__(self, loops: Loops, items: Sequence[T], order: range) -> None:
         self._loops = loops
         self._items = items
         self._order = order
         super().__init__(self._original())
 
-    def __iter__(self) -> Iterator[_T]:
+    def __iter__(self) -> Iterator[T]:
         if self != self._original():
             return super().__iter__()
         return self._loops.over(self._items, self._order)
 
-    def _original(self) -> list[_T]:
+    def _original(self) -> list[T]:
         return [self._items[index] for index in self._order]

@@ -1,7 +1,5 @@
 """The stored offset of a consumer in one partition, as one instance knows it."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .._arguments import counts

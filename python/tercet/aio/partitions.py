@@ -4,11 +4,9 @@
 all nodes take `NAME` with the partition's id.
 """
 
-from __future__ import annotations
-
 import time
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Awaitable, Callable, Sequence
 
 from .._transport import Json, Transport, path_of
 from ..errors import Error

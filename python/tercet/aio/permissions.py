@@ -4,8 +4,6 @@ A node refuses only the commit. By then the program has handled the records, and
 their effects at each start.
 """
 
-from __future__ import annotations
-
 from shlex import quote
 
 from .._transport import Transport, path_of

@@ -1,12 +1,11 @@
 """A handle to a queue: it acquires jobs, and manages the queue."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque
+from collections.abc import AsyncIterator
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, AsyncIterator, Literal, Union
+from typing import Literal, Unpack
 
 from .._arguments import age_ms, count, text, warn
 from .._transport import Json, Transport, path_of
@@ -16,10 +15,7 @@ from .job import Batch, Job
 from .leases import Claim, Keeper, Lease
 from .reader import LONG_POLL, wait_seconds
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-Start = Union[Literal["first", "end"], datetime]
+Start = Literal["first", "end"] | datetime
 
 _JOBS_MAX = 1000
 

@@ -1,13 +1,11 @@
 """Reads a stream page by page. Each request names its place, so any node can answer the next."""
 
-from __future__ import annotations
-
 import math
 import numbers
 import time
 from collections import deque
+from collections.abc import AsyncIterator, Awaitable
 from datetime import datetime
-from typing import AsyncIterator, Awaitable
 
 from .._arguments import counts, instance, seconds
 from .._transport import Json, Transport, path_of

@@ -1,11 +1,9 @@
 """What a consumer has returned since its last commit, and the signs that the work on it failed."""
 
-from __future__ import annotations
-
 import sys
 from collections import OrderedDict
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Iterator, List
 
 from ..records import Record
 from .loops import Loops
@@ -88,7 +86,7 @@ class Returned:
         self._runs[: len(older)] = [run for run in older if last[run.partition] is run]
 
 
-class Page(List[Record]):
+class Page(list[Record]):
     """A list that tells its consumer of the loops over it."""
 
     def __init__(self, records: list[Record], looped: dict[Loops, list[Record]]) -> None:

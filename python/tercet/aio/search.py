@@ -1,9 +1,7 @@
 """A search of a topic. Each request is one bounded step, and any node can take the next."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import AsyncIterator
+from collections.abc import AsyncIterator
 
 from .._transport import Json, Transport, path_of
 from ..errors import Error

@@ -1,9 +1,8 @@
 """Where the next records come from: one stream, or the partitions of a topic in turn."""
 
-from __future__ import annotations
-
 import time
-from typing import Awaitable, Callable, Protocol
+from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 from .._transport import Json, Transport, path_of
 from ..errors import Error

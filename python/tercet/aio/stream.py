@@ -1,7 +1,5 @@
 """A handle to one stream."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from .._arguments import text

@@ -1,11 +1,10 @@
 """A handle to a topic: it sends each key to its partition, and manages all partitions at once."""
 
-from __future__ import annotations
-
 import base64
 import zlib
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Callable, Iterator, List, Sequence, Union
+from typing import Unpack
 
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
@@ -22,13 +21,10 @@ from .search import Search
 from .stream import Stream
 from .topic_reader import TopicReader
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 # How often an append is sent to a topic that is deleted each time.
 _ATTEMPTS = 3
 
-_Batch = List[Union[Data, NewRecord, None]]
+_Batch = list[Data | NewRecord | None]
 
 
 class Topic:

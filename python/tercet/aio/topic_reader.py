@@ -1,10 +1,8 @@
 """Reads all partitions of a topic."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
-from typing import AsyncIterator
+from collections.abc import AsyncIterator
 
 from .._transport import Json, Transport
 from ..records import Record

@@ -1,7 +1,5 @@
 """A Raft node. The handlers are yours to write; README.md describes what they receive."""
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any

@@ -6,8 +6,6 @@ bank.py teller ID  carries them out
 bank.py audit      prints how many it has seen whole, and fails at one that it sees twice
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

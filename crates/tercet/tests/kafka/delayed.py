@@ -1,8 +1,6 @@
 """A relay holds a commit or an abort back while the client repeats it on a new connection. The request then
 arrives in the middle of the next transaction, and must not end that one."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import socket

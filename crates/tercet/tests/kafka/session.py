@@ -1,8 +1,6 @@
 """Runs each line of standard input as Python, with transactional producers at hand. It prints `ok`, or the
 error."""
 
-from __future__ import annotations
-
 import sys
 
 import confluent_kafka as kafka

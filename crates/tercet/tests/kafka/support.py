@@ -1,7 +1,5 @@
 """The cluster that the environment names, and what all clients have in common."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl
