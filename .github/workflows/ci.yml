@@ -10,7 +10,7 @@ permissions:
 
 env:
   # The oldest Rust that Tercet supports. With `stable`, a new lint would fail an unrelated change.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   linux:
@@ -19,6 +19,16 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: pyproject.toml
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: web/package.json
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN"
       # Disks and network namespaces need root, and no test may be skipped here.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
@@ -28,6 +38,9 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: pyproject.toml
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo test --locked
 

@@ -3,7 +3,7 @@
 //!
 //! All but the clients have their harness in `crates/tercet/tests/kafka/nightly`.
 
-use std::path::{PathBuf, absolute};
+use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
 use clap::ValueEnum;
@@ -12,6 +12,8 @@ use crate::{dist, e2e_command, exists, program, release, skipped, step};
 
 const TOOLS: &str = "target/kafka-clients";
 const HARNESS: &str = "crates/tercet/tests/kafka/nightly/run.py";
+const HARNESS_PYTHON: &str =
+    include_str!("../../crates/tercet/tests/kafka/nightly/.python-version");
 /// 0.3.0, the last release without transactions of version 2.
 const BEFORE_KAFKA_4: &str = "3bf37908";
 
@@ -116,19 +118,19 @@ impl Part {
             Self::KafkaPython | Self::Quix | Self::QuixOnce | Self::QuixState | Self::Faust => {
                 &["python3", "ip"]
             }
-            Self::ConfluentKafka | Self::Rsyslog | Self::Sarama | Self::SaramaHoles => {
-                &["python3", "ip", "apt-get"]
-            }
+            Self::ConfluentKafka | Self::Rsyslog => &["python3", "ip", "apt-get"],
+            Self::Sarama | Self::SaramaHoles => &["python3", "ip", "go"],
         };
         let mut missing = tools.iter().copied().find(|tool| !exists(tool));
-        if matches!(self, Self::ConfluentKafka | Self::Sarama | Self::SaramaHoles) && !is_debian() {
+        if self == Self::ConfluentKafka && !is_debian() {
             missing = missing.or(Some("Debian"));
-        }
-        if self != Self::Clients {
-            missing = missing.or_else(|| harness_lacks(self));
         }
         if self.builds_release() && release::obstacle().is_some() {
             missing = missing.or(Some("a clone with the releases, or TERCET_RELEASE"));
+        }
+        let mut missing = missing.map(str::to_owned);
+        if self != Self::Clients {
+            missing = missing.or_else(|| harness_lacks(self));
         }
         missing.map(|what| format!("{} needs {what}", self.name()))
     }
@@ -139,20 +141,20 @@ fn is_debian() -> bool {
     release.is_ok_and(|text| text.lines().any(|line| line == "ID=debian"))
 }
 
-fn harness_lacks(part: Part) -> Option<&'static str> {
-    let works = |program: &str, arguments: &[&str]| {
-        Command::new(program).args(arguments).output().is_ok_and(|it| it.status.success())
-    };
-    let python_is = |bound: &str| {
-        works("python3", &["-c", &format!("import sys; assert sys.version_info {bound}")])
-    };
-    // The pinned confluent-kafka, which only `java` does without, has no wheel for a later one.
-    let is_too_new = part != Part::Java && python_is(">= (3, 13)");
-    if is_too_new || python_is("< (3, 11)") {
-        return Some("Python 3.11 or 3.12");
+fn harness_lacks(part: Part) -> Option<String> {
+    // Only `java` does without the libraries that need this Python.
+    let python = format!("python{}", HARNESS_PYTHON.trim());
+    let directory = Path::new(HARNESS).with_file_name("");
+    if part != Part::Java && !works(Command::new(&python).arg("--version").current_dir(directory)) {
+        return Some(python);
     }
     let namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "true"];
-    (!works("unshare", &namespaces)).then_some("`unshare` and user namespaces")
+    let has_namespaces = works(Command::new("unshare").args(namespaces));
+    (!has_namespaces).then(|| "`unshare` and user namespaces".to_owned())
+}
+
+fn works(command: &mut Command) -> bool {
+    command.output().is_ok_and(|it| it.status.success())
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {

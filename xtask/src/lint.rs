@@ -109,7 +109,7 @@ fn python() -> anyhow::Result<()> {
 fn java() -> anyhow::Result<()> {
     for directory in ["skeletons/java", "tests/nodes"] {
         let mut javac = Command::new("javac");
-        javac.args(["--release=17", "-Xlint:all", "-Werror", "-d"]);
+        javac.args(["--release=25", "-Xlint:all", "-Werror", "-d"]);
         javac.arg(target().join("lint/java").join(directory));
         javac.arg("crates/tercet-class/skeletons/java/Json.java");
         javac.arg(format!("crates/tercet-class/{directory}/Node.java"));

@@ -1,7 +1,5 @@
 """Three real nodes on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 Usage: faults.py TERCET PROGRAM PORT LOGS. The last line of the output has the figures.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json
@@ -58,7 +56,7 @@ def rsyslog(brokers, directory):
 
 
 def sarama(brokers, _directory):
-    return [install.sarama_library() / "copy", brokers], {}
+    return [install.SARAMA / "copy", brokers], {}
 
 
 PROGRAMS = {"quix": quix, "quix-once": quix_once, "rsyslog": rsyslog, "sarama": sarama}

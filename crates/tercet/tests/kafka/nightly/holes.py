@@ -36,7 +36,7 @@ def main(tercet, _name, port, logs):
         held = [0, *range(HOLE, HOLE + 4)]
         starts = [0, 1, HOLE // 2, HOLE, HOLE + 2]
         for start in starts:
-            command = [install.sarama_library() / "offsets", cluster.brokers, str(start)]
+            command = [install.SARAMA / "offsets", cluster.brokers, str(start)]
             said = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=TIMEOUT)
             assert list(map(int, said.stdout.split())) == [it for it in held if it >= start], said
         print(f"{len(held)} records, read to the end from {len(starts)} offsets", flush=True)

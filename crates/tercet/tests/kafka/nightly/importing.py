@@ -3,8 +3,6 @@
 Usage: importing.py TERCET PROGRAM PORT LOGS. The last line of the output has the figures.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Fetches and builds other people's suites and programs, each once, in a directory of its own."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os
@@ -14,21 +12,20 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve() / "kafka-nightly"
+SARAMA = TOOLS / "sarama"
 
 APACHE_KAFKA = "4.4.0"
 LIBRDKAFKA = "4.11.1+2.16.0"
 KAFKA_PYTHON = "3.0.13"
 # PyPI's source packages of confluent-kafka have no tests, and Debian's is of this version.
 CONFLUENT_TESTS = "1.7.0"
-# Those tests commit the end of a partition as a message, which this client still allows.
-CONFLUENT = "2.3.0"
-QUIX = "3.28.1"
-FAUST = "0.15.3"
-# That Faust imports a function that aiokafka 0.15 lacks.
-FAUST_AIOKAFKA = "0.13.0"
-# The release of Debian that pins Go and Sarama 1.45, which never asks a broker for its versions.
+CONFLUENT = "2.16.2"
+QUIX = "3.28.2"
+FAUST = "0.15.6"
+# The release of Debian that has those tests.
 DEBIAN = "trixie"
-GO = "1.24"
+# Quix Streams requires a confluent-kafka that has no build for a later Python.
+PYTHON = (HERE / ".python-version").read_text().strip()
 
 
 def call(*command, **options):
@@ -57,6 +54,11 @@ def installs(name):
         return install
 
     return decorate
+
+
+def make_environment(directory):
+    # pyenv chooses by the file in the working directory.
+    call(f"python{PYTHON}", "-m", "venv", directory, cwd=HERE)
 
 
 def pip(environment, *arguments):
@@ -118,10 +120,10 @@ def extract_packages(directory, *arguments):
 
 @installs(f"python-{KAFKA_PYTHON}-{CONFLUENT}")
 def python(directory):
-    call(sys.executable, "-m", "venv", directory)
+    make_environment(directory)
     clients = [f"kafka-python=={KAFKA_PYTHON}", f"confluent-kafka[avro]=={CONFLUENT}"]
     compressions = ["lz4", "python-snappy", "xxhash", "zstandard"]
-    pytest = ["pytest==8.4.2", "pytest-mock", "pytest-timeout"]
+    pytest = ["pytest==9.2.0", "pytest-mock", "pytest-timeout"]
     pip(directory, "install", *clients, *compressions, *pytest)
 
 
@@ -146,7 +148,7 @@ def java_program(profile, name):
     """Compiles a program of java/, and puts it beside its jars."""
     root = jars(profile)
     # The two lints that are left out are about other people's jars.
-    options = ["--release=17", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
+    options = ["--release=25", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
     call("javac", *options, f"--class-path={root}/*", "-d", root, HERE / f"java/{name}.java")
 
 
@@ -189,7 +191,7 @@ def librdkafka(directory):
     """The crate rdkafka-sys carries the library's whole tree."""
     manifest = directory / "Cargo.toml"
     manifest.write_text(
-        '[workspace]\n[package]\nname = "fetch"\nedition = "2021"\n[lib]\npath = "none.rs"\n'
+        '[workspace]\n[package]\nname = "fetch"\nedition = "2024"\n[lib]\npath = "none.rs"\n'
         f'[dependencies]\nrdkafka-sys = "={LIBRDKAFKA.partition("+")[0]}"\n'
     )
     metadata = output("cargo", "metadata", "--format-version=1", f"--manifest-path={manifest}")
@@ -225,14 +227,14 @@ def confluent_kafka(directory):
 
 @installs(f"quix-{QUIX}")
 def quix(directory):
-    call(sys.executable, "-m", "venv", directory)
+    make_environment(directory)
     pip(directory, "install", f"quixstreams=={QUIX}")
 
 
-@installs(f"faust-{FAUST}-{FAUST_AIOKAFKA}")
+@installs(f"faust-{FAUST}")
 def faust(directory):
-    call(sys.executable, "-m", "venv", directory)
-    pip(directory, "install", f"faust-streaming=={FAUST}", f"aiokafka=={FAUST_AIOKAFKA}")
+    make_environment(directory)
+    pip(directory, "install", f"faust-streaming=={FAUST}")
 
 
 @installs("rsyslog")
@@ -241,22 +243,7 @@ def rsyslog(directory):
     extract_packages(directory, "rsyslog", "rsyslog-kafka")
 
 
-@installs(f"sarama-{DEBIAN}")
-def sarama_library(directory):
-    packages = [f"golang-{GO}-go", "golang-github-ibm-sarama-dev"]
-    extract_packages(directory, *pinned_release(directory), *packages)
-
-
 def sarama():
-    """Builds the programs in Go, and puts them beside the library."""
-    root = sarama_library()
-    settings = {
-        "GOROOT": f"{root}/usr/lib/go-{GO}",
-        "GOPATH": f"{root}/usr/share/gocode",
-        "GOCACHE": f"{root}/cache",
-        "GO111MODULE": "off",
-        "CGO_ENABLED": "0",
-    }
+    """Builds the programs in Go."""
     for name in ["copy", "offsets"]:
-        build = ["build", "-gcflags=all=-N -l", "-o", root / name, HERE / f"programs/{name}.go"]
-        call(f"{settings['GOROOT']}/bin/go", *build, env=os.environ | settings)
+        call("go", "build", "-o", SARAMA / name, f"{name}.go", cwd=HERE / "programs")

@@ -4,8 +4,6 @@ It installs first. Then it starts itself again in namespaces of its own: no test
 loopback, and no process outlives the run.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os
@@ -15,6 +13,7 @@ import signal
 import subprocess
 import sys
 import time
+import tomllib
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
@@ -22,7 +21,6 @@ from functools import partial
 from pathlib import Path
 
 import install
-import tomllib
 from cluster import Cluster
 from suites import AS_STORED, INITIAL_DELAY, SCENARIOS, STABLE_LEADER, SUITES
 

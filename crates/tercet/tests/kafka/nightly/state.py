@@ -6,8 +6,6 @@ before it starts again. Each count must be right after each fault.
 Usage: state.py TERCET PROGRAM PORT LOGS. The last line of the output has the figures.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Finds the tests of each suite. A test is one process, so none can spoil another's result."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

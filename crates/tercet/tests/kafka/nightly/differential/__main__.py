@@ -9,10 +9,10 @@ import re
 import secrets
 import shlex
 import sys
+import tomllib
 from collections import Counter
 from pathlib import Path
 
-import tomllib
 from cluster import Cluster
 from suites import AS_STORED, STABLE_LEADER
 

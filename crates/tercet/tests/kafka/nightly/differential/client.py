@@ -4,8 +4,6 @@ A step names topics, groups, members and producers by short names. The client re
 its broker gave them. Further keywords replace the request's fields of these names.
 """
 
-from __future__ import annotations
-
 import copy
 import uuid
 from collections import Counter, defaultdict

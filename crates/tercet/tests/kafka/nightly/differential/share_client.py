@@ -1,7 +1,5 @@
 """The steps of `Client` for share groups."""
 
-from __future__ import annotations
-
 from . import records
 from .wire import GROUP_RESOURCE, error_codes, find, poll, structs
 

@@ -5,14 +5,15 @@
   <artifactId>programs</artifactId>
   <version>1</version>
   <properties>
-    <flink>2.2.0</flink>
+    <!-- The newest line for which Kafka's connector is released. -->
+    <flink>2.2.1</flink>
     <mirror>4.3.2</mirror>
   </properties>
   <dependencies>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
   <profiles>
