@@ -171,7 +171,8 @@ def confluent_kafka():
     # The rest tests a schema registry.
     paths = [f"tests/integration/{part}" for part in ["consumer", "producer", "serialization"]]
     yield from pytest(directory, paths, variables, "confluent")
-    script = [install.python() / "bin/python", "tests/integration/integration_test.py"]
+    python = [install.python() / "bin/python", ADAPTERS / "old_script.py"]
+    script = [*python, "tests/integration/integration_test.py"]
     # The consumers read what the producers of `--performance` write.
     for modes in [["--producer", "--consumer", "--performance"], ["--admin"]]:
         command = [*script, *modes, "tests/integration/testconf.json"]
