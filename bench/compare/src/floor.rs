@@ -244,8 +244,8 @@ impl Leader {
         let connection = &mut self.followers[follower];
         connection.fill();
         let whole = connection.read.len() / 8 * 8;
-        if let Some(last) = connection.read[..whole].chunks_exact(8).next_back() {
-            self.durable[follower] = u64::from_le_bytes(last.try_into().expect("8 bytes"));
+        if let Some(last) = connection.read.as_chunks::<8>().0.last() {
+            self.durable[follower] = u64::from_le_bytes(*last);
         }
         connection.read.drain(..whole);
     }
@@ -254,7 +254,7 @@ impl Leader {
         let connection = &mut self.clients[client];
         connection.fill();
         let whole = connection.read.len() / VALUE * VALUE;
-        for value in connection.read[..whole].chunks_exact(VALUE) {
+        for value in connection.read.as_chunks::<VALUE>().0 {
             self.count += 1;
             self.next.0.extend_from_slice(&self.count.to_le_bytes());
             self.next.0.extend_from_slice(&crc32c::crc32c(value).to_le_bytes());

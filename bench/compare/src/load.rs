@@ -253,7 +253,7 @@ async fn ask_again<F: Future<Output = bool>>(
     sink: SampleSink,
     answered: Arc<AtomicU64>,
 ) {
-    for count in 0.. {
+    for count in 0..=u64::MAX {
         let begun = Instant::now();
         if ask(count).await {
             sink.done(begun, load.values());
