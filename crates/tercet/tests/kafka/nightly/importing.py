@@ -188,7 +188,7 @@ class Side:
 
     def offsets(self) -> dict[tuple[str, str, int], tuple[int, str]]:
         """Returns the offsets of the groups, with their metadata."""
-        # This confluent-kafka reads beyond the end of the metadata.
+        # Some releases of confluent-kafka read beyond the end of the metadata.
         return {
             (group, topic["name"], it["partition_index"]): (it["committed_offset"], it["metadata"])
             for group in GROUPS
