@@ -110,6 +110,8 @@ impl Driver<'_> {
                 for (peer, link) in self.peers.iter().filter(|(_, link)| !link.error.is_empty()) {
                     why.push_str(&format!("; {peer}: {}", link.error));
                 }
+                // Not `tercet form`: a client cannot know whether only the disks are missing.
+                why.push_str("; `tercet explain` says what to do");
                 return ApiError::new(Reason::NoLeader, why);
             }
             Some(raft) if raft.role() == RoleKind::Quarantined => {

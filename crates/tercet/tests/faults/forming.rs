@@ -76,7 +76,7 @@ fn empty_nodes_wait_until_they_are_formed_and_never_begin_a_second_log() -> anyh
     running.clear();
     running = nodes.start_all("mount-points", "")?;
     running.iter_mut().try_for_each(|node| node.expect("tercet form"))?;
-    nodes.says("submit second --timeout=1s", 3, "")?;
+    nodes.says("submit second --timeout=5s", 3, "`tercet explain` says what to do")?;
     nodes.says("explain", 3, "mount the disks")?;
 
     // One disk is enough to keep the others from forming, and a wiped node rejoins by itself.
