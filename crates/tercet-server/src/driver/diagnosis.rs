@@ -9,7 +9,7 @@ use tercet_replica::Behind;
 use tercet_replica::report::Health;
 
 use super::Driver;
-use super::view::{has_found_no_log, refuses_a_new_log};
+use super::view::{has_found_no_log, refuses_a_new_log, unformed};
 use crate::command::Condition;
 
 /// The longest time between two diagnoses.
@@ -19,7 +19,7 @@ const STALLED: Duration = Duration::from_secs(12);
 /// Nodes that have all met form their cluster well within this time.
 const FORMING: Duration = Duration::from_secs(5);
 
-/// Whether a node has met all its peers, and still has no cluster.
+/// Whether a node still has no cluster, although it has met all its peers or has `cluster.id`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Standstill {
     No,
@@ -31,17 +31,21 @@ impl Driver<'_> {
     /// Warns once if the cluster does not begin, because nothing else would appear in the node's log.
     fn tell_of_standstill(&mut self, now: Instant) {
         let status = self.replica.status();
+        let awaits_named_cluster = status.raft.is_none() && self.desk.options.cluster_id.is_some();
+        let stands_still = has_found_no_log(&status) || awaits_named_cluster;
         self.standstill = match self.standstill {
             Standstill::No | Standstill::Since(_) if status.awaits_order => {
                 self.advise_forming();
                 Standstill::Told
             }
             Standstill::Told if status.awaits_order => Standstill::Told,
-            _ if !has_found_no_log(&status) || self.replica.fenced().is_some() => Standstill::No,
+            _ if !stands_still || self.replica.fenced().is_some() => Standstill::No,
             Standstill::No => Standstill::Since(now),
             Standstill::Since(since) if now.duration_since(since) >= FORMING => {
                 if refuses_a_new_log(&status) {
                     tracing::warn!("{NO_LOG_LEFT}. {BEGIN_ANEW}");
+                } else if awaits_named_cluster {
+                    tracing::warn!("{}", unformed(&status));
                 } else {
                     tracing::warn!(
                         "all nodes have answered, but a new log does not begin: `tercet explain` says why"

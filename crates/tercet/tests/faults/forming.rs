@@ -89,6 +89,7 @@ fn empty_nodes_wait_until_they_are_formed_and_never_begin_a_second_log() -> anyh
 
     running.clear();
     running = nodes.start_all("new", &format!("--cluster-id={id}"))?;
+    running[0].expect(&format!("waits for a member of the cluster {id}"))?;
     nodes.says("form --timeout=60s", 1, "take the id out")?;
     running.clear();
     running = nodes.start_all("new", "")?;
