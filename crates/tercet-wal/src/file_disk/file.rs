@@ -1,16 +1,14 @@
 //! A real file that may give up its descriptor. So a log of any length needs only [`OPEN_MAX`] for its old files.
 
 use std::collections::VecDeque;
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::SystemTime;
 
+use super::identity::Identity;
 use super::reclaimer::{Discarded, Ticket};
-use super::{open_file, options, with_descriptor};
 use crate::disk::DiskFile;
 
 /// The most files that stay open although they may be closed.
@@ -34,44 +32,17 @@ impl OpenFiles {
     }
 }
 
-/// The device, the inode and the time of creation. A new file may get the inode of a deleted one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct FileId(u64, u64, Option<SystemTime>);
-
-impl FileId {
-    fn of(found: &Metadata) -> Self {
-        Self(found.dev(), found.ino(), found.created().ok())
-    }
-
-    /// Describes the file at a path, if it is this one.
-    pub(super) fn find_at(self, path: &Path) -> io::Result<Option<Metadata>> {
-        match fs::symlink_metadata(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            found => Ok(Some(found?).filter(|found| Self::of(found) == self)),
-        }
-    }
-
-    /// Opens the file at a path, if it is this one.
-    pub(super) fn open_at(self, path: &Path) -> io::Result<Option<File>> {
-        match with_descriptor(|| open_file(&options(false), path)) {
-            Ok(file) => Ok((Self::of(&file.metadata()?) == self).then_some(file)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-}
-
 /// A file of a [`FileDisk`](crate::FileDisk).
 #[derive(Debug)]
 pub struct RealFile {
-    pub(super) id: FileId,
     path: PathBuf,
     open_files: Arc<OpenFiles>,
     state: Mutex<State>,
 }
 
-#[derive(Default, Debug)]
+#[derive(Debug)]
 struct State {
+    identity: Identity,
     descriptor: Weak<File>,
     /// Keeps the descriptor open. A write sets it until the sync, because another descriptor could miss its error.
     pinned: Option<Arc<File>>,
@@ -81,10 +52,24 @@ struct State {
 
 impl RealFile {
     pub(super) fn new(file: File, path: PathBuf, open_files: Arc<OpenFiles>) -> io::Result<Self> {
-        let (id, file) = (FileId::of(&file.metadata()?), Arc::new(file));
-        let state =
-            State { descriptor: Arc::downgrade(&file), pinned: Some(file), ..State::default() };
-        Ok(Self { id, path, open_files, state: Mutex::new(state) })
+        let file = Arc::new(file);
+        let state = State {
+            identity: Identity::of(&file)?,
+            descriptor: Arc::downgrade(&file),
+            pinned: Some(file),
+            may_close: false,
+            ticket: None,
+        };
+        Ok(Self { path, open_files, state: Mutex::new(state) })
+    }
+
+    /// Describes the file at a path, if it is this one.
+    pub(super) fn find_at(&self, path: &Path) -> io::Result<Option<Metadata>> {
+        let mut state = lock(&self.state);
+        match state.descriptor.upgrade() {
+            Some(_kept_open) => state.identity.find_open(path),
+            None => state.identity.find_closed(path),
+        }
     }
 
     pub(super) fn may_close(&self) -> bool {
@@ -102,7 +87,7 @@ impl RealFile {
         if let Some(file) = state.descriptor.upgrade() {
             return Ok(Some(file));
         }
-        Ok(self.id.open_at(&self.path)?.map(Arc::new).inspect(|file| {
+        Ok(state.identity.reopen(&self.path)?.map(Arc::new).inspect(|file| {
             state.descriptor = Arc::downgrade(file);
             self.open_files.keep(Arc::clone(file));
         }))
@@ -122,13 +107,13 @@ impl RealFile {
 
 impl Drop for RealFile {
     fn drop(&mut self) {
-        let State { descriptor, pinned, may_close, ticket } =
-            std::mem::take(&mut *lock(&self.state));
-        lock(&self.open_files.0).retain(|open| Arc::as_ptr(open) != descriptor.as_ptr());
-        if let Some(ticket) = ticket {
-            ticket.queue(match pinned.filter(|_| !may_close) {
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        lock(&self.open_files.0).retain(|open| Arc::as_ptr(open) != state.descriptor.as_ptr());
+        let pinned = state.pinned.take().filter(|_| !state.may_close);
+        if let Some(ticket) = state.ticket.take() {
+            ticket.queue(match pinned {
                 Some(file) => Discarded::Unlinked(file),
-                None => Discarded::Named(std::mem::take(&mut self.path), self.id),
+                None => Discarded::Named(std::mem::take(&mut self.path), state.identity),
             });
         }
     }
@@ -175,8 +160,10 @@ impl DiskFile for RealFile {
     fn sync(&self) -> io::Result<()> {
         self.pin()?.sync()?;
         let mut state = lock(&self.state);
-        if state.may_close {
-            state.pinned = None;
+        if state.may_close
+            && let Some(file) = state.pinned.take()
+        {
+            state.identity.note_looks(&file);
         }
         Ok(())
     }
@@ -193,7 +180,7 @@ impl DiskFile for RealFile {
         let open = lock(&self.state).descriptor.upgrade();
         match open {
             Some(file) => file.len(),
-            None => Ok(self.id.find_at(&self.path)?.map_or(0, |found| found.len())),
+            None => Ok(self.find_at(&self.path)?.map_or(0, |found| found.len())),
         }
     }
 
@@ -213,6 +200,7 @@ impl DiskFile for RealFile {
         let mut state = lock(&self.state);
         state.may_close = true;
         if let Some(file) = state.pinned.take() {
+            state.identity.note_looks(&file);
             self.open_files.keep(file);
         }
     }

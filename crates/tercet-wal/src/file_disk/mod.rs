@@ -1,6 +1,7 @@
 //! A directory of real files.
 
 mod file;
+mod identity;
 mod reclaimer;
 
 use std::collections::BTreeMap;
@@ -377,7 +378,7 @@ impl Disk for FileDisk {
     }
 
     fn same_file(&self, file: &RealFile, name: &str) -> io::Result<bool> {
-        Ok(file.id.find_at(&self.dir.join(name))?.is_some())
+        Ok(file.find_at(&self.dir.join(name))?.is_some())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

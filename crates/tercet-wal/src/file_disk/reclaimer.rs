@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::file::FileId;
+use super::identity::Identity;
 
 /// The bytes of a step: usually, and while the space is needed.
 const STEP_BYTES: (u64, u64) = (512 << 10, 8 << 20);
@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) enum Discarded {
     Unlinked(Arc<File>),
-    Named(PathBuf, FileId),
+    Named(PathBuf, Identity),
 }
 
 #[derive(Debug)]
@@ -90,8 +90,8 @@ impl Shared {
     fn free(&self, file: Discarded, counted: &mut u64) -> io::Result<()> {
         let file = match file {
             Discarded::Unlinked(file) => file,
-            Discarded::Named(path, id) => {
-                let file = id.open_at(&path)?.ok_or(io::ErrorKind::NotFound)?;
+            Discarded::Named(path, mut identity) => {
+                let file = identity.reopen(&path)?.ok_or(io::ErrorKind::NotFound)?;
                 fs::remove_file(path)?;
                 Arc::new(file)
             }
