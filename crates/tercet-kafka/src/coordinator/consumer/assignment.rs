@@ -51,7 +51,7 @@ pub struct Epochs {
     pub previous: i32,
     /// Whether its target has partitions that it has not got yet.
     pub is_waiting: bool,
-    /// Whether it is a static member that has left. Its partitions wait for its successor.
+    /// Whether it is a static member that has left. The partitions that it was to keep wait for its successor.
     pub has_left: bool,
 }
 

@@ -130,10 +130,16 @@ impl<W> Group<W> {
             return self.remove(now, &of.member.id);
         }
         let member = self.members.get_mut(&of.member.id).expect("it was checked");
-        (member.epochs, member.sync_deadline) =
-            (Some(Epochs { has_left: true, ..member.epochs() }), None);
+        let epochs = member.epochs();
+        member.epochs = Some(Epochs { has_left: true, ..epochs });
+        member.sync_deadline = None;
         member.renew(now);
         self.revision += 1;
+        // It reads no more, so what it was told to give up need not wait for its successor.
+        if !self.assignment.owned(epochs.number, true).is_empty() {
+            self.assignment.release(epochs.number);
+            self.raise_fence();
+        }
     }
 
     /// Brings a member as near to its target as it can get. `claimed` is the epoch in its request. Without a claim it

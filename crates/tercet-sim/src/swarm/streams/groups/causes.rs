@@ -20,7 +20,7 @@ use tercet_kafka::groups::{Assigned, Membership};
 use tercet_raft::Invariant;
 
 use super::history::{decode, member_of};
-use super::owners::{Set, claim_in, owners};
+use super::owners::{Set, check_leavers, claim_in, owners};
 use crate::swarm::run::Found;
 use crate::swarm::streams::oracle::ensure;
 use crate::swarm::watch::Watch;
@@ -163,6 +163,7 @@ impl Causes {
         watch: &mut Watch,
     ) -> Found {
         let (group, new) = (self.group(name), stored.members.as_deref().map(decode));
+        new.iter().try_for_each(check_leavers)?;
         let last = new.clone().map(|new| (stored.generation, new, now));
         let Some((generation, old, since)) = std::mem::replace(&mut group.last, last) else {
             return Ok(());

@@ -40,10 +40,24 @@ pub(super) fn owners(snapshot: Option<&Snapshot>) -> BTreeMap<&str, Set> {
         .collect()
 }
 
+/// Checks that no partition waits for a member that has left to give it up.
+pub(super) fn check_leavers(snapshot: &Snapshot) -> Found {
+    let Some(assignment) = &snapshot.assignment else { return Ok(()) };
+    let revoking =
+        assignment.by_member(|slot| Some(slot.owner.filter(|owner| owner.is_revoking)?.member));
+    for (id, epochs) in snapshot.epochs.iter().filter(|(_, epochs)| epochs.has_left) {
+        let kept = revoking.get(&epochs.number);
+        ensure(kept.is_none(), Invariant::Liveness, || format!("{id} has left with {kept:?}"))?;
+    }
+    Ok(())
+}
+
 /// Returns the partitions that a member says it has, if it does.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the other calls name no partitions")]
 pub(super) fn claim_in(ask: &Ask) -> Option<Set> {
     match ask {
+        // A member that leaves has stopped reading, whatever it lists.
+        Ask::ConsumerHeartbeat(from) if from.request.of.generation < 0 => Some(Set::new()),
         Ask::ConsumerHeartbeat(from) => from.request.owned.as_ref().map(set_of),
         Ask::Join(joiner) => {
             Some(owned(joiner.request.protocols[0].1.clone()).iter().map(|_| DEFAULT).collect())

@@ -149,6 +149,17 @@ def consumers_with_patterns(both):
 
 
 @sequence
+def consumers_that_close_in_a_move(both):
+    both.create()
+    both.enter("a", instance_id="1")
+    both.enter("b")
+    both.beat("a")
+    both.beat("a", member_epoch=LEAVES_FOR_A_WHILE)
+    both.beat("b")
+    both.enter("z", instance_id="1")
+
+
+@sequence
 def consumers_with_instance_ids(both):
     both.create()
     both.enter("a", instance_id="2")
