@@ -2,6 +2,7 @@
 //! many rounds of cleaning, slow followers, full disks, recoveries, and limits.
 
 mod behind;
+mod commits;
 mod compaction;
 mod corrupt;
 mod full;

@@ -7,6 +7,7 @@
 //! ```
 //! A mutex guards the coordinator. Stores and writes are submitted under it, so they reach the log in its order.
 
+mod culprits;
 mod groups;
 mod node;
 mod offsets;

@@ -16,6 +16,7 @@ use tercet_streams::{
 };
 use tercet_text::shortened;
 
+use super::culprits::RefusedEntry;
 use super::{
     Client, Host, InFlight, Node, Outcome, client_name, in_log, log_transaction, refusal_code,
 };
@@ -88,7 +89,7 @@ pub(super) struct Write {
 /// The end of an attempt.
 enum Attempt {
     Done,
-    /// One stream has failed, and with it the others in its entry.
+    /// Some streams have failed, and with them the others in their entries.
     Partial,
     /// Another attempt may succeed, with new facts and perhaps in another term.
     Outdated,
@@ -144,8 +145,8 @@ impl OffsetChange {
         }
     }
 
-    /// Takes the failure of an entry. An error is for all that is left.
-    fn note_failure(&mut self, client: &dyn Client, failure: &Failure) -> Result<Attempt, Code> {
+    /// Says how the failure of an entry ends the attempt, and logs it. An error is for all that is left.
+    fn judge_failure(&self, client: &dyn Client, failure: &Failure) -> Result<Attempt, Code> {
         let code = failure.coordinator_code();
         if matches!(code, Code::NotCoordinator | Code::UnknownTopicOrPartition)
             || failure.why() == Some(&SubmitError::LeadershipLost)
@@ -165,10 +166,9 @@ impl OffsetChange {
                 shortened(self.group.as_str())
             ));
         }
-        let culprit =
-            failure.stream().filter(|stream| self.left.contains_key(*stream)).ok_or(code)?;
-        self.fail(|stream| (stream == culprit).then_some(code));
-        Ok(Attempt::Partial)
+        let names_own_stream =
+            failure.stream().is_some_and(|stream| self.left.contains_key(stream));
+        if names_own_stream { Ok(Attempt::Partial) } else { Err(code) }
     }
 }
 
@@ -333,12 +333,56 @@ impl<N: Node> Host<N> {
             ));
         }
         change.fail(|stream| permit.refused.get(stream.split().0).copied());
+        self.collect_outcomes(client, change, requests).await
+    }
+
+    /// Waits for all entries of an attempt. One that follows a refused one may be stored, and must not count as failed.
+    async fn collect_outcomes(
+        &self,
+        client: &dyn Client,
+        change: &mut OffsetChange,
+        requests: Vec<InFlight>,
+    ) -> Result<Attempt, Code> {
+        let streams = Vec::from_iter(change.left.keys().cloned());
+        let mut entries = streams.chunks(OPERATIONS_MAX);
+        let mut failures = Vec::new();
         for request in requests {
-            if let Err(failure) = request.await {
-                return change.note_failure(client, &failure);
+            let entry = entries.next().unwrap_or_default();
+            match request.await {
+                Ok(_) => entry.iter().for_each(|stream| drop(change.left.remove(stream))),
+                Err(failure) => failures.push((entry, failure)),
             }
-            (0..OPERATIONS_MAX).for_each(|_| drop(change.left.pop_first()));
         }
-        Ok(Attempt::Done)
+        let mut attempt = Attempt::Done;
+        for (entry, failure) in failures {
+            attempt = change.judge_failure(client, &failure)?;
+            let Attempt::Partial = attempt else { break };
+            self.fail_culprits(client, change, entry, &failure).await?;
+        }
+        Ok(attempt)
+    }
+
+    /// Fails the streams of an entry for which a stream's refusal holds.
+    async fn fail_culprits(
+        &self,
+        client: &dyn Client,
+        change: &mut OffsetChange,
+        entry: &[Name],
+        failure: &Failure,
+    ) -> Result<(), Code> {
+        let (named, why) = failure.stream().zip(failure.of_stream()).expect("a stream has refused");
+        let with_offset = |stream: &Name| (stream.clone(), change.left[stream].clone());
+        let refused = RefusedEntry {
+            group: change.group.clone(),
+            offsets: entry.iter().map(with_offset).collect(),
+            named: named.clone(),
+            why: why.clone(),
+        };
+        // The log refuses only on a state that is committed, and a linearizable look sees that.
+        for stream in self.find(client, true, move |catalog, _| refused.culprits(catalog)).await? {
+            change.left.remove(&stream);
+            change.failed.insert(stream, failure.coordinator_code());
+        }
+        Ok(())
     }
 }

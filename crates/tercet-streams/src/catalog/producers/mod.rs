@@ -30,6 +30,8 @@ const KEPT_WHEN_FULL_MS: u64 = 10 * 60 * 1000;
 /// The time that applies in an extended catalog when its own client needs the room. Clients retry a batch
 /// within it, and the retry of a forgotten producer would be appended again.
 const KEPT_FOR_RETRIES_MS: u64 = 30 * 1000;
+/// A full table has some 100,000 producers, and each refused request would look at all of them.
+const CANDIDATES_MAX: usize = 128;
 
 /// Each client has its own producers, so that it cannot disturb those of another.
 pub(crate) type ProducerKey = (ClientName, u64);
@@ -174,11 +176,24 @@ impl Producers {
         if self.usage.has_room(&key.0, 0) {
             return older_than(KEPT_MS).next().cloned();
         }
-        let mut own = older_than(KEPT_FOR_RETRIES_MS).filter(|other| other.0 == key.0);
-        older_than(KEPT_WHEN_FULL_MS)
-            .next()
-            .or_else(|| own.find(|_| self.usage.version.has(Feature::Sweeps)))
-            .cloned()
+        if let Some(idle) = older_than(KEPT_WHEN_FULL_MS).next() {
+            return Some(idle.clone());
+        }
+        if !self.usage.version.has(Feature::Sweeps) {
+            return None;
+        }
+        let is_own = |(_, other): &(u64, &ProducerKey)| other.0 == key.0 && *other != key;
+        let (used_ms, oldest) = self.candidates(&key.0).filter(is_own).min()?;
+        (used_ms + KEPT_FOR_RETRIES_MS < log_ms).then(|| oldest.clone())
+    }
+
+    /// Returns where to look for a client's idlest producer, each with its last use: the oldest of the table, and in
+    /// case those are all of other clients, some of its own.
+    fn candidates(&self, client: &ClientName) -> impl Iterator<Item = (u64, &ProducerKey)> {
+        let oldest = self.by_age.iter().map(|(used_ms, key)| (*used_ms, key));
+        let own = self.by_key.range((client.clone(), 0)..=(client.clone(), u64::MAX));
+        let own = own.map(|(key, producer)| (producer.used_ms, key));
+        oldest.take(CANDIDATES_MAX).chain(own.take(CANDIDATES_MAX))
     }
 
     /// Returns a producer that may be forgotten at this log time, so that idle ones never make the table look full.
@@ -372,5 +387,33 @@ impl ProducerTable {
             catalog.producers.edit(ProducerEdit::Whole(key, Some(producer)));
         }
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_looks_at_few_producers_to_find_an_idle_one_of_the_client() {
+        let mut producers = Producers::new(Version::Four);
+        let add = |producers: &mut Producers, key: &ProducerKey, used_ms| {
+            let producer = Producer { used_ms, is_registered: true, windows: Vec::new() };
+            producers.edit(ProducerEdit::Whole(key.clone(), Some(producer)));
+        };
+        let neighbour: ClientName = "n".repeat(60).parse().unwrap();
+        let shop: ClientName = "shop".parse().unwrap();
+        let mut id = 0;
+        while producers.usage.has_room(&shop, 0) {
+            id += 1;
+            add(&mut producers, &(neighbour.clone(), id), 0);
+        }
+        let [new, idle] = [1, 2].map(|id| (shop.clone(), id));
+        add(&mut producers, &new, 1);
+        add(&mut producers, &idle, 1000);
+
+        assert_eq!(producers.candidates(&shop).count(), CANDIDATES_MAX + 2, "of {id}");
+        assert_eq!(producers.next_to_forget(&new, 1000 + KEPT_FOR_RETRIES_MS), None);
+        assert_eq!(producers.next_to_forget(&new, 1001 + KEPT_FOR_RETRIES_MS), Some(idle));
     }
 }
