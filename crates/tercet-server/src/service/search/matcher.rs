@@ -7,6 +7,7 @@ use tercet_client::v1::search_request::What;
 use tercet_replica::{StreamRecord, partition_of};
 use tercet_text::read_number;
 
+use super::escapes::{push_letter, unescaped};
 use crate::command::invalid;
 use crate::service::tombstones::librdkafka_partition_of;
 
@@ -92,31 +93,18 @@ fn fold_case(bytes: &[u8], only_ascii: bool, lower: &mut Vec<u8>) {
         return;
     }
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars().flat_map(char::to_lowercase) {
-            // The capital sigma has two small forms.
-            let letter = if letter == 'ς' { 'σ' } else { letter };
-            lower.extend(letter.encode_utf8(&mut [0; 4]).bytes());
+        for letter in chunk.valid().chars() {
+            if letter.is_ascii() {
+                push_letter(letter.to_ascii_lowercase(), lower);
+                continue;
+            }
+            for small in letter.to_lowercase() {
+                // The capital sigma has two small forms.
+                push_letter(if small == 'ς' { 'σ' } else { small }, lower);
+            }
         }
         lower.extend(chunk.invalid());
     }
-}
-
-/// Resolves the escapes of JSON, if there are any: some libraries write `Müller` as `M\u00fcller`.
-fn unescaped(mut bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut plain = Vec::new();
-    while let Some(at) = memchr::memchr(b'\\', bytes) {
-        plain.extend(&bytes[..at]);
-        // A character beyond U+FFFF has two escapes.
-        let escape = [2, 6, 12].into_iter().find_map(|length| {
-            let quoted = [b"\"", bytes.get(at..at + length)?, b"\""].concat();
-            Some((serde_json::from_slice::<char>(&quoted).ok()?, length))
-        });
-        // Binary data has backslashes, too.
-        let (letter, length) = escape?;
-        plain.extend(letter.encode_utf8(&mut [0; 4]).bytes());
-        bytes = &bytes[at + length..];
-    }
-    (!plain.is_empty()).then(|| [&plain, bytes].concat())
 }
 
 #[cfg(test)]

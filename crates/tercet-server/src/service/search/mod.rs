@@ -10,6 +10,7 @@
 //! Meanwhile a compaction or a trim may remove a match that is left, after a newer one was appended. So if a
 //! partition may have lost one, a further round searches its new records.
 
+mod escapes;
 mod matcher;
 mod progress;
 
@@ -36,14 +37,32 @@ use crate::security::Right;
 const STEP_TIME: Duration = Duration::from_millis(100);
 /// The most records and bytes of a page. A window has a few pages, so that little is read beyond its end.
 const PAGE: (u64, u64) = (4096, 512 << 10);
-/// A window that needs more pages is given up for a smaller one. One that needs half as many does not grow.
-const WINDOW_PAGES_MAX: u32 = 12;
+/// A window that needs more is given up for a smaller one. One that needs over a quarter of it does not grow.
+const WINDOW_EFFORT_MAX: Effort = Effort { pages: 12, matching: Duration::from_millis(40) };
 /// The sequence numbers of a partition's first window. Most keys that are asked for are recent.
 const WINDOW_FIRST: u64 = 256;
 /// The default number of matches in a step.
 const MATCHES_DEFAULT: usize = 100;
 /// A step ends when its matches have so many bytes.
 const MATCHES_BYTES: usize = 1 << 20;
+
+/// The work for a window. Pages alone would not bound it: some bytes take far longer to match than others.
+#[derive(Clone, Copy, Default, Debug)]
+struct Effort {
+    pages: u32,
+    /// The time in the matcher. A slow read does not count, because a smaller window would only need more of them.
+    matching: Duration,
+}
+
+impl Effort {
+    fn reaches(self, limit: Self) -> bool {
+        self.pages >= limit.pages || self.matching > limit.matching
+    }
+
+    fn is_far_below(self, limit: Self) -> bool {
+        4 * self.pages <= limit.pages && 4 * self.matching <= limit.matching
+    }
+}
 
 /// The result of a step. See `SearchResponse` in the schema.
 #[derive(Default, Debug)]
@@ -113,6 +132,7 @@ impl Context {
             bounds,
             is_local: !is_linearizable,
             wants_latest: request.latest,
+            window_effort_max: WINDOW_EFFORT_MAX,
             progress,
             matches: Vec::new(),
             room: (limit.min(LIST_MAX), MATCHES_BYTES),
@@ -159,6 +179,7 @@ struct Search<'a> {
     /// Only a local search passes over records that were acknowledged before it began.
     is_local: bool,
     wants_latest: bool,
+    window_effort_max: Effort,
     progress: Progress,
     matches: Vec<(Name, StreamRecord)>,
     /// The number of further matches that the answer takes, and their bytes.
@@ -239,9 +260,11 @@ impl Search<'_> {
         let from = before.saturating_sub(window).max(floor);
         let wanted = if self.wants_latest { 1 } else { self.room.0 };
         let mut found = Newest { room: (wanted, self.room.1), ..Newest::default() };
-        let (mut cursor, mut next, mut pages) = (self.cursor(stream, Start::Seq(from)), from, 0);
+        let mut cursor = self.cursor(stream, Start::Seq(from));
+        let mut next = from;
+        let mut effort = Effort::default();
         while next < before {
-            if pages == WINDOW_PAGES_MAX {
+            if effort.reaches(self.window_effort_max) {
                 self.progress.window = ((next - from) / 2).max(1);
                 return Ok(());
             }
@@ -259,20 +282,24 @@ impl Search<'_> {
                 let why = "this node lacks records that the search has seen: ask another node";
                 return Err(ApiError::new(Reason::Repairing, why));
             }
-            (next, pages) = (page.resume_seq, pages + 1);
+            next = page.resume_seq;
             let matcher = Arc::clone(&self.matcher);
             // The thread of the clients must not wait for this.
             let search = tokio::task::spawn_blocking(move || {
+                let begun = Instant::now();
                 let inside = page.records.iter().take_while(|record| record.seq < before);
                 found.extend(matcher.filter(inside));
                 drop(page);
-                found
+                (found, begun.elapsed())
             });
-            found = search.await.map_err(|_| stopping())?;
+            let (extended, matching) = search.await.map_err(|_| stopping())?;
+            found = extended;
+            effort.pages += 1;
+            effort.matching += matching;
         }
         let Newest { records, has_dropped, .. } = found;
         let reached = records.front().filter(|_| has_dropped).map_or(from, |oldest| oldest.seq);
-        let growth = if 4 * pages <= WINDOW_PAGES_MAX { 2 } else { 1 };
+        let growth = if effort.is_far_below(self.window_effort_max) { 2 } else { 1 };
         self.progress.cover(reached, (before - reached).saturating_mul(growth));
         for record in records.into_iter().rev() {
             self.progress.has_match = true;
@@ -340,5 +367,52 @@ impl Newest {
         }
         // A match would keep its whole entry in memory.
         self.records.iter_mut().rev().take(new).for_each(StreamRecord::detach);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::sync::{mpsc, watch};
+
+    use super::*;
+    use crate::command::{Command, Page};
+
+    /// With no time for matching, each page stands for one whose bytes are slow to match.
+    #[tokio::test]
+    async fn a_window_ends_after_a_slow_page_and_the_search_misses_nothing() {
+        const NEXT_SEQ: u64 = 13;
+        let (commands, mut inbox) = mpsc::unbounded_channel();
+        let progress = watch::Sender::new(crate::command::Progress::default());
+        let node = NodeHandle::of_stand_in(commands, progress.subscribe());
+        let pages = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&pages);
+        tokio::spawn(async move {
+            while let Some(Command::Read { range, reply, .. }) = inbox.recv().await {
+                counted.fetch_add(1, Ordering::Relaxed);
+                let value = |seq| format!("hit {seq}{}", " ".repeat(600_000)).into();
+                reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
+            }
+        });
+        let stream = Catalog::plain(0, NEXT_SEQ).partitions_of("default").remove(0);
+        let text = v1::search_request::What::Text("hit".to_owned());
+        let mut search = Search {
+            node: &node,
+            matcher: Arc::new(Matcher::of(Some(text)).unwrap()),
+            bounds: 0..u64::MAX,
+            is_local: true,
+            wants_latest: false,
+            window_effort_max: Effort { matching: Duration::ZERO, ..WINDOW_EFFORT_MAX },
+            progress: Progress::new(stream.id, 1),
+            matches: Vec::new(),
+            room: (LIST_MAX, usize::MAX),
+        };
+        search.progress.begin_round(1..NEXT_SEQ, WINDOW_FIRST);
+        while search.progress.floor < search.progress.before {
+            search.search_window(&stream).await.unwrap();
+            assert_eq!(pages.swap(0, Ordering::Relaxed), 1);
+        }
+        assert!(search.matches.iter().map(|(_, record)| record.seq).eq((1..NEXT_SEQ).rev()));
     }
 }
