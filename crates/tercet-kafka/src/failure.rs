@@ -92,6 +92,7 @@ impl Failure {
             Code::PolicyViolation
                 | Code::MessageTooLarge
                 | Code::InvalidRecord
+                | Code::InvalidTimestamp
                 | Code::GroupIdNotFound
                 | Code::OffsetOutOfRange
         )
@@ -114,6 +115,7 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing | StreamRefusal::Partition(_) => {
             Code::InvalidRecord
         }
+        StreamRefusal::Untimely { .. } => Code::InvalidTimestamp,
         StreamRefusal::TooManyStreams
         | StreamRefusal::TooManyPositions
         | StreamRefusal::Importing

@@ -10,9 +10,24 @@ use crate::wire::{Reader, Writer};
 /// As in Java's `NetworkClient`.
 pub(super) const CODES: &[Code] = &[Code::UnsupportedVersion, Code::RebootstrapRequired];
 
-/// The features with the levels that they have from cluster version 5 on.
-const FEATURES: [(&str, i16); 3] =
-    [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
+/// A feature of the cluster, which has one of a range of levels.
+#[derive(Clone, Copy)]
+struct Feature {
+    name: &'static str,
+    lowest: i16,
+    /// Its level before cluster version 5. The level 0 means that it is off.
+    earlier: i16,
+    /// Its level from then on.
+    highest: i16,
+}
+
+const FEATURES: [Feature; 4] = [
+    Feature { name: "group.version", lowest: 0, earlier: 0, highest: 1 },
+    // Tools show these as the releases 3.3-IV3, 3.9-IV0 and 4.4-IV2 of Kafka.
+    Feature { name: "metadata.version", lowest: 7, earlier: 21, highest: 33 },
+    Feature { name: "share.version", lowest: 0, earlier: 0, highest: 2 },
+    Feature { name: "transaction.version", lowest: 0, earlier: 0, highest: 2 },
+];
 /// The first versions that wait for these features. Some clients take a version alone for its feature.
 /// `ConsumerGroupHeartbeat` is offered and refused, as in Kafka: without it, librdkafka would wait for ever.
 const WITH_FEATURES: [(Api, i16); 4] = [
@@ -51,12 +66,20 @@ pub(super) fn encode<'w>(w: &'w mut Writer, code: &Code, cluster_version: &u32) 
         return w;
     }
     // Clients of version 3 fail at a range that begins with 0.
-    let [supported, finalized] =
-        [w.version >= 4, has_features].map(|has| if has { &FEATURES[..] } else { &[] });
+    let is_understood = |feature: &Feature| w.version >= 4 || feature.lowest > 0;
+    let supported = Vec::from_iter(FEATURES.into_iter().filter(is_understood));
+    let level_of = |feature: &Feature| if has_features { feature.highest } else { feature.earlier };
+    let finalized = Vec::from_iter(FEATURES.into_iter().filter(|feature| level_of(feature) > 0));
     w.i8(3)
-        .tagged(0, |w| w.structs(supported, |w, (name, level)| w.string(name).i16(0).i16(*level)))
+        .tagged(0, |w| {
+            w.structs(&supported, |w, feature| {
+                w.string(feature.name).i16(feature.lowest).i16(feature.highest)
+            })
+        })
         .tagged(1, |w| w.i64((*cluster_version).into()))
         .tagged(2, |w| {
-            w.structs(finalized, |w, (name, level)| w.string(name).i16(*level).i16(*level))
+            w.structs(&finalized, |w, feature| {
+                w.string(feature.name).i16(level_of(feature)).i16(level_of(feature))
+            })
         })
 }

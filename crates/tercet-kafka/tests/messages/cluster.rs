@@ -217,11 +217,21 @@ impl Case {
                 cluster: self.since(5, Some("c".into()), None),
             },
         );
-        let features = [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
-        let supported = features.map(|(name, max_version)| {
-            plain!(api_versions_response::SupportedFeatureKey { name: text(name), max_version })
+        let features = [
+            ("group.version", 0, 1),
+            ("metadata.version", 7, 33),
+            ("share.version", 0, 2),
+            ("transaction.version", 0, 2),
+        ];
+        let supported = features.map(|(name, min_version, max_version)| {
+            plain!(api_versions_response::SupportedFeatureKey {
+                name: text(name),
+                min_version,
+                max_version
+            })
         });
-        let finalized = features.map(|(name, level)| {
+        let never_off = self.since(3, vec![supported[1].clone()], Vec::new());
+        let finalized = features.map(|(name, _, level)| {
             plain!(api_versions_response::FinalizedFeatureKey {
                 name: text(name),
                 min_version_level: level,
@@ -229,7 +239,7 @@ impl Case {
             })
         });
         let theirs = all_versions(0)
-            .with_supported_features(self.since(4, supported.into(), Vec::new()))
+            .with_supported_features(self.since(4, supported.into(), never_off))
             .with_finalized_features(self.since(3, finalized.into(), Vec::new()))
             .with_finalized_features_epoch(self.since(3, 5, -1));
         self.writes(Response::ApiVersions(Code::None, 5), theirs);

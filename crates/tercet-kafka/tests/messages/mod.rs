@@ -443,7 +443,9 @@ fn the_features_and_their_versions_wait_for_the_upgrade() {
             .map(newest),
         [Some(11), Some(4), None, Some(1)]
     );
-    assert_eq!((theirs.finalized_features_epoch, theirs.finalized_features.len()), (4, 0));
+    assert_eq!(theirs.finalized_features_epoch, 4);
+    let [only] = &theirs.finalized_features[..] else { panic!("{theirs:?}") };
+    assert_eq!((only.name.as_str(), only.max_version_level), ("metadata.version", 21));
 }
 
 #[test]

@@ -80,6 +80,7 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
             (Reason::TooLarge, None, None)
         }
         StreamRefusal::Invalid(_)
+        | StreamRefusal::Untimely { .. }
         | StreamRefusal::KeyMissing
         | StreamRefusal::Importing
         | StreamRefusal::Transaction(_) => (Reason::Invalid, None, None),

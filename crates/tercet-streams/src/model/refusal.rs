@@ -130,6 +130,19 @@ pub enum StreamRefusal {
         /// The setting.
         limit: usize,
     },
+    /// A record of a Kafka client is further from the leader's time than a setting of its topic allows.
+    #[error(
+        "a record has the timestamp {time_ms}, the leader's time is {now_ms}, and {setting} allows less \
+         between them: check that the producer counts milliseconds and has the right time, or raise it"
+    )]
+    Untimely {
+        /// The time of the record, in milliseconds since 1970.
+        time_ms: u64,
+        /// That of the leader.
+        now_ms: u64,
+        /// The name of the setting.
+        setting: &'static str,
+    },
     /// A record for a compacted stream has no key.
     #[error("it is compacted, and keeps the latest record of each key: give every record a key")]
     KeyMissing,
@@ -233,6 +246,7 @@ impl StreamRefusal {
             Self::NotFound
                 | Self::TooLarge { .. }
                 | Self::BatchTooLarge { .. }
+                | Self::Untimely { .. }
                 | Self::KeyMissing
                 | Self::Importing
                 | Self::Invalid(_)

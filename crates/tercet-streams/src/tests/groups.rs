@@ -312,3 +312,40 @@ fn a_batch_obeys_the_settings_of_its_topic_and_creates_none() {
     assert_eq!(pair.follower.topic("a").unwrap().settings.len(), 1);
     pair.check();
 }
+
+#[test]
+fn a_batch_obeys_the_bounds_on_its_times() {
+    const AFTER: &str = "message.timestamp.after.max.ms";
+    const BEFORE: &str = "message.timestamp.before.max.ms";
+    const BOTH: &str = "message.timestamp.difference.max.ms";
+    let never = i64::MAX.to_string();
+    // The leader's time is 5.
+    for (settings, times, refused_by) in [
+        (vec![], vec![Some(0), Some(1 << 60)], None),
+        (vec![(AFTER, "2")], vec![Some(0), Some(7), None], None),
+        (vec![(AFTER, "2")], vec![Some(8), Some(5)], Some((AFTER, 8))),
+        (vec![(BEFORE, "2")], vec![Some(3), Some(99), None], None),
+        (vec![(BEFORE, "2")], vec![Some(5), Some(2)], Some((BEFORE, 2))),
+        (vec![(BEFORE, "2")], vec![None, Some(2)], Some((BEFORE, 2))),
+        (vec![(BOTH, "0")], vec![None], None),
+        (vec![(BOTH, "2"), (AFTER, "9")], vec![Some(14)], None),
+        (vec![(BOTH, "2"), (AFTER, "9")], vec![Some(2)], Some((BOTH, 2))),
+        (vec![(BOTH, "2"), (AFTER, never.as_str())], vec![Some(8)], Some((BOTH, 8))),
+        (vec![(BOTH, "0"), ("message.timestamp.type", "LogAppendTime")], vec![Some(99)], None),
+    ] {
+        let mut pair = Pair::extended();
+        pair.run("a", topic(2)).unwrap();
+        for (name, value) in &settings {
+            pair.run("a", set(name, value)).unwrap();
+        }
+        let record = |time_ms| NewRecord { time_ms, ..NewRecord::default() };
+        let records = Vec::from_iter(times.into_iter().map(record));
+        let expected = refused_by.map(|(setting, time_ms)| StreamRefusal::Untimely {
+            time_ms,
+            now_ms: 5,
+            setting,
+        });
+        assert_eq!(pair.run("a:1", produce(&records, 1)).err(), expected, "{settings:?}");
+        pair.check();
+    }
+}

@@ -448,6 +448,12 @@ fn records_are_found_by_their_times_or_get_the_leaders() {
         ensure!(client.seek(&[-1, -2])? == [(Code::InvalidRequest as i16, -1, -1); 2]);
 
         client.delete()?;
+        client.create(1, &[("message.timestamp.after.max.ms", "3600000")])?;
+        client.send_batch(0, &batch(1, [5, 1 << 50]))?;
+        ensure!(client.produced()?.0 == Code::InvalidTimestamp as i16);
+        client.produce(0, &batch(1, [5]))?;
+
+        client.delete()?;
         client.create(1, &[("message.timestamp.type", "LogAppendTime")])?;
         let mut times = Vec::new();
         while times.first() == times.last() {

@@ -16,12 +16,6 @@ const DECOMPRESSED_BYTES: &str = "max.decompressed.message.bytes";
 pub(super) const POLICY: &str = "cleanup.policy";
 pub(super) const COMPRESSION: &str = "compression.type";
 pub(super) const REMOTE: &str = "remote.storage.enable";
-/// The bounds for the times of records.
-pub(super) const TIME_BOUNDS: [&str; 3] = [
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.difference.max.ms",
-];
 
 const INT_MAX: i32 = i32::MAX;
 const NEVER: &str = "9223372036854775807";
@@ -92,9 +86,9 @@ pub(super) const ALL: [Known; 40] = [
     known(MESSAGE_BYTES, Int(0, INT_MAX), "", "message.max.bytes"),
     known("message.downconversion.enable", Bool, "false", "log.message.downconversion.enable"),
     known("message.format.version", Version, "3.0-IV1", "log.message.format.version"),
-    known(TIME_BOUNDS[0], Long(0), NEVER, "log.message.timestamp.after.max.ms"),
-    known(TIME_BOUNDS[1], Long(0), NEVER, "log.message.timestamp.before.max.ms"),
-    known(TIME_BOUNDS[2], Long(0), NEVER, "log.message.timestamp.difference.max.ms"),
+    known("message.timestamp.after.max.ms", Long(0), NEVER, "log.message.timestamp.after.max.ms"),
+    known("message.timestamp.before.max.ms", Long(0), NEVER, "log.message.timestamp.before.max.ms"),
+    known("message.timestamp.difference.max.ms", Long(0), NEVER, "log.message.timestamp.difference.max.ms"),
     known("message.timestamp.type", OneOf(&["CreateTime", "LogAppendTime"]), "CreateTime", "log.message.timestamp.type"),
     known("min.cleanable.dirty.ratio", Ratio, "0.5", "log.cleaner.min.cleanable.ratio"),
     known("min.compaction.lag.ms", Long(0), "0", "log.cleaner.min.compaction.lag.ms"),

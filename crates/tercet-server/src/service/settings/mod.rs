@@ -1,6 +1,6 @@
 //! The settings of a topic. They are of three kinds:
 //!
-//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes`, `message.timestamp.type`, and
+//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes`, `message.timestamp.*`, and
 //!   `cleanup.policy` with the settings of compaction.
 //! - Those that tune Kafka's files, or that ask for less than Tercet does, are stored and shown again.
 //! - Unknown ones are refused, and so is a promise that Tercet would not keep.
@@ -25,7 +25,7 @@ use tercet_replica::{Action, Retention};
 pub(crate) use self::broker::Node;
 use self::known::{
     COMPRESSION, Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS,
-    TIME_BOUNDS, items,
+    items,
 };
 use crate::command::quoted;
 use crate::command::steps::{check_size_limit, millis};
@@ -250,15 +250,10 @@ impl Facts {
 
     /// Refuses a value of Kafka that would be false here.
     fn check_promise(setting: &Known, value: &str) -> Result<(), String> {
-        Err(match setting.name {
-            REMOTE if value == "true" => "Tercet has no remote storage: leave this out".to_owned(),
-            name if TIME_BOUNDS.contains(&name) && value != setting.default => {
-                "Tercet takes records with any time: leave this out, or set \
-                 message.timestamp.type=LogAppendTime"
-                    .to_owned()
-            }
-            _ => return Ok(()),
-        })
+        if setting.name == REMOTE && value == "true" {
+            return Err("Tercet has no remote storage: leave this out".to_owned());
+        }
+        Ok(())
     }
 
     /// Refuses a value that a cluster would have to store, and cannot. It can take what is true anyway.
@@ -376,6 +371,8 @@ mod tests {
             (MESSAGE_BYTES, "1048588", "1048588"),
             (RETENTION_BYTES, "0", "0"),
             ("message.timestamp.type", "LogAppendTime", "LogAppendTime"),
+            ("message.timestamp.after.max.ms", "3600000", "3600000"),
+            ("message.timestamp.before.max.ms", "0", "0"),
             ("message.format.version", "0.10.0.0", "0.10.0.0"),
             ("min.cleanable.dirty.ratio", "0.01", "0.01"),
             (THROTTLED, "0:1, 1:2", "0:1,1:2"),
@@ -463,7 +460,6 @@ mod tests {
         for (name, value, says) in [
             (POLICY, "keep", "a list of"),
             (REMOTE, "true", "no remote storage"),
-            (TIME_BOUNDS[0], "1000", "any time"),
             (RETENTION_MS, "7d", "whole number"),
             (RETENTION_MS, "-2", "whole number"),
             ("segment.ms", "0", "from 1 on"),

@@ -191,6 +191,14 @@ impl RecordBatch {
         self.times_ms.0 >= 0
     }
 
+    /// Returns the earliest time among the records that have one.
+    pub(crate) fn earliest_ms(&self) -> Option<u64> {
+        if self.has_times() {
+            return Some(self.times_ms.0.cast_unsigned());
+        }
+        self.to_records().iter().filter_map(|record| record.time_ms).min()
+    }
+
     /// Decodes the records.
     pub fn to_records(&self) -> Vec<NewRecord> {
         let sizes = (self.plain_bytes, self.plain_bytes);

@@ -8,6 +8,11 @@ use crate::format::kafka::ImportedBatch;
 use crate::format::{Batch, Content, Marker, OVERHEAD_BYTES, Span};
 use crate::{Appended, DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
 
+const AFTER_MAX: &str = "message.timestamp.after.max.ms";
+const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
+/// The older setting for both sides. As in Kafka 3.9, it counts for one that has no bound of its own.
+const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
+
 impl<'a> Draft<'a> {
     /// Appends a batch of a Kafka client.
     pub(super) fn produce(
@@ -39,6 +44,9 @@ impl<'a> Draft<'a> {
         let is_kept = catalog.setting(stream, "retention.bytes").is_some();
         let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
         let is_stamped = catalog.has_append_time(stream);
+        if !is_stamped {
+            self.check_times(stream, batch)?;
+        }
         // `values.log` is made of slices of the entries, so `default` has only lists.
         let mut content =
             if self.version().has(Feature::KafkaBatches) && id != DEFAULT_ID && batch.has_times() {
@@ -56,6 +64,32 @@ impl<'a> Draft<'a> {
         }
         let append_time_ms = is_stamped.then_some(self.receipt.time_of_day_ms);
         Ok(Appended { first_seq: self.append(id, content, limit)?, append_time_ms })
+    }
+
+    /// Checks the times of a batch against the bounds of its topic. A record without a time passes, as in Kafka.
+    fn check_times(&self, stream: &Name, batch: &RecordBatch) -> Result<(), StreamRefusal> {
+        let now_ms = self.receipt.time_of_day_ms;
+        if let Some((setting, ahead_ms)) = self.time_bound(stream, AFTER_MAX)
+            && let Ok(time_ms) = u64::try_from(batch.times_ms.1)
+            && time_ms.saturating_sub(now_ms) > ahead_ms
+        {
+            return Err(StreamRefusal::Untimely { time_ms, now_ms, setting });
+        }
+        if let Some((setting, behind_ms)) = self.time_bound(stream, BEFORE_MAX)
+            && let Some(time_ms) = batch.earliest_ms()
+            && now_ms.saturating_sub(time_ms) > behind_ms
+        {
+            return Err(StreamRefusal::Untimely { time_ms, now_ms, setting });
+        }
+        Ok(())
+    }
+
+    /// Returns the name and the value of the setting that bounds the times of a topic on one side.
+    fn time_bound(&self, stream: &Name, side: &'static str) -> Option<(&'static str, u64)> {
+        [side, DIFFERENCE_MAX].into_iter().find_map(|setting| {
+            let bound_ms: u64 = self.catalog().setting(stream, setting)?.parse().ok()?;
+            (bound_ms < i64::MAX.cast_unsigned()).then_some((setting, bound_ms))
+        })
     }
 
     pub(crate) fn is_for_older_topic(&self, batch: &RecordBatch, stream: &Name) -> bool {

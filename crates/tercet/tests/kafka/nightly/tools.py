@@ -156,6 +156,7 @@ def describe_cluster(expect, leader):
     expect(
         "features describe",
         "transaction.version .* FinalizedVersionLevel: 2 ",
+        "metadata.version .* FinalizedVersionLevel: 4.4-IV2 ",
         "group.version .* FinalizedVersionLevel: 1 ",
     )
     expect("acls --list", "SecurityDisabledException", fails=True)

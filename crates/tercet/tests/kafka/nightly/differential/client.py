@@ -29,7 +29,7 @@ RETRIABLE = {
 }
 OFFSETS = {"offset", "base_offset", "log_start_offset", "last_stable_offset"}
 OFFSETS |= {"low_watermark", "high_watermark", "current_txn_start_offset"}
-FEATURES = {"group.version", "share.version", "transaction.version"}
+FEATURES = {"group.version", "metadata.version", "share.version", "transaction.version"}
 # No session or transaction times out during a sequence.
 LONG_MS = 600_000
 

@@ -136,6 +136,16 @@ def extreme_timestamps(both):
 
 
 @sequence
+def bounded_timestamps(both):
+    both.create("t", {"message.timestamp.after.max.ms": "3600000"})
+    for time in [2**50, 1000]:
+        both.produce(keys="a", batch={"time": time})
+    both.alter_config("t", "message.timestamp.before.max.ms", "3600000")
+    both.produce(keys="a", batch={"time": 1000})
+    both.fetch()
+
+
+@sequence
 def timestamp_before_1970(both):
     both.create()
     both.produce(keys="a", batch={"time": -2})
