@@ -11,7 +11,7 @@ const LAYERS: [&[&[&str]]; 6] = [
     &[&["net"]],
     &[&["service"], &["driver"]],
     &[&["command"]],
-    &[&["budget", "config", "history", "lab", "metrics", "peer", "security"]],
+    &[&["budget", "config", "history", "lab", "metrics", "peer", "protocol", "security"]],
 ];
 
 fn place_of(module: &str) -> Option<(usize, usize)> {

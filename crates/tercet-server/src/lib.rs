@@ -33,7 +33,7 @@
 //!  net                                 what they share of HTTP and sockets
 //!  service | driver                    carry out requests | own the replica
 //!  command                             the messages between those two
-//!  budget, config, history, lab, metrics, peer, security
+//!  budget, config, history, lab, metrics, peer, protocol, security
 //! ```
 
 mod budget;
@@ -56,6 +56,7 @@ pub mod metrics;
 mod net;
 mod peer;
 mod port;
+mod protocol;
 mod run;
 mod security;
 mod service;

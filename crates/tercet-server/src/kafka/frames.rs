@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, Writ
 use crate::budget::{self, Budget, Reservation, SMALL_BYTES};
 use crate::net::Socket;
 use crate::net::connection::{Connection, PeerWait};
+use crate::protocol::Protocol;
 
 /// The longest frame before a login, in bytes. It holds a token.
 pub(super) const LOGIN_BYTES_MAX: usize = 16 << 10;
@@ -56,16 +57,13 @@ impl Input {
     ) -> io::Result<(Bytes, Reservation)> {
         let length = tokio::time::timeout(IDLE_TIMEOUT, self.socket.read_u32()).await?? as usize;
         if length > bytes_max {
-            let why = match &(length as u64).to_be_bytes()[4..] {
-                b"GET " | b"POST" | b"PUT " | b"PRI " => {
-                    "this port speaks Kafka's protocol: HTTP and gRPC use the client port"
-                        .to_owned()
-                }
-                _ if bytes_max == LOGIN_BYTES_MAX => format!(
+            let why = match Protocol::of(&(length as u64).to_be_bytes()[4..]) {
+                Some(other) => other.instead_of(Protocol::Kafka),
+                None if bytes_max == LOGIN_BYTES_MAX => format!(
                     "a request of {length} bytes, where {bytes_max} are allowed until the client has \
                      logged in: check that it uses SASL, with only the token as its password"
                 ),
-                _ => {
+                None => {
                     format!(
                         "a request of {length} bytes, where {bytes_max} are allowed: send smaller batches"
                     )

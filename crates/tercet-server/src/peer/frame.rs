@@ -18,10 +18,10 @@ use std::rc::Rc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use crate::protocol::Protocol;
+
 pub(crate) const HEADER_BYTES: usize = 16;
 const MAGIC: u16 = 0x5443;
-/// The first bytes of a TLS connection: an alert, or the beginning of a handshake.
-const TLS: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];
 /// The version of the framing. The version of the messages is negotiated by HELLO.
 const FRAME_VERSION: u8 = 1;
 /// The longest frame, in bytes. It holds one batch of entries, or one request of the largest size.
@@ -90,6 +90,8 @@ pub(crate) enum FrameError {
     Io(#[from] io::Error),
     #[error("the other side does not speak Tercet's peer protocol")]
     NotTercet,
+    #[error("{}", .0.instead_of(Protocol::Peer))]
+    Other(Protocol),
     #[error(
         "the other side uses TLS, but this node has no secret: start it with the configuration file \
          of the other nodes"
@@ -218,8 +220,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Removes the first frame from the buffer and returns it, if it is complete.
     fn parse(&mut self) -> Result<Option<Frame>, FrameError> {
-        if TLS.iter().any(|first| self.buffer.starts_with(first)) {
-            return Err(FrameError::Tls);
+        // Another protocol may send less than a header, and then wait.
+        match Protocol::of(&self.buffer) {
+            None | Some(Protocol::Peer) => {}
+            Some(Protocol::Tls) => return Err(FrameError::Tls),
+            Some(other) => return Err(FrameError::Other(other)),
         }
         let Some(mut head) = self.buffer.get(..HEADER_BYTES) else {
             return Ok(None);
@@ -356,7 +361,9 @@ mod tests {
     #[test]
     fn other_protocols_are_told_apart() {
         let http = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
-        assert!(matches!(block_on(read_all(http, 4096)), Err(FrameError::NotTercet)));
+        assert!(matches!(block_on(read_all(http, 4096)), Err(FrameError::Other(Protocol::Http))));
+        let unknown = b"SSH-2.0-OpenSSH_9.2\r\n";
+        assert!(matches!(block_on(read_all(unknown, 4096)), Err(FrameError::NotTercet)));
         // An alert has fewer bytes than the header of a frame.
         assert!(matches!(
             block_on(read_all(b"\x15\x03\x03\0\x02\x02\x0a", 4096)),

@@ -18,6 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client};
 
+use crate::protocol::Protocol;
 use crate::security::certificate::{Subject, verifier};
 use crate::security::secret::{fingerprint_in, node_name};
 use crate::security::{Secret, Security};
@@ -28,6 +29,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// The first byte on a connection with TLS.
 pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
+/// The buffer in which the first bytes of a connection are looked at. It takes a whole HELLO without TLS: bytes that
+/// are left unread would reset the connection, and its sender would miss the alert.
+const BUFFER_BYTES: usize = 4 << 10;
 
 /// The keys and certificates of the peer port. The default has none, and accepts everybody.
 #[derive(Debug, Default)]
@@ -70,12 +74,17 @@ impl PeerTrust {
         stream: impl Stream + 'a,
     ) -> Result<(Box<dyn Stream + 'a>, Option<NodeId>), Option<String>> {
         let Some(preferred) = self.tls.first() else { return Ok((Box::new(stream), None)) };
-        // Reads of more than this one byte go past the buffer.
-        let mut stream = BufReader::with_capacity(1, stream);
-        if !self.requires_tls && stream.fill_buf().await.map_err(|_| None)? != [TLS_HANDSHAKE] {
+        // Long reads go past the buffer.
+        let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
+        let first = stream.fill_buf().await.map_err(|_| None)?;
+        let protocol = Protocol::of(first);
+        if !self.requires_tls && !first.starts_with(&[TLS_HANDSHAKE]) {
             return Ok((Box::new(stream), None));
         }
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|error| {
+            if let Some(other) = protocol.filter(|found| ![Protocol::Peer, Protocol::Tls].contains(found)) {
+                return Some(other.instead_of(Protocol::Peer));
+            }
             let why = "it does not use TLS. If it is a node, start it with the same configuration \
                        file as this one";
             // Otherwise somebody only checked whether the port is open.
@@ -312,11 +321,15 @@ mod tests {
     #[tokio::test]
     async fn plain_text_is_recognised() {
         let tls = trust(&Secret::random(), 1);
-        for first in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"CT\x01\x01and so on, as a HELLO"] {
+        for (first, says) in [
+            (&b"GET / HTTP/1.1\r\n\r\n"[..], "speaks HTTP"),
+            (b"PROXY UNKNOWN\r\n\x16\x03\x01", "speaks the PROXY protocol"),
+            (b"CT\x01\x01and so on, as a HELLO", "it does not use TLS"),
+        ] {
             let (mut ours, theirs) = duplex(1 << 16);
             ours.write_all(first).await.unwrap();
             let refused = tls.accept(theirs).await.map(drop).unwrap_err().unwrap();
-            assert!(refused.starts_with("it does not use TLS"), "{refused}");
+            assert!(refused.contains(says), "{refused}");
             let mut answer = Vec::new();
             ours.read_to_end(&mut answer).await.unwrap();
             assert_eq!(answer.first(), Some(&0x15), "an alert, and nothing else");

@@ -45,6 +45,7 @@ use crate::metrics::Metrics;
 use crate::net::connection::{self, Connection};
 use crate::net::{Arrival, Socket};
 use crate::peer::transport::TLS_HANDSHAKE;
+use crate::protocol::{FIRST_BYTES, Protocol};
 use crate::security::Proof;
 use crate::service::{Context, NodeHandle, rights};
 
@@ -74,9 +75,8 @@ const HTTP1_BYTES: usize = 32 << 10;
 /// The interval between HTTP/2 pings, and how long a client may take to answer one. A slow client sees a ping only
 /// after the data before it.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(120));
-/// The answer to a client that uses TLS where there is none. It recognises that this is no TLS.
-const NO_TLS: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\nThere is no TLS here.\n";
+/// How long a client that is turned away may take to read the reason.
+const LINGER: Duration = Duration::from_secs(1);
 /// How long requests in flight may take when the node stops.
 const DRAIN: Duration = Duration::from_secs(3);
 
@@ -172,18 +172,15 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Waits for the first byte, and begins TLS if the client asks for it. Returns `None` if this node has no TLS.
+/// Waits for the first bytes, and begins TLS if the client asks for it. Returns `None` if the client is refused.
 async fn greet(
     stream: std::net::TcpStream,
     node: &NodeHandle,
     connection: Arc<Connection>,
     served: &Served,
 ) -> Result<Option<(Box<dyn Socket>, Arrival)>, BoxError> {
-    let mut stream = TcpStream::from_std(stream)?;
-    let (mut first, from) = ([0], stream.peer_addr()?.ip().to_canonical());
-    if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
-        return Ok(Some((Box::new(stream), Arrival { connection, from, proof: Proof::Plain })));
-    }
+    let stream = TcpStream::from_std(stream)?;
+    let from = stream.peer_addr()?.ip().to_canonical();
     let refuse = |why: &str| {
         rights::audit_refusal(
             node,
@@ -191,6 +188,21 @@ async fn greet(
             format_args!("{from} is refused: {why}"),
         );
     };
+    let mut first = [0; FIRST_BYTES];
+    let length = stream.peek(&mut first).await?;
+    // Kafka's port names other protocols where it reads a length, and so within TLS, too.
+    if let Served::Http(_) = served
+        && let Some(other) = Protocol::of(&first[..length])
+        && ![Protocol::Http, Protocol::Tls].contains(&other)
+    {
+        let why = other.instead_of(Protocol::Http);
+        refuse(&why);
+        turn_away(stream, &why).await?;
+        return Ok(None);
+    }
+    if first[0] != TLS_HANDSHAKE {
+        return Ok(Some((Box::new(stream), Arrival { connection, from, proof: Proof::Plain })));
+    }
     let trust = node.guard.trust();
     if !trust.clients.has_tls() {
         let needs = match served {
@@ -201,7 +213,7 @@ async fn greet(
             "a client uses TLS, but this node has no secret: the client needs {needs}, or this node the \
              configuration file of the others"
         ));
-        stream.write_all(NO_TLS).await?;
+        turn_away(stream, "There is no TLS here.").await?;
         return Ok(None);
     }
     let (stream, proof) = trust.clients.accept(stream).await.inspect_err(|error| {
@@ -210,6 +222,17 @@ async fn greet(
         }
     })?;
     Ok(Some((Box::new(stream), Arrival { connection, from, proof })))
+}
+
+/// Answers in HTTP, which a client of another protocol at least recognises as not its own.
+async fn turn_away(mut stream: TcpStream, why: &str) -> std::io::Result<()> {
+    let answer = format!("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n{why}\n");
+    stream.write_all(answer.as_bytes()).await?;
+    stream.shutdown().await?;
+    // With bytes left unread, the system would reset the connection, and the answer could be lost.
+    let _ =
+        tokio::time::timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+    Ok(())
 }
 
 /// Everything that serves a client but its socket.
