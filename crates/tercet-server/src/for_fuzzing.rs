@@ -366,11 +366,15 @@ pub fn accept(bytes: &[u8]) -> Connection {
     let (arrived, event) = runtime().block_on(link::receive_bytes(bytes, &local(1)));
     let said = |arrived: link::ReceivedMessage| match arrived.body {
         LinkBody::Replica(message, _) => Some(Said::Message(message)),
-        LinkBody::Forward(frame) => Some(Said::Forward(if frame.kind == Kind::Forward {
-            forward::decode_submit(frame.message).map(drop)
-        } else {
-            forward::decode_reply(frame.message).map(drop)
-        })),
+        LinkBody::Forward(frame) if frame.kind == Kind::Forward => {
+            let (_, request) = forward::decode_submit(frame.message);
+            Some(Said::Forward(request.map(drop).map_err(|error| error.message)))
+        }
+        // Each answer ends the wait of its request, also one that cannot be read.
+        LinkBody::Forward(frame) => {
+            drop(forward::decode_reply(frame.message));
+            Some(Said::Forward(Ok(())))
+        }
         LinkBody::Ended => None,
     };
     let refused = match event {

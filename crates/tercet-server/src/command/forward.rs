@@ -1,20 +1,22 @@
 //! The encoding of submits that a node forwards to the leader, and of the answers. A submit is
 //! forwarded at most once.
 
+use std::fmt::Display;
 use std::time::Instant;
 
 use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
-use tercet_client::{ApiError, Reason, from_detail, to_detail};
+use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{
-    Action, Catalog, ClientName, LiveKey, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
-    PARTITIONS_MAX_V4, Reach, Request, RequestId, StreamError, StreamRefusal, Submitted,
-    VERSION_GROUPS, VERSION_KAFKA_4, plain,
+    Action, Catalog, ClientName, LiveKey, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Reach,
+    Request, RequestId, StreamError, StreamRefusal, Submitted, VERSION_GROUPS, VERSION_KAFKA_4,
+    plain,
 };
 
+use super::limits::check_parts;
 use super::steps::Step;
 
 /// A forwarded submit on the wire.
@@ -80,9 +82,9 @@ impl WireOperation {
         Self { step: Some(operation.into()), is_for_topic, searched }
     }
 
-    fn into_operation(self) -> Result<Operation, String> {
-        let step = self.step.ok_or("an operation is unknown")?;
-        let operation = step.into_forwarded().map_err(|error| error.message)?;
+    fn into_operation(self) -> Result<Operation, ApiError> {
+        let step = self.step.ok_or_else(|| unreadable("an operation is unknown"))?;
+        let operation = step.into_forwarded()?;
         let reach = match self.searched {
             Some(WireLiveKeys { records, partitions }) => {
                 let live_key = |(record, partition)| LiveKey { record, partition };
@@ -183,34 +185,58 @@ pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> Wi
     }
 }
 
-pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Request), String> {
-    let wire = WireSubmit::decode(message).map_err(|error| error.to_string())?;
-    let label = RequestId::from_bytes(&wire.request).ok_or("its name cannot be read")?;
+/// Returns the refusal of a forwarded request that the leader cannot read.
+pub(crate) fn unreadable(why: impl Display) -> ApiError {
+    super::invalid(format!(
+        "the leader cannot read the request that another node has forwarded ({why}): send it to the \
+         leader, and install the same program on all nodes"
+    ))
+}
+
+/// Returns the error for a forwarded request whose answer cannot be read.
+pub(crate) fn unreadable_answer(why: impl Display) -> ApiError {
+    let why = format!(
+        "this node cannot read the leader's answer ({why}): install the same program on all nodes"
+    );
+    ApiError::new(Reason::Internal, why).with_outcome(Outcome::Unknown)
+}
+
+/// Returns the number for the answer, and the request or its refusal. The number comes first on the wire, so it
+/// is known whatever follows, and the sender never waits in vain.
+pub(crate) fn decode_submit(message: Bytes) -> (u64, Result<Request, ApiError>) {
+    let mut wire = WireSubmit::default();
+    let decoded = wire.merge(message).map_err(unreadable);
+    (wire.id, decoded.and_then(|()| request_of(wire)))
+}
+
+fn request_of(wire: WireSubmit) -> Result<Request, ApiError> {
+    let label = RequestId::from_bytes(&wire.request);
+    let label = label.ok_or_else(|| unreadable("its name cannot be read"))?;
     let client = match &*wire.client {
-        "" => ClientName::ANONYMOUS,
-        name => ClientName::new(name).ok_or("the name of its client is not valid")?,
+        "" => Some(ClientName::ANONYMOUS),
+        name => ClientName::new(name),
     };
+    let client = client.ok_or_else(|| unreadable("the name of its client is not valid"))?;
     let needs_records = matches!(label, RequestId::Numbered(_) | RequestId::Key(_));
     if wire.operations.is_empty() {
         if wire.records.is_empty() && needs_records && !wire.wait_all {
-            return Err("it has no records".to_owned());
+            return Err(unreadable("it has no records"));
         }
     } else if !needs_records || !wire.records.is_empty() || wire.expect_next.is_some() {
-        return Err("it has operations, and is another request as well".to_owned());
-    } else if wire.operations.len() > OPERATIONS_MAX {
-        return Err("it has too many operations".to_owned());
+        return Err(unreadable("it has operations, and is another request as well"));
     }
+    check_parts(wire.operations.len())?;
     let values = (!wire.records.is_empty())
         .then(|| Ok(Operation::of_values(wire.records, wire.expect_next)));
     let operations = wire.operations.into_iter().map(WireOperation::into_operation).chain(values);
-    let operations = operations.collect::<Result<_, String>>()?;
+    let operations = operations.collect::<Result<_, _>>()?;
     let request = if let RequestId::Trim { before } = label {
         let trim = Operation::trim_default(before);
         Request::of([Operation { accepts_loss: wire.accepts_loss, ..trim }])
     } else {
         Request::with_label(label, operations)
     };
-    Ok((wire.id, Request { client, wait_all: wire.wait_all, ..request }))
+    Ok(Request { client, wait_all: wire.wait_all, ..request })
 }
 
 pub(crate) fn encode_reply(id: u64, result: &Result<Submitted, ApiError>) -> WireReply {
@@ -239,10 +265,16 @@ pub(crate) fn response_of(done: &Submitted) -> SubmitResponse {
     }
 }
 
-pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
-    let wire = WireReply::decode(message).map_err(|error| error.to_string())?;
+/// An answer that cannot be read becomes an error for its request, as in [`decode_submit`].
+pub(crate) fn decode_reply(message: Bytes) -> ForwardReply {
+    let mut wire = WireReply::default();
+    let decoded = wire.merge(message).map_err(unreadable_answer);
+    ForwardReply { id: wire.id, result: decoded.and_then(|()| result_of(wire)) }
+}
+
+fn result_of(wire: WireReply) -> Result<Submitted, ApiError> {
     let node = |slot: u32| u8::try_from(slot).ok().and_then(NodeId::new);
-    let result = match wire.result.ok_or("the answer is empty")? {
+    match wire.result.ok_or_else(|| unreadable_answer("it is empty"))? {
         Answer::Done(done) => Ok(Submitted {
             first_seq: done.first_seq,
             last_seq: done.last_seq,
@@ -254,8 +286,7 @@ pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
             results: wire.results,
         }),
         Answer::Error(detail) => Err(from_detail(detail)),
-    };
-    Ok(ForwardReply { id: wire.id, result })
+    }
 }
 
 #[cfg(test)]
@@ -280,7 +311,7 @@ mod tests {
             ApiError::new(Reason::LeadershipLost, "lost").with_leader(Some("a:1".to_owned()));
         for result in [Ok(done), Err(error), Err(unknown)] {
             let message = Bytes::from(encode_reply(5, &result).encode_to_vec());
-            let reply = decode_reply(message).unwrap();
+            let reply = decode_reply(message);
             assert_eq!((reply.id, reply.result), (5, result));
         }
     }
@@ -308,7 +339,8 @@ mod tests {
                 Request { client, wait_all: true, ..Request::with_label(label, operations) };
             let wire = encode_submit(8, &request, Instant::now());
             assert_eq!(wire.needs_streams(), needs_streams);
-            let (id, back) = decode_submit(wire.encode_to_vec().into()).unwrap();
+            let (id, back) = decode_submit(wire.encode_to_vec().into());
+            let back = back.unwrap();
             assert_eq!((id, back.client, back.wait_all), (8, request.client, true));
             assert_eq!((back.name, back.command), (request.name, request.command));
         }
@@ -320,6 +352,41 @@ mod tests {
             Request::with_label(RequestId::from(77), crate::command::steps::of_each_kind());
         let mut wire = encode_submit(8, &request, Instant::now());
         wire.operations.clear();
-        assert_eq!(decode_submit(wire.encode_to_vec().into()).unwrap_err(), "it has no records");
+        let error = decode_submit(wire.encode_to_vec().into()).1.unwrap_err();
+        assert!(error.message.contains("it has no records"), "{error}");
+    }
+
+    #[test]
+    fn a_submit_that_cannot_be_read_is_refused_under_its_number() {
+        let request =
+            Request::with_label(RequestId::from(77), crate::command::steps::of_each_kind());
+        let valid = encode_submit(8, &request, Instant::now());
+        let encoded = |change: fn(&mut WireSubmit)| {
+            let mut wire = valid.clone();
+            change(&mut wire);
+            wire.encode_to_vec()
+        };
+        for (message, says) in [
+            (encoded(|wire| wire.request = Bytes::from_static(b"\xff")), "its name"),
+            (encoded(|wire| wire.client = "\n".to_owned()), "its client"),
+            (encoded(|wire| wire.expect_next = Some(1)), "another request as well"),
+            (encoded(|wire| wire.operations[0].step = None), "an operation is unknown"),
+            (encoded(|wire| wire.operations.resize(301, WireOperation::default())), "300 are"),
+            ([valid.encode_to_vec(), vec![0xff]].concat(), "cannot read"),
+        ] {
+            let (id, request) = decode_submit(message.into());
+            let error = request.unwrap_err();
+            assert_eq!((id, error.outcome), (8, Outcome::NotAppended));
+            assert!(error.message.contains(says), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_answer_that_cannot_be_read_leaves_the_outcome_unknown() {
+        let empty = WireReply { id: 5, ..WireReply::default() }.encode_to_vec();
+        for message in [empty.clone(), [empty, vec![0xff]].concat()] {
+            let reply = decode_reply(message.into());
+            assert_eq!((reply.id, reply.result.unwrap_err().outcome), (5, Outcome::Unknown));
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! checks the requests of clients with it, and the driver those that peers forward.
 
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{NewRecord, Operation, RecordBatch, Request, plain};
+use tercet_replica::{NewRecord, OPERATIONS_MAX, Operation, RecordBatch, Request, plain};
 
 use super::of_stream;
 use crate::budget::{Budget, Reservation};
@@ -41,6 +41,18 @@ fn check_framed(bytes: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Checks the number of operations in a request. Clients know them as its parts.
+pub(super) fn check_parts(count: usize) -> Result<(), ApiError> {
+    if count > OPERATIONS_MAX {
+        let why = format!(
+            "{count} appends, positions, trims and acknowledgements in one request; {OPERATIONS_MAX} are \
+             allowed together: split it"
+        );
+        return Err(ApiError::new(Reason::TooLarge, why));
+    }
+    Ok(())
+}
+
 impl Limits {
     /// Checks records against the limits. Returns the sum of their lengths in bytes.
     fn check_values(&self, records: &[NewRecord]) -> Result<usize, ApiError> {
@@ -51,6 +63,7 @@ impl Limits {
 
     /// Checks operations against the limits. Returns their size with their framing, in bytes.
     pub(crate) fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
+        check_parts(operations.len())?;
         let (of_operation, of_record, of_header) = FRAMING_BYTES;
         let (mut total, mut framing) = ((0, 0), 0);
         for operation in operations {

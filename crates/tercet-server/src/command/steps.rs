@@ -231,8 +231,7 @@ impl Step {
         Ok(operation)
     }
 
-    /// Checks a step that a peer has forwarded. An error drops the link, so this must accept all that
-    /// an earlier release does.
+    /// Checks a step that a peer has forwarded. It must accept all that an earlier release does.
     pub(crate) fn into_forwarded(self) -> Result<Operation, ApiError> {
         let (stream, stream_id) = self.stream();
         let stream = Target::parse(stream)?.name;

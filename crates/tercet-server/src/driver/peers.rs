@@ -89,31 +89,20 @@ impl Driver<'_> {
 
     fn on_forward(&mut self, from: NodeId, frame: Frame) -> Result<(), Fatal> {
         match frame.kind {
-            Kind::Forward => match forward::decode_submit(frame.message) {
-                Ok((id, request)) => {
-                    match self
-                        .config
-                        .limits
-                        .take(&self.desk.budget.share_of(&request.client), &request)
-                    {
-                        Ok(_taken) => {
-                            self.enqueue(request, ReplyTo::Peer { node: from, id, _taken });
-                        }
-                        Err(error) => self.answer_forwarded(from, id, &Err(error)),
-                    }
+            Kind::Forward => {
+                let (id, request) = forward::decode_submit(frame.message);
+                if let Err(error) =
+                    request.and_then(|request| self.take_forwarded(from, id, request))
+                {
+                    self.answer_forwarded(from, id, &Err(error));
                 }
-                Err(why) => {
-                    self.warn(format!("a forwarded submit of {from} cannot be read: {why}"));
+            }
+            Kind::ForwardReply => {
+                let ForwardReply { id, result } = forward::decode_reply(frame.message);
+                if let Some(forwarded) = self.forwarded.remove(&id) {
+                    let _ = forwarded.reply.send(result.into());
                 }
-            },
-            Kind::ForwardReply => match forward::decode_reply(frame.message) {
-                Ok(ForwardReply { id, result }) => {
-                    if let Some(forwarded) = self.forwarded.remove(&id) {
-                        let _ = forwarded.reply.send(result.into());
-                    }
-                }
-                Err(why) => self.warn(format!("an answer of {from} cannot be read: {why}")),
-            },
+            }
             Kind::Transfer | Kind::TransferReply => {
                 return self.on_transfer(from, frame.kind == Kind::TransferReply, frame.message);
             }
@@ -121,6 +110,13 @@ impl Driver<'_> {
                 unreachable!("the link hands on only forwarded requests and their answers")
             }
         }
+        Ok(())
+    }
+
+    fn take_forwarded(&mut self, from: NodeId, id: u64, request: Request) -> Result<(), ApiError> {
+        let share = self.desk.budget.share_of(&request.client);
+        let _taken = self.config.limits.take(&share, &request)?;
+        self.enqueue(request, ReplyTo::Peer { node: from, id, _taken });
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use tercet_replica::{ClientName, Fatal};
 use tokio::sync::oneshot;
 
 use super::Driver;
+use crate::command::forward::{unreadable, unreadable_answer};
 use crate::peer::frame::Kind;
 use crate::peer::hello::FORWARDS_TRANSFERS;
 
@@ -103,18 +104,23 @@ impl Driver<'_> {
         is_answer: bool,
         message: Bytes,
     ) -> Result<(), Fatal> {
-        let Ok(WireTransfer { id, leader, client, error }) = WireTransfer::decode(message) else {
-            self.warn(format!("a message of {from} about a transfer cannot be read"));
-            return Ok(());
-        };
+        // The number comes first on the wire, so a message that cannot be read still ends the wait for it.
+        let mut wire = WireTransfer::default();
+        let decoded = wire.merge(message);
+        let WireTransfer { id, leader, client, error } = wire;
         let leader = u8::try_from(leader).unwrap_or(u8::MAX);
         if is_answer {
+            let error = decoded.err().map(unreadable_answer).or_else(|| error.map(from_detail));
             if let Some((_, reply)) = self.forwarded_transfers.remove(&id) {
-                let _ = reply.send(error.map_or(Ok(leader), |error| Err(from_detail(error))));
+                let _ = reply.send(error.map_or(Ok(leader), Err));
             }
             return Ok(());
         }
         let waiter = TransferWaiter::Peer { node: from, id };
+        if let Err(why) = decoded {
+            self.answer_transfer(waiter, Err(unreadable(why)));
+            return Ok(());
+        }
         // The node that took the request may not know of a revocation.
         let revoked = self.replica.revoked().zip(ClientName::new(&client));
         if let Some((_, name)) = revoked.filter(|(revoked, name)| revoked.contains_key(name)) {

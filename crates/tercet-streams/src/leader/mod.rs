@@ -181,7 +181,8 @@ impl<F: DiskFile> Streams<F> {
         write: &Write<'_>,
     ) -> Result<Proposal, Refusal> {
         if let Some(excess) = write.operations().get(OPERATIONS_MAX) {
-            let why = StreamRefusal::Invalid("the request has too many parts: split it");
+            const { assert!(OPERATIONS_MAX == 300, "the message names it") };
+            let why = StreamRefusal::Invalid("the request has too many parts, over 300: split it");
             return Err(Refusal::of(&excess.stream)(why));
         }
         // The next tick reports why this fails.

@@ -74,6 +74,7 @@ mod queue_faults;
 mod queues;
 mod readers;
 mod recipes;
+mod refusals;
 mod releases;
 mod restarts;
 mod revoked;
