@@ -1,6 +1,7 @@
 """Three nodes behind haproxy.cfg, and the faults of a leader. bench/compare/proxy uses it, too."""
 
 import os
+import re
 import shutil
 import sys
 import time
@@ -13,6 +14,7 @@ from support import DEPLOY, ENVIRONMENT, documented, run, until
 
 HOST = "kafka.example.com"
 ADDRESS = f"{HOST}:9092"
+NO_LEADER = re.compile(r"kafka/n\d is DOWN|could not resolve address")
 
 
 class Flow:
@@ -71,20 +73,23 @@ class BehindProxy(OnMachines):
         command = ["tercet", "serve", "--config=/tercet.toml", "--data=/tercet/data"]
         node.start(command, mounts=[file, (self.dir / node.name, "/tercet", "rw")])
 
-    def start_proxy(self, number):
+    def start_proxy(self, number, hosts=""):
         """Starts HAProxy on a new machine, and adds its address to the shared name."""
         proxy = Machine(self, f"proxy{number}", number)
         (proxy.root / "etc/passwd").write_text("haproxy:x:99:99::/:\n")
         (proxy.root / "etc/group").write_text("haproxy:x:99:\n")
+        (proxy.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{hosts}")
         mounts = [
             (shutil.which("haproxy", path=ENVIRONMENT["PATH"]), "/usr/local/bin/haproxy", "ro"),
             (DEPLOY / "haproxy.cfg", "/etc/haproxy/haproxy.cfg", "ro"),
             (self.ca, "/etc/haproxy/tercet-ca.pem", "ro"),
         ]
         proxy.start(["haproxy", "-W", "-f", "/etc/haproxy/haproxy.cfg"], mounts=mounts)
-        until("the proxy has probed the followers", lambda: proxy.said().count("is DOWN") >= 2)
-        with open(self.client.root / "etc/hosts", "a") as hosts:
-            print(proxy.address, HOST, file=hosts)
+        until(
+            "the proxy has probed the followers", lambda: len(NO_LEADER.findall(proxy.said())) >= 2
+        )
+        with open(self.client.root / "etc/hosts", "a") as file:
+            print(proxy.address, HOST, file=file)
         return proxy
 
     def on_client(self, command, settings):
