@@ -13,17 +13,26 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import ExitStack, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext, suppress
 from typing import (
     Any,
     cast,
 )
 
 from ._access import Access, split, trusting_anybody
-from ._transport import CHUNK_BYTES, Request, Response, no_answer, no_connection
+from ._transport import CHUNK_BYTES, Request, Response, Route, no_answer, no_connection
+
+
+class _Connection(http.client.HTTPConnection):
+    auto_open = False  # It would reconnect without TLS.
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route.address)
+        self.turn = route.turn
+
 
 # By address, and by the fingerprint of the authority that has verified them.
-_Pool = dict[tuple[str, str | None], deque[http.client.HTTPConnection]]
+_Pool = dict[tuple[str, str | None], deque[_Connection]]
 
 
 def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
@@ -61,12 +70,15 @@ class Sockets:
     async def in_turn[T](self, call: Callable[[], Awaitable[T]]) -> T:
         return await call()  # The number of threads is the limit.
 
+    def in_line(self, line: str, seconds: float) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
     async def exchange(
-        self, access: Access, address: str, request: Request, timeout: float
+        self, access: Access, route: Route, request: Request, timeout: float
     ) -> Response:
         self._leave_parent()
-        idle = self._idle.setdefault((address, access.fingerprint), deque())
-        connection = _reuse(idle, timeout) or _connect(access, address, timeout)
+        idle = self._idle.setdefault((route.address, access.fingerprint), deque())
+        connection = _reuse(idle, route, timeout) or _connect(access, route, timeout)
         sock = connection.sock
         try:
             if request.wait:
@@ -74,7 +86,7 @@ class Sockets:
             response = _exchange(connection, request)
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            raise no_answer(address, error) from error
+            raise no_answer(route.address, error) from error
         except BaseException:
             connection.close()
             raise
@@ -86,9 +98,9 @@ class Sockets:
             connection.close()
         return response
 
-    async def fetch_chain(self, address: str, server_name: str, timeout: float) -> list[bytes]:
+    async def fetch_chain(self, route: Route, server_name: str, timeout: float) -> list[bytes]:
         with (
-            _dial(address, timeout) as sock,
+            _dial(route, timeout) as sock,
             trusting_anybody().wrap_socket(sock, server_hostname=server_name) as tls,
         ):
             return tls.get_unverified_chain()
@@ -132,36 +144,44 @@ def _exchange(connection: http.client.HTTPConnection, request: Request) -> Respo
         return Response(it.status, it.reason, cluster, generation, generation_id, it.read())
 
 
-def _reuse(
-    idle: deque[http.client.HTTPConnection], timeout: float
-) -> http.client.HTTPConnection | None:
+def _reuse(idle: deque[_Connection], route: Route, timeout: float) -> _Connection | None:
     with suppress(IndexError):
-        while not _is_open(connection := idle.pop()):
+        while (connection := idle.pop()).turn < route.turn or not _is_open(connection):
             connection.close()
         connection.sock.settimeout(timeout)
         return connection
     return None
 
 
-def _connect(access: Access, address: str, timeout: float) -> http.client.HTTPConnection:
-    connection = http.client.HTTPConnection(address)
-    connection.auto_open = False  # It would reconnect without TLS.
+def _connect(access: Access, route: Route, timeout: float) -> _Connection:
+    connection = _Connection(route)
     try:
         with ExitStack() as on_failure:
-            sock = on_failure.enter_context(_dial(address, timeout))
+            sock = on_failure.enter_context(_dial(route, timeout))
             if access.tls:
-                sock = access.tls.wrap_socket(sock, server_hostname=access.server_name(address))
+                server_name = access.server_name(route.address)
+                sock = access.tls.wrap_socket(sock, server_hostname=server_name)
             on_failure.pop_all()
     except OSError as error:
-        raise no_connection(address, error) from error
+        raise no_connection(route.address, error) from error
     connection.sock = sock
     return connection
 
 
-def _dial(address: str, timeout: float) -> socket.socket:
-    sock = socket.create_connection(split(address), timeout)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return sock
+def _dial(route: Route, timeout: float) -> socket.socket:
+    resolved = socket.getaddrinfo(*split(route.address), type=socket.SOCK_STREAM)
+    for family, kind, protocol, _, target in route.in_order(resolved):
+        try:
+            with ExitStack() as on_failure:
+                sock = on_failure.enter_context(socket.socket(family, kind, protocol))
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                sock.settimeout(timeout)
+                sock.connect(target)
+                on_failure.pop_all()
+                return sock
+        except OSError as error:
+            failure = error
+    raise failure
 
 
 def _is_open(connection: http.client.HTTPConnection) -> bool:

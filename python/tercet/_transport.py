@@ -11,6 +11,7 @@ import random
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
@@ -34,6 +35,8 @@ _RETRYABLE = {
 }
 # Another address may still lead to the right cluster, a newer program or a valid certificate.
 _OF_ONE_NODE = {"UNAUTHENTICATED", "UPGRADE_NEEDED", "WRONG_CLUSTER"}
+# Any node would say these, or new connections would add to the load.
+_KEEP_CONNECTIONS = {"DISK_FULL", "OVERLOADED"}
 _KINDS = {"CONFLICT": Conflict, "STILL_NEEDED": StillNeeded}
 # A node's advice is in the words of HTTP and the command line.
 _ADVICE = {
@@ -46,19 +49,41 @@ _BACKOFF_MIN, _BACKOFF_MAX = 0.002, 0.1
 # The timeout of an attempt, so that a paused node holds nobody up. It doubles after each round of
 # timeouts, because then the cluster or the network is slow.
 _ATTEMPT = 1.5
+_ATTEMPT_MAX = 60
+# The fewest attempts of a round, since one address may lead to several nodes.
+_ROUND_MIN = 3
 # A node gets this time after its own timeout, to report whether it has appended anything.
 _GRACE = 0.2
 # No attempt begins this near the deadline: a certain refusal is better than an unknown outcome.
 _LEAST_TIME = 0.02
 
-# Half the time for which a cluster remembers an idempotency key.
-_TIMEOUT_MAX = 300
+# The timeout of a renewal or a release in the background, unless the client's is shorter.
+_URGENT_TIMEOUT = 10
+
+KEY_SECONDS = 300
+"""Half the time for which a cluster remembers an idempotency key."""
+
+IS_REPEATED = "is_repeated"
+"""A field that the transport adds to an answer if an earlier attempt may have got through."""
 
 CHUNK_BYTES = 64 << 10
 """A timeout is for each chunk of a body, so a slow link is no stalled node."""
 
 # Unlike `random.uniform`, it leaves the sequence of a program that has set a seed alone.
 _jitter = random.SystemRandom()
+
+
+class Route(NamedTuple):
+    """An address, behind which a balancer or the addresses of a name may hide several nodes."""
+
+    address: str
+    turn: int = 0
+    """How often the client has left a node there. No connection of an earlier turn is used."""
+
+    def in_order[T](self, resolved: list[T]) -> list[T]:
+        """Each turn begins at another of the addresses that a name has."""
+        first = self.turn % len(resolved)
+        return resolved[first:] + resolved[:first]
 
 
 class Request(NamedTuple):
@@ -68,6 +93,8 @@ class Request(NamedTuple):
     body: bytes = b""
     wait: float = 0
     """For how long the node may wait for records."""
+    patience: float = _ATTEMPT
+    """The timeout of the first attempts, after `wait`."""
 
 
 class Response(NamedTuple):
@@ -93,12 +120,15 @@ class Network(Protocol):
     async def in_turn(self, call: Callable[[], Awaitable[Json]]) -> Json:
         """Runs a call when there are not too many others under way."""
 
+    def in_line(self, line: str, seconds: float) -> AbstractAsyncContextManager[None]:
+        """Begins a block when not too many others of this line are under way, or after `seconds`."""
+
     async def exchange(
-        self, access: Access, address: str, request: Request, timeout: float
+        self, access: Access, route: Route, request: Request, timeout: float
     ) -> Response:
         """Sends a request once. Raises the `Error` of `no_connection` or of `no_answer`."""
 
-    async def fetch_chain(self, address: str, server_name: str, timeout: float) -> list[bytes]:
+    async def fetch_chain(self, route: Route, server_name: str, timeout: float) -> list[bytes]:
         """Returns the certificates that a node shows, unverified, or raises `OSError`."""
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], bool]:
@@ -115,8 +145,8 @@ class Transport:
     def __init__(
         self, network: Network, url: str | None, timeout: float, tls: ssl.SSLContext | None
     ) -> None:
-        if not 0 < seconds("timeout", timeout) <= _TIMEOUT_MAX:
-            raise ValueError(f"timeout must be above 0 and at most {_TIMEOUT_MAX} s, not {timeout}")
+        if not seconds("timeout", timeout) > 0:
+            raise ValueError(f"timeout must be above 0 seconds, not {timeout}")
         self.access = Access.from_environment() if url is None else Access.parse(text("a URL", url))
         if tls:
             instance(
@@ -130,8 +160,9 @@ class Transport:
         """How often `close` was called. A wait ends when this changes."""
         self.is_node_old = False
         """Whether the last answer was from a node of 0.4.0 or older, which routes no keys."""
-        self._timeout = timeout
+        self.timeout = timeout
         self._preferred = 0
+        self._turns: dict[str, int] = {}
         self._cluster: str | None = None
         self._generation: str | None = None
         # Two restores of one backup have the same generation, but not the same id.
@@ -157,11 +188,11 @@ class Transport:
         if wait:
             query = {**query, "wait": _duration(wait)}
         request = Request("GET", f"{path}?{urlencode(query)}", {}, wait=wait)
-        return await self._call(request, has_seq, self._timeout)
+        return await self._call(request, has_seq, self.timeout)
 
     async def get_briefly(self, path: str) -> Json:
         """Reads what is not worth the whole timeout."""
-        return await self._call(Request("GET", path, {}), False, min(self._timeout, 2 * _ATTEMPT))
+        return await self._call(Request("GET", path, {}), False, min(self.timeout, 2 * _ATTEMPT))
 
     async def write(
         self,
@@ -172,23 +203,33 @@ class Transport:
         *,
         idempotency_key: str | None = None,
         has_seq: bool = False,
+        has_ack: bool = False,
     ) -> Json:
-        """Changes something. All attempts have the same idempotency key."""
+        """Changes something. All attempts have the same idempotency key.
+
+        None outlasts that key, unless the request acknowledges a job, which can happen only once.
+        """
         request = _change(method, path, query, body)
         request.headers["Idempotency-Key"] = key_or_random(idempotency_key)
-        return await self._call(request, has_seq, self._timeout)
+        timeout = self.timeout if has_ack else min(self.timeout, KEY_SECONDS)
+        return await self._call(request, has_seq, timeout)
 
     async def post(self, path: str, query: Json, *, wait: float = 0) -> Json:
         """Takes a step of a queue that is safe to repeat without an idempotency key."""
         if wait:
             query = {**query, "wait": _duration(wait)}
         request = _change("POST", path, query, b"")._replace(wait=wait)
-        return await self._call(request, True, self._timeout)
+        return await self._call(request, True, self.timeout)
 
-    async def post_urgently(self, path: str, body: bytes) -> Json:
-        """Does the same ahead of the calls that queue, behind which a lease could run out."""
-        request, deadline = _change("POST", path, {}, body), time.monotonic() + self._timeout
-        return await self._retry(request, True, self._timeout, deadline)
+    async def post_urgently(self, path: str, body: bytes, lease_seconds: float) -> Json:
+        """Does the same ahead of the calls that queue, behind which a lease could run out.
+
+        It leaves a silent node while the lease has time for another.
+        """
+        patience = min(_ATTEMPT, lease_seconds / 4)
+        request = _change("POST", path, {}, body)._replace(patience=patience)
+        timeout = min(self.timeout, _URGENT_TIMEOUT)
+        return await self._retry(request, True, timeout, time.monotonic() + timeout)
 
     async def _call(self, request: Request, has_seq: bool, timeout: float) -> Json:
         deadline, closes = time.monotonic() + timeout + request.wait, self.closes
@@ -207,21 +248,26 @@ class Transport:
     async def _retry(
         self, request: Request, has_seq: bool, timeout: float, deadline: float
     ) -> Json:
-        addresses, first, closes = self.access.addresses, self._preferred, self.closes
+        addresses = self.access.addresses
+        closes = self.closes
         errors: dict[str, Error] = {}
-        timeouts, may_have_happened, backoff = 0, False, _BACKOFF_MIN
-        for attempt in itertools.count(first):
-            access, address = self.access, addresses[attempt % len(addresses)]
-            limit = max(deadline - time.monotonic(), _LEAST_TIME)
-            if len(addresses) > 1:
-                limit = min(limit, request.wait + _ATTEMPT * 2 ** (timeouts // len(addresses)))
+        timeouts = 0
+        patience = request.patience
+        backoff = _BACKOFF_MIN
+        may_have_happened = False
+        for attempt in itertools.count(self._preferred):
+            access = self.access
+            address = addresses[attempt % len(addresses)]
+            route = Route(address, self._turns.get(address, 0))
+            time_left = max(deadline - time.monotonic(), _LEAST_TIME)
+            limit = min(time_left, request.wait + patience)
             try:
-                answer = await self._attempt(access, address, request, has_seq, limit)
+                answer = await self._attempt(access, route, request, has_seq, limit)
             except Error as failure:
                 error = errors[address] = failure
             else:
                 self._preferred = attempt % len(addresses)
-                return answer
+                return {**answer, IS_REPEATED: True} if may_have_happened else answer
             # No later refusal says anything about an attempt that may have got through.
             may_have_happened |= request.method != "GET" and error.may_have_happened
             if error.reason in ("UNAUTHENTICATED", "FORBIDDEN") and self.renew(access):
@@ -230,7 +276,12 @@ class Transport:
             if error.reason not in _RETRYABLE and error.reason not in _OF_ONE_NODE:
                 break
             self._preferred = (attempt + 1) % len(addresses)
-            timeouts += error.reason == "DEADLINE"
+            if error.reason not in _KEEP_CONNECTIONS:
+                self._leave(route)
+            if error.reason == "DEADLINE":
+                timeouts += 1
+                if timeouts % max(len(addresses), _ROUND_MIN) == 0:
+                    patience = min(patience * 2, _ATTEMPT_MAX)
             if all(it in errors and errors[it].reason in _OF_ONE_NODE for it in addresses):
                 break
             await self.network.sleep(_jitter.uniform(backoff / 2, backoff))
@@ -244,13 +295,18 @@ class Transport:
         error.outcome = "unknown" if may_have_happened else "not_appended"
         raise error
 
+    def _leave(self, route: Route) -> None:
+        """Begins the next turn, once for all the requests that fail in this one."""
+        self._turns[route.address] = max(self._turns.get(route.address, 0), route.turn + 1)
+
     async def _attempt(
-        self, access: Access, address: str, request: Request, has_seq: bool, limit: float
+        self, access: Access, route: Route, request: Request, has_seq: bool, limit: float
     ) -> Json:
+        address = route.address
         if access.fingerprint and not access.tls:
             closes, name = self.closes, access.server_name(address)
             try:
-                chain = await self.network.fetch_chain(address, name, limit + _GRACE)
+                chain = await self.network.fetch_chain(route, name, limit + _GRACE)
             except OSError as error:
                 raise no_connection(address, error) from error
             access.tls = access.tls or access.authority_in(address, chain)
@@ -267,7 +323,7 @@ class Transport:
             target=request.target + ("" if request.method == "GET" else _duration(limit)),
             headers={**request.headers, **{name: it for name, it in known.items() if it}},
         )
-        response = await self.network.exchange(access, address, request, limit + _GRACE)
+        response = await self.network.exchange(access, route, request, limit + _GRACE)
         answer = _parse(address, response)
         self._cluster = self._cluster or response.cluster
         self._generation = self._generation or response.generation

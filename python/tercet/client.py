@@ -12,7 +12,7 @@ from ._arguments import instance
 from ._blocking import Forwarded, Sockets, run
 from ._transport import Network
 from .aio.job import Held
-from .aio.leases import Keeper
+from .aio.keeper import Keeper
 from .aio.queue import Start
 from .aio.reader import PAGE_RECORDS
 from .partitioners import Partitioner
@@ -366,7 +366,10 @@ class Queue:
         run(self._core.reset(to))
 
     def retry_dead_letters(self) -> int:
-        """Makes the dead jobs wait again, and returns their number."""
+        """Makes the dead jobs wait again, and returns their number.
+
+        It warns if the queue has room for only some, and raises `TOO_MANY` if it has none.
+        """
         return run(self._core.retry_dead_letters())
 
     def delete(self) -> None:
@@ -434,7 +437,7 @@ class Job(_Held):
     deliveries: Forwarded[int] = Forwarded()
     """How often the job was acquired, including this time."""
     is_held: Forwarded[bool] = Forwarded()
-    """Whether this worker has the job, as far as it knows."""
+    """Whether this worker still has the job. Once it is false, nothing accepts the job."""
 
     def __repr__(self) -> str:
         return f"<tercet.Job {self.seq} of {self.stream}>"

@@ -119,6 +119,7 @@ class Proxy(ThreadingHTTPServer):
 
 class Relay(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def do_GET(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -142,7 +143,7 @@ class Relay(BaseHTTPRequestHandler):
                 self.end_headers()
                 self.wfile.write(content)
 
-    do_POST = do_PUT = do_DELETE = do_GET
+    do_PATCH = do_POST = do_PUT = do_DELETE = do_GET
 
 
 def refusal(status, reason):

@@ -81,9 +81,9 @@ def test_wrong_urls(url):
         tercet.Client(url)
 
 
-@pytest.mark.parametrize("timeout", [0, -1, 301, float("nan")])
-def test_no_retry_may_outlast_its_idempotency_key(timeout):
-    with pytest.raises(ValueError, match="at most 300 s"):
+@pytest.mark.parametrize("timeout", [0, -1, float("nan")])
+def test_a_timeout_is_positive(timeout):
+    with pytest.raises(ValueError, match="above 0"):
         tercet.Client("tercet://127.0.0.1:1", timeout=timeout)
 
 

@@ -1,16 +1,18 @@
 """What only asyncio can do to a client. Tests with `on_both_networks` cover its requests."""
 
 import asyncio
+import gc
 import inspect
 import itertools
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+import weakref
+from contextlib import closing, suppress
 
 import pytest
 import tercet
-from support import TIMEOUT, in_loop, url_of, values
+from support import TIMEOUT, Proxy, in_loop, url_of, values
 from tercet import aio
 
 
@@ -206,3 +208,26 @@ def test_a_client_is_made_before_its_loops(shared, stream):
             return (await client.stream(stream.name).append("a")).first_seq
 
     assert [asyncio.run(append()) for _ in "12"] == [1, 2]
+
+
+def test_connections_end_with_their_loop(shared, stream):
+    with Proxy(shared.nodes[0]) as proxy:
+        orders = aio.Client(proxy.url, timeout=TIMEOUT).stream(stream.name)
+        for _ in range(3):
+            proxy.has_closed.clear()
+            asyncio.run(orders.append("a"))
+            assert proxy.has_closed.wait(TIMEOUT)
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_nothing_is_kept_of_a_loop_that_was_only_closed(shared, stream):
+    client = shared.aio_client(timeout=TIMEOUT)
+    loops = weakref.WeakSet()
+    for _ in range(5):
+        with closing(asyncio.new_event_loop()) as loop:
+            loops.add(loop)
+            loop.run_until_complete(client.stream(stream.name).append("a"))
+    del loop
+    asyncio.run(client.topics())
+    gc.collect()
+    assert not loops

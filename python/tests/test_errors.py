@@ -110,3 +110,22 @@ def test_a_client_keeps_to_its_cluster(shared, stream):
             pinned.append("b")
         with fails("NOT_FOUND"):
             other.client().stream(stream.name).read()
+
+
+def test_no_retry_outlasts_its_idempotency_key(monkeypatch):
+    monkeypatch.setattr("tercet._transport.KEY_SECONDS", 0.2)
+    with fails("NO_LEADER", match="within 0.2 s"):
+        tercet.Client(url_of(free_address()), timeout=3600).stream("orders").append("a")
+
+
+def test_an_acknowledgement_outlasts_its_key_and_stays_true(shared, client, stream, monkeypatch):
+    stream.append("a")
+    queue = client.queue(stream.name).create(stream.name)
+    with Proxy(shared.nodes[0]) as proxy:
+        [job] = tercet.Client(proxy.url, timeout=3600).queue(queue.name).acquire()
+        queue.reset("first")
+        monkeypatch.setattr("tercet._transport.KEY_SECONDS", 0)
+        monkeypatch.setattr("tercet.aio.leases.KEY_SECONDS", 0)
+        proxy.script = ["lose"]
+        with fails("CONFLICT", "unknown"):
+            job.accept()

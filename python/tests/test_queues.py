@@ -260,20 +260,6 @@ if os.fork():
     assert counts(queue) == (2, 0, 0, 0)
 
 
-def test_a_child_that_leaves_a_block_says_nothing_of_the_job(shared, stream, queue):
-    stream.append("a")
-    program = """
-import os, sys, tercet
-queue = tercet.Client().queue(sys.argv[1])
-with queue.acquire()[0]:
-    if os.fork() == 0:
-        sys.exit(0)
-    os.wait()
-"""
-    run(sys.executable, "-c", program, queue.name, url=shared.url)
-    assert counts(queue) == (0, 0, 0, 1)
-
-
 def test_a_forgotten_job_is_reported(stream, queue, caplog, monkeypatch, eager):
     stream.append("a")
     batch = take(queue)
@@ -289,10 +275,10 @@ def test_a_renewal_that_an_acceptance_overtakes_is_repeated(client, stream, queu
     transport, renewed = client._core._transport, []
     post, is_renewing, is_accepted = transport.post_urgently, threading.Event(), threading.Event()
 
-    async def post_late(path, body):
+    async def post_late(path, body, seconds):
         is_renewing.set()
         is_accepted.wait(TIMEOUT)
-        await post(path, body)
+        await post(path, body, seconds)
         renewed.append(json.loads(body)["renew"])
 
     transport.post_urgently = post_late

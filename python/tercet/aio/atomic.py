@@ -159,7 +159,10 @@ class Atomic:
             fields = f'{lists},"exact_units":true' if is_exact else lists
             body = f"{{{fields}}}".encode()
             path = path_of("append")
-            return transport.write("POST", path, {}, body, idempotency_key=key, has_seq=has_seq)
+            has_ack = "acks" in parts
+            return transport.write(
+                "POST", path, {}, body, idempotency_key=key, has_seq=has_seq, has_ack=has_ack
+            )
 
         try:
             answer = await post(is_exact=self._is_for_new_nodes)

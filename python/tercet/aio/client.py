@@ -9,7 +9,7 @@ from .._transport import Json, Network, Transport, path_of
 from ..partitioners import Partitioner
 from ..settings import QueueInfo, TopicInfo, decode_queue, decode_topic
 from .atomic import Atomic
-from .leases import Keeper
+from .keeper import Keeper
 from .partitions import Partitions
 from .queue import Queue
 from .stream import Stream

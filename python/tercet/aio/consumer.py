@@ -19,6 +19,7 @@ from .fallbacks import after, is_about
 from .offset import Mark, Offset
 from .partitions import Partitions, partition_name
 from .permissions import check_may_commit
+from .progress import Progress
 from .reader import PAGE_RECORDS, Reader, page_limit, wait_seconds
 from .returned import Pages, Returned, partition_of
 from .source import Source, StreamSource, TopicSource
@@ -27,6 +28,7 @@ from .source import Source, StreamSource, TopicSource
 # same calls as one whose work has failed, and would never end.
 _REPETITIONS_MAX = 2
 _HOW_TO_GO_ON = "call rewind() after work that has failed, or read_ahead() for a further page"
+_PARTLY_COMMITTED = "the offsets of other partitions were stored: see `offsets`"
 
 
 class Consumer:
@@ -98,14 +100,11 @@ class Consumer:
 
     async def commit(self, record: Record | None = None) -> None:
         """Stores the offset after `record`, or after the pages that were returned."""
-        if record is not None:
-            await self._commit_record(record)
-            return
-        marks = self._marks_after_pages()
-        while marks:
-            some = _first_of(marks)
-            await self._store_or_rewind(self._nothing(), some)
-            marks = {partition: marks[partition] for partition in marks.keys() - some.keys()}
+        with Progress() as progress:
+            if record is None:
+                await self._commit_pages(progress)
+            else:
+                await self._commit_record(record, progress)
 
     async def commit_with(self, atomic: Atomic, record: Record | None = None) -> list[Appended]:
         """Does the same as `commit`, in one request with `atomic`: both happen, or neither."""
@@ -259,10 +258,19 @@ class Consumer:
         offsets = self.offsets
         return [it for it in self._pages.unfinished() if it.seq >= (offsets[partition_of(it)] or 0)]
 
-    async def _commit_record(self, record: Record) -> None:
+    async def _commit_pages(self, progress: Progress) -> None:
+        marks = self._marks_after_pages()
+        while marks:
+            some = _first_of(marks)
+            await self._store_or_rewind(self._nothing(), some)
+            progress.done = _PARTLY_COMMITTED
+            marks = {partition: marks[partition] for partition in marks.keys() - some.keys()}
+
+    async def _commit_record(self, record: Record, progress: Progress) -> None:
         while marks := _first_of(self._marks_after(record)):
             try:
                 await self._store(self._nothing(), marks)
+                progress.done = _PARTLY_COMMITTED
             except _Moved as moved:
                 # It is no conflict if an earlier commit of this instance has happened after all.
                 reader = self._source.readers[moved.partition]

@@ -13,6 +13,7 @@ from ..records import Appended, decode
 from .atomic import Atomic
 from .leases import Claim, Lease, log
 from .loops import Loops
+from .progress import Progress
 
 
 class Held:
@@ -74,7 +75,7 @@ class Held:
             log.warning("%s", failure)
         finally:
             for claim in self._claims:
-                claim.is_abandoned |= claim.is_held
+                claim.abandon()
         return False
 
     def _open(self) -> list[Claim]:
@@ -106,10 +107,12 @@ class Held:
             # `zip(results, batch)` ends like a `break`, and would repeat this job without a word.
             log.warning("releasing %s, at which a loop ended: in zip, put the batch first", name)
         seqs = {it.seq for it in unfinished}
-        if done := [it for it in self._open() if it.seq not in seqs]:
-            await self._lease.acknowledge(done, "accept", {}, None)
-        # They have not failed, so they need not wait.
-        await self._lease.acknowledge(unfinished, "release", {"delay_ms": 0}, None)
+        with Progress() as progress:
+            if done := [it for it in self._open() if it.seq not in seqs]:
+                await self._lease.acknowledge(done, "accept", {}, None)
+                progress.done = f"the call has accepted {self._lease.name(done)}"
+            # They have not failed, so they need not wait.
+            await self._lease.acknowledge(unfinished, "release", {"delay_ms": 0}, None)
 
     async def _acknowledge(
         self, verdict: str, fields: Json, atomic: Atomic | None = None
@@ -140,11 +143,14 @@ class Job(Held):
 
     @property
     def is_held(self) -> bool:
-        """Whether this worker has the job, as far as it knows."""
+        """Whether this worker still has the job. Once it is false, nothing accepts the job."""
+        if self._lease and self._lease.is_overdue():
+            # The lease may yet be renewed, and the block would accept work that has stopped here.
+            self._claim.abandon()
         return self._claim.is_held and not self._claim.is_abandoned
 
     def __del__(self) -> None:
-        self._claim.is_dropped = True
+        self._claim.drop()
 
     def __repr__(self) -> str:
         return f"<tercet.aio.Job {self.seq} of {self.stream}>"

@@ -8,11 +8,14 @@ from datetime import datetime, timedelta
 from typing import Literal, Unpack
 
 from .._arguments import age_ms, count, text, warn
-from .._transport import Json, Transport, path_of
+from .._transport import IS_REPEATED, Json, Transport, path_of
+from ..errors import Error
 from ..records import time_text
 from ..settings import QueueInfo, QueueSettings, decode_queue, encode_queue_settings
 from .job import Batch, Job
-from .leases import Claim, Keeper, Lease
+from .keeper import Keeper
+from .leases import Claim, Lease
+from .progress import Progress
 from .reader import LONG_POLL, wait_seconds
 
 Start = Literal["first", "end"] | datetime
@@ -53,11 +56,13 @@ class Queue:
             lease_id, asked_at = os.urandom(16).hex(), None
         path, query = f"{self._path}/acquire", {**self._query, "lease_id": lease_id, "limit": limit}
         while True:
-            asked_at = asked_at or time.monotonic()
-            poll = min(max(deadline - time.monotonic(), 0), LONG_POLL)
             try:
-                transport.raise_if_closed(closes)
-                answer = await transport.post(path, query, wait=poll)
+                # Thousands of workers that connect at once would hold up the renewals.
+                async with transport.network.in_line(path, deadline - time.monotonic()):
+                    transport.raise_if_closed(closes)
+                    asked_at = asked_at or time.monotonic()
+                    poll = min(max(deadline - time.monotonic(), 0), LONG_POLL)
+                    answer = await transport.post(path, query, wait=poll)
             except BaseException:
                 unused.append((lease_id, asked_at))
                 raise
@@ -90,16 +95,34 @@ class Queue:
     async def retry_dead_letters(self) -> int:
         """Makes the dead jobs wait again, and returns their number."""
         query: Json = {}
-        retried = skipped = 0
-        while True:
-            step = await self._transport.post(f"{self._path}/retry", query)
-            retried += int(step["retried"])
-            skipped += step["skipped"]
-            if not step["more"]:
-                break
-            query = {"end_seq": step["end_seq"]}
+        retried = 0
+        skipped = 0
+        is_full = False
+        is_exact = True
+        with Progress() as progress:
+            while True:
+                try:
+                    step = await self._transport.post(f"{self._path}/retry", query)
+                except Error as error:
+                    if error.reason != "TOO_MANY" or not retried:
+                        raise
+                    is_full = True
+                    is_exact &= not error.may_have_happened
+                    break
+                retried += int(step["retried"])
+                skipped += step["skipped"]
+                is_exact &= IS_REPEATED not in step
+                if retried or skipped or not is_exact:
+                    progress.done = f"at least {retried} were retried, and {skipped} skipped"
+                if not step["more"]:
+                    break
+                query = {"end_seq": step["end_seq"]}
         if skipped:
             warn(f"{skipped} dead letters of {self.name} were skipped: their records are gone")
+        if is_full:
+            warn(f"{self.name} had room for {retried} dead letters: retry the others later")
+        if not is_exact:
+            warn(f"an answer was lost, so {self.name} may have retried more than {retried} jobs")
         return retried
 
     async def delete(self) -> None:
@@ -124,9 +147,13 @@ class _Loop(AsyncIterator[Job]):
         self._closes = queue._transport.closes
         self._buffer: deque[Job] = deque()
         self._current: Claim | None = None
+        self._pid = os.getpid()
 
     async def __anext__(self) -> Job:
         self._current = None  # The program may have passed it to another thread or task.
+        if self._pid != os.getpid():
+            self._buffer.clear()  # After a `fork`, these jobs are the parent's.
+            self._pid = os.getpid()
         while True:
             self._queue._transport.raise_if_closed(self._closes)
             while self._buffer:
@@ -142,9 +169,9 @@ class _Loop(AsyncIterator[Job]):
     def __del__(self) -> None:
         """A `for` statement tells its iterator of a `break` or an exception in no other way."""
         for job in self._buffer:
-            job._claim.is_abandoned = True
+            job._claim.abandon()
         if self._current and not self._current.is_in_block:
-            self._current.is_abandoned = True
+            self._current.abandon()
 
 
 def _limit(what: str, value: int) -> int:

@@ -2,8 +2,9 @@
 
 import base64
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime, timedelta
+from itertools import batched
 from typing import Unpack
 
 from .. import _arguments
@@ -16,6 +17,7 @@ from .atomic import PARTS_MAX, Atomic, StreamName
 from .consumer import Consumer
 from .fallbacks import after, is_about
 from .partitions import Partitions, partition_name, stored_name
+from .progress import Progress
 from .reader import start_of
 from .search import Search
 from .stream import Stream
@@ -23,6 +25,8 @@ from .topic_reader import TopicReader
 
 # How often an append is sent to a topic that is deleted each time.
 _ATTEMPTS = 3
+# The topic has grown, or has a successor. The idempotency key keeps a further attempt safe.
+_OF_OTHER_PARTITIONS = {"NOT_FOUND", "RECREATED", "PARTITIONED"}
 
 _Batch = list[Data | NewRecord | None]
 
@@ -92,28 +96,7 @@ class Topic:
                 with after(error):
                     return await request(ids, searches=False).send(idempotency_key=request_key)
 
-        for _ in range(_ATTEMPTS):
-            ids = await self._partitions.ids_for_append(self.name)
-            try:
-                return await send(ids)
-            except Error as error:
-                refusal = error
-            self._partitions.forget(self.name)
-            # The topic has grown, or has a successor with other partitions. A lost attempt has
-            # failed, too: otherwise the idempotency key would have found its result.
-            if refusal.reason not in ("NOT_FOUND", "RECREATED", "PARTITIONED"):
-                break
-        if refusal.reason == "KEY_REUSED":
-            # The first call may have seen another count. While the cluster remembers the key, a
-            # request can only get that call's result or this refusal.
-            ids = await self._partitions.ids_for_append(self.name)
-            for count in range(len(ids), 0, -1):
-                try:
-                    return await send(ids[:count])
-                except Error as other:
-                    if other.reason != "KEY_REUSED":
-                        raise
-        raise refusal
+        return await self._send_by_ids(send)
 
     async def read(self, *, since: datetime | None = None, last: int | None = None) -> TopicReader:
         """Returns the records up to the end of each partition. The topic must exist."""
@@ -143,17 +126,14 @@ class Topic:
             raise ValueError("a trim of a topic needs exactly one of keep and older_than")
         self._partitions.forget(self.name)
         ids = await self._partitions.existing_ids(self.name)
-        for first in range(0, len(ids), PARTS_MAX):
-            request = Atomic(self._transport, self._partitions)
-            for index in range(first, min(first + PARTS_MAX, len(ids))):
-                partition = self._partition(index, ids[index])
-                request.trim(partition, keep=keep, older_than=older_than, accept_loss=accept_loss)
-            try:
+        with Progress() as progress:
+            for indexes in batched(range(len(ids)), PARTS_MAX):
+                request = Atomic(self._transport, self._partitions)
+                for index in indexes:
+                    stream = self._partition(index, ids[index])
+                    request.trim(stream, keep=keep, older_than=older_than, accept_loss=accept_loss)
                 await request.send()
-            except Error as error:
-                if first:
-                    error.outcome = "unknown"  # The earlier partitions are trimmed.
-                raise
+                progress.done = f"the first {indexes[-1] + 1} partitions were trimmed"
 
     async def partition_of(self, key: Data) -> Stream:
         """Returns the stream to which `append` sends a key."""
@@ -208,6 +188,35 @@ class Topic:
 
     def __repr__(self) -> str:
         return f"<tercet.aio.Topic {self.name}>"
+
+    async def _send_by_ids(
+        self, send: Callable[[Sequence[int | None]], Awaitable[list[Appended]]]
+    ) -> list[Appended]:
+        """Sends an append for the partitions that the topic has, until that view is right."""
+        with Progress() as progress:
+            for _ in range(_ATTEMPTS):
+                ids = await self._partitions.ids_for_append(self.name)
+                try:
+                    return await send(ids)
+                except Error as error:
+                    refusal = error
+                self._partitions.forget(self.name)
+                if refusal.reason not in _OF_OTHER_PARTITIONS:
+                    break
+                if refusal.may_have_happened:
+                    progress.done = "an attempt got no answer"
+            if refusal.reason == "KEY_REUSED":
+                # The first call may have seen another count. While the cluster remembers the key,
+                # a request can only get that call's result or this refusal.
+                with after(refusal):
+                    ids = await self._partitions.ids_for_append(self.name)
+                    for count in range(len(ids), 0, -1):
+                        try:
+                            return await send(ids[:count])
+                        except Error as other:
+                            if other.reason != "KEY_REUSED":
+                                raise
+            raise refusal
 
     async def _change(self, method: str, query: Json) -> None:
         try:
