@@ -10,8 +10,10 @@ const CHECK: &str = "tests of the Python package";
 /// Runs the tests, or lists them as skipped if this machine lacks their tools.
 pub(crate) fn check() -> anyhow::Result<()> {
     let mut imports = Command::new(interpreter());
-    imports
-        .args(["-c", "import pytest, confluent_kafka, kafka, maturin, aiohttp, fastapi, uvicorn"]);
+    imports.args([
+        "-c",
+        "import pytest, confluent_kafka, kafka, grpc, maturin, aiohttp, fastapi, uvicorn",
+    ]);
     if output(imports).is_err() {
         return skipped::add(CHECK, "they need Python with the packages of .ci/requirements.txt");
     }
