@@ -7,7 +7,7 @@ import subprocess
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection
 
-from support import TIMEOUT, background, eventually, free_address, run, url_of
+from support import TIMEOUT, background, eventually, free_address, url_of
 
 
 def host_and_port(address):
@@ -81,7 +81,6 @@ class Nodes:
     def __init__(self, directory):
         self._stack = ExitStack()
         self.addresses = [free_address() for _ in range(3)]
-        self.url = url_of(*self.addresses)
         self._peers = [free_address() for _ in range(3)]
         self._relays = [self._stack.enter_context(Balancer(peer)) for peer in self._peers]
         self._config = directory / "three.toml"
@@ -98,14 +97,12 @@ class Nodes:
     def __exit__(self, *_):
         self._stack.close()
 
-    def form(self):
-        run("tercet", "form", f"--timeout={TIMEOUT}s", url=self.url)
-
     def let_lead(self, number):
         def leads():
             command = ["tercet", "transfer", f"n{number}", "--config", self._config]
             subprocess.run(command, capture_output=True, check=False)
-            return self.passes(number, "/leaderz") and self.passes(1, "/readyz")
+            are_ready = all(self.passes(node, "/readyz") for node in (1, 2, 3))
+            return are_ready and self.passes(number, "/leaderz")
 
         eventually(leads)
 
@@ -114,6 +111,8 @@ class Nodes:
         try:
             connection.request("GET", probe)
             return connection.getresponse().status == 200
+        except ConnectionRefusedError:
+            return False  # It is still starting.
         finally:
             connection.close()
 

@@ -24,7 +24,6 @@ LONG = timedelta(hours=1)
 @pytest.fixture(scope="module")
 def nodes(environment, tmp_path_factory):
     with Nodes(tmp_path_factory.mktemp("nodes")) as nodes:
-        nodes.form()
         yield nodes
 
 
