@@ -10,6 +10,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod version_1;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -75,21 +75,43 @@ pub(super) fn jaas(text: &str) -> Option<(String, Vec<(String, String)>)> {
     let flag = word(&mut rest)?.to_lowercase();
     ["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()).then_some(())?;
     let mut options = Vec::new();
-    while !["", ";"].contains(&rest.trim()) {
+    loop {
+        rest = skip_comments(rest);
+        if rest.is_empty() || rest.strip_prefix(';').map(skip_comments) == Some("") {
+            return Some((module, options));
+        }
         let name = word(&mut rest)?;
-        rest = rest.trim_start().strip_prefix('=')?;
+        rest = skip_comments(rest).strip_prefix('=')?;
         options.push((name, word(&mut rest)?));
     }
-    Some((module, options))
+}
+
+/// Skips spaces and Java's two kinds of comments. A comment that is not closed ends with the text.
+fn skip_comments(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start();
+        let after = if let Some(comment) = text.strip_prefix("/*") {
+            comment.split_once("*/")
+        } else if let Some(comment) = text.strip_prefix("//") {
+            comment.split_once(['\n', '\r'])
+        } else {
+            return text;
+        };
+        text = after.map_or("", |(_, rest)| rest);
+    }
 }
 
 /// Takes a word or a quoted string, as Java's `StreamTokenizer` does.
 fn word(rest: &mut &str) -> Option<String> {
-    let text = rest.trim_start();
+    let text = skip_comments(rest);
     let Some(quote) = text.chars().next().filter(|c| ['"', '\''].contains(c)) else {
-        let end = text.find(|c: char| c.is_whitespace() || "=;\"'“”‘’".contains(c));
+        let ends_word = |&(at, c): &(usize, char)| {
+            let begins_comment = text[at..].starts_with("/*") || text[at..].starts_with("//");
+            begins_comment || c.is_whitespace() || "=;\"'“”‘’".contains(c)
+        };
+        let end = text.char_indices().find(ends_word).map_or(text.len(), |(at, _)| at);
         let word;
-        (word, *rest) = text.split_at(end.unwrap_or(text.len()));
+        (word, *rest) = text.split_at(end);
         return (!word.is_empty()).then(|| word.to_owned());
     };
     let (mut word, mut chars) = (String::new(), text[1..].chars());

@@ -45,6 +45,19 @@ fn a_backslash_means_what_it_means_to_the_client_that_has_the_property() {
 }
 
 #[test]
+fn a_login_may_have_comments_outside_of_its_quotes() {
+    for login in [
+        "/* old */ MODULE required username=al password='a//b/*c*/';",
+        "MODULE/**/required username=al/* password='x' */password /**/ = /**/ 'a//b/*c*/';",
+        "MODULE required // password='x' \\n username=al password='a//b/*c*/'; // the end",
+        "MODULE required username=al password='a//b/*c*/'; /* not closed",
+    ] {
+        let line = format!("sasl.jaas.config={}", login.replace("MODULE", MODULE));
+        assert_eq!(password(&line), "a//b/*c*/", "{login}");
+    }
+}
+
+#[test]
 fn what_cannot_be_used_is_refused_by_name() {
     let jaas = |text: &str| format!("{SASL}sasl.jaas.config={text}");
     let tls = |text: &str| format!("security.protocol=SSL\n{text}");
@@ -141,7 +154,22 @@ fn a_path_that_has_swallowed_the_next_line_is_not_shown() {
 
 fn piece() -> impl Strategy<Value = String> {
     let names: Vec<_> = [RAW, &ESCAPED[1..], IGNORED].concat();
-    let words = vec!["hunter2", "\n", "\\\n", "=", " ", "\\u", "\\", "\"", ";", "-----BEGIN ", "é"];
+    let words = vec![
+        "hunter2",
+        "\n",
+        "\\\n",
+        "=",
+        " ",
+        "\\u",
+        "\\",
+        "\"",
+        ";",
+        "/*",
+        "*/",
+        "//",
+        "-----BEGIN ",
+        "é",
+    ];
     prop_oneof![
         1 => proptest::sample::select(names).prop_map(|name| format!("\n{name}")),
         3 => proptest::sample::select(words).prop_map(str::to_owned),

@@ -10,12 +10,15 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, TrustAnchor, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
+    SignatureScheme,
 };
 use tercet_client::tls_provider;
 
+use super::version_1::Version1;
 use super::{FILE_BYTES_MAX, Table, Value};
 
 const AUTHORITIES: &[&str] =
@@ -34,6 +37,8 @@ const KEY: &[&str] =
 struct Verifier {
     standard: Arc<WebPkiServerVerifier>,
     authorities: Vec<CertificateDer<'static>>,
+    /// The authorities that may sign a certificate of version 1. Those of the system may not.
+    named_anchors: Vec<TrustAnchor<'static>>,
     checks_name: bool,
 }
 
@@ -58,10 +63,28 @@ pub(super) fn config(table: &Table) -> Result<ClientConfig, String> {
         }
     };
     let private: PrivateKeyDer<'_> = objects(table, &key, "key")?.swap_remove(0);
-    builder.with_client_auth_cert(objects(table, &chain, "certificate")?, private).map_err(|why| {
-        let why = tercet_client::tls_advice(&why);
-        chain.error(&format!("cannot be used with the key of line {}: {why}", key.line))
-    })
+    let certified =
+        certified_key(objects(table, &chain, "certificate")?, private).map_err(|why| {
+            let why = tercet_client::tls_advice(&why);
+            chain.error(&format!("cannot be used with the key of line {}: {why}", key.line))
+        })?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))))
+}
+
+/// Checks only that a certificate belongs to its key. The broker judges the rest.
+fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, Error> {
+    let provider = tls_provider();
+    let Some(old) = Version1::parse(&chain[0]) else {
+        return CertifiedKey::from_der(chain, key, &provider);
+    };
+    let key = provider.key_provider.load_private_key(key)?;
+    if key.public_key().is_some_and(|public| public != *old.public_key()) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn verifier(table: &Table) -> Result<Verifier, String> {
@@ -74,6 +97,7 @@ fn verifier(table: &Table) -> Result<Verifier, String> {
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(authorities.iter().cloned());
+    let named_anchors = if named.is_some() { roots.roots.clone() } else { Vec::new() };
     let standard = WebPkiServerVerifier::builder_with_provider(roots.into(), tls_provider());
     let standard = standard.build().map_err(|_| match named {
         Some(value) => value.error("has no valid certificate: export it again"),
@@ -83,7 +107,7 @@ fn verifier(table: &Table) -> Result<Verifier, String> {
     let name = "ssl.endpoint.identification.algorithm";
     let checks_name = table.choice(name, &["https", "none"], ", or empty")? == Some("https")
         || !table.entries.contains_key(name);
-    Ok(Verifier { standard, authorities, checks_name })
+    Ok(Verifier { standard, authorities, named_anchors, checks_name })
 }
 
 /// Reads the files that OpenSSL would. The keychain of macOS would need Apple's SDK for the build.
@@ -205,6 +229,13 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(old) = Version1::parse(broker) {
+            old.verify(&self.named_anchors, now)?;
+            if self.checks_name {
+                old.verify_name(name)?;
+            }
+            return Ok(ServerCertVerified::assertion());
+        }
         let result = match self.standard.verify_server_cert(broker, others, name, ocsp, now) {
             // `openssl req -x509` marks a self-signed certificate as an authority. rustls has no variant
             // for this error, which comes after the check of the dates.
@@ -233,7 +264,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls12_signature(message, certificate, signature)
+        match Version1::parse(certificate) {
+            Some(old) => old.verify_tls12_signature(message, signature),
+            None => self.standard.verify_tls12_signature(message, certificate, signature),
+        }
     }
 
     fn verify_tls13_signature(
@@ -242,7 +276,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls13_signature(message, certificate, signature)
+        match Version1::parse(certificate) {
+            Some(old) => old.verify_tls13_signature(message, signature),
+            None => self.standard.verify_tls13_signature(message, certificate, signature),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -195,7 +195,12 @@ fn tls_advice(error: &rustls::Error) -> String {
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
     match error {
         InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "has a certificate of an unknown authority: name that one's PEM file as ssl.ca.location"
+            "has a certificate of an unknown authority: name that one's PEM file as ssl.ca.location. For a \
+             certificate of version 1, name the authority that has signed it directly"
+        }
+        InvalidCertificate(CertificateError::NotValidForName) => {
+            "has a certificate whose common name is not this host: use that name, or set \
+             ssl.endpoint.identification.algorithm=none"
         }
         InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
             "has a certificate whose subjectAltName lacks this host: use a name that it has, or set \
