@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use tercet_kafka::embedded::{assigned, owned};
-use tercet_kafka::import::Committed;
+use tercet_kafka::import::{Committed, split_batch};
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
 use tercet_replica::{Header, ImportLimits, ImportedBatch, NewRecord, StreamRecord};
-use tercet_streams::format::kafka::{Head, Record};
+use tercet_streams::format::kafka::{Head, Record, Reshaping};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -70,10 +70,26 @@ fn import(batch: &Bytes) {
         zeroes_missing_times: true,
     };
     let kept = Committed::of(batch.clone(), 1, u64::MAX, &[(0, 0)]).batches;
+    let reshaping = Reshaping {
+        batch_bytes_max: 128,
+        plain_bytes_max: limits.plain_bytes_max,
+        replaces_header_names: true,
+    };
+    let pieces = reshaping.apply(&kept, 1);
     let Ok(Some(checked)) = ImportedBatch::check(kept, 1, &limits) else { return };
-    let mut count = 0;
-    checked.for_each(&mut |record| count += usize::from(record.seq > 1));
-    assert_eq!(count, checked.count());
+    let mut records = Vec::new();
+    checked.for_each(&mut |record| records.push(record));
+    assert_eq!(records.iter().filter(|record| record.seq > 1).count(), checked.count());
+
+    // Its pieces have the same records. Of a very wide batch, only the beginning was taken.
+    let Some(mut pieces) = pieces.expect("the batch is sound") else { return };
+    let mut of_pieces = Vec::new();
+    while !pieces.is_empty() && of_pieces.len() < records.len() {
+        let piece = ImportedBatch::check(split_batch(&mut pieces).2, 1, &limits);
+        let Ok(Some(piece)) = piece else { panic!("a piece is refused: {piece:?}") };
+        piece.for_each(&mut |record| of_pieces.push(record));
+    }
+    assert!(of_pieces.starts_with(&records));
 }
 
 fn batch_of(records: &[NewRecord]) -> Vec<u8> {

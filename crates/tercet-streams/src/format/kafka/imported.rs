@@ -66,13 +66,21 @@ pub enum ImportError {
         "the record has no time, or one before 1970: give such records the time 0 (--accept missing-times)"
     )]
     NoTime(u64),
+    /// The record at an offset has a header whose name is not UTF-8.
+    #[error(
+        "the name of a header is not UTF-8: replace such bytes by U+FFFD, as Java's consumers do (--accept \
+         header-names)"
+    )]
+    HeaderName(u64),
 }
 
 impl ImportError {
     /// Returns the offset of the record, unless the whole batch is at fault.
     pub const fn offset(self) -> Option<u64> {
         match self {
-            Self::RecordTooLarge(offset, _) | Self::NoTime(offset) => Some(offset),
+            Self::RecordTooLarge(offset, _) | Self::NoTime(offset) | Self::HeaderName(offset) => {
+                Some(offset)
+            }
             Self::OldFormat | Self::Corrupt | Self::BatchTooLarge(..) => None,
         }
     }
@@ -100,32 +108,24 @@ impl ImportedBatch {
         limits: &ImportLimits,
     ) -> Result<Option<Self>, ImportError> {
         let head = head_of(&bytes)?;
-        let (plain, may_stay) = head.unpack(&bytes, limits.plain_bytes_max).map_err(|why| {
-            if why == BatchError::TooLarge {
-                ImportError::BatchTooLarge(head.next_seq() - 1, limits.plain_bytes_max)
-            } else {
-                ImportError::Corrupt
+        let (plain, may_stay) = head.unpack_imported(&bytes, limits.plain_bytes_max)?;
+        let mut times_ms = (i64::MAX, 0);
+        head.check_each(&plain, |record| {
+            let offset = head.offset_of(record);
+            let time_ms = head.time_of(record);
+            times_ms = (times_ms.0.min(time_ms), times_ms.1.max(time_ms));
+            if offset < from {
+                return Ok(());
             }
-        })?;
-        let (mut rest, mut next_delta, mut times_ms) = (&plain[..], 0, (i64::MAX, 0));
-        for _ in 0..head.count {
-            let is_next =
-                |it: &Record<'_>| (next_delta..=head.last_delta).contains(&it.offset_delta);
-            let record = Record::decode(&mut rest).filter(is_next).ok_or(ImportError::Corrupt)?;
-            let size = record.content_bytes().ok_or(ImportError::Corrupt)?;
-            let (offset, time_ms) = (head.offset_of(&record), head.time_of(&record));
-            if offset >= from && size > limits.record_bytes_max {
+            let size = record.content_bytes().ok_or(ImportError::HeaderName(offset))?;
+            if size > limits.record_bytes_max {
                 return Err(ImportError::RecordTooLarge(offset, size));
             }
-            if offset >= from && time_ms < 0 && !limits.zeroes_missing_times {
+            if time_ms < 0 && !limits.zeroes_missing_times {
                 return Err(ImportError::NoTime(offset));
             }
-            next_delta = record.offset_delta + 1;
-            times_ms = (times_ms.0.min(time_ms), times_ms.1.max(time_ms));
-        }
-        if !rest.is_empty() {
-            return Err(ImportError::Corrupt);
-        }
+            Ok(())
+        })?;
         let attributes = head.attributes & (CODEC | APPEND_TIME);
         let head = Head { attributes, greatest_ms: times_ms.1, producer: (-1, -1, -1), ..head };
         let is_whole =
@@ -198,7 +198,7 @@ impl ImportedBatch {
 }
 
 /// Checks all of a batch but its records.
-fn head_of(batch: &[u8]) -> Result<Head, ImportError> {
+pub(super) fn head_of(batch: &[u8]) -> Result<Head, ImportError> {
     if batch.get(VERSION_AT).is_some_and(|version| *version < VERSION) {
         return Err(ImportError::OldFormat);
     }
@@ -230,7 +230,41 @@ impl Head {
         (seq > first_seq).then_some(seq)
     }
 
-    const fn offset_of(&self, record: &Record<'_>) -> u64 {
+    /// Returns the records without their compression, and whether the batch may be stored as it is.
+    pub(super) fn unpack_imported(
+        &self,
+        batch: &Bytes,
+        bytes_max: usize,
+    ) -> Result<(Bytes, bool), ImportError> {
+        self.unpack(batch, bytes_max).map_err(|why| {
+            if why == BatchError::TooLarge {
+                ImportError::BatchTooLarge(self.next_seq() - 1, bytes_max)
+            } else {
+                ImportError::Corrupt
+            }
+        })
+    }
+
+    /// Checks that the records are well-formed and have rising offsets, and gives each to `check`.
+    pub(super) fn check_each(
+        &self,
+        mut plain: &[u8],
+        mut check: impl FnMut(&Record<'_>) -> Result<(), ImportError>,
+    ) -> Result<(), ImportError> {
+        let mut next_delta = 0;
+        for _ in 0..self.count {
+            let record = Record::decode(&mut plain).ok_or(ImportError::Corrupt)?;
+            let is_next = (next_delta..=self.last_delta).contains(&record.offset_delta);
+            if !is_next || !record.has_whole_headers() {
+                return Err(ImportError::Corrupt);
+            }
+            check(&record)?;
+            next_delta = record.offset_delta + 1;
+        }
+        if plain.is_empty() { Ok(()) } else { Err(ImportError::Corrupt) }
+    }
+
+    pub(super) const fn offset_of(&self, record: &Record<'_>) -> u64 {
         (self.first_offset + record.offset_delta as i64).cast_unsigned()
     }
 }

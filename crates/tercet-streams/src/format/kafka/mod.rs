@@ -17,6 +17,7 @@ mod imported;
 mod join;
 #[cfg(not(target_family = "wasm"))]
 mod lz4;
+mod reshape;
 mod sent;
 mod write;
 
@@ -25,6 +26,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 pub(crate) use self::imported::IMPORTED_SEQS_MAX;
 pub use self::imported::{IMPORTED_OFFSET_MAX, ImportError, ImportLimits, ImportedBatch};
 pub use self::join::join_batches;
+pub use self::reshape::Reshaping;
 pub use self::sent::{BatchError, RecordBatch};
 pub use self::write::BatchWriter;
 use crate::Header;
@@ -239,11 +241,24 @@ impl<'a> Record<'a> {
         }
         headers.is_empty().then_some(bytes)
     }
+
+    /// Returns whether its headers match their count and lengths. Kafka does not check their names.
+    #[inline]
+    fn has_whole_headers(&self) -> bool {
+        let mut rest = self.headers;
+        (0..self.header_count).all(|_| get_raw_header(&mut rest).is_some()) && rest.is_empty()
+    }
 }
 
 /// Takes the name and the value of a header from the beginning of `rest`.
 pub(super) fn get_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, Option<&'a [u8]>)> {
-    Some((std::str::from_utf8(get_bytes(rest)??).ok()?, get_bytes(rest)?))
+    let (name, value) = get_raw_header(rest)?;
+    Some((std::str::from_utf8(name).ok()?, value))
+}
+
+#[inline]
+fn get_raw_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+    Some((get_bytes(rest)??, get_bytes(rest)?))
 }
 
 #[inline]
