@@ -37,10 +37,12 @@ pub enum Cause {
     /// Its response to this request breaks the protocol.
     #[error("has sent a malformed response to {0}: check that the address is a Kafka listener")]
     Malformed(&'static str),
+    /// It belongs to another cluster than the broker at this address.
+    #[error("belongs to another cluster than {0}: check bootstrap.servers")]
+    OtherCluster(String),
     /// It has announced a response that is too large. None of it was read.
     #[error(
-        "has a response of {bytes} bytes to {request}, and the limit is {bytes_max}: leave out the \
-         topic with such large batches, or name fewer topics"
+        "has a response of {bytes} bytes to {request}, and the limit is {bytes_max}: name fewer topics"
     )]
     TooLarge {
         /// The name of the request.
@@ -91,7 +93,8 @@ macro_rules! codes {
 
 // Name = number, whether it is retriable.
 codes! {
-    UNKNOWN_SERVER_ERROR = -1, false;
+    // A fetch gets this one when a read from tiered storage fails.
+    UNKNOWN_SERVER_ERROR = -1, true;
     OFFSET_OUT_OF_RANGE = 1, false;
     CORRUPT_MESSAGE = 2, true;
     UNKNOWN_TOPIC_OR_PARTITION = 3, true;
@@ -148,6 +151,7 @@ impl Code {
             Self::INVALID_TOPIC_EXCEPTION => {
                 "no topic has such a name. Separate names by spaces, and put a * only at the end"
             }
+            Self::UNKNOWN_SERVER_ERROR => "if that lasts, read the broker's log",
             _ if self.is_retriable() => "try again",
             _ => "read the broker's log",
         }

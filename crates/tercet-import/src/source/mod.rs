@@ -8,6 +8,7 @@
 
 mod connection;
 mod error;
+mod poll;
 pub(crate) mod requests;
 pub(crate) mod sasl;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use tercet_kafka::Reader;
 
 use self::connection::Connection;
 pub use self::error::{Cause, Code, Error};
+pub use self::poll::Hearing;
 use self::requests::{Call, Request};
 use crate::properties::Properties;
 
@@ -75,6 +77,17 @@ pub enum Position {
     Stable,
     /// The high watermark.
     End,
+}
+
+/// A partition, with the epoch in which a broker must lead it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Led {
+    /// The name of the topic.
+    pub topic: String,
+    /// The number of the partition.
+    pub partition: i32,
+    /// The leader epoch, as in [`Partition::epoch`].
+    pub epoch: i32,
 }
 
 /// Where to read a partition.
@@ -159,8 +172,9 @@ pub struct GroupOffset {
 
 #[derive(Default, Debug)]
 struct Known {
-    /// The address that has given the last metadata.
-    informant: Option<String>,
+    /// The broker whose metadata was the newest at the last poll.
+    informant: Option<Arc<Link>>,
+    /// The brokers that it has listed.
     brokers: BTreeMap<i32, Arc<Link>>,
     /// The links to bootstrap servers, which need not be advertised addresses.
     bootstrap: Vec<Arc<Link>>,
@@ -183,43 +197,6 @@ impl Source {
         Self { properties: properties.clone(), known }
     }
 
-    /// Describes these topics or all, and learns the addresses of the brokers. Do not name an internal
-    /// topic: an older broker would create it.
-    ///
-    /// # Errors
-    /// No broker answers. The error is that of the first one.
-    pub async fn metadata(&self, topics: Option<&[String]>) -> Result<Metadata, Error> {
-        let (links, is_first) = {
-            let known = self.known();
-            let mut links: Vec<_> =
-                known.bootstrap.iter().chain(known.brokers.values()).cloned().collect();
-            links.sort_by_key(|link| Some(&link.address) != known.informant.as_ref());
-            (links, known.informant.is_none())
-        };
-        let request = requests::metadata(topics);
-        let mut errors: Vec<Error> = Vec::new();
-        for link in links {
-            if errors.iter().any(|error| error.broker == link.address) {
-                continue;
-            }
-            match self.ask(&link, &request).await {
-                Ok((brokers, metadata)) => {
-                    self.known().learn(&link.address, brokers);
-                    return Ok(metadata);
-                }
-                Err(error) if error.is_retriable() => errors.push(error),
-                Err(error) => return Err(error),
-            }
-        }
-        // Kafka gives no reason when a client speaks the wrong security protocol.
-        match errors.iter().find(|error| is_first && error.cause == Cause::Closed) {
-            Some(error) => {
-                Err(Error { cause: connection::mismatch(&self.properties), ..error.clone() })
-            }
-            None => Err(errors.swap_remove(0)),
-        }
-    }
-
     /// Returns an offset of each partition that this broker leads, in the order asked.
     ///
     /// # Errors
@@ -227,7 +204,7 @@ impl Source {
     pub async fn offsets(
         &self,
         broker: i32,
-        partitions: &[(String, i32)],
+        partitions: &[Led],
         which: Position,
     ) -> Result<Vec<Result<i64, Code>>, Error> {
         self.ask(&*self.link(broker).await?, &requests::list_offsets(partitions, which)).await
@@ -238,7 +215,7 @@ impl Source {
     /// exceeded, each partition has [`Code::THROTTLING_QUOTA_EXCEEDED`].
     ///
     /// # Errors
-    /// The request fails as a whole. [`Cause::TooLarge`] means a batch of more than 16 MiB.
+    /// The request fails as a whole. [`Cause::TooLarge`] means a batch of more than 100 MiB.
     pub async fn fetch(
         &self,
         broker: i32,
@@ -288,6 +265,8 @@ impl Source {
     /// # Errors
     /// A broker fails, or some groups have no coordinator at the moment.
     pub async fn groups(&self) -> Result<Vec<Group>, Error> {
+        // A broker that has lost its controller goes on listing its groups, with old offsets. The newest metadata
+        // leaves it out.
         let before = self.coordinators().await?;
         let (brokers, mut groups) = (self.known().brokers.clone(), BTreeMap::new());
         for (id, link) in brokers {
@@ -340,32 +319,29 @@ impl Source {
     }
 
     async fn brokers(&self) -> Result<BTreeMap<i32, Arc<Link>>, Error> {
-        self.metadata(Some(&[])).await?;
+        self.informant().await?;
         Ok(self.known().brokers.clone())
     }
 
     /// Returns partitions whose leaders coordinate the groups. In Tercet, those of any topic do.
     async fn coordinators(&self) -> Result<Vec<Partition>, Error> {
         // Older brokers create an internal topic when it is named, whatever the request allows.
-        let topics = self.metadata(None).await?.topics;
+        let topics = self.metadata(None, Hearing::All).await?.topics;
         let topic = topics.into_iter().min_by_key(|topic| topic.name != "__consumer_offsets");
         Ok(topic.map_or_else(Vec::new, |topic| topic.partitions))
     }
 
-    /// Returns a link to a broker that has just answered.
+    /// Returns a link to the broker whose metadata was the newest.
     async fn informant(&self) -> Result<Arc<Link>, Error> {
-        self.metadata(Some(&[])).await?;
-        let known = self.known();
-        let mut links = known.bootstrap.iter().chain(known.brokers.values());
-        let link = links.find(|link| Some(&link.address) == known.informant.as_ref());
-        Ok(Arc::clone(link.unwrap_or(&known.bootstrap[0])))
+        if self.known().informant.is_none() {
+            self.metadata(Some(&[]), Hearing::Prompt).await?;
+        }
+        Ok(self.known().informant.clone().expect("a poll has succeeded"))
     }
 
     async fn link(&self, broker: i32) -> Result<Arc<Link>, Error> {
-        if let Some(link) = self.known().brokers.get(&broker) {
-            return Ok(Arc::clone(link));
-        }
-        self.brokers().await?.remove(&broker).ok_or_else(|| Error {
+        self.informant().await?;
+        self.known().brokers.get(&broker).cloned().ok_or_else(|| Error {
             broker: broker.to_string(),
             cause: Cause::Network("is not in the cluster's metadata: check that it runs".into()),
         })
@@ -374,17 +350,6 @@ impl Source {
     async fn ask<T>(&self, link: &Link, request: &Request<'_, T>) -> Result<T, Error> {
         let response = link.send(&self.properties, &request.call).await;
         response.and_then(|r| request.read(r)).map_err(|cause| link.error(cause))
-    }
-}
-
-impl Known {
-    fn learn(&mut self, informant: &str, brokers: BTreeMap<i32, String>) {
-        let mut old = std::mem::take(&mut self.brokers);
-        for (id, address) in brokers {
-            let kept = old.remove(&id).filter(|link| link.address == address);
-            self.brokers.insert(id, kept.unwrap_or_else(|| Link::new(address, true)));
-        }
-        self.informant = Some(informant.to_owned());
     }
 }
 

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use tercet_kafka::{Reader, Topic as Named, TopicId, Topics, Writer};
 
 use super::{
-    Cause, Code, FetchLimits, Fetched, Group, GroupOffset, Metadata, Partition, Position, Setting,
-    Topic, Want,
+    Cause, Code, FetchLimits, Fetched, Group, GroupOffset, Led, Metadata, Partition, Position,
+    Setting, Topic, Want,
 };
 
 /// The largest response without records. It holds the metadata of a million partitions.
@@ -20,8 +20,8 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The largest response before the login has ended.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// How far a fetch may exceed its limit: by the largest batch that Tercet can keep, and the other fields.
-const FETCH_EXCESS_BYTES: usize = 17 << 20;
+/// How far a fetch may exceed its limit: by the largest request that a broker takes by default, and the other fields.
+pub(super) const FETCH_EXCESS_BYTES: usize = 101 << 20;
 
 /// The most elements in all arrays of a response. An element takes more memory than bytes on the wire.
 const ELEMENTS_MAX: usize = 1 << 20;
@@ -183,12 +183,13 @@ fn nodes(r: &mut Reader) -> Option<Bytes> {
 }
 
 pub(crate) fn list_offsets(
-    partitions: &[(String, i32)],
+    partitions: &[Led],
     which: Position,
 ) -> Request<'_, Vec<Result<i64, Code>>> {
     let time = if which == Position::First { -2 } else { -1 };
     // Kafka refuses a partition that is named twice.
-    let mut asked: Vec<_> = partitions.iter().map(|(name, n)| (name.clone(), *n, time)).collect();
+    let mut asked: Vec<_> =
+        partitions.iter().map(|led| (led.topic.clone(), led.partition, led.epoch)).collect();
     asked.sort();
     asked.dedup();
     let asked = runs(asked);
@@ -196,7 +197,7 @@ pub(crate) fn list_offsets(
         Api::new("ListOffsets", 2, 2..=6, 6),
         move |w| {
             w.i32(-1).bool(which == Position::Stable);
-            w.topics(&asked, |w, time| w.since(4, |w| w.i32(-1)).i64(*time))
+            w.topics(&asked, |w, epoch| w.since(4, |w| w.i32(*epoch)).i64(time))
         },
         move |r| {
             let _throttle = r.i32()?;
@@ -209,7 +210,7 @@ pub(crate) fn list_offsets(
                     Ok(offset)
                 }))
             })?);
-            let find = |(topic, number): &(String, i32)| found.get(topic)?.get(number).copied();
+            let find = |led: &Led| found.get(&led.topic)?.get(&led.partition).copied();
             partitions.iter().map(find).collect::<Option<_>>().map(Ok)
         },
     )

@@ -1,13 +1,19 @@
 //! The client against a broker on loopback, whose messages another codec reads and writes.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Buf as _;
 use kafka_protocol::messages::{self as m, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use x509_cert::der::asn1::BitString;
+use x509_cert::der::{Any, Decode as _, Encode as _, Tagged as _};
 
 use super::*;
 use crate::for_fuzzing;
@@ -55,6 +61,10 @@ fn text<T: From<StrBytes>>(text: &str) -> T {
 fn source_at(port: u16, properties: &str) -> Source {
     let text = format!("bootstrap.servers=127.0.0.1:{port}\n{properties}");
     Source::new(&Properties::parse(&text, false).unwrap())
+}
+
+fn led(topic: &str, partition: i32) -> Led {
+    Led { topic: topic.to_owned(), partition, epoch: 3 }
 }
 
 fn wants() -> Vec<Want> {
@@ -194,6 +204,7 @@ impl Broker {
                 use m::list_offsets_response::*;
                 let topic = |it: &m::list_offsets_request::ListOffsetsTopic| {
                     let partitions = it.partitions.iter().map(|p| {
+                        assert_eq!(p.current_leader_epoch, if v >= 4 { 3 } else { -1 });
                         make!(ListOffsetsPartitionResponse {
                             partition_index: p.partition_index,
                             error_code: if p.partition_index == 1 { 6 } else { 0 },
@@ -362,22 +373,23 @@ async fn ask_all(version: i16) -> Vec<Vec<u8>> {
     let names = ["a".to_owned(), "b".to_owned()];
     // A broker has one highest version for all requests here. The oldest versions need no metadata.
     if version < 4 {
-        let error = source.metadata(None).await.unwrap_err();
+        let error = source.metadata(None, Hearing::All).await.unwrap_err();
         assert_eq!(error.cause, Cause::Unsupported("Metadata"));
-        let address = source.properties.servers[0].clone();
-        source.known().learn(&address.clone(), [(1, address)].into());
-        let link = source.link(1).await.unwrap();
+        let link = Link::new(source.properties.servers[0].clone(), true);
+        source.known().informant = Some(Arc::clone(&link));
+        source.known().brokers.insert(1, Arc::clone(&link));
         assert_eq!(source.ask(&link, &requests::list_groups(1)).await.unwrap().len(), 4);
         assert_eq!(source.ask(&link, &requests::describe_log_dirs()).await.unwrap().len(), 3);
         assert!(source.ask(&link, &requests::describe_configs(&names)).await.unwrap()[0].is_ok());
         assert_eq!(source.ask(&link, &requests::describe_group("classic")[0].1).await, Ok(Some(1)));
-        let first = source.offsets(1, &[("a".into(), 0)], Position::First).await;
+        let first = source.offsets(1, &[led("a", 0)], Position::First).await;
         assert_eq!(first.ok(), (version >= 2).then(|| vec![Ok(2)]));
         let offsets = source.ask(&link, &requests::offset_fetch("classic")).await;
         assert_eq!(offsets.ok().map(|all| all[0].offset), (version >= 3).then_some(7));
         return std::mem::take(&mut broker.sent.lock().unwrap());
     }
-    let Metadata { cluster_id, topics } = source.metadata(Some(&names)).await.unwrap();
+    let Metadata { cluster_id, topics } =
+        source.metadata(Some(&names), Hearing::All).await.unwrap();
     let epoch = if version >= 7 { 3 } else { -1 };
     let expected = Topic {
         name: "a".into(),
@@ -388,7 +400,7 @@ async fn ask_all(version: i16) -> Vec<Vec<u8>> {
     };
     assert_eq!((&*cluster_id, &topics[0], &*topics[1].name), ("cluster", &expected, "b"));
 
-    let partitions = [("b".to_owned(), 1), ("a".to_owned(), 0), ("a".to_owned(), 0)];
+    let partitions = [led("b", 1), led("a", 0), led("a", 0)];
     for (which, at) in [(Position::First, 2), (Position::Stable, 8), (Position::End, 9)] {
         let offsets = source.offsets(1, &partitions, which).await.unwrap();
         assert_eq!(offsets, [Err(Code::NOT_LEADER_OR_FOLLOWER), Ok(at), Ok(at)]);
@@ -449,7 +461,7 @@ async fn a_malformed_answer_is_an_error() {
     // The fetch is the second request of its connection. Its response has no tags, throttle or error.
     let head = [&[0, 0, 0, 2][..], &[0; 11]].concat();
     let malformed = Cause::Malformed("Fetch");
-    let bytes_max = LIMITS.bytes + (17 << 20);
+    let bytes_max = LIMITS.bytes + requests::FETCH_EXCESS_BYTES;
     for (bytes, expected) in [
         (vec![0xff; 4], malformed.clone()),
         (frame(&[]), malformed.clone()),
@@ -490,7 +502,7 @@ async fn an_error_names_the_next_step_and_no_password() {
         (newest(), format!("{PLAIN}\nsasl.mechanism=SCRAM-SHA-512"), "but PLAIN: set"),
     ] {
         let (_, source) = broker.start(&properties).await;
-        let error = source.metadata(None).await.unwrap_err();
+        let error = source.metadata(None, Hearing::All).await.unwrap_err();
         let shown = format!("{error} {error:?} {source:?}");
         assert!(shown.starts_with("the broker 127.0.0.1:") && shown.contains(expected), "{shown}");
         assert!(!error.is_retriable() && !shown.contains("hunter2"), "{shown}");
@@ -503,10 +515,13 @@ async fn an_address_that_cannot_be_reached_is_blamed_on_who_named_it() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let dead = socket.local_addr().unwrap().port();
-    let error = source_at(dead, "").metadata(None).await.unwrap_err();
+    let error = source_at(dead, "").metadata(None, Hearing::All).await.unwrap_err();
     assert!(error.is_retriable() && error.to_string().contains("bootstrap.servers"), "{error}");
 
-    let (_, source) = Broker { advertised: Some(dead), ..newest() }.start("").await;
+    let other = tokio::net::TcpSocket::new_v4().unwrap();
+    other.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let advertised = Some(other.local_addr().unwrap().port());
+    let (_, source) = Broker { advertised, ..newest() }.start("").await;
     let both = format!("bootstrap.servers=127.0.0.1:{dead},{}", source.properties.servers[0]);
     let error = source_at(dead, &both).groups().await.unwrap_err();
     assert!(error.is_retriable() && error.to_string().contains("advertised.listeners"), "{error}");
@@ -518,7 +533,7 @@ async fn a_connection_is_kept_until_its_login_expires_or_the_broker_closes_it() 
     for (session_ms, connections) in [(0, 1), (3_600_000, 1), (1, 3)] {
         let (broker, source) = Broker { session_ms, ..newest() }.start(PLAIN).await;
         for _ in 0..3 {
-            source.metadata(None).await.unwrap();
+            source.metadata(None, Hearing::All).await.unwrap();
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(broker.connections.load(SeqCst), connections);
@@ -561,10 +576,120 @@ async fn a_certificate_is_verified_even_if_its_name_is_not() {
             let (_, source) =
                 broker.start(&format!("security.protocol=SSL\nssl.ca.pem={pem}\n{more}")).await;
             let shown = source
-                .metadata(None)
+                .metadata(None, Hearing::All)
                 .await
                 .map_or_else(|e| e.cause.to_string(), |it| it.cluster_id);
             assert!(shown.contains(expected), "{name} {is_authority}: {shown}");
         }
     }
+}
+
+/// An authority that signs certificates of version 1, which rcgen does not make.
+struct OldAuthority(rcgen::CertifiedIssuer<'static, rcgen::KeyPair>);
+
+impl OldAuthority {
+    fn new(name_constraints: Option<rcgen::NameConstraints>) -> Self {
+        let mut params = rcgen::CertificateParams::default();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.name_constraints = name_constraints;
+        let key = rcgen::KeyPair::generate().unwrap();
+        Self(rcgen::CertifiedIssuer::self_signed(params, key).unwrap())
+    }
+
+    fn sign(&self, key: &rcgen::KeyPair, name: &str, years: Range<i32>) -> CertificateDer<'static> {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        params.not_before = rcgen::date_time_ymd(years.start, 1, 1);
+        params.not_after = rcgen::date_time_ymd(years.end, 1, 1);
+        let modern = params.signed_by(key, &self.0).unwrap();
+        let mut parts = Vec::<Any>::from_der(modern.der()).unwrap();
+        let mut fields: Vec<Any> = parts[0].decode_as().unwrap();
+        // The version and the extensions are the only fields with tags of their own.
+        fields.retain(|field| !field.tag().is_context_specific());
+        let signed = fields.to_der().unwrap();
+        let signature = rcgen::SigningKey::sign(self.0.key(), &signed).unwrap();
+        parts[0] = Any::from_der(&signed).unwrap();
+        parts[2] = Any::encode_from(&BitString::from_bytes(&signature).unwrap()).unwrap();
+        parts.to_der().unwrap().into()
+    }
+
+    fn properties(&self) -> String {
+        format!("security.protocol=SSL\nssl.ca.pem={}\n", self.0.pem().replace('\n', " "))
+    }
+}
+
+/// Returns the id of the cluster or the error, from a broker that shows a certificate and signs with a key.
+async fn greet(
+    certificate: CertificateDer<'static>,
+    key: &rcgen::KeyPair,
+    version: &'static rustls::SupportedProtocolVersion,
+    properties: &str,
+) -> String {
+    let provider = tercet_client::tls_provider();
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let key = provider.key_provider.load_private_key(key).unwrap();
+    let shown = SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key));
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(shown));
+    let broker = Broker { tls: Some(Arc::new(config).into()), ..newest() };
+    let (_, source) = broker.start(properties).await;
+    match source.metadata(None, Hearing::All).await {
+        Ok(metadata) => metadata.cluster_id,
+        Err(error) => error.cause.to_string(),
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_of_version_1_is_verified_against_the_named_authority() {
+    const HOST: &str = "127.0.0.1";
+    const NOW: Range<i32> = 2000..3000;
+    let authority = OldAuthority::new(None);
+    let stranger = OldAuthority::new(None);
+    let constrained = OldAuthority::new(Some(rcgen::NameConstraints {
+        permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName("example.com".into())],
+        excluded_subtrees: Vec::new(),
+    }));
+    let key = rcgen::KeyPair::generate().unwrap();
+    let other_key = rcgen::KeyPair::generate().unwrap();
+    let checked = authority.properties();
+    let unchecked = format!("{checked}ssl.endpoint.identification.algorithm=");
+    for version in rustls::ALL_VERSIONS {
+        for (certificate, properties, expected) in [
+            (authority.sign(&key, HOST, NOW), &checked, "cluster"),
+            (authority.sign(&key, "other", NOW), &checked, "common name is not this host"),
+            (authority.sign(&key, "*.0.0.1", NOW), &checked, "common name is not this host"),
+            (authority.sign(&key, "other", NOW), &unchecked, "cluster"),
+            (authority.sign(&key, HOST, 2000..2001), &unchecked, "has expired"),
+            (authority.sign(&key, HOST, 2999..3000), &unchecked, "not valid yet"),
+            (stranger.sign(&key, HOST, NOW), &unchecked, "unknown authority"),
+            (constrained.sign(&key, HOST, NOW), &constrained.properties(), "unknown authority"),
+            // The broker shows the certificate of another.
+            (authority.sign(&other_key, HOST, NOW), &unchecked, "unknown authority"),
+        ] {
+            let said = greet(certificate, &key, version, properties).await;
+            assert!(said.contains(expected), "{version:?}: no {expected:?} in {said}");
+        }
+    }
+}
+
+#[test]
+fn a_client_certificate_of_version_1_needs_only_its_key() {
+    let authority = OldAuthority::new(None);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = BASE64_STANDARD.encode(authority.sign(&key, "client", 2000..3000));
+    let with_key = |key: &rcgen::KeyPair| {
+        let text = format!(
+            "bootstrap.servers=a\n{}ssl.key.pem={}\n\
+             ssl.certificate.pem=-----BEGIN CERTIFICATE----- {certificate} -----END CERTIFICATE-----",
+            authority.properties(),
+            key.serialize_pem().replace('\n', " ")
+        );
+        Properties::parse(&text, false)
+    };
+    assert!(with_key(&key).unwrap().tls.unwrap().client_auth_cert_resolver.has_certs());
+    let error = with_key(&rcgen::KeyPair::generate().unwrap()).unwrap_err();
+    assert!(error.contains("cannot be used with the key"), "{error}");
 }

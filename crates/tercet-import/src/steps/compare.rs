@@ -2,17 +2,18 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 use tercet_client::{ApiError, Reader, Reason, Start, v1};
 use tercet_kafka::import::{Committed, split_batch};
-use tercet_streams::{ImportLimits, ImportedBatch, StreamRecord};
+use tercet_streams::format::kafka::Reshaping;
+use tercet_streams::{ImportError, ImportLimits, ImportedBatch, StreamRecord};
 
+use super::gaps::gap_until;
 use super::survey::Partition;
-use super::{Backoff, CONCURRENCY, Event, Failure, Import};
-use crate::source::FetchLimits;
+use super::{Backoff, CONCURRENCY, Event, Failure, Import, OLD_RECORDS_WAIT};
+use crate::source::{FetchLimits, Fetched, Hearing};
 
 /// The size of a fetch for a comparison of all records.
 const FETCH_BYTES: usize = 1 << 20;
@@ -57,7 +58,8 @@ pub(super) struct SourceRecords<'a> {
     partition: &'a Partition,
     offset: u64,
     fetch_bytes: usize,
-    pub(super) limits: ImportLimits,
+    limits: ImportLimits,
+    reshaping: Reshaping,
     fetched: Option<Committed>,
     decoded: VecDeque<StreamRecord>,
 }
@@ -76,9 +78,25 @@ impl<'a> SourceRecords<'a> {
             offset,
             fetch_bytes,
             limits: LIMITS,
+            reshaping: Reshaping {
+                replaces_header_names: true,
+                ..import.reshaping(LIMITS.plain_bytes_max)
+            },
             fetched: None,
             decoded: VecDeque::new(),
         }
+    }
+
+    /// Makes it refuse all that a copy would.
+    pub(super) fn with_limits_of_a_copy(mut self) -> Self {
+        let own = &self.partition.topic.own;
+        self.limits = ImportLimits {
+            record_bytes_max: own.record_bytes_max.try_into().unwrap_or(usize::MAX),
+            plain_bytes_max: own.request_bytes_max.try_into().unwrap_or(usize::MAX),
+            zeroes_missing_times: self.import.options.accepted.missing_times,
+        };
+        self.reshaping = self.import.reshaping(self.limits.plain_bytes_max);
+        self
     }
 
     /// Returns the next record before the offset `end`.
@@ -95,13 +113,11 @@ impl<'a> SourceRecords<'a> {
 
     async fn fetch(&self) -> Result<Committed, Failure> {
         let Self { import, partition, offset, fetch_bytes: bytes, .. } = *self;
-        let limits = FetchLimits { bytes, partition_bytes: bytes, wait: Duration::from_secs(1) };
-        let answer = import
-            .source
-            .fetch(partition.leader, &[partition.want(offset)], limits)
-            .await?
-            .remove(0);
-        let fetched = answer.map_err(|code| Failure::of_code(&partition.to_string(), code))?;
+        let limits = FetchLimits { bytes, partition_bytes: bytes, wait: OLD_RECORDS_WAIT };
+        let fetched = import.fetch_one(partition, offset, limits).await?;
+        if fetched.records.is_empty() && !import.with_end_gaps([partition]).await?.is_empty() {
+            return Ok(gap_until(partition.stable.max(offset + 1)));
+        }
         let found = Committed::of(
             fetched.records,
             offset,
@@ -111,9 +127,7 @@ impl<'a> SourceRecords<'a> {
         match found.obstacle {
             _ if found.next_offset > offset => Ok(found),
             Some((offset, why)) => Err(partition.stops(offset, why)),
-            None => Err(Failure::temporary(format!(
-                "the source sends nothing for {partition} at offset {offset}"
-            ))),
+            None => Err(partition.silent(offset)),
         }
     }
 
@@ -124,9 +138,17 @@ impl<'a> SourceRecords<'a> {
             return Ok(());
         }
         let (offset, next_seq, batch) = split_batch(&mut fetched.batches);
-        let checked = ImportedBatch::check(batch, self.offset, &self.limits);
-        let checked =
-            checked.map_err(|why| self.partition.stops(why.offset().unwrap_or(offset), why))?;
+        let stop = |why: ImportError| self.partition.stops(why.offset().unwrap_or(offset), why);
+        let checked = match ImportedBatch::check(batch.clone(), self.offset, &self.limits) {
+            Ok(checked) => checked,
+            Err(why) => {
+                let pieces = self.reshaping.apply(&batch, self.offset).map_err(stop)?;
+                let pieces = pieces.ok_or_else(|| stop(why))?;
+                fetched.batches = [pieces, fetched.batches].concat().into();
+                self.fetched = Some(fetched);
+                return Ok(());
+            }
+        };
         checked
             .iter()
             .for_each(|batch| batch.for_each(&mut |record| self.decoded.push_back(record)));
@@ -162,28 +184,55 @@ impl Import<'_> {
         stream.read(start).await.map_err(of_read)
     }
 
+    /// Fetches from one partition.
+    pub(super) async fn fetch_one(
+        &self,
+        partition: &Partition,
+        offset: u64,
+        limits: FetchLimits,
+    ) -> Result<Fetched, Failure> {
+        let wants = [partition.want(offset)];
+        let answers = self.source.fetch(partition.leader, &wants, limits).await;
+        let answer = answers.map_err(|error| partition.of_fetch(offset, error))?.remove(0);
+        answer.map_err(|code| Failure::of_code(&partition.to_string(), code))
+    }
+
     /// Checks that the source still has the end of what was copied. After an unclean election it may not.
     pub(super) async fn compare_end(&self, partition: &Partition) -> Result<(), Failure> {
-        let lost = |offset| {
-            let why = "the source has lost records that were copied, up to here, as after an unclean election. The \
-                       copy may be all that is left of them: save it (tercet read --json), and tercet import verify \
-                       says where they begin. Then delete the topic here, and copy it again";
-            Err(partition.stops(offset, why))
-        };
+        let Some(offset) = self.lost_offset(partition).await? else { return Ok(()) };
+        // A deposed leader lacks the newest records, too.
+        let name = [partition.topic.name.clone()];
+        let topic = self.source.metadata(Some(&name), Hearing::All).await?.topics.remove(0);
+        let now = topic.partitions.get(partition.number.cast_unsigned() as usize);
+        if now
+            .is_none_or(|now| now.leader != Some(partition.leader) || now.epoch != partition.epoch)
+        {
+            return Err(Failure::temporary(format!("{partition} has a new leader on the source")));
+        }
+        let why = "the source has lost records that were copied, up to here, as after an unclean election. The copy \
+                   may be all that is left of them: save it (tercet read --json), and tercet import verify says \
+                   where they begin. Then delete the topic here, and copy it again";
+        Err(partition.stops(offset, why))
+    }
+
+    /// Returns an offset at the end of the copy whose record the leader lacks.
+    async fn lost_offset(&self, partition: &Partition) -> Result<Option<u64>, Failure> {
         if partition.own.next_offset > partition.end {
-            return lost(partition.end);
+            return Ok(Some(partition.end));
         }
         if partition.own.next_offset <= partition.own.first_offset.max(partition.first) {
-            return Ok(());
+            return Ok(None);
         }
         let last =
             self.read_here(partition, Start::Last(1)).await?.next().await.map_err(of_read)?;
-        let Some(ours) = last.filter(|record| record.seq > partition.first) else { return Ok(()) };
-        match SourceRecords::new(self, partition, ours.seq - 1, 1).next(ours.seq).await? {
-            Some(theirs) if difference(&theirs, &ours).is_none() => Ok(()),
-            None if partition.topic.is_compacted() => Ok(()),
-            Some(_) | None => lost(ours.seq - 1),
-        }
+        let Some(ours) = last.filter(|record| record.seq > partition.first) else {
+            return Ok(None);
+        };
+        Ok(match SourceRecords::new(self, partition, ours.seq - 1, 1).next(ours.seq).await? {
+            Some(theirs) if difference(&theirs, &ours).is_none() => None,
+            None if partition.topic.is_compacted() => None,
+            Some(_) | None => Some(ours.seq - 1),
+        })
     }
 
     /// Compares offset, time, key, value and headers of all records that are copied so far.
@@ -191,7 +240,7 @@ impl Import<'_> {
     /// # Errors
     /// Returns the reason why they cannot be compared. The differences are in the result.
     pub async fn verify(&self) -> Result<Verified, Failure> {
-        let mut survey = self.first_survey().await?;
+        let mut survey = self.first_survey(Hearing::All).await?;
         Failure::check(std::mem::take(&mut survey.failures))?;
         if let Some(topic) = survey.topics.iter().find(|topic| topic.own.partitions.is_empty()) {
             return Err(Failure::lasting(format!(
@@ -200,7 +249,7 @@ impl Import<'_> {
             )));
         }
         let mut verified = Verified { partitions: survey.partitions.len(), ..Verified::default() };
-        verified.differences = self.obstacles(&survey).await;
+        verified.differences = self.obstacles(&survey).await?;
         self.note_held_back(survey.partitions.iter());
         survey
             .partitions

@@ -10,6 +10,7 @@ use super::cursor::{Cursor, Track};
 use super::round::{Round, Totals};
 use super::survey::Survey;
 use super::{Backoff, CONCURRENCY, Failure, Import};
+use crate::source::Hearing;
 
 /// A failure that lasts so long is reported, even if other partitions go on.
 const NOTE_AFTER: Duration = Duration::from_secs(5);
@@ -33,6 +34,11 @@ pub struct Copied {
     pub failures: Vec<String>,
 }
 
+/// A copy that follows draws no conclusion from an end, so it need not wait for a broker that is down.
+const fn hearing_of(follows: bool) -> Hearing {
+    if follows { Hearing::Prompt } else { Hearing::All }
+}
+
 impl Import<'_> {
     /// Creates the topics, and copies what the source has committed so far. If it `follows`, it goes on until the
     /// topics are opened, or all partitions have stopped.
@@ -40,7 +46,7 @@ impl Import<'_> {
     /// # Errors
     /// Returns the reason why it cannot begin or go on. A partition that stops alone is in the result.
     pub async fn copy(&self, follows: bool) -> Result<Copied, Failure> {
-        let survey = self.first_survey().await?;
+        let survey = self.first_survey(hearing_of(follows)).await?;
         Failure::check(survey.failures)?;
         for topic in survey.topics.iter().filter(|topic| !topic.is_finished()) {
             for setting in &topic.own.refused_settings {
@@ -55,13 +61,14 @@ impl Import<'_> {
         let (mut tracks, mut backoff) = (BTreeMap::<u64, Track>::new(), Backoff::new(timeout));
         let (totals, mut healthy_at, mut was_refused) = (Totals::new(), Instant::now(), false);
         loop {
-            let Survey { topics, partitions, failures } = match self.survey(true).await {
-                Ok(survey) => survey,
-                Err(failure) => {
-                    backoff.wait(self, failure).await?;
-                    continue;
-                }
-            };
+            let Survey { topics, partitions, failures } =
+                match self.survey(true, hearing_of(follows)).await {
+                    Ok(survey) => survey,
+                    Err(failure) => {
+                        backoff.wait(self, failure).await?;
+                        continue;
+                    }
+                };
             let (mut temporary, mut lasting): (Vec<_>, Vec<_>) =
                 failures.into_iter().partition(|it| it.is_temporary);
             lasting.extend(partitions.iter().filter_map(|it| it.check_final().err()));
@@ -96,11 +103,11 @@ impl Import<'_> {
             if let Some(Cursor { partition, offset, .. }) =
                 cursors.iter().find(|it| !follows && !has_moved && it.has_work(false))
             {
-                let why = format!("the source sends nothing for {partition} at offset {offset}");
-                outcome = outcome.and(Err(Failure::temporary(why)));
+                outcome = outcome.and(Err(partition.silent(*offset)));
             }
+            let has_found_gaps = self.settle_end_gaps(&mut cursors).await;
             tracks.extend(cursors.into_iter().map(|it| (it.partition.own.stream_id, it.track)));
-            if has_moved || outcome.is_ok() {
+            if has_moved || has_found_gaps || outcome.is_ok() {
                 backoff = Backoff::new(timeout);
             }
             match outcome {

@@ -1,10 +1,12 @@
 //! The state of one partition during a copy. It turns each answer of the source into a part for Tercet.
 
+use std::ops::Range;
 use std::time::SystemTime;
 
 use tercet_client::v1;
 use tercet_kafka::import::Committed;
 
+use super::gaps::gap_until;
 use super::survey::Partition;
 use super::{Failure, Import};
 use crate::source::Fetched;
@@ -28,6 +30,10 @@ pub(super) struct Track {
     pub(super) missed: u64,
     /// The offset after the last of them. A part that is sent again must not count twice.
     missed_end: u64,
+    /// Whether its next fetch asks for no other partition, because an answer for several was too large.
+    pub(super) fetches_alone: bool,
+    /// Offsets at its end for which the source has no batch, if the user accepts that.
+    pub(super) end_gap: Option<Range<u64>>,
     pub(super) failure: Option<Failure>,
 }
 
@@ -42,6 +48,8 @@ pub(super) struct Cursor {
     pub(super) served: u64,
     /// Whether it needs a new survey.
     pub(super) is_outdated: bool,
+    /// Whether the source has had time and room for its next records, and has sent nothing.
+    pub(super) is_silent: bool,
 }
 
 pub(super) fn now_ms() -> u64 {
@@ -61,7 +69,7 @@ impl Cursor {
         let newest = own.caught_up.into_iter().chain(track.caught_up).max_by_key(|it| it.time_ms);
         track.caught_up = newest.map(|it| partition.topic.with_tombstones(it));
         let (offset, expected) = (own.next_offset, (own, track.caught_up));
-        Self { partition, track, offset, expected, served: 0, is_outdated: false }
+        Self { partition, track, offset, expected, served: 0, is_outdated: false, is_silent: false }
     }
 
     pub(super) fn has_work(&self, follows: bool) -> bool {
@@ -75,6 +83,17 @@ impl Cursor {
     /// Returns the offset to ask the source for.
     pub(super) fn wanted(&self) -> u64 {
         self.offset.max(self.partition.first)
+    }
+
+    /// Returns whether the source should have records at the offset that is wanted.
+    pub(super) fn expects_records(&self) -> bool {
+        self.wanted() < self.partition.stable && self.gap_end().is_none()
+    }
+
+    /// Returns the end of the accepted gap, if that is next.
+    fn gap_end(&self) -> Option<u64> {
+        let gap = self.track.end_gap.as_ref()?;
+        gap.contains(&self.wanted()).then_some(gap.end)
     }
 
     /// Stops it for good, or until the next survey. Returns a temporary failure.
@@ -98,8 +117,10 @@ impl Cursor {
         let (Partition { topic, first, own, .. }, offset, from) =
             (&self.partition, self.offset, self.wanted());
         let stable = fetched.stable_offset.cast_unsigned();
-        let Committed { batches, next_offset, has_holes, obstacle } =
-            Committed::of(fetched.records, from, stable, &fetched.aborted);
+        let Committed { batches, next_offset, has_holes, obstacle } = match self.gap_end() {
+            Some(end) if fetched.records.is_empty() && end <= stable => gap_until(end),
+            Some(_) | None => Committed::of(fetched.records, from, stable, &fetched.aborted),
+        };
         if let Some((offset, why)) = obstacle.filter(|_| next_offset == from) {
             return Err(self.partition.stops(offset, why));
         }

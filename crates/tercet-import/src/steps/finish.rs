@@ -11,6 +11,7 @@ use tercet_text::{show_size, visible};
 use super::groups::{PlannedGroup, UNLISTED_GROUPS};
 use super::survey::{Partition, Survey, stream_of};
 use super::{CONCURRENCY, Failure, Import};
+use crate::source::Hearing;
 
 /// The most offsets in a request. With their metadata, they stay below a megabyte.
 const OFFSETS_MAX: usize = 200;
@@ -56,7 +57,7 @@ impl Import<'_> {
     /// # Errors
     /// Returns the reason why it may not. Unless the message says otherwise, no topic is opened.
     pub async fn finish(&self, quiet: Duration) -> Result<Finished, Failure> {
-        let mut before = self.first_survey().await?;
+        let mut before = self.first_survey(Hearing::All).await?;
         let begun = Instant::now();
         Failure::check(std::mem::take(&mut before.failures))?;
         check_still(&before, &before)?;
@@ -124,7 +125,7 @@ impl Import<'_> {
     }
 
     /// Checks that no limit of size would delete records at once. Kafka keeps a segment more, and counts less.
-    fn check_sizes(&self, survey: &Survey) -> Result<(), Failure> {
+    pub(super) fn check_sizes(&self, survey: &Survey) -> Result<(), Failure> {
         let excess = |it: &&Partition| {
             it.own.bytes.saturating_sub(it.topic.own.retention_bytes.unwrap_or(u64::MAX))
         };

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
-use tercet_client::Reason;
+use tercet_client::{Reason, v1};
+use tercet_streams::GROUP_NOTE_BYTES_MAX;
 use tercet_text::visible;
 
 use super::survey::{Survey, matches};
@@ -32,8 +33,8 @@ pub struct PlannedGroup {
 enum Found {
     /// The user may not describe it.
     Hidden,
-    /// It has offsets to copy, or is behind the source in a topic that is open, or neither.
-    Read(Option<PlannedGroup>, Option<String>),
+    /// It may have offsets to copy. The texts say why offsets would be lost.
+    Read(Option<PlannedGroup>, Vec<String>),
 }
 
 impl Import<'_> {
@@ -72,12 +73,8 @@ impl Import<'_> {
         for (name, found) in known {
             match found {
                 Found::Hidden => hidden.push(name),
-                Found::Read(group, behind) => {
-                    problems.extend(
-                        behind
-                            .into_iter()
-                            .chain(group.as_ref().and_then(|it| self.check_whole(it))),
-                    );
+                Found::Read(group, its_problems) => {
+                    problems.extend(its_problems);
                     groups.extend(group);
                 }
             }
@@ -97,7 +94,7 @@ impl Import<'_> {
         if group.kind == "share" {
             let name = visible(&group.name);
             self.note(&format!("the share group {name} does not move: if it reads these topics, let it finish its records"));
-            return Ok(Found::Read(None, None));
+            return Ok(Found::Read(None, Vec::new()));
         }
         let topic = |name: &str| {
             let found = survey.topics.binary_search_by(|topic| (*topic.name).cmp(name));
@@ -114,10 +111,10 @@ impl Import<'_> {
         let (opened, mut offsets): (Vec<_>, Vec<_>) = offsets
             .into_iter()
             .partition(|it| topic(&it.topic).is_some_and(|topic| topic.is_finished()));
-        let behind = self.behind(&group.name, &opened, survey).await?;
+        let mut problems = Vec::from_iter(self.behind(&group.name, &opened, survey).await?);
         offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         if offsets.is_empty() {
-            return Ok(Found::Read(None, behind));
+            return Ok(Found::Read(None, problems));
         }
         let mut other_topics = BTreeSet::new();
         for name in BTreeSet::from_iter(others.into_iter().map(|it| it.topic)) {
@@ -130,7 +127,55 @@ impl Import<'_> {
             }
         }
         let (name, members) = (group.name.clone(), self.source.members(group).await?);
-        Ok(Found::Read(Some(PlannedGroup { name, members, other_topics, offsets }), behind))
+        let group = PlannedGroup { name, members, other_topics, offsets };
+        problems.extend(self.check_whole(&group));
+        problems.extend(check_metadata(&group));
+        problems.extend(self.check_here(&group, survey).await?);
+        Ok(Found::Read(Some(group), problems))
+    }
+
+    /// Returns why Tercet would refuse the offsets of a group, if it would.
+    async fn check_here(
+        &self,
+        group: &PlannedGroup,
+        survey: &Survey,
+    ) -> Result<Option<String>, Failure> {
+        let name = visible(&group.name);
+        // A request without offsets changes nothing, and checks the name and the token.
+        let empty = v1::ImportOffsetsRequest { group: group.name.clone(), ..Default::default() };
+        match self.client.import_offsets(empty).await.map_err(Failure::from) {
+            Ok(()) => {}
+            Err(failure) if failure.is_temporary => return Err(failure),
+            Err(failure) => {
+                let remedy = "To leave it out, use --skip-group";
+                return Ok(Some(format!("group {name} on Tercet: {failure}. {remedy}")));
+            }
+        }
+        let here = match self.client.group(&group.name).await {
+            Err(error) if error.reason == Reason::NotFound => return Ok(None),
+            info => info?,
+        };
+        if !here.members.is_empty() {
+            return Ok(Some(format!(
+                "the group {name} has members on Tercet: stop them, or leave the group out (--skip-group)"
+            )));
+        }
+        if self.options.accepted.replaced_offsets {
+            return Ok(None);
+        }
+        let own =
+            BTreeMap::from_iter(here.offsets.into_iter().map(|own| (own.stream, own.next_seq)));
+        Ok(group.offsets.iter().find_map(|stored| {
+            let partition = survey.partition(&stored.topic, stored.partition)?;
+            let there = stored.offset.cast_unsigned().min(partition.end);
+            let here = own.get(&partition.stream()).copied().flatten()?.saturating_sub(1);
+            (here != there).then(|| {
+                format!(
+                    "{partition}: the group {name} has the offset {here} here, and {there} on the source: replace \
+                     it with --accept replaced-offsets, or keep it with --skip-group"
+                )
+            })
+        }))
     }
 
     /// Names the first of these offsets in open topics that the group lacks here. It has gone on at the source since
@@ -174,6 +219,19 @@ impl Import<'_> {
             )
         })
     }
+}
+
+/// Names the first offset of a group whose metadata is too long. Kafka counts characters, and Tercet bytes.
+fn check_metadata(group: &PlannedGroup) -> Option<String> {
+    let long = group.offsets.iter().find(|stored| stored.metadata.len() > GROUP_NOTE_BYTES_MAX)?;
+    Some(format!(
+        "the offset of the group {} in partition {} of {} has {} bytes of metadata, and Tercet takes \
+         {GROUP_NOTE_BYTES_MAX}: commit it again with less, or leave the group out (--skip-group)",
+        visible(&group.name),
+        long.partition,
+        long.topic,
+        long.metadata.len()
+    ))
 }
 
 fn first_few<'a>(names: impl IntoIterator<Item = &'a String>) -> String {

@@ -7,6 +7,7 @@ mod compare;
 mod copy;
 mod cursor;
 mod finish;
+mod gaps;
 mod groups;
 mod plan;
 mod round;
@@ -18,6 +19,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Client, Outcome};
+use tercet_streams::format::kafka::Reshaping;
 
 pub use self::compare::Verified;
 pub use self::copy::Copied;
@@ -30,6 +32,11 @@ use crate::source::{self, Source};
 const CONCURRENCY: usize = 4;
 /// The first and the longest pause after a failure.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// How long the source may take for records that it has. Kafka 3.6 and 3.7 cancel a read from tiered storage after
+/// the wait of its fetch. A broker that has the records at hand answers at once.
+const OLD_RECORDS_WAIT: Duration = Duration::from_secs(5);
+/// The most bytes that the records of a batch take without compression, while it is cut.
+const PLAIN_BYTES_MAX: usize = 256 << 20;
 
 /// The user's choices for an import.
 #[derive(Clone, Debug)]
@@ -65,6 +72,10 @@ pub struct Accepted {
     pub size_limits: bool,
     /// The copy was trimmed further than its source.
     pub trims: bool,
+    /// The last offsets of a compacted partition count as a gap if the source sends nothing for them.
+    pub end_gaps: bool,
+    /// Bytes that are not UTF-8 in the name of a header become U+FFFD.
+    pub header_names: bool,
 }
 
 /// A message from a running step to its user.
@@ -126,6 +137,15 @@ impl<'a> Import<'a> {
     /// Names the first of these partitions that has an open transaction. A busy topic has one in each.
     fn note_held_back<'b>(&self, mut partitions: impl Iterator<Item = &'b survey::Partition>) {
         partitions.find_map(survey::Partition::held_back).iter().for_each(|text| self.note(text));
+    }
+
+    /// Returns the rules for batches that Tercet does not take as they are.
+    const fn reshaping(&self, batch_bytes_max: usize) -> Reshaping {
+        Reshaping {
+            batch_bytes_max,
+            plain_bytes_max: PLAIN_BYTES_MAX,
+            replaces_header_names: self.options.accepted.header_names,
+        }
     }
 
     fn note_retry(&self, failure: &Failure) {

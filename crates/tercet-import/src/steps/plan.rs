@@ -1,18 +1,27 @@
 //! Says what an import would copy, and what would not fit. It changes nothing.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
-use tercet_streams::ImportLimits;
 use tercet_text::show_size;
 
 use super::compare::SourceRecords;
+use super::gaps::END_GAP;
 use super::groups::{PlannedGroup, UNLISTED_GROUPS};
 use super::survey::{Partition, Survey, Topic};
-use super::{CONCURRENCY, Failure, Import};
+use super::{Backoff, CONCURRENCY, Failure, Import};
+use crate::source::{FetchLimits, Hearing};
 
 /// About the most that a partition takes in the table of streams without its name, and what a topic adds.
 const PARTITION_BYTES: usize = 168;
 const TOPIC_BYTES: usize = 512;
+/// The topic in which a schema registry keeps its schemas by default.
+const SCHEMAS: &str = "_schemas";
+
+/// The obstacle of each partition that is checked, if it has one, by its topic and number.
+type Checked = BTreeMap<(String, i32), Option<String>>;
 
 /// The result of [`Import::plan`].
 #[derive(Clone, Default, Debug, Serialize)]
@@ -48,7 +57,7 @@ impl Import<'_> {
     /// # Errors
     /// Returns the reason why one of them cannot be asked.
     pub async fn plan(&self) -> Result<Plan, Failure> {
-        let survey = self.first_survey().await?;
+        let survey = self.first_survey(Hearing::All).await?;
         let names = Vec::from_iter(survey.topics.iter().map(|topic| topic.name.clone()));
         let sizes = self.source.sizes(&names).await.unwrap_or_default();
         let (groups, problems) = self.groups(&survey).await?;
@@ -89,36 +98,96 @@ impl Import<'_> {
         plan.problems.extend(check_catalog(&survey));
         plan.warnings.extend(survey.partitions.iter().filter_map(Partition::held_back));
         plan.warnings.extend(survey.partitions.iter().filter_map(Partition::overdue));
-        plan.problems.extend(self.obstacles(&survey).await);
+        plan.warnings.extend(self.left_out_schemas(&survey).await?);
+        plan.problems.extend(self.obstacles(&survey).await?);
+        plan.problems.extend(self.check_sizes(&survey).err().map(|failure| failure.message));
         self.check_disks(needed, &mut plan).await;
         Ok(plan)
     }
 
-    /// Returns why partitions cannot go on, or lack records of the source.
-    pub(super) async fn obstacles(&self, survey: &Survey) -> Vec<String> {
-        let all = stream::iter(&survey.partitions).map(|it| self.check(it)).buffered(CONCURRENCY);
-        let lasting = |result: Result<(), Failure>| {
-            result.err().filter(|it| !it.is_temporary).map(|it| it.message)
-        };
-        all.filter_map(|result| std::future::ready(lasting(result))).collect().await
+    /// Returns a warning if the source has a schema registry whose topic neither moves nor has moved.
+    async fn left_out_schemas(&self, survey: &Survey) -> Result<Option<String>, Failure> {
+        if survey.topics.iter().any(|topic| topic.name == SCHEMAS) {
+            return Ok(None);
+        }
+        let name = [SCHEMAS.to_owned()];
+        let ask = async || Ok(self.source.metadata(Some(&name), Hearing::Prompt).await?);
+        let is_there = self.retry(ask).await?.topics[0].error.is_none();
+        let is_left_out =
+            is_there && self.client.stream(SCHEMAS).partition(0).info().await.is_err();
+        Ok(is_left_out.then(|| {
+            format!(
+                "the topic {SCHEMAS} is left out, and records that name a schema cannot be decoded without it: \
+                 import it, too, unless the schema registry stays on the source"
+            )
+        }))
     }
 
-    async fn check(&self, partition: &Partition) -> Result<(), Failure> {
+    /// Returns why partitions cannot go on, or lack records of the source.
+    ///
+    /// # Errors
+    /// Some partition cannot be checked within the timeout, so a copy would not get on either.
+    pub(super) async fn obstacles(&self, first: &Survey) -> Result<Vec<String>, Failure> {
+        let mut checked = Checked::new();
+        let mut backoff = Backoff::new(Some(self.options.timeout));
+        let mut outcome = self.check_the_rest(first, &mut checked).await;
+        while let Err(failure) = outcome {
+            backoff.wait(self, failure).await?;
+            let count = checked.len();
+            let survey = self.first_survey(Hearing::All).await?;
+            outcome = self.check_the_rest(&survey, &mut checked).await;
+            if checked.len() > count {
+                backoff = Backoff::new(Some(self.options.timeout));
+            }
+        }
+        Ok(checked.into_values().flatten().collect())
+    }
+
+    /// Checks the partitions that are not checked yet. Returns a temporary failure if some are left.
+    async fn check_the_rest(&self, survey: &Survey, checked: &mut Checked) -> Result<(), Failure> {
+        let key_of = |partition: &Partition| (partition.topic.name.clone(), partition.number);
+        let mut rest = Vec::from_iter(&survey.partitions);
+        rest.retain(|partition| !checked.contains_key(&key_of(partition)));
+        let is_behind =
+            |partition: &&Partition| !partition.topic.is_finished() && partition.lag() > 0;
+        let with_gaps = self.with_end_gaps(rest.iter().copied().filter(is_behind)).await?;
+        let checks = stream::iter(&rest)
+            .map(|partition| self.check(partition, with_gaps.contains(&partition.stream())));
+        let results: Vec<_> = checks.buffered(CONCURRENCY).collect().await;
+        let mut outcome = Ok(());
+        for (partition, result) in rest.into_iter().zip(results) {
+            match result.err() {
+                Some(failure) if failure.is_temporary => outcome = Err(failure),
+                lasting => {
+                    drop(checked.insert(key_of(partition), lasting.map(|failure| failure.message)))
+                }
+            }
+        }
+        outcome
+    }
+
+    async fn check(&self, partition: &Partition, has_end_gap: bool) -> Result<(), Failure> {
         let Partition { topic, first, stable, own, .. } = partition;
         if topic.is_finished() {
             return partition.check_final();
         }
         self.check_beginning(partition)?;
         self.compare_end(partition).await?;
-        // Old formats and missing times show in the next batch.
+        if has_end_gap && !self.options.accepted.end_gaps {
+            return Err(Failure::lasting(format!(
+                "{partition} stops before offset {stable}: {END_GAP}"
+            )));
+        }
         let offset = own.next_offset.max(*first);
-        let mut records = SourceRecords::new(self, partition, offset, 1);
-        records.limits = ImportLimits {
-            record_bytes_max: topic.own.record_bytes_max.try_into().unwrap_or(usize::MAX),
-            plain_bytes_max: topic.own.request_bytes_max.try_into().unwrap_or(usize::MAX),
-            zeroes_missing_times: self.options.accepted.missing_times,
-        };
-        records.next((offset + 1).min(*stable)).await.map(drop)
+        // A copy that has begun may stand in the gap, and a fetch there would wait in vain.
+        if offset >= *stable || has_end_gap && own.caught_up.is_some() {
+            // Only a fetch shows whether the user may read the topic.
+            let limits = FetchLimits { bytes: 1, partition_bytes: 1, wait: Duration::ZERO };
+            return self.fetch_one(partition, *stable, limits).await.map(drop);
+        }
+        // Old formats and missing times show in the next batch.
+        let mut records = SourceRecords::new(self, partition, offset, 1).with_limits_of_a_copy();
+        records.next(offset + 1).await.map(drop)
     }
 
     /// Checks that nobody has trimmed the copy further than its source.

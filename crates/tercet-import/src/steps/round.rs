@@ -9,8 +9,9 @@ use tercet_client::v1;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::cursor::{Cursor, now_ms};
-use super::{Event, Failure, Import};
-use crate::source::{Code, FetchLimits, Fetched};
+use super::gaps::has_no_records;
+use super::{Event, Failure, Import, OLD_RECORDS_WAIT};
+use crate::source::{self, Cause, Code, FetchLimits, Fetched};
 
 /// The size of a fetch, and the most that are in memory together.
 const FETCH_BYTES: usize = 4 << 20;
@@ -18,7 +19,7 @@ const FETCHES_MAX: usize = 6;
 /// The least size of a fetch under a limit of the rate.
 const FETCH_BYTES_MIN: usize = 64 << 10;
 /// How long the source waits for new records.
-const FETCH_WAIT: Duration = Duration::from_millis(200);
+const NEW_RECORDS_WAIT: Duration = Duration::from_millis(200);
 /// How long a round goes on after a failure, so that the other partitions are not held up.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
@@ -103,35 +104,65 @@ impl<'a> Round<'a> {
             let mut wanted =
                 Vec::from_iter((0..cursors.len()).filter(|at| is_wanted(&cursors[*at])));
             wanted.sort_by_key(|at| cursors[*at].served);
+            if let Some(&alone) = wanted.iter().find(|at| cursors[**at].track.fetches_alone) {
+                wanted = vec![alone];
+            }
             if wanted.is_empty() && waiting.items.is_empty() {
                 return Ok(());
             }
-            let sizes =
-                Vec::from_iter(waiting.items.iter().map(|(at, part)| (*at, part.batches.len())));
+            let places = Vec::from_iter(waiting.items.iter().map(|(at, _)| *at));
             let send = async {
                 let Answer { items, permit: _held, .. } =
                     std::mem::replace(&mut waiting, Answer::NONE);
-                self.import.send(items.into_iter().map(|(_, part)| part).collect(), bytes_max).await
+                let parts = items.into_iter().map(|(_, part)| part).collect();
+                self.import.send(parts, bytes_max, &self.totals.bytes).await
             };
-            let (results, fetched) = join(send, self.fetch(cursors, wanted)).await;
-            for ((at, bytes), result) in sizes.into_iter().zip(results?) {
-                self.totals
-                    .bytes
-                    .update(|sum| sum + if result.complete { bytes as u64 } else { 0 });
+            let (results, fetched) = join(send, self.fetch(cursors, &wanted)).await;
+            for (at, result) in places.into_iter().zip(results?) {
                 self.count(&mut cursors[at], |cursor| cursor.note_stored(result));
             }
             number += 1;
-            waiting = self.take(cursors, fetched?, number);
+            match fetched {
+                Ok(answer) => waiting = self.take(cursors, answer, number),
+                Err(error) => self.single_out(cursors, &wanted, error)?,
+            }
             (self.import.report)(Event::Progress(self.totals.done.get(), self.totals.left.get()));
         }
+    }
+
+    /// Looks for the partition whose batch has made an answer too large, and stops only that one. Returns any other
+    /// error of a fetch.
+    fn single_out(
+        &self,
+        cursors: &mut [Cursor],
+        wanted: &[usize],
+        error: source::Error,
+    ) -> Result<(), Failure> {
+        if !matches!(error.cause, Cause::TooLarge { .. }) {
+            return Err(error.into());
+        }
+        if let [at] = *wanted {
+            let cursor = &mut cursors[at];
+            let failure = cursor.partition.of_fetch(cursor.wanted(), error);
+            if cursor.follows_on() {
+                self.fail(cursor.fail(failure));
+            }
+            return Ok(());
+        }
+        for &at in wanted {
+            // The last part may be stored only in part, and the fetch must go on from there.
+            cursors[at].follows_on();
+            cursors[at].track.fetches_alone = true;
+        }
+        Ok(())
     }
 
     /// Fetches for the cursors at these positions.
     async fn fetch(
         &self,
         cursors: &[Cursor],
-        wanted: Vec<usize>,
-    ) -> Result<Answer<'_, Result<Fetched, Code>>, Failure> {
+        wanted: &[usize],
+    ) -> Result<Answer<'_, Result<Fetched, Code>>, source::Error> {
         if wanted.is_empty() {
             return Ok(Answer::NONE);
         }
@@ -139,8 +170,15 @@ impl<'a> Round<'a> {
         tokio::time::sleep_until(self.totals.fetch_at.get().into()).await;
         let bytes = rate.and_then(|rate| usize::try_from(rate / 8).ok());
         let bytes = bytes.map_or(FETCH_BYTES, |bytes| bytes.clamp(FETCH_BYTES_MIN, FETCH_BYTES));
+        let wait = if wanted.iter().any(|at| cursors[*at].expects_records()) {
+            OLD_RECORDS_WAIT
+        } else if cursors[wanted[0]].track.fetches_alone {
+            Duration::ZERO
+        } else {
+            NEW_RECORDS_WAIT
+        };
         // Kafka ends a partition's share inside a batch, which is fetched again. So few large shares waste least.
-        let limits = FetchLimits { bytes, partition_bytes: bytes, wait: FETCH_WAIT };
+        let limits = FetchLimits { bytes, partition_bytes: bytes, wait };
         let wants = Vec::from_iter(
             wanted.iter().map(|at| cursors[*at].partition.want(cursors[*at].wanted())),
         );
@@ -151,7 +189,7 @@ impl<'a> Round<'a> {
             let time = Duration::from_secs_f64(bytes as f64 / rate as f64);
             self.totals.fetch_at.update(|at| at.max(begun) + time);
         }
-        Ok(Answer { items: wanted.into_iter().zip(answers).collect(), asked_ms, permit })
+        Ok(Answer { items: wanted.iter().copied().zip(answers).collect(), asked_ms, permit })
     }
 
     /// Makes the parts of the answer to the fetch with this number.
@@ -162,9 +200,18 @@ impl<'a> Round<'a> {
         number: u64,
     ) -> Answer<'b, v1::ImportPart> {
         let (Answer { items, asked_ms, permit }, mut parts) = (answer, Vec::new());
+        // In any other answer, a partition may have found no room.
+        let is_empty = items.iter().all(|(_, fetched)| has_no_records(fetched));
         for (at, fetched) in items {
             let cursor = &mut cursors[at];
+            cursor.track.fetches_alone = false;
             if !cursor.follows_on() {
+                continue;
+            }
+            if is_empty && !self.follows && cursor.expects_records() {
+                cursor.is_silent = true;
+                let failure = cursor.partition.silent(cursor.wanted());
+                self.fail(cursor.fail(failure));
                 continue;
             }
             let fetched =

@@ -1,11 +1,13 @@
 //! Sends what was fetched to Tercet, in requests that it takes, until all is stored or cannot be.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_client::v1;
 use tercet_kafka::import::split_batch;
 use tercet_streams::ImportError;
+use tercet_streams::format::kafka::Reshaping;
 
 use super::{Backoff, Failure, Import};
 
@@ -17,20 +19,24 @@ const PART_BYTES: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Import<'_> {
-    /// Sends parts in requests of at most `bytes_max`. Returns the last result of each.
+    /// Sends parts in requests of at most `bytes_max`. Returns the last result of each, and adds the bytes of the
+    /// batches that are stored to `stored_bytes`.
     pub(super) async fn send(
         &self,
         mut parts: Vec<v1::ImportPart>,
         bytes_max: usize,
+        stored_bytes: &Cell<u64>,
     ) -> Result<Vec<v1::ImportResult>, Failure> {
-        let (mut results, mut backoff) = (vec![None; parts.len()], Backoff::new(Some(TIMEOUT)));
-        loop {
-            let (mut places, mut room) = (Vec::new(), bytes_max);
+        let mut results = vec![None; parts.len()];
+        let mut backoff = Backoff::new(Some(TIMEOUT));
+        while results.iter().any(Option::is_none) {
+            let mut places = Vec::new();
+            let mut room = bytes_max;
             let mut request = v1::ImportBatchesRequest {
                 parts: Vec::new(),
                 zero_missing_times: self.options.accepted.missing_times,
             };
-            for (at, part) in parts.iter().enumerate() {
+            for (at, part) in parts.iter_mut().enumerate() {
                 if results[at].is_some() || places.len() == PARTS_MAX {
                     continue;
                 }
@@ -39,25 +45,34 @@ impl Import<'_> {
                         places.push((at, sent.batches.len() == part.batches.len()));
                         request.parts.push(sent);
                     }
-                    None if places.is_empty() => results[at] = Some(too_large(part, bytes_max)),
+                    None if places.is_empty() => {
+                        let refusal = too_large(part, bytes_max);
+                        results[at] = self.unless_reshaped(part, refusal, bytes_max);
+                    }
                     None => break,
                 }
             }
             if places.is_empty() {
-                return Ok(results.into_iter().flatten().collect());
+                continue;
             }
-            let (answers, mut has_progress) = (self.client.import_batches(&request).await?, false);
+            let answers = self.client.import_batches(&request).await?;
+            let mut has_progress = false;
             for ((at, is_whole), answer) in places.into_iter().zip(answers) {
-                let (part, offset) = (&mut parts[at], answer.next_offset);
-                let is_over = answer.complete && is_whole
-                    || !answer.refusal.is_empty()
-                    || !(part.offset..=part.next_offset).contains(&offset);
+                let part = &mut parts[at];
+                let offset = answer.next_offset;
+                let complete = answer.complete && is_whole;
+                // Otherwise another importer is ahead.
+                let is_within = (part.offset..=part.next_offset).contains(&offset);
+                let is_over = complete || !answer.refusal.is_empty() || !is_within;
                 has_progress |= is_over || offset > part.offset;
-                if is_over {
-                    results[at] =
-                        Some(v1::ImportResult { complete: answer.complete && is_whole, ..answer });
-                } else {
+                if is_within {
+                    let bytes_before = part.batches.len();
                     skip_to(part, offset);
+                    stored_bytes.update(|sum| sum + (bytes_before - part.batches.len()) as u64);
+                }
+                if is_over {
+                    let result = v1::ImportResult { complete, ..answer };
+                    results[at] = self.unless_reshaped(part, result, bytes_max);
                 }
             }
             if has_progress {
@@ -67,7 +82,51 @@ impl Import<'_> {
                 backoff.wait(self, failure).await?;
             }
         }
+        Ok(results.into_iter().flatten().collect())
     }
+
+    /// Returns the result of a part, unless it refuses a batch that can be sent in another shape. The importer
+    /// decompresses no other batch.
+    fn unless_reshaped(
+        &self,
+        part: &mut v1::ImportPart,
+        result: v1::ImportResult,
+        bytes_max: usize,
+    ) -> Option<v1::ImportResult> {
+        if result.refusal.is_empty() {
+            return Some(result);
+        }
+        let reshaping = self.reshaping(bytes_max.saturating_sub(PART_BYTES + part.stream.len()));
+        match reshape(part, result.refused_offset, &reshaping) {
+            Ok(true) => None,
+            Ok(false) => Some(result),
+            Err(why) => Some(v1::ImportResult {
+                refusal: why.to_string(),
+                refused_offset: why.offset().unwrap_or(result.refused_offset),
+                ..result
+            }),
+        }
+    }
+}
+
+/// Replaces the batch that covers an offset by its pieces. Returns whether the part has changed.
+fn reshape(
+    part: &mut v1::ImportPart,
+    offset: u64,
+    reshaping: &Reshaping,
+) -> Result<bool, ImportError> {
+    let mut rest = part.batches.clone();
+    while !rest.is_empty() {
+        let before = part.batches.slice(..part.batches.len() - rest.len());
+        let (_, next_seq, batch) = split_batch(&mut rest);
+        if next_seq > offset + 1 {
+            let from = part.offset.max(part.first_offset);
+            let Some(pieces) = reshaping.apply(&batch, from)? else { break };
+            part.batches = [before, pieces, rest].concat().into();
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns as much of a part as fits into `room`, and takes that from the room.
@@ -112,7 +171,9 @@ fn too_large(part: &v1::ImportPart, bytes_max: usize) -> v1::ImportResult {
 
 #[cfg(test)]
 mod tests {
-    use tercet_streams::format::kafka::BatchWriter;
+    use proptest::prelude::*;
+    use tercet_streams::format::kafka::{APPEND_TIME, BatchWriter};
+    use tercet_streams::{ImportLimits, ImportedBatch, StreamRecord};
 
     use super::*;
 
@@ -140,6 +201,56 @@ mod tests {
         let cut = of(3 * length - 1).unwrap();
         assert_eq!((cut.batches.len(), cut.next_offset, cut.caught_up), (2 * length, 22, None));
         assert_eq!(of(length - 1), None);
+    }
+
+    /// Returns the records of batches from an offset on, and the offset after the last batch.
+    fn records_of(
+        mut batches: Bytes,
+        from: u64,
+        plain_bytes_max: usize,
+    ) -> (Vec<StreamRecord>, u64) {
+        let limits =
+            ImportLimits { record_bytes_max: 100, plain_bytes_max, zeroes_missing_times: true };
+        let mut records = Vec::new();
+        let mut end = from;
+        while !batches.is_empty() {
+            let (_, next_seq, batch) = split_batch(&mut batches);
+            let checked = ImportedBatch::check(batch, end, &limits).unwrap().unwrap();
+            assert!(checked.plain_bytes <= plain_bytes_max);
+            checked.for_each(&mut |record| records.push(record));
+            end = next_seq - 1;
+        }
+        (records, end)
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded())]
+
+        #[test]
+        fn the_pieces_of_a_batch_have_its_records_and_its_end(
+            shapes in proptest::collection::vec((1..4_u64, -1..5000_i64, 20..60_usize), 20..40),
+            codec in 0..5_i16,
+            kind_of_time in proptest::sample::select(vec![0, APPEND_TIME]),
+            from in 0..20_u64,
+        ) {
+            let mut bytes = Vec::new();
+            let mut writer = BatchWriter::begin(&mut bytes, 5);
+            let mut seq = 4;
+            for (step, time_ms, size) in shapes {
+                seq += step;
+                let value = vec![7; size];
+                let headers = [("h", None)].into_iter();
+                writer.push(&mut bytes, (seq, time_ms), [None, Some(&value)], headers);
+            }
+            writer.end(&mut bytes, seq + 3, codec | kind_of_time);
+            let whole = Bytes::from(bytes);
+            let mut part = v1::ImportPart { offset: from, batches: whole.clone(), ..Default::default() };
+            let reshaping = Reshaping { batch_bytes_max: 400, plain_bytes_max: 10_000, replaces_header_names: false };
+            prop_assert_eq!(reshape(&mut part, from, &reshaping), Ok(true));
+            // A piece is not cut again, so the sending ends.
+            prop_assert_eq!(reshape(&mut part, from, &reshaping), Ok(false));
+            prop_assert_eq!(records_of(part.batches, from, 400), records_of(whole, from, 10_000));
+        }
     }
 
     #[test]

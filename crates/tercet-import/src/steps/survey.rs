@@ -7,12 +7,12 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::v1;
-use tercet_streams::DEFAULT_STREAM;
-use tercet_text::{show_hex, visible};
+use tercet_streams::{DEFAULT_STREAM, IMPORTED_OFFSET_MAX};
+use tercet_text::{show_hex, show_size, visible};
 
 use super::cursor::is_overdue;
 use super::{CONCURRENCY, Failure, Import};
-use crate::source::{self, Code, Position, Setting, Want};
+use crate::source::{self, Cause, Code, Hearing, Led, Position, Setting, Want};
 
 /// The settings that Tercet obeys. Their defaults differ from Kafka's, so their effective values are copied.
 const OBEYED: [&str; 9] = [
@@ -117,6 +117,10 @@ impl Partition {
         }
     }
 
+    fn led(&self) -> Led {
+        Led { topic: self.topic.name.clone(), partition: self.number, epoch: self.epoch }
+    }
+
     /// Returns the number of offsets that are still to be copied.
     pub(super) fn lag(&self) -> u64 {
         self.stable.saturating_sub(self.own.next_offset.max(self.first))
@@ -155,6 +159,25 @@ impl Partition {
         )))
     }
 
+    /// Returns the failure of a fetch that has asked for this partition alone, from an offset.
+    pub(super) fn of_fetch(&self, offset: u64, error: source::Error) -> Failure {
+        let Cause::TooLarge { bytes, .. } = error.cause else { return error.into() };
+        let why = format!(
+            "the batch has about {}, which is too much for an import: let it expire on the source; or else \
+             kafka-delete-records removes it with all earlier records, on both clusters",
+            show_size(bytes as u64)
+        );
+        self.stops(offset, why)
+    }
+
+    /// Returns the failure for an empty answer where the source should have records.
+    pub(super) fn silent(&self, offset: u64) -> Failure {
+        Failure::temporary(format!(
+            "the source sends nothing for {self} at offset {offset}: read its broker's log, and check its tiered \
+             storage if it has one"
+        ))
+    }
+
     /// Returns a failure that needs a user.
     pub(super) fn stops(&self, offset: u64, why: impl fmt::Display) -> Failure {
         Failure::lasting(format!("{self} stops at offset {offset}: {why}"))
@@ -169,8 +192,8 @@ impl fmt::Display for Partition {
 
 impl Import<'_> {
     /// Makes the first survey of a step, which changes nothing. A wrong address or name fails at once.
-    pub(super) async fn first_survey(&self) -> Result<Survey, Failure> {
-        let topics = self.selected().await?.topics;
+    pub(super) async fn first_survey(&self, hearing: Hearing) -> Result<Survey, Failure> {
+        let topics = self.selected(Hearing::Prompt).await?.topics;
         for name in &self.options.topics {
             let is_known = |topic: &source::Topic| {
                 matches(name, &topic.name) && topic.error != Some(Code::UNKNOWN_TOPIC_OR_PARTITION)
@@ -183,7 +206,7 @@ impl Import<'_> {
             }
         }
         self.retry(async || {
-            let survey = self.survey(false).await?;
+            let survey = self.survey(false, hearing).await?;
             let temporary = survey.failures.iter().find(|it| it.is_temporary).cloned();
             temporary.map_or(Ok(survey), Err)
         })
@@ -192,13 +215,13 @@ impl Import<'_> {
 
     /// Returns a survey of all partitions.
     pub(super) async fn whole_survey(&self) -> Result<Survey, Failure> {
-        let mut survey = self.survey(false).await?;
+        let mut survey = self.survey(false, Hearing::All).await?;
         Failure::check(std::mem::take(&mut survey.failures)).map(|()| survey)
     }
 
     /// Makes a survey. If it `prepares`, Tercet first gets the source's topics, partitions and settings.
-    pub(super) async fn survey(&self, prepares: bool) -> Result<Survey, Failure> {
-        let source::Metadata { cluster_id, topics } = self.selected().await?;
+    pub(super) async fn survey(&self, prepares: bool, hearing: Hearing) -> Result<Survey, Failure> {
+        let source::Metadata { cluster_id, topics } = self.selected(hearing).await?;
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
         let described = topics.iter().zip(self.source.settings(&names).await?);
         let prepared =
@@ -232,17 +255,17 @@ impl Import<'_> {
     }
 
     /// Returns the topics that the user has named, in the order of their names.
-    async fn selected(&self) -> Result<source::Metadata, Failure> {
+    async fn selected(&self, hearing: Hearing) -> Result<source::Metadata, Failure> {
         let (patterns, names): (Vec<_>, Vec<_>) =
             self.options.topics.iter().cloned().partition(|name| name.ends_with('*'));
-        let mut metadata = self.source.metadata(Some(&names)).await?;
+        let mut metadata = self.source.metadata(Some(&names), hearing).await?;
         if !patterns.is_empty() {
             let is_wanted = |it: &source::Topic| {
                 !it.is_internal && patterns.iter().any(|pattern| matches(pattern, &it.name))
             };
-            metadata
-                .topics
-                .extend(self.source.metadata(None).await?.topics.into_iter().filter(is_wanted));
+            metadata.topics.extend(
+                self.source.metadata(None, hearing).await?.topics.into_iter().filter(is_wanted),
+            );
         }
         if !names.iter().any(|name| name == DEFAULT_STREAM)
             && let Some(at) = metadata.topics.iter().position(|it| it.name == DEFAULT_STREAM)
@@ -296,10 +319,8 @@ impl Import<'_> {
 
     /// Asks the leader of these partitions for their offsets.
     async fn locate(&self, partitions: Vec<Partition>) -> Vec<Result<Partition, Failure>> {
-        let (leader, names) = (
-            partitions[0].leader,
-            Vec::from_iter(partitions.iter().map(|it| (it.topic.name.clone(), it.number))),
-        );
+        let leader = partitions[0].leader;
+        let asked = Vec::from_iter(partitions.iter().map(Partition::led));
         if leader < 0 {
             return vec![Err(Failure::temporary(format!(
                 "{} has no leader on the source",
@@ -309,7 +330,7 @@ impl Import<'_> {
         // No offset falls. So in this order, a stable offset below the end proves an open transaction.
         let mut offsets = Vec::new();
         for position in [Position::First, Position::End, Position::Stable] {
-            match self.source.offsets(leader, &names, position).await {
+            match self.source.offsets(leader, &asked, position).await {
                 Ok(found) => offsets.push(found),
                 Err(error) => return vec![Err(error.into())],
             }
@@ -320,6 +341,13 @@ impl Import<'_> {
                 Err(code) => Err(Failure::of_code(&partition.to_string(), code)),
             };
             let (first, end) = (offset(0)?, offset(1)?);
+            if end >= IMPORTED_OFFSET_MAX {
+                let why = format!(
+                    "an import takes only offsets below {IMPORTED_OFFSET_MAX}: copy this topic with MirrorMaker, \
+                     which changes the offsets"
+                );
+                return Err(partition.stops(end, why));
+            }
             let stable = offset(2)?.max(first);
             Ok(Partition { first, stable, end: end.max(stable), ..partition })
         };

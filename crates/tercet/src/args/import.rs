@@ -80,6 +80,10 @@ pub(crate) enum Difference {
     SizeLimits,
     /// The copy was trimmed further than its source
     Trims,
+    /// The last offsets of a compacted partition count as a gap if the source sends nothing for them
+    EndGaps,
+    /// Bytes that are not UTF-8 in the name of a header become U+FFFD
+    HeaderNames,
 }
 
 fn parse_setting(text: &str) -> Result<(String, String), String> {

@@ -70,6 +70,8 @@ fn options_of(args: &ImportArgs) -> Options {
             replaced_offsets: accepts(Difference::ReplacedOffsets),
             size_limits: accepts(Difference::SizeLimits),
             trims: accepts(Difference::Trims),
+            end_gaps: accepts(Difference::EndGaps),
+            header_names: accepts(Difference::HeaderNames),
         },
     }
 }

@@ -174,10 +174,18 @@ impl Context {
             };
             Ok(Operation { stream_id: Some(stream_id), ..Operation::new(name, action) })
         };
-        let all = |catalog: &Catalog| offsets.into_iter().map(|it| commit(catalog, it)).collect();
-        let commits: Result<Vec<_>, _> = self.node.inspect(true, deadline, all).await?;
-        let (commits, what) =
-            (commits?, format!("import offsets of the group {}", quoted(group.as_str())));
+        let all = |catalog: &Catalog| {
+            if catalog.queue(group.as_str()).is_some() {
+                return Err(invalid("a queue has this name: delete it (tercet queue delete)"));
+            }
+            offsets.into_iter().map(|new| commit(catalog, new)).collect()
+        };
+        let commits: Vec<Operation> = self.node.inspect(true, deadline, all).await??;
+        // A plan sends no offsets, to learn whether the group can get any.
+        if commits.is_empty() {
+            return Ok(());
+        }
+        let what = format!("import offsets of the group {}", quoted(group.as_str()));
         let store = async {
             for part in commits.chunks(OPERATIONS_MAX) {
                 self.carry_out_here(part.to_vec(), deadline).await.map_err(|mut error| {
