@@ -32,6 +32,7 @@ from differential.wire import Connection, error_codes, find
 from faults import PARTITIONS, Traffic
 from kafka.record import MemoryRecords
 from pipeline import Pipeline
+from split_kafka import INNER, OUTER, SplitKafka
 from streams import streams
 from suites import AS_STORED
 
@@ -75,6 +76,8 @@ BROKERS = {
 }
 RIGHTS = {"topic": ["read", "describe", "describe_configs"], "group": ["describe"]}
 DELETE_HORIZON = 0x40
+# More than a node of Tercet takes in a request by default.
+REQUEST_BYTES = 9 << 20
 # How long each slow copy lives after its first progress.
 SECONDS_TO_LIVE = [0, 0.3, 1.1]
 BEGUN = time.monotonic()
@@ -307,9 +310,17 @@ class Load:
 
 
 class Importer:
-    """Runs the steps of `tercet import`, as a user with only the rights that the manual names."""
+    """Runs the steps of `tercet import`."""
 
-    def __init__(self, cluster: Cluster, kafka: ApacheKafka, source: Side) -> None:
+    def __init__(self, cluster: Cluster, brokers: str) -> None:
+        self.cluster = cluster
+        self.log = cluster.logs / "import.log"
+        self.names = NAMES
+        self.properties = cluster.logs / "kafka.properties"
+        self.properties.write_text(f"bootstrap.servers={brokers}\n")
+
+    def log_in(self, kafka: ApacheKafka, source: Side) -> None:
+        """Becomes a user with only the rights that the manual names."""
         login = admin.ScramCredentialInfo(admin.ScramMechanism.SCRAM_SHA_512, 4096)
         user = admin.UserScramCredentialUpsertion("importer", login, PASSWORD.encode(), b"salt")
         results(source.admin.alter_user_scram_credentials([user]))
@@ -319,15 +330,12 @@ class Importer:
             for right in RIGHTS[kind]
         ]
         results(source.admin.create_acls(rights))
-        self.cluster, self.log = cluster, cluster.logs / "import.log"
-        self.names = NAMES
-        self.properties = cluster.logs / "kafka.properties"
         self.properties.write_text(
             f"bootstrap.servers={','.join(kafka.address(it, 'SASL_SSL') for it in NODES)}\n"
             "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n"
             "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required "
             f'username="importer" password="{PASSWORD}";\n'
-            f"ssl.truststore.type=PEM\nssl.truststore.location={cluster.logs}/certificate.pem\n"
+            f"ssl.truststore.type=PEM\nssl.truststore.location={self.cluster.logs}/certificate.pem\n"
         )
 
     def command(self, *step: str) -> list[str]:
@@ -455,7 +463,8 @@ class Move:
         until("three brokers", lambda: len(self.source.admin.list_topics().brokers) == len(NODES))
         topics = [admin.NewTopic(it, len(PARTITIONS), config=TOPICS[it]) for it in TOPICS]
         results(self.source.admin.create_topics(topics))
-        self.importer = Importer(cluster, kafka, self.source)
+        self.importer = Importer(cluster, kafka.brokers)
+        self.importer.log_in(kafka, self.source)
         self.load = Load(self.source)
         # What the group "billing" has read from either cluster.
         self.billed: Records = defaultdict(dict)
@@ -680,8 +689,79 @@ class Move:
         )
 
 
+class Edges:
+    """Imports from a Kafka with its default limits, whose first bootstrap server gets deposed."""
+
+    def __init__(self, cluster: Cluster, kafka: SplitKafka) -> None:
+        self.kafka = kafka
+        self.source = Side(kafka.address(INNER))
+        self.target = Side(cluster.brokers)
+        self.importer = Importer(cluster, kafka.brokers)
+        until("two brokers", lambda: len(self.source.admin.list_topics().brokers) == 2)
+
+    def create(self, topic: str, replicas: list[int]) -> None:
+        new = admin.NewTopic(topic, 1, replica_assignment=[replicas])
+        results(self.source.admin.create_topics([new]))
+
+    def append(self, topic: str, count: int) -> None:
+        producer = Producer(self.source.client | {"enable.idempotence": True})
+        for number in range(count):
+            producer.produce(topic, b"%d" % number, partition=0)
+        assert producer.flush(TIMEOUT) == 0
+
+    def leader(self, broker: int, topic: str) -> int:
+        """Returns who leads a topic, as one broker believes."""
+        answer = Side(self.kafka.address(broker)).ask("Metadata", 7, topics=[{"name": topic}])
+        return int(answer["topics"][0]["partitions"][0]["leader_id"])
+
+    def split_a_batch(self) -> None:
+        place = ("burst", 0)
+        self.create(place[0], [INNER])
+        install.call(*install.java("clients"), "-Xmx256m", "Burst", self.source.brokers, place[0])
+        largest = max(sum(len(it.value) for it in batch) for batch in self.source.batches(place))
+        assert largest > REQUEST_BYTES, (
+            f"the records of the largest batch take only {largest} bytes"
+        )
+        say(f"the records of a batch take {largest} bytes")
+        self.importer.names = [place[0]]
+        self.importer.run("copy")
+        end = self.source.end(place)
+        assert self.importer.run("verify")["equal"] == end
+        offsets = [record.offset for batch in self.target.batches(place) for record in batch]
+        assert offsets == list(range(end)), f"Tercet has {len(offsets)} of {end} records"
+
+    def depose_a_leader(self) -> None:
+        """One topic is copied in part before the cut, and the other from the new leader."""
+        importer = self.importer
+        importer.names = ["behind", "complete"]
+        for topic in importer.names:
+            self.create(topic, [OUTER, INNER])
+            self.append(topic, 10)
+        importer.run("copy")
+        self.kafka.cut()
+        for topic in importer.names:
+            until("a new leader", lambda topic=topic: self.leader(INNER, topic) == INNER)
+            self.append(topic, 20)
+            assert self.leader(OUTER, topic) == OUTER, "the broker has learnt of its successor"
+        importer.names = ["complete"]
+        importer.properties.write_text(f"bootstrap.servers={self.kafka.address(INNER)}\n")
+        importer.run("copy")
+
+        importer.properties.write_text(f"bootstrap.servers={self.kafka.address(OUTER)}\n")
+        for topic in ["behind", "complete"]:
+            importer.names = [topic]
+            importer.run("finish", "--still-for=0s")
+            end = self.target.end((topic, 0))
+            assert end == 30, f"{topic} was opened with {end} of 30 records"
+            assert importer.run("verify")["equal"] == 30
+
+
 def main(tercet: str, _name: str, port: str, logs: str) -> None:
     with Cluster(tercet, int(port), logs, AS_STORED) as cluster:
+        with SplitKafka(int(port) + 50, cluster.logs) as split:
+            edges = Edges(cluster, split)
+            edges.split_a_batch()
+            edges.depose_a_leader()
         keystore = make_keystore(cluster.logs)
         with ApacheKafka(int(port) + 30, cluster.logs, BROKERS, NODES, keystore) as kafka:
             Move(cluster, kafka).run()

@@ -178,6 +178,7 @@ def debezium():
 def importing():
     apache_kafka()
     java_program("streams", "StreamsCount")
+    java_program("clients", "Burst")
 
 
 def moving_out():

@@ -85,7 +85,7 @@ class ApacheKafka:
     def log(self, node):
         return self.logs / f"kafka-{self.port(node)}.log"
 
-    def format(self, node):
+    def settings_of(self, node):
         listeners = [it for it in LISTENERS if it != "SASL_SSL" or self.keystore]
         voters = (f"{it}@{self.address(it, 'CONTROLLER')}" for it in self.nodes)
         settings = self.settings | {
@@ -96,6 +96,10 @@ class ApacheKafka:
         }
         if self.keystore:
             settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": self.keystore}
+        return settings
+
+    def format(self, node):
+        settings = self.settings_of(node)
         file = Path(self.data, f"{node}.properties")
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         storage = ["kafka.tools.StorageTool", "format", "--cluster-id=reference"]
