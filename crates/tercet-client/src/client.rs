@@ -1,26 +1,25 @@
 //! The Rust client. It finds the leader and repeats a request with the same id until a deadline. If
 //! an answer is lost, it never reports that the records were not appended.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Status};
 
 use crate::access::{Access, Channel, parse_url};
+use crate::address::{Address, Dialer};
 use crate::connection::{SubmitStream, log_client};
 #[cfg(doc)]
 use crate::error::Outcome;
 use crate::error::{ApiError, Reason};
-use crate::explain::Report;
 use crate::pin::Pin;
-use crate::queues::IdleCalls;
-use crate::retry::plain;
+use crate::queues::{IdleCalls, Renewals};
 use crate::session::Sessions;
 use crate::status::from_status;
 use crate::v1;
@@ -28,8 +27,6 @@ use crate::v1::cluster_client::ClusterClient;
 
 /// A longer time limit counts as this one, which an `Instant` can hold.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
-/// The time limit for opening a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of a submit.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,9 +96,9 @@ impl SubmitOptions {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) nodes: Arc<Vec<Node>>,
-    access: Option<Arc<Access>>,
-    /// The position of the node that answered last.
+    pub(crate) addresses: Arc<Vec<Address>>,
+    pub(crate) dialer: Arc<Dialer>,
+    /// The position of the address at which the next request begins.
     pub(crate) preferred: Arc<AtomicUsize>,
     pub(crate) pin: Arc<Pin>,
     /// Set when the addresses are known to belong to one cluster.
@@ -110,8 +107,10 @@ pub struct Client {
     /// member. The latter may wait long. In a shared session they would keep the log from
     /// forgetting the answered requests.
     pub(crate) sessions: Arc<[Sessions; 2]>,
+    pub(crate) renewals: Arc<Renewals>,
 }
 
+/// A connection, which leads to one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) address: String,
@@ -129,19 +128,10 @@ pub(crate) struct Pipelines {
     pub(crate) acquisitions: IdleCalls,
 }
 
-pub(crate) fn channel(address: &str, access: Option<&Access>) -> Result<Channel, String> {
-    Channel::new(address, access, |endpoint| {
-        endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(Duration::from_secs(5))
-            .keep_alive_timeout(Duration::from_secs(3))
-    })
-}
-
 impl Client {
     /// Creates a client of the cluster whose nodes have these client addresses (`host:port`). Some
-    /// of the addresses are enough. The client must be used inside a Tokio runtime and connects
-    /// when it is first used.
+    /// of the addresses are enough, and so is that of a balancer. The client must be used inside a
+    /// Tokio runtime and connects when it is first used.
     ///
     /// # Errors
     /// Returns [`Reason::Invalid`] if an address is not valid or if there are no addresses.
@@ -169,40 +159,45 @@ impl Client {
         addresses: impl IntoIterator<Item = A>,
         access: Option<&Access>,
     ) -> Result<Self, ApiError> {
-        let (mut nodes, pin) = (Vec::new(), Arc::<Pin>::default());
-        for address in addresses {
-            let address = address.as_ref().trim().to_owned();
-            let channel =
-                channel(&address, access).map_err(|why| ApiError::new(Reason::Invalid, why))?;
-            let pipelines = Arc::new(Pipelines {
-                submits: SubmitStream::new(channel.clone(), Arc::clone(&pin)),
-                appends: SubmitStream::new(channel.clone(), Arc::clone(&pin)),
-                acks: SubmitStream::new(channel.clone(), Arc::clone(&pin)).with_positions(),
-                acquisitions: IdleCalls::default(),
-            });
-            nodes.push(Node { address, channel, pipelines });
-        }
-        if nodes.is_empty() {
+        let names: Vec<A> = addresses.into_iter().collect();
+        if names.is_empty() {
             return Err(ApiError::new(Reason::Invalid, "a client needs one address at least"));
         }
-        Ok(Self {
-            nodes: Arc::new(nodes),
-            access: access.cloned().map(Arc::new),
-            preferred: Arc::new(AtomicUsize::new(0)),
-            pin,
+        let runtime = Handle::current();
+        let dialer = Dialer { access: access.cloned(), pin: Arc::default(), runtime };
+        let mut addresses = Vec::new();
+        for name in names {
+            let node = dialer.dial(name.as_ref().trim());
+            addresses.push(Address::new(node.map_err(|why| ApiError::new(Reason::Invalid, why))?));
+        }
+        Ok(Self::of(addresses, Arc::new(dialer)))
+    }
+
+    /// Returns a client of the same cluster that has only the address of a connection, and begins with that one.
+    pub(crate) fn with_connection(&self, node: Node) -> Self {
+        Self::of(vec![Address::new(node)], Arc::clone(&self.dialer))
+    }
+
+    fn of(addresses: Vec<Address>, dialer: Arc<Dialer>) -> Self {
+        Self {
+            addresses: Arc::new(addresses),
+            pin: Arc::clone(&dialer.pin),
+            dialer,
+            preferred: Arc::default(),
             surveyed: Arc::default(),
             sessions: Arc::default(),
-        })
+            renewals: Arc::default(),
+        }
     }
 
     /// Returns the access to the cluster, if it has TLS.
     pub fn access(&self) -> Option<&Access> {
-        self.access.as_deref()
+        self.dialer.access.as_ref()
     }
 
     /// Returns the addresses of the nodes, in the order given.
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.nodes.iter().map(|node| node.address.as_str())
+        self.addresses.iter().map(|address| address.name.as_str())
     }
 
     /// Appends all of these records or none, with consecutive sequence numbers. Returns when a
@@ -323,86 +318,6 @@ impl Client {
             .await
     }
 
-    /// Returns the status of each node, in the order of the addresses. For a node that does not
-    /// answer within two seconds, returns the reason.
-    pub async fn statuses(&self) -> Vec<(String, Result<v1::StatusResponse, String>)> {
-        self.ask_statuses().await.0
-    }
-
-    /// Returns [`Self::statuses`], and the refusal if no node answers because a right is missing.
-    async fn ask_statuses(&self) -> (Vec<Report>, Option<ApiError>) {
-        let asked: Vec<_> = self
-            .nodes
-            .iter()
-            .map(|node| {
-                let mut cluster = ClusterClient::new(node.channel.clone());
-                tokio::spawn(async move {
-                    let answer = async {
-                        // The old connection may lead to a process that has ended. The second
-                        // attempt opens a new one.
-                        match cluster.status(v1::StatusRequest {}).await {
-                            Err(_) => cluster.status(v1::StatusRequest {}).await,
-                            answer => answer,
-                        }
-                    };
-                    let answer = tokio::time::timeout(Duration::from_secs(2), answer).await;
-                    answer
-                        .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer within 2 s")))
-                })
-            })
-            .collect();
-        let (mut statuses, mut refusal) = (Vec::new(), None);
-        for (node, answer) in self.nodes.iter().zip(asked) {
-            let answer =
-                answer.await.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
-            let error = answer.as_ref().err().map(from_status);
-            refusal = refusal.or(error.filter(|error| error.reason == Reason::Forbidden));
-            let status = answer.map(tonic::Response::into_inner).map_err(|status| plain(&status));
-            statuses.push((node.address.clone(), status));
-        }
-        let has_none = statuses.iter().all(|(_, status)| status.is_err());
-        (statuses, refusal.filter(|_| has_none))
-    }
-
-    /// Returns [`Self::statuses`], followed by those of further members. The nodes name the
-    /// addresses of members that this client does not know.
-    pub async fn statuses_of_members(&self) -> Vec<(String, Result<v1::StatusResponse, String>)> {
-        self.with_further_members(self.statuses().await).await
-    }
-
-    /// Returns [`Self::statuses_of_members`], unless the client may not ask for them.
-    ///
-    /// # Errors
-    /// The reason is [`Reason::Forbidden`].
-    pub async fn try_statuses_of_members(&self) -> Result<Vec<Report>, ApiError> {
-        match self.ask_statuses().await {
-            (_, Some(refusal)) => Err(refusal),
-            (statuses, None) => Ok(self.with_further_members(statuses).await),
-        }
-    }
-
-    async fn with_further_members(&self, mut statuses: Vec<Report>) -> Vec<Report> {
-        let known: Vec<&v1::StatusResponse> =
-            statuses.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
-        let is_new = |peer: &&v1::PeerStatus| {
-            peer.reachable && known.iter().all(|status| status.node != peer.id)
-        };
-        let peers = known.iter().flat_map(|status| &status.peers).filter(is_new);
-        let addresses: BTreeSet<String> = peers
-            .map(|peer| peer.client_address.clone())
-            .filter(|address| !address.is_empty() && self.addresses().all(|asked| asked != address))
-            .collect();
-        // Without further addresses there is no further client.
-        if let Ok(others) = Self::with_access(&addresses, self.access()) {
-            for report in others.statuses().await {
-                if report.1.is_ok() || !has_failed(&statuses, &report.0).await {
-                    statuses.push(report);
-                }
-            }
-        }
-        statuses
-    }
-
     /// Trims the log: removes the oldest records on all nodes. Returns the sequence number of the
     /// first record that is left.
     ///
@@ -422,30 +337,9 @@ impl Client {
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn members(&self) -> Result<v1::MembersResponse, ApiError> {
         let (node, _) = self.best_informed().await?;
-        let mut cluster = ClusterClient::new(node.channel.clone());
+        let mut cluster = ClusterClient::new(node.channel);
         let answer = cluster.members(v1::MembersRequest {}).await;
         answer.map(tonic::Response::into_inner).map_err(|status| from_status(&status))
-    }
-
-    /// Returns the node that leads, or else the one that knows most, and whether it knows a leader.
-    async fn best_informed(&self) -> Result<(&Node, bool), ApiError> {
-        self.check_addresses(TIMEOUT_MAX).await?;
-        let rank = |(_, status): Report| {
-            status.ok().map(|status| {
-                (
-                    status.leader.is_some(),
-                    status.term,
-                    status.role == "leader",
-                    !status.members.is_empty(),
-                )
-            })
-        };
-        let (statuses, refusal) = self.ask_statuses().await;
-        refusal.map_or(Ok(()), Err)?;
-        let ranks = statuses.into_iter().map(rank);
-        let best = self.nodes.iter().zip(ranks).max_by_key(|(_, rank)| *rank);
-        let (node, rank) = best.expect("a client has at least one node");
-        Ok((node, rank.is_some_and(|(is_led, ..)| is_led)))
     }
 
     /// Adds, replaces, moves or removes a member, and returns when that is committed.
@@ -492,31 +386,16 @@ impl Client {
             let answer = ClusterClient::new(channel).transfer_leadership(request).await;
             answer.map(|answer| answer.into_inner().leader).map_err(|status| from_status(&status))
         };
-        match ask(node.channel.clone()).await {
+        match ask(node.channel).await {
             // A follower cannot pass the request on if it or its leader is of release 0.1.1.
             Err(ApiError { reason: Reason::NotLeader, leader: Some(leader), .. })
-                if let Ok(channel) = channel(&leader, self.access()) =>
+                if let Ok(leader) = self.dialer.dial(&leader) =>
             {
-                ask(channel).await
+                ask(leader.channel).await
             }
             answer => answer,
         }
     }
-}
-
-/// Returns whether an address was asked in vain already, under another name.
-async fn has_failed(reports: &[Report], address: &str) -> bool {
-    let resolve = async |address: &str| -> Vec<_> {
-        let found = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(address)).await;
-        found.ok().and_then(Result::ok).into_iter().flatten().collect()
-    };
-    let sockets = resolve(address).await;
-    for (asked, _) in reports.iter().filter(|(_, report)| report.is_err()) {
-        if resolve(asked).await.iter().any(|socket| sockets.contains(socket)) {
-            return true;
-        }
-    }
-    false
 }
 
 /// Sends a read. As an `async fn`, it and the decoder of the records would be compiled in the

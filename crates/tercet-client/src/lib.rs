@@ -12,6 +12,7 @@
 //! ```
 
 mod access;
+mod address;
 mod client;
 mod codec;
 mod compat;
@@ -30,6 +31,7 @@ mod replicated;
 mod retry;
 mod session;
 mod status;
+mod statuses;
 mod streams;
 mod submitter;
 mod write;

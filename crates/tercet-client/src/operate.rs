@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// Raises the version of the cluster to the newest one that the leader's program speaks. Older
-    /// programs can run on no node afterwards. The leader must be among this client's addresses.
+    /// programs can run on no node afterwards. One of this client's addresses must lead to the leader.
     ///
     /// # Errors
     /// [`Reason::UpgradeBlocked`] if a member is down or runs an older program. With
@@ -143,8 +143,8 @@ impl Client {
         Ok(listed.await?.transactions)
     }
 
-    /// Aborts one of [`Self::transactions`], and fences its producer. The leader must be among this client's
-    /// addresses.
+    /// Aborts one of [`Self::transactions`], and fences its producer. One of this client's addresses must lead
+    /// to the leader.
     ///
     /// # Errors
     /// [`Reason::Conflict`] if the transaction has ended in another way. The call can be repeated.

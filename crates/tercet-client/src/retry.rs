@@ -16,8 +16,8 @@ use crate::v1;
 /// The first and the longest pause between two attempts.
 pub(crate) const PAUSE: (Duration, Duration) =
     (Duration::from_millis(2), Duration::from_millis(100));
-/// The time limit for one attempt, if there are other nodes to ask. A node that is paused or cut
-/// off must not hold up its clients.
+/// The time limit for an attempt. A node that is paused or cut off must not hold up its clients. The limit doubles
+/// when it was too short at all addresses, because the request itself may be slow.
 const ATTEMPT: Duration = Duration::from_millis(1500);
 
 /// The time that a node gets to answer after its own time limit has passed.
@@ -114,26 +114,35 @@ impl Client {
 
     /// Checks, once, that all addresses belong to one cluster. It takes at most half of `timeout`.
     pub(crate) async fn check_addresses(&self, timeout: Duration) -> Result<(), ApiError> {
-        if self.nodes.len() == 1 || self.surveyed.initialized() {
+        if self.addresses.len() == 1 || self.surveyed.initialized() {
             return Ok(());
         }
         let survey = || {
             // Most requests go to the first node. The other connections are closed afterwards.
-            let others = self.nodes[1..].iter().filter_map(|node| {
-                Some((&*node.address, crate::client::channel(&node.address, self.access()).ok()?))
-            });
-            let first = (&*self.nodes[0].address, self.nodes[0].channel.clone());
+            let others = self.addresses[1..]
+                .iter()
+                .map(|address| (&*address.name, self.dialer.redial(&address.name).channel));
+            let first = (&*self.addresses[0].name, self.addresses[0].node().channel);
             self.pin.survey([first].into_iter().chain(others).collect(), SURVEY.min(timeout / 2))
         };
         // Boxed, because it would make the future of every request larger.
         Box::pin(self.surveyed.get_or_try_init(survey)).await.copied()
     }
 
-    /// Lets the next request begin at the node after the one with this address.
-    pub(crate) fn avoid(&self, address: &str) {
-        if let Some(at) = self.nodes.iter().position(|node| node.address == address) {
-            self.preferred.store((at + 1) % self.nodes.len(), Ordering::Relaxed);
+    /// Leaves a node: the next request begins at the next address, and this address gets a new connection.
+    pub(crate) fn avoid(&self, node: &Node) {
+        for (at, address) in self.addresses.iter().enumerate() {
+            if address.name == node.address {
+                address.leave(node, &self.dialer);
+                self.pass_over(at);
+            }
         }
+    }
+
+    /// Lets the next request begin after this address, unless another request has chosen one meanwhile.
+    fn pass_over(&self, at: usize) {
+        let next = (at + 1) % self.addresses.len();
+        let _ = self.preferred.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// Asks one node after the other until one succeeds, an error is final, or the time is up. Each attempt may
@@ -150,19 +159,23 @@ impl Client {
         let deadline = Instant::now() + timeout;
         self.check_addresses(timeout).await?;
         let (mut pause, mut foreign) = (PAUSE.0, 0);
-        let mut at = self.preferred.load(Ordering::Relaxed) % self.nodes.len();
+        let count = self.addresses.len();
+        let mut at = self.preferred.load(Ordering::Relaxed);
+        // The number of attempts in a row whose time has run out.
+        let mut overdue = 0;
         let mut is_behind_transaction = false;
         // The answer to the previous attempt, if that node knew no leader.
         let mut no_leader: Option<ApiError> = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let has_all_time = self.nodes.len() == 1 || is_behind_transaction || left <= ATTEMPT;
-            let attempt = wait + if has_all_time { left } else { ATTEMPT };
+            let limit = attempt_limit(overdue / count);
+            let has_all_time = is_behind_transaction || left <= limit;
+            let attempt = wait + if has_all_time { left } else { limit };
+            let node = self.addresses[at].node();
             // The node reaches its time limit first and reports whether it appended anything. Only
             // a node that is paused or cut off does not answer at all.
             let patience = attempt + PATIENCE;
-            let answer =
-                tokio::time::timeout(patience, call(self.nodes[at].clone(), attempt)).await;
+            let answer = tokio::time::timeout(patience, call(node.clone(), attempt)).await;
             let is_untrusted =
                 matches!(&answer, Ok(Err(status)) if cause::<NotOfCluster>(status).is_some());
             let is_silent =
@@ -181,26 +194,28 @@ impl Client {
                     } else if is_unreached(&status) {
                         error.reason = Reason::NoLeader;
                         error.outcome = Outcome::NotAppended;
-                        error.message = format!(
-                            "{} cannot be reached: {}",
-                            self.nodes[at].address,
-                            plain(&status)
-                        );
+                        error.message =
+                            format!("{} cannot be reached: {}", node.address, plain(&status));
                     } else if is_broken(&status) {
                         error.message = format!(
                             "{} gave no answer in gRPC: {}. If its node runs, check that this is \
                              the client port, and not that of Kafka or of the peers",
-                            self.nodes[at].address,
+                            node.address,
                             plain(&status)
                         );
                     }
                     error
                 }
                 _ => {
-                    let why = format!("{} did not answer in time", self.nodes[at].address);
+                    let why = format!("{} did not answer in time", node.address);
                     ApiError::new(Reason::Deadline, why)
                 }
             };
+            overdue = if error.reason == Reason::Deadline { overdue + 1 } else { 0 };
+            // This also comes after the last attempt, for the sake of the next request.
+            if is_of_node(&error) {
+                self.avoid(&node);
+            }
             // An attempt that fails because the session expired has appended nothing.
             *maybe_appended |=
                 error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
@@ -227,15 +242,14 @@ impl Client {
             foreign += usize::from(is_foreign);
             let retryable = error.is_retryable()
                 || error.reason == Reason::Deadline
-                || is_foreign && foreign < self.nodes.len();
+                || is_foreign && foreign < count;
             if !retryable || is_over {
                 return Err(error);
             }
             // Continue with the leader that the node named, or else with the next node.
             let hinted = error.leader.as_deref();
-            let next =
-                hinted.and_then(|hint| self.nodes.iter().position(|node| node.address == hint));
-            at = next.filter(|next| *next != at).unwrap_or((at + 1) % self.nodes.len());
+            let next = hinted.and_then(|hint| self.addresses().position(|address| address == hint));
+            at = next.filter(|next| *next != at).unwrap_or((at + 1) % count);
             tokio::time::sleep(jittered(pause)).await;
             // On a busy machine, the pause may have been much longer.
             if Instant::now() + LEAST_TIME >= deadline {
@@ -244,6 +258,25 @@ impl Client {
             pause = (pause * 2).min(PAUSE.1);
         }
     }
+}
+
+/// Returns the time limit for an attempt, after so many rounds of all addresses in which it was too short.
+fn attempt_limit(rounds: usize) -> Duration {
+    ATTEMPT * (1 << rounds.min(16))
+}
+
+/// Returns whether an error may be that of one node, so that another one could serve the request.
+fn is_of_node(error: &ApiError) -> bool {
+    let is_late = error.reason == Reason::Deadline && !error.is_behind_transaction();
+    is_late
+        || matches!(
+            error.reason,
+            Reason::NoLeader
+                | Reason::NotLeader
+                | Reason::LeadershipLost
+                | Reason::Quarantined
+                | Reason::Repairing
+        )
 }
 
 /// Returns whether no connection was made, so that the request cannot have reached the node.
@@ -264,7 +297,7 @@ fn is_broken(status: &Status) -> bool {
 }
 
 /// Returns the first cause of this type.
-fn cause<E: std::error::Error + 'static>(status: &Status) -> Option<&E> {
+pub(crate) fn cause<E: std::error::Error + 'static>(status: &Status) -> Option<&E> {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {
         if let Some(found) = error.downcast_ref() {
@@ -332,6 +365,41 @@ mod tests {
             assert_eq!(outcome_of(v1::RevokeRequest::default(), first).await, outcome);
             assert_eq!(outcome_of(v1::ReadRequest::default(), first).await, Outcome::NotAppended);
         }
+    }
+
+    #[tokio::test]
+    async fn only_an_error_of_one_node_ends_its_connection() {
+        for (reason, is_left) in [
+            (Reason::NoLeader, true),
+            (Reason::NotLeader, true),
+            (Reason::Deadline, true),
+            (Reason::Quarantined, true),
+            (Reason::Overloaded, false),
+            (Reason::Conflict, false),
+        ] {
+            let client = Client::new(["127.0.0.1:1"]).unwrap();
+            let first = client.addresses[0].node();
+            let refuse = |_, _| {
+                std::future::ready(Err::<Response<()>, _>(to_status(&ApiError::new(reason, "no"))))
+            };
+            // There is time for one attempt.
+            client.retry((LEAST_TIME, Duration::ZERO), refuse, &mut false).await.unwrap_err();
+            let is_kept = Arc::ptr_eq(&first.pipelines, &client.addresses[0].node().pipelines);
+            assert_eq!(!is_kept, is_left, "{reason}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_request_gets_longer_attempts() {
+        let client = Client::new(["127.0.0.1:1"]).unwrap();
+        let limits = std::sync::Mutex::new(Vec::new());
+        let answer = |_, limit: Duration| {
+            limits.lock().unwrap().push(limit);
+            let late = to_status(&ApiError::new(Reason::Deadline, "late"));
+            std::future::ready(if limit > 3 * ATTEMPT { Ok(Response::new(())) } else { Err(late) })
+        };
+        client.retry((Duration::from_mins(5), Duration::ZERO), answer, &mut false).await.unwrap();
+        assert_eq!(*limits.lock().unwrap(), [ATTEMPT, 2 * ATTEMPT, 4 * ATTEMPT]);
     }
 
     #[tokio::test]

@@ -1,22 +1,22 @@
-//! The jobs of one acquisition share a lease, which a task renews for as long as one of them is open.
+//! A job that a worker holds, and its acknowledgements. `lease` keeps it meanwhile.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
 
-use super::{QueueHandle, lock};
-use crate::client::{Client, SubmitOptions};
-use crate::error::{ApiError, Reason};
+use super::QueueHandle;
+use super::lease::Lease;
+use crate::client::SubmitOptions;
+use crate::error::ApiError;
+#[cfg(doc)]
+use crate::error::Reason;
 use crate::v1;
 
 /// The time limit for an acknowledgement. The work is done by then, so it is worth a long wait for a leader.
 const TIMEOUT: Duration = Duration::from_mins(1);
-/// The longest pause after a renewal has failed.
-const BACKOFF: Duration = Duration::from_secs(1);
+/// The longest time between two looks at a lease by [`Job::lost`].
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A record that this worker holds. Its lease is renewed in the background, so do not block the runtime.
 /// A job that is dropped without an acknowledgement is released. Clones stand for the same job.
@@ -32,19 +32,13 @@ struct Held {
     lease: Arc<Lease>,
 }
 
-#[derive(Debug)]
-struct Lease {
-    client: Client,
-    /// An acknowledgement without jobs.
-    blank: v1::Acknowledgement,
-    /// The jobs that are neither acknowledged nor lost.
-    open: Mutex<BTreeSet<u64>>,
-    /// It is notified when none is left.
-    ended: Notify,
-}
-
 impl Job {
-    pub(super) fn all_of(queue: &QueueHandle, answer: v1::AcquireResponse) -> Vec<Self> {
+    /// Returns the jobs of an acquisition that was sent at `asked`.
+    pub(super) fn all_of(
+        queue: &QueueHandle,
+        answer: v1::AcquireResponse,
+        asked: Instant,
+    ) -> Vec<Self> {
         let v1::AcquireResponse { jobs, lease_id, stream, stream_id, lease_ms } = answer;
         let blank = v1::Acknowledgement {
             queue: queue.name.to_string(),
@@ -54,10 +48,8 @@ impl Job {
             lease_ms: Some(lease_ms),
             ..Default::default()
         };
-        let open = Mutex::new(jobs.iter().flat_map(|job| &job.record).map(|it| it.seq).collect());
-        let lease =
-            Arc::new(Lease { client: queue.client.clone(), blank, open, ended: Notify::new() });
-        tokio::spawn(Arc::clone(&lease).keep(Duration::from_millis(lease_ms) / 3));
+        let seqs = jobs.iter().flat_map(|job| &job.record).map(|record| record.seq);
+        let lease = Lease::keep(queue.client.clone(), blank, seqs, asked);
         let job = |v1::Job { record, deliveries }| {
             Self(Arc::new(Held {
                 record: record.unwrap_or_default(),
@@ -81,6 +73,22 @@ impl Job {
     /// Returns how often the job was acquired, including this time.
     pub fn deliveries(&self) -> u32 {
         self.0.deliveries
+    }
+
+    /// Returns until when no other worker can get the job. Each renewal moves that time on, so it is past only if
+    /// the worker was paused or cut off. Returns `None` if the job is acknowledged, or known to be lost.
+    pub fn held_until(&self) -> Option<Instant> {
+        self.0.lease.held_until(self.0.record.seq)
+    }
+
+    /// Completes when [`Self::held_until`] is past or `None`. Another worker may have the job then, so let this
+    /// race against the work, as in `select!`.
+    pub async fn lost(&self) {
+        while let Some(until) = self.held_until()
+            && let Some(left) = until.checked_duration_since(Instant::now())
+        {
+            tokio::time::sleep(left.min(LOOK_INTERVAL)).await;
+        }
     }
 
     /// Says that the job is done. [`AtomicRequest::accept`](crate::AtomicRequest::accept) also stores its results.
@@ -155,43 +163,5 @@ impl Lease {
             .write(request, SubmitOptions { timeout: TIMEOUT, ..Default::default() })
             .await
             .map(drop)
-    }
-
-    /// Stops renewing a job, and returns whether it was open.
-    fn close(&self, seq: u64) -> bool {
-        let mut open = lock(&self.open);
-        let was_open = open.remove(&seq);
-        if open.is_empty() {
-            self.ended.notify_one();
-        }
-        was_open
-    }
-
-    async fn keep(self: Arc<Self>, interval: Duration) {
-        let mut pause = interval;
-        while tokio::time::timeout(pause, self.ended.notified()).await.is_err() {
-            // Boxed, because most leases end before their first renewal.
-            pause =
-                if Box::pin(self.renew()).await.is_ok() { interval } else { interval.min(BACKOFF) };
-        }
-    }
-
-    async fn renew(&self) -> Result<(), ApiError> {
-        let open = Vec::from_iter(lock(&self.open).iter().copied());
-        let renew_one = |seq| async move {
-            let renewed = self.send(|ack| ack.renew.push(seq)).await;
-            renewed.inspect_err(|error| {
-                if matches!(error.reason, Reason::Conflict | Reason::NotFound | Reason::Recreated) {
-                    self.close(seq);
-                }
-            })
-        };
-        match self.send(|ack| ack.renew.clone_from(&open)).await {
-            // One job that was acknowledged meanwhile fails the renewal of all.
-            Err(error) if !error.is_retryable() => {
-                join_all(open.into_iter().map(renew_one)).await.into_iter().collect()
-            }
-            renewed => renewed,
-        }
     }
 }

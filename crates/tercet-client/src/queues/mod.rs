@@ -1,15 +1,19 @@
-//! The calls of the service `Queues`. `job` has what a worker does with the jobs that it holds.
+//! The calls of the service `Queues`. `job` has what a worker does with the jobs that it holds, and `lease`
+//! keeps them.
 
 mod calls;
 mod job;
+mod lease;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::TryFutureExt as _;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::calls::IdleCalls;
 pub use self::job::Job;
+pub(crate) use self::lease::Renewals;
 use crate::client::{Client, Node, SubmitOptions};
 use crate::error::{ApiError, Outcome, Reason};
 use crate::operate::explain_older;
@@ -111,6 +115,7 @@ impl QueueHandle {
             unused.unwrap_or_else(|| format!("{:016x}{:016x}", random_u64(), random_u64()));
         let mut kept = LeaseId(self, Some(lease_id.clone()));
         let millis = |time: Duration| time.as_millis().try_into().expect("an attempt is short");
+        let mut is_repetition = false;
         loop {
             let left = wait.saturating_sub(begun.elapsed());
             let attempt = |node, timeout| {
@@ -122,16 +127,24 @@ impl QueueHandle {
                     lease_ms: None,
                     timeout_ms: millis(timeout),
                 };
-                calls::acquire(node, &self.client.pin, request)
+                let asked = Instant::now();
+                let answer = calls::acquire(node, &self.client.pin, request);
+                answer.map_ok(move |answer| answer.map(|answer| (answer, asked)))
             };
             let mut maybe_done = false;
             let answer =
                 self.client.retry((TIMEOUT, left.min(POLL)), attempt, &mut maybe_done).await;
             let outcome = if maybe_done { Outcome::Unknown } else { Outcome::NotAppended };
-            let answer = answer.map_err(|error| error.with_outcome(outcome))?;
-            if !answer.jobs.is_empty() {
+            let (answer, asked) = answer.map_err(|error| error.with_outcome(outcome))?;
+            // The lease began at an unknown time of the wait, and this process may have been paused since. A
+            // repetition gets the jobs only if they are still held, and begins their lease again.
+            let is_old = asked.elapsed() > Duration::from_millis(answer.lease_ms) / 3;
+            is_repetition = !answer.jobs.is_empty() && is_old && !is_repetition;
+            if is_repetition {
+                continue;
+            } else if !answer.jobs.is_empty() {
                 kept.1 = None;
-                return Ok(Job::all_of(self, answer));
+                return Ok(Job::all_of(self, answer, asked));
             } else if left <= POLL {
                 return Ok(Vec::new());
             }
@@ -203,32 +216,53 @@ impl QueueHandle {
     /// only some of them, the answer says `more`.
     ///
     /// # Errors
-    /// [`Reason::TooMany`] if it has room for none. The call can be repeated, and retries no dead letter twice.
+    /// [`Reason::TooMany`] if it has room for none. An error after the first steps has
+    /// [`Outcome::Unknown`], and says how many they have retried. The call can be repeated, and retries no dead
+    /// letter twice.
     pub async fn retry_dead_letters(&self) -> Result<v1::RetryDeadLettersResponse, ApiError> {
-        let mut request =
-            v1::RetryDeadLettersRequest { queue: self.name.to_string(), end_seq: None };
-        let mut sum = v1::RetryDeadLettersResponse { more: true, ..Default::default() };
-        while sum.more {
-            let step = self.client.call(request.clone(), |node, call| async move {
-                client(&node)
-                    .retry_dead_letters(call)
-                    .await
-                    .map_err(|status| explain(status, &node))
-            });
-            let step = match step.await {
-                Err(error) if error.reason == Reason::TooMany && sum.retried > 0 => break,
-                step => step?,
-            };
-            request.end_seq = Some(step.end_seq);
-            sum = v1::RetryDeadLettersResponse {
-                retried: sum.retried + step.retried,
-                appended: sum.appended + step.appended,
-                skipped: sum.skipped + step.skipped,
-                ..step
-            };
-        }
-        Ok(sum)
+        retry_in_steps(|end_seq| {
+            let request = v1::RetryDeadLettersRequest { queue: self.name.to_string(), end_seq };
+            self.client.call(request, |node, call| async move {
+                let answer = client(&node).retry_dead_letters(call).await;
+                answer.map_err(|status| explain(status, &node))
+            })
+        })
+        .await
     }
+}
+
+/// Makes the steps of a retry, and adds up their counts. Each gets the end that the one before has named.
+async fn retry_in_steps<F>(
+    step: impl Fn(Option<u64>) -> F,
+) -> Result<v1::RetryDeadLettersResponse, ApiError>
+where
+    F: Future<Output = Result<v1::RetryDeadLettersResponse, ApiError>>,
+{
+    let mut sum = step(None).await?;
+    while sum.more {
+        let done = match step(Some(sum.end_seq)).await {
+            Ok(done) => done,
+            Err(error) if sum.retried + sum.skipped == 0 => return Err(error),
+            Err(error) if error.reason == Reason::TooMany => break,
+            Err(error) => return Err(after_steps(error, &sum)),
+        };
+        sum = v1::RetryDeadLettersResponse {
+            retried: sum.retried + done.retried,
+            appended: sum.appended + done.appended,
+            skipped: sum.skipped + done.skipped,
+            ..done
+        };
+    }
+    Ok(sum)
+}
+
+/// Adds to the error of a step what the earlier steps have done.
+fn after_steps(mut error: ApiError, done: &v1::RetryDeadLettersResponse) -> ApiError {
+    error.message = format!(
+        "{}; before that, {} dead letters were retried and {} skipped",
+        error.message, done.retried, done.skipped
+    );
+    error.with_outcome(Outcome::Unknown)
 }
 
 fn client(node: &Node) -> QueuesClient<crate::Channel> {
@@ -273,5 +307,27 @@ impl Write for v1::ChangeQueueRequest {
         call.set_timeout(timeout);
         sender.pin.add_to(call.metadata_mut(), false);
         client(&node).change_queue(call).await.map_err(|status| explain(status, &node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_retry_that_fails_halfway_says_what_it_has_done() {
+        let fail_second = |reason| {
+            retry_in_steps(move |end_seq| {
+                let first =
+                    v1::RetryDeadLettersResponse { retried: 150, more: true, ..Default::default() };
+                let refusal = ApiError::new(reason, "refused");
+                std::future::ready(if end_seq.is_none() { Ok(first) } else { Err(refusal) })
+            })
+        };
+        let full = fail_second(Reason::TooMany).await.unwrap();
+        assert_eq!((full.retried, full.more), (150, true));
+        let error = fail_second(Reason::NoLeader).await.unwrap_err();
+        assert_eq!(error.outcome, Outcome::Unknown);
+        assert!(error.message.contains("150 dead letters were retried"), "{error}");
     }
 }

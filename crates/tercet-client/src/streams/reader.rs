@@ -99,7 +99,7 @@ pub struct Reader {
 
 #[derive(Debug)]
 struct Call {
-    address: String,
+    node: Node,
     begun: Instant,
     pages: Pages,
 }
@@ -223,7 +223,7 @@ async fn attempt(
     let (headers, mut pages, extensions) =
         begun.map_err(|status| explain_no_streams(status, &node))?.into_parts();
     let first = pages.message().await?.ok_or_else(ended_early)?;
-    let call = Call { address: node.address, begun: Instant::now(), pages: Pages::Records(pages) };
+    let call = Call { node, begun: Instant::now(), pages: Pages::Records(pages) };
     Ok(Response::from_parts(headers, (call, first), extensions))
 }
 
@@ -254,7 +254,7 @@ async fn attempt_values(
         next_seq,
         ..Default::default()
     };
-    let call = |pages| Call { address: node.address, begun: Instant::now(), pages };
+    let call = |pages| Call { node, begun: Instant::now(), pages };
     Ok(begun.map(|pages| (call(Pages::Values(pages)), first)))
 }
 
@@ -385,7 +385,7 @@ impl Reader {
         ) {
             return Err(error);
         }
-        self.stream.client().avoid(&call.address);
+        self.stream.client().avoid(&call.node);
         let was_stable = self.options.follow && call.begun.elapsed() >= STABLE;
         self.breaks = if was_stable { 1 } else { self.breaks + 1 };
         if self.breaks > BREAKS_MAX {
