@@ -10,6 +10,7 @@ mod compat;
 mod config;
 mod dev;
 mod discovery;
+mod guard;
 mod output;
 mod own_address;
 #[cfg(test)]
@@ -24,8 +25,11 @@ use crate::output::Failure;
 /// Runs the command in the arguments of this process.
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
-    let args = args::Args::read(&words).unwrap_or_else(|error| error.exit());
-    let result = commands::run(args);
+    let result = if words.first().is_some_and(|name| name == guard::NAME) {
+        guard::run()
+    } else {
+        commands::run(args::Args::read(&words).unwrap_or_else(|error| error.exit()))
+    };
     dev::give_way_to_signal();
     match result {
         Ok(code) => ExitCode::from(code),

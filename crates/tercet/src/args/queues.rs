@@ -48,8 +48,9 @@ tercet queue create mailer --topic jobs --retry-delay 1m --max-deliveries 10")]
 tercet queue work shouter --results shouts --until-empty -- tr a-z A-Z\n\n\
 Exit code 0 of the program accepts the job, 65 rejects it, and any other releases it for another attempt. \
 Its lease is renewed meanwhile. The program gets TERCET_JOB_STREAM, TERCET_JOB_SEQ, TERCET_JOB_DELIVERIES, \
-and TERCET_JOB_KEY if the key is a text of up to 4 KiB. After Ctrl-C or SIGTERM the running job is finished; \
-a second signal kills and releases it.")]
+and TERCET_JOB_KEY if the key is a text of up to 4 KiB. After Ctrl-C, SIGTERM or SIGHUP the running job is finished; \
+a second signal kills and releases it. If the program fails because it got that SIGTERM, too, it begins again. \
+It is killed with its children when the worker dies or loses the lease, and when it prompts at the terminal.")]
     Work(WorkArgs),
     /// Show the jobs, the settings and the partitions of a queue
     Show(NamedQueue),

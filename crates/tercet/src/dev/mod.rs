@@ -344,12 +344,10 @@ fn exit_on_signal() -> anyhow::Result<()> {
     handle_signals(ignores_hangup() != Some(true), |code| std::process::exit(code))
 }
 
-/// Returns whether this process ignores SIGHUP, or `None` if the system does not say.
-fn ignores_hangup() -> Option<bool> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
-    // SIGHUP is signal 1, which has the lowest bit.
-    Some(u128::from_str_radix(mask.trim(), 16).ok()? & 1 == 1)
+/// Returns whether this process ignores SIGHUP, or `None` if there is no shell to find out. A child inherits that.
+pub(crate) fn ignores_hangup() -> Option<bool> {
+    let probe = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();
+    Some(probe.ok()?.status.success())
 }
 
 fn handle_signals(with_hangup: bool, end: impl FnOnce(i32) + Send + 'static) -> anyhow::Result<()> {

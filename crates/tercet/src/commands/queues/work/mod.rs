@@ -1,32 +1,27 @@
-//! `tercet queue work`: one run of a program for each job. A record reaches it only on standard input and in the
-//! environment, so nothing in a record can become a command.
+//! `tercet queue work`: takes one job after the other, and acknowledges what its program makes of each.
+
+mod program;
+mod signals;
 
 use std::ffi::OsStr;
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::process::CommandExt as _;
+use std::io;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Access, access};
-use rustix::process::{Pid, Signal, kill_process_group};
 use tercet_client::{ApiError, Client, Job, Outcome, QueueHandle, Reason, v1};
-use tercet_text::show_size;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
 
+use self::program::End;
+use self::signals::Signals;
 use crate::args::WorkArgs;
 use crate::commands::client::open;
 use crate::commands::pipe;
 use crate::output::{self, Failure, read_failure};
 
-/// The exit code that rejects a job: `EX_DATAERR` of sysexits.h.
-const REJECTS: i32 = 65;
-/// The longest key in the environment.
-const KEY_BYTES_MAX: usize = 4096;
-/// No node takes a larger record.
-const RESULT_BYTES_MAX: u64 = 16 << 20;
+/// The time within which a job comes if one is waiting. A signal does not cancel so young an acquisition, because
+/// the job that is on its way would lose an attempt.
+const ACQUISITION: Duration = Duration::from_millis(500);
 /// How long `--until-empty` waits for a job before it looks at the queue.
 const EMPTY_AFTER: Duration = Duration::from_millis(200);
 /// The same otherwise, to say why the queue is blocked.
@@ -39,9 +34,6 @@ const RESULT_TIMEOUT: Duration = Duration::from_hours(24);
 const SLOW_AFTER: Duration = Duration::from_secs(3);
 /// How long a killed program's job may take to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The number of signals so far.
-type Signals = watch::Receiver<u32>;
 
 pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
     check_program(&args.program[0])?;
@@ -62,25 +54,29 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
     if let Some(stream) = &args.results {
         check_permission(&client, stream.as_str()).await?;
     }
-    let signals = count_signals()?;
-    loop {
+    let signals = Signals::listen()?;
+    while !signals.has_first() {
         // Otherwise the program would fail each job by SIGPIPE.
         if args.results.is_none() && is_output_closed() {
             return end_without_reader(&args, &queue).await;
         }
+        let cancelled = async {
+            tokio::time::sleep(ACQUISITION).await;
+            signals.first().await;
+        };
         let job = tokio::select! {
             biased;
-            () = signalled(&signals, 1) => None,
             job = next(&queue, args.until_empty) => job?,
+            () = cancelled => None,
         };
         let Some(job) = job else { return Ok(0) };
         let interrupted = async {
-            signalled(&signals, 1).await;
+            signals.first().await;
             output::note("finishing the running job; a second signal kills it");
-            signalled(&signals, 2).await;
+            signals.second().await;
         };
         let failure = tokio::select! {
-            done = work(&client, &args, job.clone()) => done.err(),
+            done = work(&client, &args, &job, &signals) => done.err(),
             () = interrupted => Some(Failure::new(130, "the running job was interrupted").into()),
         };
         if let Some(failure) = failure {
@@ -92,6 +88,7 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
             return Err(failure);
         }
     }
+    Ok(0)
 }
 
 /// Ends a worker whose output nobody reads. With `--until-empty`, success must mean that no job is left.
@@ -141,23 +138,6 @@ fn is_output_closed() -> bool {
         && output[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-fn count_signals() -> io::Result<Signals> {
-    let (count, signals) = watch::channel(0);
-    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
-        let (mut arrivals, count) = (signal(kind)?, count.clone());
-        tokio::spawn(async move {
-            while arrivals.recv().await.is_some() {
-                count.send_modify(|count| *count += 1);
-            }
-        });
-    }
-    Ok(signals)
-}
-
-async fn signalled(signals: &Signals, times: u32) {
-    let _ = signals.clone().wait_for(|count| *count >= times).await;
-}
-
 fn may_pass(error: &ApiError) -> bool {
     error.is_retryable() || error.reason == Reason::Deadline
 }
@@ -185,40 +165,40 @@ async fn next(queue: &QueueHandle, until_empty: bool) -> anyhow::Result<Option<J
 }
 
 /// Runs the program, and acknowledges the job. An error would meet the next job, too.
-async fn work(client: &Client, args: &WorkArgs, job: Job) -> anyhow::Result<()> {
+async fn work(
+    client: &Client,
+    args: &WorkArgs,
+    job: &Job,
+    signals: &Signals,
+) -> anyhow::Result<()> {
     let name =
         format!("record {} of {}, attempt {}", job.record().seq, job.stream(), job.deliveries());
-    let fail = |why: String| {
+    let fail = |why: &str| {
         output::note(&format!("{name} has failed: {why}"));
         job.clone().release(None)
     };
-    let acknowledged = match tokio::time::timeout(
-        args.timeout.unwrap_or(Duration::MAX),
-        execute(args, &job),
-    )
-    .await
-    {
-        Err(_) => fail("it was killed at its timeout".to_owned()).await,
-        Ok(Err(error)) => {
-            let program = args.program[0].display();
-            anyhow::bail!(
-                "cannot run {program}: {error}. A script needs a first line such as #!/bin/sh, without a carriage return"
-            );
+    let mut end = program::run(args, job, job.deliveries(), signals).await?;
+    if matches!(end, End::Terminated) {
+        output::note(&format!("{name} begins again, because its program got the worker's SIGTERM"));
+        // A count of 1 would promise that nothing of the job is done yet.
+        end = program::run(args, job, job.deliveries() + 1, signals).await?;
+    }
+    let acknowledged = match end {
+        End::Lost => {
+            output::note(&format!("warning: {name} has lost its lease, so its program was killed"));
+            return Ok(());
         }
-        // Its pipe was closed, so its exit code would only mislead.
-        Ok(Ok((_, result))) if result.len() as u64 > RESULT_BYTES_MAX => {
-            fail(format!("its output is larger than {}", show_size(RESULT_BYTES_MAX))).await
-        }
-        Ok(Ok((status, _))) if status.code() == Some(REJECTS) => {
+        End::Failed(why) => fail(&why).await,
+        End::Terminated => fail("its program got SIGTERM again").await,
+        End::Rejected => {
             output::note(&format!("{name} is rejected"));
             job.clone().reject().await
         }
-        Ok(Ok((status, _))) if !status.success() => fail(status.to_string()).await,
-        Ok(Ok((_, result))) => {
+        End::Done(result) => {
             if args.results.is_none() {
                 pipe::await_taken().await?;
             }
-            let mut request = client.atomic().accept(&job).timeout(RESULT_TIMEOUT);
+            let mut request = client.atomic().accept(job).timeout(RESULT_TIMEOUT);
             if let Some(stream) = &args.results {
                 let record =
                     v1::NewRecord { key: job.record().key.clone(), ..v1::NewRecord::new(result) };
@@ -226,7 +206,7 @@ async fn work(client: &Client, args: &WorkArgs, job: Job) -> anyhow::Result<()> 
             }
             match with_warning(client, args, &name, request.send()).await {
                 Err(error) if error.reason == Reason::TooLarge => {
-                    fail(format!("its result is refused: {}", error.message)).await
+                    fail(&format!("its result is refused: {}", error.message)).await
                 }
                 sent => sent.map(drop),
             }
@@ -266,48 +246,4 @@ async fn with_warning<T>(
         done = acceptance => done,
         never = warn => never,
     }
-}
-
-/// Kills a program with its children, unless it has ended.
-struct Running(Option<Pid>);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.map(|group| kill_process_group(group, Signal::KILL));
-    }
-}
-
-/// Returns how the program has ended, and its output if that is the result.
-async fn execute(args: &WorkArgs, job: &Job) -> io::Result<(ExitStatus, Vec<u8>)> {
-    let v1::StreamRecord { seq, key, value, .. } = job.record().clone();
-    let key = key.as_deref().filter(|key| key.len() <= KEY_BYTES_MAX && !key.contains(&0));
-    let mut child = Command::new(&args.program[0])
-        .args(&args.program[1..])
-        .env("TERCET_JOB_STREAM", job.stream())
-        .env("TERCET_JOB_SEQ", seq.to_string())
-        .env("TERCET_JOB_DELIVERIES", job.deliveries().to_string())
-        .env_remove("TERCET_JOB_KEY")
-        .envs(key.and_then(|key| Some(("TERCET_JOB_KEY", str::from_utf8(key).ok()?))))
-        .stdin(Stdio::piped())
-        .stdout(if args.results.is_some() { Stdio::piped() } else { Stdio::inherit() })
-        // Otherwise Ctrl-C would also end the program.
-        .process_group(0)
-        .spawn()?;
-    let (mut running, mut input) =
-        (Running(Some(Pid::from_child(&child))), child.stdin.take().expect("it is piped"));
-    // The program need not read its input.
-    std::thread::spawn(move || input.write_all(&value.unwrap_or_default()));
-    let (sender, ended) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || sender.send(wait_for(child)));
-    let ended = ended.await.expect("the thread answers");
-    running.0 = None;
-    ended
-}
-
-fn wait_for(mut child: Child) -> io::Result<(ExitStatus, Vec<u8>)> {
-    let mut result = Vec::new();
-    if let Some(output) = child.stdout.take() {
-        output.take(RESULT_BYTES_MAX + 1).read_to_end(&mut result)?;
-    }
-    Ok((child.wait()?, result))
 }
