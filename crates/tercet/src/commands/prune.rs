@@ -80,35 +80,25 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
         }
     }
     due.sort_by_key(|(_, consumer)| &consumer.name);
-    let (mut names, mut offsets) = (BTreeSet::new(), 0);
-    for of_one in due.chunk_by(|a, b| a.1.name == b.1.name) {
-        for part in of_one.chunks(REQUEST_MAX) {
-            let places = part
-                .iter()
-                .map(|(stream, it)| (client.stream(&stream.name).with_id(stream.id), it.next_seq));
-            if !dry_run && !delete(&client, &part[0].1.name, places).await? {
-                break;
-            }
-            offsets += part.len() as u64;
-            if names.insert(part[0].1.name.clone()) && !json {
-                output::line(visible(&part[0].1.name).as_bytes())?;
-            }
-        }
+    let mut pruned =
+        Pruned { names: BTreeSet::new(), offsets: 0, has_negative: false, dry_run, json };
+    let mut result = prune_due(&client, &due, &mut pruned).await;
+    if result.is_ok() {
+        result = prune_negative(&client, &selection, idle, &prefix, &mut pruned).await;
     }
-    let negative = prune_negative(&client, &selection, idle, &prefix, dry_run).await?;
-    let also = if negative.is_empty() { "" } else { ", and their negative offsets" };
-    for name in negative {
-        if names.insert(name.clone()) && !json {
-            output::line(visible(&name).as_bytes())?;
-        }
+    // After a failure, too, this says what the earlier requests have deleted.
+    let Pruned { names, offsets, has_negative, .. } = pruned;
+    if result.is_err() && names.is_empty() {
+        return result.map(|()| 0);
     }
     if json {
         output::line(
             json!({ "consumers": names, "offsets": offsets, "spared": spared, "dry_run": dry_run })
                 .to_string(),
         )?;
-        return Ok(0);
+        return result.map(|()| 0);
     }
+    let also = if has_negative { ", and their negative offsets" } else { "" };
     let (offsets, consumers) = (count(offsets, "offset"), count(names.len() as u64, "consumer"));
     let (verb, idle) = (if dry_run { "would delete" } else { "deleted" }, show_duration(idle));
     output::note(&format!("{verb} {offsets} of {consumers} idle for more than {idle}{also}"));
@@ -118,25 +108,61 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
             count(spared, "idle offset")
         ));
     }
-    Ok(0)
+    result.map(|()| 0)
 }
 
-/// Deletes the negative offsets of idle groups, and returns those groups. No stream lists such an offset, but its
-/// group lists the topic, without a position.
+/// What the requests so far have deleted.
+struct Pruned {
+    names: BTreeSet<String>,
+    offsets: u64,
+    has_negative: bool,
+    dry_run: bool,
+    json: bool,
+}
+
+impl Pruned {
+    /// Notes a consumer, and prints it the first time.
+    fn add(&mut self, name: &str) -> anyhow::Result<()> {
+        if self.names.insert(name.to_owned()) && !self.json {
+            output::line(visible(name).as_bytes())?;
+        }
+        Ok(())
+    }
+}
+
+/// Deletes these offsets, which are sorted by their consumers.
+async fn prune_due(client: &Client, due: &[Offset<'_>], pruned: &mut Pruned) -> anyhow::Result<()> {
+    for of_one in due.chunk_by(|a, b| a.1.name == b.1.name) {
+        let name = &of_one[0].1.name;
+        for part in of_one.chunks(REQUEST_MAX) {
+            let places = part.iter().map(|(stream, consumer)| {
+                (client.stream(&stream.name).with_id(stream.id), consumer.next_seq)
+            });
+            if !pruned.dry_run && !delete(client, name, places).await? {
+                break;
+            }
+            pruned.offsets += part.len() as u64;
+            pruned.add(name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the negative offsets of idle groups. No stream lists such an offset, but its group lists the topic,
+/// without a position.
 async fn prune_negative(
     client: &Client,
     selection: &Selection,
     idle: Duration,
     prefix: &str,
-    dry_run: bool,
-) -> anyhow::Result<Vec<String>> {
+    pruned: &mut Pruned,
+) -> anyhow::Result<()> {
     let groups = client.groups(v1::ListGroupsRequest::default()).await.unwrap_or_else(|error| {
         output::note(&format!(
             "warning: negative offsets stay, because the groups cannot be listed: {error}"
         ));
         Vec::new()
     });
-    let mut names = Vec::new();
     let idle_groups = groups.iter().filter(|group| Duration::from_millis(group.idle_ms()) > idle);
     for group in idle_groups.filter(|group| selection.contains(&group.name)) {
         for topic in group.offsets.chunk_by(|a, b| a.topic == b.topic) {
@@ -144,13 +170,14 @@ async fn prune_negative(
                 .iter()
                 .map(|offset| (client.stream(&offset.topic).partition(offset.partition), 0));
             if topic.iter().all(|it| it.next_seq.is_none() && it.stream.starts_with(prefix))
-                && (dry_run || delete(client, &group.name, places).await?)
+                && (pruned.dry_run || delete(client, &group.name, places).await?)
             {
-                names.push(group.name.clone());
+                pruned.has_negative = true;
+                pruned.add(&group.name)?;
             }
         }
     }
-    Ok(names)
+    Ok(())
 }
 
 /// Deletes offsets of one consumer. Returns false if it has moved one of them since they were listed.
