@@ -66,12 +66,10 @@ pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
         leader_of(&reports).ok_or_else(|| Failure::new(3, "no node leads: see tercet explain"))?;
     let node = |member: &v1::Member| Node { id: member.id, client: None, answer: None };
     let mut nodes = Vec::from_iter(leader.members.iter().filter(|_| index > 0).map(node));
-    connect(&client, &mut nodes, &reports);
+    connect(&client, &mut nodes).await?;
     let mut partly_deleted = follow(&client, &mut nodes, index).await?;
     // A node that was down at first may be back.
-    if nodes.iter().any(|it| it.client.is_none())
-        && connect(&client, &mut nodes, &client.statuses_of_members().await)
-    {
+    if connect(&client, &mut nodes).await? {
         partly_deleted.extend(follow(&client, &mut nodes, index).await?);
     }
     let left =
@@ -105,16 +103,23 @@ pub(crate) async fn run(args: OperatorArgs, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Gives a client to each node that has none, and has sent a report. Returns whether there was such a node.
-fn connect(client: &Client, nodes: &mut [Node], reports: &[Report]) -> bool {
-    let mut has_found = false;
-    for node in nodes.iter_mut().filter(|it| it.client.is_none()) {
-        let report = reports.iter().find(|(_, it)| it.as_ref().is_ok_and(|it| it.node == node.id));
-        node.client =
-            report.and_then(|(address, _)| Client::with_access([address], client.access()).ok());
-        has_found |= node.client.is_some();
+/// Gives a client to each node that has none, and answers now. Returns whether there was such a node.
+async fn connect(client: &Client, nodes: &mut [Node]) -> anyhow::Result<bool> {
+    if nodes.iter().all(|node| node.client.is_some()) {
+        return Ok(false);
     }
-    has_found
+    let mut has_found = false;
+    let members = client.clients_of_members().await.map_err(|error| read_failure(&error))?;
+    for ((_, status), client) in members {
+        let Ok(status) = status else { continue };
+        if let Some(node) = nodes.iter_mut().find(|node| node.id == status.node)
+            && node.client.is_none()
+        {
+            node.client = Some(client);
+            has_found = true;
+        }
+    }
+    Ok(has_found)
 }
 
 /// Asks the nodes until those that answer are done, or make no progress. Returns the streams that begin inside a batch.

@@ -1,10 +1,11 @@
 //! `tercet clients`. Each node counts only the clients that talk to it, so this asks all and adds them up.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::json;
+use tercet_client::explain::Report;
 use tercet_client::{ApiError, Client, Reason, v1};
 use tercet_text::show_size;
 use tokio::task::JoinSet;
@@ -58,14 +59,20 @@ pub(crate) async fn show(args: ClientsArgs, json: bool) -> anyhow::Result<u8> {
 
 /// Returns the rows of each node that answers, and warns of the others.
 async fn ask_all(client: &Client, topic: Option<String>) -> anyhow::Result<Vec<v1::ClientUsage>> {
-    // A token for some prefixes gets no status, so it can ask only the addresses that it has.
-    let addresses: Vec<String> = match client.try_statuses_of_members().await {
-        Ok(reports) => reports.into_iter().map(|(address, _)| address).collect(),
-        Err(_) => client.addresses().map(str::to_owned).collect(),
+    let members = client.clients_of_members().await;
+    let mut missing = members.as_deref().map(ids_of).unwrap_or_default();
+    let knows_members = members.is_ok();
+    let clients: Vec<Client> = match members {
+        Ok(members) => members.into_iter().map(|(_, client)| client).collect(),
+        // A token for some prefixes gets no status, so it can ask only the addresses that it has.
+        Err(_) => {
+            let alone = |address| Client::with_access([address], client.access());
+            client.addresses().map(alone).collect::<Result<_, _>>()?
+        }
     };
     let mut asked = JoinSet::new();
-    for address in addresses {
-        let node = Client::with_access([&address], client.access())?;
+    for node in clients {
+        let address = node.addresses().collect::<String>();
         let request = v1::ListClientsRequest { topic: topic.clone() };
         asked.spawn(async move {
             let answer = tokio::time::timeout(TIMEOUT, node.clients(request)).await;
@@ -88,7 +95,22 @@ async fn ask_all(client: &Client, topic: Option<String>) -> anyhow::Result<Vec<v
             )),
         }
     }
+    missing.retain(|id| !nodes.contains_key(id));
+    if !missing.is_empty() || !knows_members && nodes.len() == 1 {
+        let names: Vec<String> = nodes.keys().map(|id| format!("n{id}")).collect();
+        output::note(&format!("note: these are only the clients of {}", names.join(", ")));
+    }
     Ok(nodes.into_values().flatten().collect())
+}
+
+/// Returns the nodes that have answered, and their peers.
+fn ids_of(members: &[(Report, Client)]) -> BTreeSet<u32> {
+    let mut ids = BTreeSet::new();
+    for status in members.iter().filter_map(|((_, status), _)| status.as_ref().ok()) {
+        ids.insert(status.node);
+        ids.extend(status.peers.iter().map(|peer| peer.id));
+    }
+    ids
 }
 
 fn summed(rows: Vec<v1::ClientUsage>) -> Vec<v1::ClientUsage> {

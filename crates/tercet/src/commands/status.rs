@@ -36,7 +36,7 @@ pub(crate) async fn status(args: StatusArgs, json: bool) -> anyhow::Result<u8> {
 /// without a leader is not an error: the command is there to show that.
 async fn print_status(client: &Client, json: bool) -> anyhow::Result<bool> {
     let reports = reports_of(client).await?;
-    let (value, text) = status_of(&reports);
+    let (value, text) = status_with_unseen(&reports, &unseen(client, &reports));
     output::line(if json { value.to_string() } else { text })?;
     Ok(reports.iter().any(|(_, report)| report.is_ok()))
 }
@@ -45,8 +45,27 @@ async fn reports_of(client: &Client) -> anyhow::Result<Vec<Report>> {
     client.try_statuses_of_members().await.map_err(|error| output::read_failure(&error))
 }
 
+/// Returns the addresses of the nodes that run, and that only their peers have named. From outside of their network,
+/// no answer says nothing about them.
+fn unseen<'a>(client: &Client, reports: &'a [Report]) -> Vec<&'a str> {
+    let statuses = reports.iter().filter_map(|(_, report)| report.as_ref().ok());
+    let peers: Vec<&v1::PeerStatus> = statuses.flat_map(|status| &status.peers).collect();
+    let is_heard = |address: &str| {
+        let mut views = peers.iter().filter(|peer| peer.client_address == address);
+        views.all(|peer| peer.reachable && !peer.silent)
+    };
+    let addresses = reports.iter().map(|(address, _)| address.as_str());
+    addresses
+        .filter(|address| client.addresses().all(|given| given != *address) && is_heard(address))
+        .collect()
+}
+
 /// Returns the answers of the nodes, as JSON and as a table.
 pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
+    status_with_unseen(reports, &[])
+}
+
+fn status_with_unseen(reports: &[Report], unseen: &[&str]) -> (Value, String) {
     let nodes: Vec<_> = reports
         .iter()
         .map(|(address, report)| match report {
@@ -54,7 +73,7 @@ pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
             Err(why) => json!({ "address": address, "error": why }),
         })
         .collect();
-    let mut text = table(reports).trim_fmt();
+    let mut text = table(reports, unseen).trim_fmt();
     for (address, report) in reports {
         if let Err(why) = report {
             text.push_str(&format!("\n{address} does not answer: {why}"));
@@ -135,7 +154,7 @@ pub(crate) async fn await_applied(client: &Client) {
 }
 
 /// Returns a table that fits 80 columns. `--json` has all fields.
-fn table(reports: &[Report]) -> Table {
+fn table(reports: &[Report], unseen: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["node", "address", "role", "term", "commit", "lag", "records", "sync p99"]);
@@ -170,7 +189,8 @@ fn table(reports: &[Report]) -> Table {
             }
             Err(_) => {
                 let name = Cell::new(name_of(address, reports));
-                table.add_row([name, Cell::new(address), role_cell("down")]);
+                let role = if unseen.contains(&address.as_str()) { "unseen" } else { "down" };
+                table.add_row([name, Cell::new(address), role_cell(role)]);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! `tercet upgrade`, and the versions in `tercet status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_client::explain::Report;
 use tercet_client::{Client, Outcome, Reason, v1};
@@ -47,7 +47,10 @@ pub(super) fn leader_first(client: &Client, reports: &[Report]) -> anyhow::Resul
     addresses.sort_by_key(|(_, report)| {
         !report.as_ref().is_ok_and(|status| Some(status.node) == leader)
     });
-    Ok(Client::with_access(addresses.iter().map(|(address, _)| address), client.access())?)
+    // The address of a balancer has a report for each node.
+    let mut seen = BTreeSet::new();
+    let addresses = addresses.iter().map(|(address, _)| address);
+    Ok(Client::with_access(addresses.filter(|address| seen.insert(*address)), client.access())?)
 }
 
 /// Names the nodes that know no later version, if others or this program do. An old leader sees nothing to raise.

@@ -170,7 +170,15 @@ async fn targets(client: &Client, to: BenchTarget) -> anyhow::Result<Vec<Vec<Str
             let place = statuses.position(|(_, status)| status.as_ref().is_ok_and(is_leader));
             break place.expect("the leader is one of them");
         }
+        let mut answers = statuses.iter().map(|(_, status)| status.as_ref());
+        let follower = answers.position(|status| status.is_ok_and(|own| own.leader.is_some()));
         if begun.elapsed() > ELECTION {
+            if let Some(place) = follower {
+                output::note(
+                    "note: the leader is not at these addresses, so followers take the load",
+                );
+                break place;
+            }
             let said = tercet_client::explain::explain(&statuses);
             let why = format!("there is no leader: {} {}", said.summary, said.findings.join("; "));
             return Err(Failure::new(3, why).into());

@@ -14,7 +14,9 @@ use axum::routing::{any, get, post};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tercet_client::{ApiError, Client, Reason, v1};
+use tercet_client::explain::Report;
+use tercet_client::v1::cluster_client::ClusterClient;
+use tercet_client::{Access, ApiError, Client, Reason, v1};
 use tercet_lab::trace::Item;
 use tercet_lab::{parse_step, trace};
 use tercet_server::{Right, watch};
@@ -25,19 +27,18 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::WatchStream;
 
 use super::PageLine;
-use super::relay::{Relay, only_appends, right_for};
+use super::relay::{ANSWER_BYTES_MAX, Relay, Target, only_appends, right_for};
 use crate::commands::simulator::Simulator;
 use crate::config::parse_node;
 use crate::output::{Failure, shown};
-
-/// The size of the largest answer that this program reads itself.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Running nodes, for their page.
 #[derive(Clone, Debug)]
 pub(super) struct Live {
     /// A client of all nodes that are known so far, and their addresses by their numbers.
     known: Sender<(Client, BTreeMap<u8, String>)>,
+    /// The addresses that the user has given, and that no single node calls its own. Each may be a balancer's.
+    shared: BTreeSet<String>,
     /// The name of their cluster.
     cluster: String,
     /// The number of nodes that lines can name.
@@ -78,6 +79,7 @@ impl Live {
     pub(super) fn new(client: Client, cluster: &str, addresses: BTreeMap<u8, String>) -> Self {
         Self {
             known: Sender::new((client, addresses)),
+            shared: BTreeSet::new(),
             cluster: cluster.to_owned(),
             nodes: Arc::default(),
             lines: None,
@@ -98,14 +100,19 @@ impl Live {
         }
         let mut addresses = BTreeMap::new();
         if permissions.prefixes.is_empty() {
-            let statuses = client.statuses().await;
-            note_addresses(&mut addresses, &statuses);
+            let statuses = client.statuses_of_members().await;
+            let is_shared = |address: &&str| !is_of_one_node(address, &statuses);
+            live.shared = client.addresses().filter(is_shared).map(str::to_owned).collect();
+            note_addresses(&mut addresses, &statuses, &live.shared);
             let first = statuses.into_iter().find_map(|(_, status)| status.ok());
             live.cluster = first.map(|status| status.cluster_name).unwrap_or_default();
         } else {
             // A token with a prefix gets no status.
             for address in client.addresses() {
                 let Ok(about) = live.get::<About>(address, "/v1/about").await else { continue };
+                if about.addresses.values().filter(|own| *own == address).count() != 1 {
+                    live.shared.insert(address.to_owned());
+                }
                 for (node, address) in about.addresses {
                     addresses.entry(node).or_insert(address);
                 }
@@ -154,7 +161,8 @@ impl Live {
             Refused::Text(StatusCode::BAD_GATEWAY, format!("{address} does not answer: {why}"))
         };
         let headers = HeaderMap::new();
-        let node = (address, client.access());
+        let target = Target { address: address.to_owned(), node: None };
+        let node = (&target, client.access());
         let sent = self.relay.send(node, (Method::GET, path), &headers, Bytes::new()).await;
         let response = sent.map_err(|error| silent(error.root_cause()))?;
         let status = response.status();
@@ -242,12 +250,18 @@ impl Live {
         self.known.borrow().1.clone()
     }
 
+    /// Returns where the requests for a node go.
+    fn target(&self, slot: u8) -> Option<Target> {
+        let address = self.addresses().remove(&slot)?;
+        Some(Target { node: self.shared.contains(&address).then_some(slot), address })
+    }
+
     /// Asks the nodes for new members, and returns the numbers of all known nodes.
     async fn find_members(self) -> Vec<u8> {
         let client = self.client();
         let statuses = client.statuses().await;
         self.known.send_modify(|(known, addresses)| {
-            note_addresses(addresses, &statuses);
+            note_addresses(addresses, &statuses, &self.shared);
             // Earlier addresses stay: only they may be reachable from here.
             let all = known.addresses().chain(addresses.values().map(String::as_str));
             let all: BTreeSet<String> = all.map(str::to_owned).collect();
@@ -261,15 +275,26 @@ impl Live {
     }
 }
 
-/// Adds the client addresses that nodes report of their peers.
+/// Returns whether exactly one node is said to serve clients at an address.
+fn is_of_one_node(address: &str, statuses: &[Report]) -> bool {
+    let known = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
+    let members = known.flat_map(|status| &status.members);
+    let owners = members.filter(|member| member.client_address == address);
+    owners.map(|member| member.id).collect::<BTreeSet<u32>>().len() == 1
+}
+
+/// Adds the client addresses that nodes report of their peers. A node that was reached at a shared address keeps it.
 fn note_addresses(
     addresses: &mut BTreeMap<u8, String>,
-    statuses: &[(String, Result<v1::StatusResponse, String>)],
+    statuses: &[Report],
+    shared: &BTreeSet<String>,
 ) {
     let known = statuses.iter().filter_map(|(at, status)| Some((at, status.as_ref().ok()?)));
     let slot = |id: u32| u8::try_from(id).expect("a node's number is below 64");
     for peer in known.clone().flat_map(|(_, status)| &status.peers) {
-        let is_news = peer.reachable || !addresses.contains_key(&slot(peer.id));
+        let is_news = addresses
+            .get(&slot(peer.id))
+            .is_none_or(|known| peer.reachable && !shared.contains(known));
         if is_news && !peer.client_address.is_empty() {
             addresses.insert(slot(peer.id), peer.client_address.clone());
         }
@@ -375,9 +400,9 @@ async fn reports_of(
     wanted: v1::WatchRequest,
     is_refused: Arc<AtomicBool>,
 ) -> Result<watch::Reports, String> {
-    let address = live.addresses()[&slot].clone();
+    let target = live.target(slot).expect("no node is forgotten");
     let client = live.client();
-    let reports = match watch::reports_of(&address, client.access(), wanted).await {
+    let reports = match watch_at(&target, client.access(), wanted).await {
         Ok(reports) => reports,
         Err(status) => {
             if status.code() == tonic::Code::Unauthenticated {
@@ -396,6 +421,20 @@ async fn reports_of(
     })))
 }
 
+async fn watch_at(
+    target: &Target,
+    access: Option<&Access>,
+    wanted: v1::WatchRequest,
+) -> Result<watch::Reports, tonic::Status> {
+    if target.node.is_none() {
+        return watch::reports_of(&target.address, access, wanted).await;
+    }
+    let channel = target.connect(access).await;
+    let channel =
+        channel.map_err(|error| tonic::Status::unavailable(error.root_cause().to_string()))?;
+    Ok(Box::pin(ClusterClient::new(channel).watch(wanted).await?.into_inner()))
+}
+
 /// Answers `/v1/nodes/2/PATH` with what n2 answers to `/PATH`.
 async fn ask_node(
     State(live): State<Live>,
@@ -408,19 +447,18 @@ async fn ask_node(
         || Refused::Text(StatusCode::NOT_FOUND, format!("there is no {method} {}", uri.path()));
     let rest = uri.path().strip_prefix("/v1/nodes/").unwrap_or_default();
     let (node, path) = rest.split_at(rest.find('/').ok_or_else(missing)?);
-    let address = node.parse().ok().and_then(|slot: u8| live.addresses().remove(&slot));
-    let address = address.ok_or_else(missing)?;
+    let target = node.parse().ok().and_then(|slot| live.target(slot)).ok_or_else(missing)?;
     live.require(right_for(&method, path).ok_or_else(missing)?)?;
     if path == "/v1/permissions" {
-        let permissions = live.get(&address, path).await?;
+        let permissions = live.get(&target.address, path).await?;
         return Ok(axum::Json(live.narrow(permissions)).into_response());
     }
     if path == "/v1/append" && !only_appends(&body) {
         return Err(bad_request("this port passes on only appends: send other requests to a node"));
     }
-    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    let path = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     let client = live.client();
-    let sent = live.relay.send((&address, client.access()), (method, &target), &headers, body);
+    let sent = live.relay.send((&target, client.access()), (method, &path), &headers, body);
     sent.await.map_err(|error| {
         let why = format!("n{node} does not answer: {}", error.root_cause());
         Refused::Text(StatusCode::BAD_GATEWAY, why)

@@ -1,14 +1,15 @@
 //! Passes the page's requests on to a node, with the access of this program. The page chooses the node, and
-//! asks the next one when it fails.
+//! asks the next one when it fails. Behind a balancer, the relay opens connections until one leads to that node.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
 use axum::response::Response;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tercet_client::{Access, Channel};
 use tercet_server::Right;
@@ -16,10 +17,22 @@ use tonic::codegen::Service as _;
 
 /// How long a node may take to accept a connection, or to answer a ping.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The most connections that are opened in search of one node.
+const DIALS_MAX: usize = 16;
+/// The size of the largest answer that this program reads itself.
+pub(super) const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The connections to nodes, by their addresses.
+/// Where a request goes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    pub(super) address: String,
+    /// The node that must answer, if the address may also lead to others.
+    pub(super) node: Option<u8>,
+}
+
+/// The connections to nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Relay(Arc<Mutex<BTreeMap<String, Channel>>>);
+pub(super) struct Relay(Arc<Mutex<BTreeMap<Target, Channel>>>);
 
 /// Returns the right that the page needs for a request, or `None` if it never makes that request.
 pub(super) fn right_for(method: &Method, path: &str) -> Option<Right> {
@@ -45,23 +58,21 @@ pub(super) fn only_appends(body: &[u8]) -> bool {
 }
 
 impl Relay {
-    /// Sends a request for `target`, a path with its query. The browser's cookies, password and origin stay here.
+    /// Sends a request for a path with its query. The browser's cookies, password and origin stay here.
     pub(super) async fn send(
         &self,
-        (address, access): (&str, Option<&Access>),
-        (method, target): (Method, &str),
+        (target, access): (&Target, Option<&Access>),
+        (method, path): (Method, &str),
         headers: &HeaderMap,
         body: Bytes,
     ) -> anyhow::Result<Response> {
-        let mut channel = self.channel(address, access).map_err(anyhow::Error::msg)?;
-        let mut request = Request::builder().method(method).uri(target);
+        let channel = self.channel(target, access).await?;
+        let mut request = Request::builder().method(method).uri(path);
         for name in ["content-type", "idempotency-key", "sec-fetch-mode"] {
             request =
                 headers.get(name).into_iter().fold(request, |it, value| it.header(name, value));
         }
-        let request = request.body(tonic::body::Body::new(Body::from(body)))?;
-        poll_fn(|task| channel.poll_ready(task)).await?;
-        let mut response = channel.call(request).await?.map(Body::new);
+        let mut response = call(channel, request.body(Body::from(body))?).await?;
         let headers = response.headers_mut();
         // The browser would ask for a password, which this program does not pass on.
         headers.remove(header::WWW_AUTHENTICATE);
@@ -70,18 +81,60 @@ impl Relay {
         Ok(response)
     }
 
-    fn channel(&self, address: &str, access: Option<&Access>) -> Result<Channel, String> {
-        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
+    async fn channel(&self, target: &Target, access: Option<&Access>) -> anyhow::Result<Channel> {
+        let known = self.channels().get(target).cloned();
+        // A channel connects again by itself, and may then lead to another node.
+        if let Some(channel) = known
+            && target.is_behind(&channel).await.unwrap_or(false)
+        {
+            return Ok(channel);
         }
-        let channel = Channel::new(address, access, |endpoint| {
-            endpoint
-                .connect_timeout(TIMEOUT)
-                .http2_keep_alive_interval(TIMEOUT)
-                .keep_alive_timeout(TIMEOUT)
-        })?;
-        channels.insert(address.to_owned(), channel.clone());
+        let channel = target.connect(access).await?;
+        self.channels().insert(target.clone(), channel.clone());
         Ok(channel)
     }
+
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<Target, Channel>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Target {
+    /// Returns a new connection to the node.
+    pub(super) async fn connect(&self, access: Option<&Access>) -> anyhow::Result<Channel> {
+        for _ in 0..DIALS_MAX {
+            let channel = Channel::new(&self.address, access, |endpoint| {
+                endpoint
+                    .connect_timeout(TIMEOUT)
+                    .http2_keep_alive_interval(TIMEOUT)
+                    .keep_alive_timeout(TIMEOUT)
+            });
+            let channel = channel.map_err(anyhow::Error::msg)?;
+            if self.is_behind(&channel).await? {
+                return Ok(channel);
+            }
+        }
+        anyhow::bail!("{} leads only to other nodes", self.address)
+    }
+
+    /// Returns whether a connection leads to the node. A refusal passes, so that the request itself gets it.
+    async fn is_behind(&self, channel: &Channel) -> anyhow::Result<bool> {
+        #[derive(Deserialize)]
+        struct About {
+            node: u8,
+        }
+        let Some(node) = self.node else { return Ok(true) };
+        let response =
+            call(channel.clone(), Request::get("/v1/about").body(Body::empty())?).await?;
+        if response.status().is_client_error() {
+            return Ok(true);
+        }
+        let body = to_bytes(response.into_body(), ANSWER_BYTES_MAX).await?;
+        Ok(serde_json::from_slice::<About>(&body).is_ok_and(|about| about.node == node))
+    }
+}
+
+async fn call(mut channel: Channel, request: Request<Body>) -> anyhow::Result<Response> {
+    poll_fn(|task| channel.poll_ready(task)).await?;
+    Ok(channel.call(request.map(tonic::body::Body::new)).await?.map(Body::new))
 }
