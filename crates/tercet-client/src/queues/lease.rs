@@ -1,15 +1,16 @@
 //! Keeps the leases of a client's jobs, and knows until when each job is surely held.
 //!
 //! The jobs of one acquisition share a lease, which is renewed after a third of its length. The renewals that are due
-//! at about the same time share a request, so a worker with thousands of jobs needs only a few.
+//! at about the same time share a request, so a worker with thousands of jobs needs only a few. While renewals are
+//! slow, acquisitions wait: more jobs would cost the worker those that it has.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join, join_all};
-use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout_at;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{timeout, timeout_at};
 
 use super::lock;
 use crate::client::{Client, SubmitOptions};
@@ -23,6 +24,10 @@ const LEASES_MAX: usize = 100;
 const JOBS_MAX: usize = 10_000;
 /// The longest time for one renewal. The next one may reach another node.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// After this time, a renewal counts as slow.
+const SLOW_AFTER: Duration = Duration::from_millis(500);
+/// The longest wait of an acquisition for slow renewals. In an outage, it must still get its error.
+const YIELD_MAX: Duration = Duration::from_secs(5);
 /// The longest pause after a renewal has failed.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A leader ends no lease until its disks have had space for this long.
@@ -41,9 +46,14 @@ pub(super) struct Lease {
     ended: Notify,
 }
 
-/// The renewals of a client that wait for their request.
+/// The renewals of a client.
 #[derive(Debug, Default)]
-pub(crate) struct Renewals(Mutex<Vec<Due>>);
+pub(crate) struct Renewals {
+    /// Those that wait for their request.
+    waiting: Mutex<Vec<Due>>,
+    /// The number of those that are slow.
+    slow: watch::Sender<usize>,
+}
 
 #[derive(Debug)]
 struct Due {
@@ -57,6 +67,14 @@ struct Due {
 struct Renewed<'a> {
     lease: &'a Lease,
     seq: u64,
+}
+
+impl Renewals {
+    /// Waits a while until no renewal is slow.
+    pub(super) async fn let_pass(&self) {
+        let mut slow = self.slow.subscribe();
+        let _ = timeout(YIELD_MAX, slow.wait_for(|count| *count == 0)).await;
+    }
 }
 
 impl Lease {
@@ -103,7 +121,13 @@ impl Lease {
         while let Some(due) = self.due()
             && timeout_at(due.max(earliest).into(), self.ended.notified()).await.is_err()
         {
-            let _ = self.ask_for_renewal().await;
+            let mut renewal = self.ask_for_renewal();
+            if timeout(SLOW_AFTER, &mut renewal).await.is_err() {
+                let slow = &self.client.renewals.slow;
+                slow.send_modify(|count| *count += 1);
+                let _ = renewal.await;
+                slow.send_modify(|count| *count -= 1);
+            }
             earliest = Instant::now() + BACKOFF_MAX.min(self.length / 30);
         }
     }
@@ -111,7 +135,7 @@ impl Lease {
     /// Adds this lease to the next renewals. The result completes when they have ended.
     fn ask_for_renewal(self: &Arc<Self>) -> oneshot::Receiver<()> {
         let (done, ended) = oneshot::channel();
-        let mut waiting = lock(&self.client.renewals.0);
+        let mut waiting = lock(&self.client.renewals.waiting);
         if waiting.is_empty() {
             self.client.dialer.runtime.spawn(renew_waiting(self.client.clone()));
         }
@@ -122,7 +146,7 @@ impl Lease {
 
 async fn renew_waiting(client: Client) {
     tokio::time::sleep(GATHER).await;
-    let mut waiting = std::mem::take(&mut *lock(&client.renewals.0));
+    let mut waiting = std::mem::take(&mut *lock(&client.renewals.waiting));
     while !waiting.is_empty() {
         let batch = waiting.split_off(waiting.len().saturating_sub(LEASES_MAX));
         tokio::spawn(renew_batch(client.clone(), batch));
@@ -147,8 +171,8 @@ fn renew<'a>(client: &'a Client, jobs: &'a [Renewed<'a>]) -> BoxFuture<'a, ()> {
         let mut jobs = jobs.to_vec();
         jobs.retain(|job| job.lease.held_until(job.seq).is_some());
         let Some(shortest) = jobs.iter().map(|job| job.lease.length).min() else { return };
-        let timeout = TIMEOUT_MAX.min(shortest / 3);
-        let options = SubmitOptions { timeout, ..Default::default() };
+        let options =
+            SubmitOptions { timeout: TIMEOUT_MAX.min(shortest / 3), ..Default::default() };
         let asked = Instant::now();
         let Err(error) = client.write(request_for(&jobs), options).await else {
             for job in jobs {

@@ -110,7 +110,9 @@ impl QueueHandle {
     /// # Errors
     /// [`Reason::NotFound`] if there is no such queue.
     pub async fn acquire(&self, limit: u32, wait: Duration) -> Result<Vec<Job>, ApiError> {
-        let (begun, unused) = (Instant::now(), lock(&self.unused).pop());
+        let begun = Instant::now();
+        self.client.renewals.let_pass().await;
+        let unused = lock(&self.unused).pop();
         let lease_id =
             unused.unwrap_or_else(|| format!("{:016x}{:016x}", random_u64(), random_u64()));
         let mut kept = LeaseId(self, Some(lease_id.clone()));
