@@ -368,8 +368,10 @@ tests:
       - { series: 'up{job="tercet", instance="n1"}', values: 1x80 }
       - { series: 'tercet_leader{job="tercet", instance="n1"}', values: 1x4 0x75 }
       - { series: 'tercet_leader{job="tercet", instance="n2"}', values: 0x4 1x75 }
-      - { series: 'tercet_queue_jobs{job="tercet", instance="n1", queue="mailer", state="dead"}', values: 3x9 4x70 }
-      - { series: 'tercet_queue_jobs{job="tercet", instance="n2", queue="mailer", state="dead"}', values: 3 0 3x7 4x70 }
+      - { series: 'tercet_queue_died_total{job="tercet", instance="n1", queue="mailer"}', values: 3x9 4x70 }
+      - { series: 'tercet_queue_died_total{job="tercet", instance="n2", queue="mailer"}', values: 3 0 3x7 4x70 }
+      # A retry has lowered this, just before the fourth death.
+      - { series: 'tercet_queue_jobs{job="tercet", instance="n2", queue="mailer", state="dead"}', values: 3 0 3x7 1x70 }
       - { series: 'tercet_queue_jobs{job="tercet", instance="n2", queue="mailer", state="waiting"}', values: 0+9x80 }
       - { series: 'tercet_queue_lost_total{job="tercet", instance="n1", queue="mailer"}', values: 7x14 9x65 }
       - { series: 'tercet_queue_lost_total{job="tercet", instance="n2", queue="mailer"}', values: 7 0 7x12 9x65 }

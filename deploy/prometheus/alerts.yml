@@ -182,25 +182,24 @@ groups:
           summary: "The queue {{ $labels.queue }} cannot go on."
           description: "`tercet queue show NAME` says why, and what to do."
 
-      # Dead jobs that nobody retries stay counted, so only new ones fire.
+      # A node that catches up counts old deaths and losses again, which `increase` of its own series would report.
       - alert: TercetQueueJobsDied
         expr: >-
           delta(max by (job, queue) (
-            tercet_queue_jobs{state="dead"} and on (job, instance) tercet_leader == 1)[1h:1m]) > 0
+            tercet_queue_died_total and on (job, instance) tercet_leader == 1)[1h:1m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "Jobs of {{ $labels.queue }} have died in the last hour."
           description: "Read the dead letters, remove the cause, and run `tercet queue retry NAME`."
 
-      # A node that catches up counts old losses again, which `increase` of its own series would report.
       - alert: TercetQueueJobsLost
         expr: >-
           delta(max by (job, queue) (
             tercet_queue_lost_total and on (job, instance) tercet_leader == 1)[1h:1m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "A trim or retention has deleted jobs of {{ $labels.queue }} before they were done."
-          description: "Raise the topic's retention, or add workers."
+          summary: "Jobs of {{ $labels.queue }} were deleted before they were done."
+          description: "The leader's log names who trimmed or deleted the topic. For a share group, raise the retention."
 
       # A backup reports to any one node, which forgets that when it restarts. The second case is a
       # cluster that has never reported one, and that Prometheus knew 26 hours ago.

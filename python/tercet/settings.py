@@ -68,7 +68,7 @@ class QueueInfo:
     accepted: int
     redelivered: int
     lost: int
-    """The records that a trim or retention has deleted before they were done."""
+    """The jobs that were deleted before they were done."""
     obstacle: str | None
     """What keeps the queue from going on, and the remedy."""
     lease: timedelta

@@ -107,6 +107,19 @@ impl Code {
     }
 }
 
+impl Refusal {
+    /// Returns the refusal of a topic's name, or of a partition's number.
+    pub fn no_such_partition() -> Self {
+        Code::UnknownTopicOrPartition
+            .because("there is no such topic or partition: see tercet streams")
+    }
+
+    /// Returns the refusal of a topic's id.
+    pub fn unknown_topic_id() -> Self {
+        Code::UnknownTopicId.because("no topic has this id")
+    }
+}
+
 pub(crate) fn code_of<T>(result: &Result<T, Code>) -> Code {
     result.as_ref().err().copied().unwrap_or(Code::None)
 }

@@ -136,6 +136,7 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
             QueueRefusal::Exists | QueueRefusal::Outdated | QueueRefusal::Full,
         )
         | StreamRefusal::NotIdle => Code::NotLeaderOrFollower,
+        StreamRefusal::Queue(QueueRefusal::CompactedLetters) => Code::InvalidConfig,
         StreamRefusal::Queue(QueueRefusal::NotHeld(_)) => Code::InvalidRecordState,
         StreamRefusal::Queue(
             QueueRefusal::NotFound | QueueRefusal::IsGroup | QueueRefusal::IsQueue,

@@ -88,10 +88,11 @@ pub use revocations::Revoked;
 pub use roster::Roster;
 pub use tercet_streams::format::{Receipt, has_new_records, is_readable, plain, time_of_day_ms};
 pub use tercet_streams::{
-    Acquired, Acquisition, DeadJobs, DeadLetter, Delivery, Dispatcher, Holder, JobRun, JobState,
-    LEASE_GRACE, LEASE_MAX, PENDING_MAX, QueueAction, QueueInfo, QueueObstacle, QueuePartition,
-    QueueRefusal, QueueSettings, QueueTotals, Scope as QueueScope, SettingsReach,
-    Task as QueueTask, Ticket, Verdict, Want, Window, WindowRead,
+    Acquired, Acquisition, DeadJobs, Delivery, Dispatcher, GiveUp, Holder, JobRun, JobState,
+    LEASE_GRACE, LEASE_MAX, LetterPlace, PENDING_MAX, QueueAction, QueueInfo, QueueObstacle,
+    QueuePartition, QueueRefusal, QueueSettings, QueueTotals, Retry, RetryError, RetryRequest,
+    Scope as QueueScope, SettingsReach, Task as QueueTask, Ticket, Verdict, Want, Window,
+    WindowRead,
 };
 pub use tercet_streams::{
     Action, Appended, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, Compaction,

@@ -197,6 +197,7 @@ fn queued() -> [Vec<u8>; 2] {
         QueueAction::Acquire(Acquisition { holder, limit: 4, lease: None, window: 1..6, present }),
         QueueAction::Acknowledge(holder, (1..4).map(|seq| seq..seq + 1).zip(verdicts).collect()),
         QueueAction::Retried(1..2, 1),
+        QueueAction::ReviveFrom(1, tercet_streams::LetterPlace { stream_id: 1, seq: 2 }),
     ] {
         node.change("a", Action::Queue("q".parse().expect("a name"), step.into()));
     }

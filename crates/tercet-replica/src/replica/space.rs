@@ -22,7 +22,7 @@ use super::{Host, Log, Phase, Replica};
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
-use crate::{Command, Request};
+use crate::{Command, NewRecord, Operation, Request};
 
 /// The time between two attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
@@ -209,11 +209,19 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether a leader that refuses records takes this request.
     pub(super) fn may_use_reserve(&mut self, request: &Request) -> bool {
-        let appends = request.operations().iter().any(crate::Operation::appends);
-        if appends || !self.streams.has_catalog() || self.space.is_unwritable() {
+        if !self.streams.has_catalog() || self.space.is_unwritable() {
             return false;
         }
-        if self.streams.takes_small_entries(&self.wal, self.derived.requests.table().bytes()) {
+        let request_bytes = self.derived.requests.table().bytes();
+        if request.write().is_some_and(|write| write.gives_up_for().is_some()) {
+            let letters = request.operations().iter().flat_map(Operation::records);
+            let letter_bytes = letters.map(NewRecord::bytes).sum();
+            return self.streams.takes_dead_letters(&self.wal, request_bytes, letter_bytes);
+        }
+        if request.operations().iter().any(Operation::appends) {
+            return false;
+        }
+        if self.streams.takes_small_entries(&self.wal, request_bytes) {
             self.space.late_sessions = 0;
             return true;
         }

@@ -60,7 +60,7 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
                 QueueRefusal::NotFound => Reason::NotFound,
                 QueueRefusal::Exists | QueueRefusal::IsGroup => Reason::Exists,
                 // A consumer takes `CONFLICT` for a position that has moved, and would try again.
-                QueueRefusal::IsQueue => Reason::Invalid,
+                QueueRefusal::IsQueue | QueueRefusal::CompactedLetters => Reason::Invalid,
                 QueueRefusal::NotHeld(_) | QueueRefusal::Outdated => Reason::Conflict,
                 QueueRefusal::Full => Reason::TooMany,
             };
@@ -112,7 +112,7 @@ pub(crate) fn describe_obstacle(
 ) -> Option<String> {
     Some(match queue.obstacle(log_ms, refuses_records)? {
         QueueObstacle::Disks => {
-            "the disks are full, so results and dead letters are refused, and soon all steps of jobs: make space, as \
+            "the disks are full, so results are refused, and soon all steps of jobs: make space, as \
             tercet explain says"
                 .to_owned()
         }
@@ -121,6 +121,10 @@ pub(crate) fn describe_obstacle(
             says why, and tercet queue set --dead-letters names another topic"
                 .to_owned()
         }
+        QueueObstacle::CompactedLetters(topic) => format!(
+            "dead jobs wait because {topic} is compacted, and would keep one dead letter of each key: name another \
+             topic with tercet queue set --dead-letters"
+        ),
         QueueObstacle::Catalog => {
             "new jobs wait because the catalog has no room for further pending ones: let the workers \
             of this or other queues finish some (tercet queues). If few are held, offsets fill the room: delete the \

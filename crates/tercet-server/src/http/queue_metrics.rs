@@ -81,9 +81,10 @@ impl QueueMetrics {
             ),
             ("queue_accepted_total", "Accepted jobs", series("", |it| it.accepted)),
             ("queue_redelivered_total", "Repeated deliveries", series("", |it| it.redelivered)),
+            ("queue_died_total", "Jobs that were given up", series("", |queue| queue.died)),
             (
                 "queue_lost_total",
-                "Jobs that were trimmed before they were done",
+                "Jobs that were deleted before they were done",
                 series("", |it| it.lost),
             ),
         ] {

@@ -90,7 +90,7 @@ impl Followed {
 pub(super) fn unknown(topic: &Topic) -> Refusal {
     match topic {
         Topic::Name(_) => no_such_partition(),
-        Topic::Id(_) => Code::UnknownTopicId.because("no topic has this id"),
+        Topic::Id(_) => Refusal::unknown_topic_id(),
     }
 }
 

@@ -244,7 +244,7 @@ fn topic_name(text: &str) -> Result<Name, Refusal> {
 }
 
 fn no_such_partition() -> Refusal {
-    Code::UnknownTopicOrPartition.because("there is no such topic or partition: see tercet streams")
+    Refusal::no_such_partition()
 }
 
 fn map_partitions<T, U>(topics: Topics<T>, mut map: impl FnMut(&str, i32, T) -> U) -> Topics<U> {

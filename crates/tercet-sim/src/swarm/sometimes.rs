@@ -191,11 +191,16 @@ pub const RARE_WITH_QUEUES: &[&str] = &[
     "a neighbour configured a group first",
     "a dead letter",
     "a job revived",
+    "a job revived from its letter",
+    "a dead letter skipped",
+    "a dead letter deleted",
+    "a suspect on trial",
+    "a share session refused",
     "a cursor passed a hole",
     "a waiting job removed",
     "retention stopped at an unfinished job",
     "a pass stopped at an unfinished job",
-    "a job accepted after its record was gone",
+    "a held job ended after its record was gone",
 ];
 
 /// The same for imports.

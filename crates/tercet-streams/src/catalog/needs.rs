@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::{Catalog, OffsetInfo, QueueInfo, Stream};
-use crate::{Compaction, ConsumerName, QueueSettings, Retention};
+use crate::{Compaction, ConsumerName, Retention};
 
 /// The first job of a stream that some queue has not finished.
 #[derive(Clone, Copy, Debug)]
@@ -22,22 +22,31 @@ pub(crate) struct Unfinished<'a> {
 }
 
 /// The queues that retention and compaction wait for, by their topics. A share group that a Kafka client has created
-/// is not among them: as in Kafka, they overtake it.
+/// is not among them: as in Kafka, they overtake it. They also wait for the dead letters from which jobs are read.
 #[derive(Debug)]
 pub(crate) struct Waiters<'a> {
     catalog: &'a Catalog,
     by_topic: BTreeMap<&'a str, Vec<QueueInfo<'a>>>,
+    /// The first such letter of each stream, by its id.
+    letters: BTreeMap<u64, Unfinished<'a>>,
 }
 
 impl<'a> Waiters<'a> {
     pub(crate) fn of(catalog: &'a Catalog) -> Self {
         let mut by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut letters: BTreeMap<_, Unfinished<'_>> = BTreeMap::new();
         for queue in catalog.queues_from(Bound::Unbounded) {
-            if let Some(topic) = own_topic(queue) {
+            if let Some(topic) = queue.own_topic() {
                 by_topic.entry(topic).or_default().push(queue);
             }
+            for letter in queue.letters_in_use() {
+                if letters.get(&letter.stream_id).is_none_or(|first| letter.seq < first.seq) {
+                    let job = Unfinished { queue: queue.name, seq: letter.seq };
+                    letters.insert(letter.stream_id, job);
+                }
+            }
         }
-        Self { catalog, by_topic }
+        Self { catalog, by_topic, letters }
     }
 
     /// Returns the names of the topics that have such a queue.
@@ -48,20 +57,16 @@ impl<'a> Waiters<'a> {
     /// Returns the job at which retention and compaction must stop in the stream with an id.
     pub(crate) fn first_in(&self, id: u64) -> Option<Unfinished<'a>> {
         let (topic, _) = self.catalog.get(id)?.name.split();
-        let queues = self.by_topic.get(topic)?;
-        self.catalog.first_unfinished_of(queues.iter().copied(), id)
+        let queues = self.by_topic.get(topic).into_iter().flatten().copied();
+        let job = self.catalog.first_unfinished_of(queues, id);
+        job.into_iter().chain(self.letters.get(&id).copied()).min_by_key(|job| job.seq)
     }
-}
-
-/// Returns the topic for which a queue was created. A share group of Kafka's clients has none.
-fn own_topic(queue: QueueInfo<'_>) -> Option<&str> {
-    queue.stored_settings().get(QueueSettings::TOPIC).map(String::as_str)
 }
 
 impl Catalog {
     /// Returns whether a queue was created for a topic.
     pub fn has_queue_for(&self, topic: &str) -> bool {
-        self.queues_from(Bound::Unbounded).any(|queue| own_topic(queue) == Some(topic))
+        self.queues_from(Bound::Unbounded).any(|queue| queue.own_topic() == Some(topic))
     }
 
     /// Returns the queue at whose job retention and compaction must stop in a stream, and the number of that job.
@@ -71,10 +76,13 @@ impl Catalog {
 
     /// Returns the first unfinished job of any queue or share group in the stream with an id.
     pub(crate) fn first_unfinished(&self, id: u64) -> Option<Unfinished<'_>> {
-        let (topic, _) = self.get(id)?.name.split();
-        let reads_it =
-            |queue: &QueueInfo<'_>| queue.has_cursor(id) || own_topic(*queue) == Some(topic);
-        self.first_unfinished_of(self.queues_from(Bound::Unbounded).filter(reads_it), id)
+        let queues = || self.queues_from(Bound::Unbounded);
+        let letters = queues().flat_map(|queue| {
+            let own = queue.letters_in_use().filter(move |letter| letter.stream_id == id);
+            own.map(move |letter| Unfinished { queue: queue.name, seq: letter.seq })
+        });
+        let job = self.first_unfinished_of(queues().filter(|queue| queue.reads(id)), id);
+        job.into_iter().chain(letters).min_by_key(|job| job.seq)
     }
 
     fn first_unfinished_of<'a>(

@@ -340,14 +340,16 @@ pub fn has_invalid_producer(entry: &Entry) -> bool {
     })
 }
 
-/// Returns the body of a valid Append without its trims and compactions, for a restore that undoes them.
+/// Returns the body of a valid Append without its trims and compactions, for a restore that undoes them. The jobs
+/// that they have deleted return, too.
 pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
     let body = Body::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
     let mut changes = Vec::new();
     // Only changes of the new base follow a switch, and the restored log has no such base.
     let kept = (body.changes())
         .take_while(|(_, change)| !matches!(change, Change::Pass(PassStep::Switch { .. })))
-        .filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)));
+        .filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)))
+        .filter(|(_, change)| !matches!(change, Change::Queue(_, change) if change.is_loss()));
     kept.for_each(|(id, change)| change.encode(id, &mut changes));
     let mut out = Body::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
     let has_survivors =

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _};
 
 use super::{get_list, get_range, get_utf8, get_varint, millis, put_list, put_range, put_varint};
-use crate::{Acquisition, Holder, QueueAction, SettingChanges, Verdict};
+use crate::{Acquisition, Holder, LetterPlace, QueueAction, SettingChanges, Verdict};
 
 /// 0 stands for `None`.
 fn put_option(out: &mut Vec<u8>, number: Option<u64>) {
@@ -134,6 +134,12 @@ impl QueueAction {
                 put_range(out, seqs);
                 put_varint(out, *count);
             }
+            Self::ReviveFrom(seq, letter) => {
+                out.put_u8(11);
+                put_varint(out, *seq);
+                put_varint(out, letter.stream_id);
+                put_varint(out, letter.seq);
+            }
         }
     }
 
@@ -158,6 +164,10 @@ impl QueueAction {
             8 => Self::GiveUp(get_list(rest, get_varint)?),
             9 => Self::Revive(get_list(rest, get_varint)?),
             10 => Self::Retried(get_range(rest)?, get_varint(rest)?),
+            11 => Self::ReviveFrom(
+                get_varint(rest)?,
+                LetterPlace { stream_id: get_varint(rest)?, seq: get_varint(rest)? },
+            ),
             _ => return None,
         };
         rest.is_empty().then_some(action)

@@ -5,7 +5,7 @@
 //!  ├─ records ───────────────────────┤
 //!       ├ short ┼ tight ─────────────┤ full
 //!  ├─ commits and other small entries ────┤
-//!  ├─ passes ──────────────────────────────────────────┤
+//!  ├─ passes and dead letters ─────────────────────────┤
 //!  ├─ deletions and cleaning ──────────────────────────────────────────────────────────┤
 //!                                    ├── next base, cleaning reserve ──┼─ disk_reserve ─┤
 //! ```
@@ -319,6 +319,20 @@ impl<F: DiskFile> Streams<F> {
         bytes as u64 > LARGE_BYTES.0.max(wal.reserve_bytes() / 4)
             && self.catalog.has_had_named_streams()
             && !self.has_space_for_copies(wal, true, bytes + bytes / 2)
+    }
+
+    /// Returns whether a leader that refuses records still takes so many bytes of dead letters. No trim can pass their
+    /// jobs before that.
+    pub fn takes_dead_letters<D: Disk>(
+        &self,
+        wal: &Wal<D>,
+        request_bytes: usize,
+        letter_bytes: usize,
+    ) -> bool {
+        let mut sizes = self.sizes(wal, request_bytes);
+        sizes.room = self.account.room_in_reserve(wal, sizes.reserve());
+        letter_bytes as u64 <= sizes.room_for_pass()
+            && self.has_space_for_copies(wal, true, letter_bytes)
     }
 
     /// Returns whether a leader that refuses records still takes requests that neither have any nor free space.

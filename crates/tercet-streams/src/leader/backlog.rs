@@ -108,6 +108,10 @@ impl Backlogs {
         for (append, topic_id) in appends_of(tip, write) {
             let Some(topic) = self.topics.get(&topic_id) else { continue };
             let Some(held_at) = topic.held_at else { continue };
+            // The topic waits for this queue, which must not wait for the topic.
+            if write.gives_up_for() == Some(&topic.queue) {
+                continue;
+            }
             let growth = topic.bytes.saturating_sub(held_at);
             if !finishes_jobs || growth >= self.room.max(self.allowance_min) {
                 let why = StreamRefusal::Backlog(topic.queue.clone());

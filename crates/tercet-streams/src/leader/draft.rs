@@ -35,6 +35,8 @@ use crate::{
 const SETTINGS_MAX: (usize, usize, usize) = (100, 255, 4096);
 /// The maximum length of the body of an entry. A peer receives it in one message.
 const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
+/// The size of an entry's changes from which it [is large](Draft::is_large).
+const OWN_CHANGE_BYTES_MAX: usize = 1 << 20;
 /// The last defence against a value that a request can hold, and an entry cannot.
 pub(crate) const UNDECODABLE: StreamRefusal =
     StreamRefusal::Invalid("the log cannot store a value of this request: report this as a bug");
@@ -165,6 +167,11 @@ impl<'a> Draft<'a> {
         self.catalog().version()
     }
 
+    /// Returns whether a leader should leave further work of its own to its next entry.
+    pub(crate) const fn is_large(&self) -> bool {
+        self.changes.len() > OWN_CHANGE_BYTES_MAX
+    }
+
     /// Returns the size of its encoded changes.
     pub(crate) const fn change_bytes(&self) -> usize {
         self.changes.len()
@@ -243,7 +250,7 @@ impl<'a> Draft<'a> {
                 }
                 (Some((id, _)), Action::Queue(queue, action)) => {
                     // The stream is named only if the refusal is about one of its jobs.
-                    self.step_queue(id, queue, action).map_err(|why| {
+                    self.step_queue(id, queue, action, operations.get(at + 1)).map_err(|why| {
                         let is_of_job =
                             matches!(why, StreamRefusal::Queue(QueueRefusal::NotHeld(_)));
                         if is_of_job { refuse(why) } else { Refusal::unnamed(why) }
@@ -289,7 +296,7 @@ impl<'a> Draft<'a> {
                     Ok(id)
                 }
                 (Some((id, _)), Action::Delete) => {
-                    self.change_all(stream, &Change::Delete);
+                    self.delete_topic(stream);
                     Ok(id)
                 }
                 (Some(_), Action::Partition { create: Some(_), .. }) => Err(StreamRefusal::Exists),
@@ -345,7 +352,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Makes a change of all partitions of a stream.
-    fn change_all(&mut self, stream: &Name, change: &Change) {
+    pub(crate) fn change_all(&mut self, stream: &Name, change: &Change) {
         for id in self.catalog().partitions(stream) {
             self.change(id, change.clone());
         }
@@ -437,6 +444,9 @@ impl<'a> Draft<'a> {
             return Ok(id);
         }
         self.version().require(Feature::Settings)?;
+        if Compaction::of(old).is_none() && Compaction::of(&new).is_some() {
+            self.check_no_letters_in(id)?;
+        }
         let before = self.catalog().stream_usage.bytes();
         self.change(id, Change::Settings(new));
         if self.catalog().stream_usage.bytes() > before { self.check_room_of(id) } else { Ok(id) }

@@ -162,8 +162,13 @@ impl<F: DiskFile> Expiry<F> {
             now == Some((subject.retention, subject.base))
                 && waiters.first_in(subject.id).is_none_or(|job| cut.first_seq <= job.seq)
         });
+        let queues = catalog.queues_using(cuts.iter().map(|(subject, _)| subject.id));
         for (subject, cut) in cuts {
-            draft.trim(subject.id, cut);
+            // The next search finds the other cuts again.
+            if draft.is_large() {
+                break;
+            }
+            draft.trim_with_jobs(subject.id, cut, &queues);
         }
         self.stage = Stage::Applying(draft.catalog().index() + 1);
     }

@@ -8,8 +8,8 @@ use tercet_wal::ENTRY_HEADER_BYTES;
 use crate::cuts::Unknown;
 use crate::format::plain;
 use crate::{
-    Action, ClientName, GroupChange, Name, Operation, Sequence, StreamError, StreamRefusal,
-    TransactionRequest, TransactionStep, TrimTo,
+    Action, ClientName, ConsumerName, GroupChange, Name, Operation, QueueAction, Sequence,
+    StreamError, StreamRefusal, TransactionRequest, TransactionStep, TrimTo,
 };
 
 /// The sender of a [`Write`], for its [receipt](crate::format::Receipt).
@@ -91,6 +91,12 @@ impl<'a> Write<'a> {
         };
         self.operations().iter().any(frees)
             || matches!(self, Self::Transaction(it) if ends(&it.step))
+    }
+
+    /// Returns the queue whose dead jobs it gives up. Its records are then their dead letters.
+    pub fn gives_up_for(&self) -> Option<&'a ConsumerName> {
+        let Action::Queue(queue, step) = &self.operations().first()?.action else { return None };
+        matches!(**step, QueueAction::GiveUp(_)).then_some(queue)
     }
 
     /// Returns whether a step creates its stream, if that does not exist.

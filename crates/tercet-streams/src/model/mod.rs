@@ -41,8 +41,8 @@ pub use self::operation::{
 };
 pub use self::partitioning::{LiveKey, Reach, partition_of};
 pub use self::queue::{
-    Acquired, Acquisition, Holder, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueAction,
-    QueueRefusal, QueueSettings, QueueTotals, Verdict,
+    Acquired, Acquisition, Holder, JobRun, JobState, LEASE_MAX, LetterPlace, PENDING_MAX,
+    QueueAction, QueueRefusal, QueueSettings, QueueTotals, Verdict,
 };
 pub use self::reach::SettingsReach;
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};

@@ -78,6 +78,15 @@ impl JobState {
     }
 }
 
+/// The place of a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LetterPlace {
+    /// The id of its stream.
+    pub stream_id: u64,
+    /// Its sequence number there.
+    pub seq: u64,
+}
+
 /// Neighbouring pending jobs that are alike.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobRun {
@@ -87,9 +96,30 @@ pub struct JobRun {
     pub deliveries: u16,
     /// Their state.
     pub state: JobState,
+    /// Whether a lease ran out at their last failure, so that they may have crashed their worker. It needs cluster
+    /// version 6.
+    pub is_suspect: bool,
+    /// The dead letter that stands in for the record of a retried job. Such a run has one job, and needs cluster
+    /// version 6.
+    pub letter: Option<LetterPlace>,
 }
 
 impl JobRun {
+    /// Returns jobs that were never delivered.
+    pub(crate) const fn waiting(seqs: Range<u64>) -> Self {
+        Self { seqs, deliveries: 0, state: JobState::Waiting(0), is_suspect: false, letter: None }
+    }
+
+    /// Returns these of its jobs.
+    pub(crate) const fn part(&self, seqs: Range<u64>) -> Self {
+        Self { seqs, ..*self }
+    }
+
+    /// Returns whether they wait, and may be delivered at a log time.
+    pub(crate) const fn is_due(&self, log_ms: u64) -> bool {
+        matches!(self.state, JobState::Waiting(due_ms) if due_ms <= log_ms)
+    }
+
     /// Returns the number of its jobs.
     pub const fn count(&self) -> u64 {
         self.seqs.end - self.seqs.start
@@ -160,6 +190,8 @@ pub enum QueueAction {
     GiveUp(Vec<u64>),
     /// Makes done jobs of the partition wait again, with a count of 0. They are in order.
     Revive(Vec<u64>),
+    /// Does the same for one job, which is read from its dead letter. It needs cluster version 6.
+    ReviveFrom(u64, LetterPlace),
     /// Records that so many dead letters were retried among these records of the stream. It fails if any of those
     /// has been looked at before.
     Retried(Range<u64>, u64),
@@ -203,6 +235,12 @@ pub enum QueueRefusal {
         "the partition or the catalog has no room for further pending jobs: let workers finish some"
     )]
     Full,
+    /// Compaction would remove the dead letters of jobs with the same key.
+    #[error(
+        "a topic for dead letters cannot be compacted, because it would keep one dead job of each key: \
+         give the queue another topic, with tercet queue set --dead-letters"
+    )]
+    CompactedLetters,
 }
 
 /// What a queue has counted since it was created.
@@ -214,9 +252,9 @@ pub struct QueueTotals {
     pub redelivered: u64,
     /// The jobs that were given up.
     pub dead: u64,
-    /// The dead jobs that were retried, or that a reset or a new topic for dead letters has put out of a retry's reach.
+    /// The dead jobs that were retried, or that are out of a retry's reach.
     pub retried: u64,
-    /// The sequence numbers that were trimmed before they were done.
+    /// The jobs that were deleted before they were done. Among new jobs, each sequence number counts.
     pub lost: u64,
 }
 
@@ -258,6 +296,8 @@ impl QueueSettings {
     pub const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
     /// The name of [`Self::copies_records`].
     pub const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+    /// The name of the setting that lets Kafka's clients renew their leases.
+    pub const RENEWALS: &str = "share.renew.acknowledge.enable";
     /// The name of the setting that says where Kafka's clients begin in a partition without a cursor.
     pub const START: &str = "share.auto.offset.reset";
 

@@ -16,9 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Window, WindowRead};
+use crate::catalog::HeldSuspects;
 use crate::{
-    Acquired, Acquisition, Catalog, ConsumerName, Holder, JobState, Name, Operation, QueueAction,
-    QueueInfo, QueueSettings, StreamRecord,
+    Acquired, Acquisition, Catalog, ConsumerName, Holder, JobState, LetterPlace, Name, Operation,
+    QueueAction, QueueInfo, QueueSettings, StreamRecord,
 };
 
 /// The fewest and the most records of a window. Between these, its size follows the demand.
@@ -95,6 +96,7 @@ struct Claim {
     /// The pending jobs that it takes, and the cursor after it.
     due: Range<u64>,
     cursor: u64,
+    takes_suspect: bool,
     /// The index of its entry, once that is known.
     index: Option<u64>,
 }
@@ -149,6 +151,7 @@ struct View<'a> {
     catalog: &'a Catalog,
     queue: QueueInfo<'a>,
     settings: QueueSettings,
+    suspects: HeldSuspects<'a>,
     has_room: bool,
     log_ms: u64,
 }
@@ -157,6 +160,11 @@ impl View<'_> {
     /// Returns the number after the last record of a stream that the queue may deliver.
     fn end_of(&self, id: u64) -> Option<u64> {
         Some(self.catalog.ends(id)?.visible(self.settings.isolation).end)
+    }
+
+    /// Returns the dead letter from which a job is read, if there is one.
+    fn letter_of(&self, id: u64, seq: u64) -> Option<LetterPlace> {
+        self.queue.partition(id).runs_in(seq..seq + 1).next()?.letter
     }
 }
 
@@ -254,8 +262,14 @@ impl<W, M> Dispatcher<W, M> {
         if self.waiting.is_empty() || self.reader.is_some() {
             return None;
         }
-        let view =
-            View { catalog, queue, settings: queue.settings(), has_room: queue.room() > 0, log_ms };
+        let view = View {
+            catalog,
+            queue,
+            settings: queue.settings(),
+            suspects: HeldSuspects::of(queue),
+            has_room: queue.room() > 0,
+            log_ms,
+        };
         if let Some((ticket, operation)) = self.claim(&view) {
             return Some(Task::Acquire(ticket, operation, &self.in_flight[&ticket].0.worker));
         }
@@ -267,12 +281,17 @@ impl<W, M> Dispatcher<W, M> {
         let partition = view.queue.partition(id);
         let claims = || self.claims.iter().filter(|claim| claim.stream_id == id);
         for run in partition.runs() {
-            if matches!(run.state, JobState::Waiting(due_ms) if due_ms <= view.log_ms) {
+            if run.is_due(view.log_ms) && view.suspects.admit(run, &view.settings) {
                 let mut seq = run.seqs.start;
                 while let Some(claim) = claims().find(|claim| claim.due.contains(&seq)) {
                     seq = claim.due.end;
                 }
                 let is_alone = view.settings.delivers_alone(run.deliveries);
+                // The leader would not deliver it beside the suspect of a request in flight.
+                if run.is_suspect && is_alone && self.claims.iter().any(|claim| claim.takes_suspect)
+                {
+                    continue;
+                }
                 if seq < run.seqs.end {
                     return Some(seq..if is_alone { seq + 1 } else { run.seqs.end });
                 }
@@ -290,7 +309,7 @@ impl<W, M> Dispatcher<W, M> {
     /// Lets the next worker claim jobs in the window, or drops the window.
     fn claim(&mut self, view: &View<'_>) -> Option<(Ticket, Operation)> {
         let (window, end_ms) = self.window.take()?;
-        let WindowRead { stream, stream_id, .. } = &window.read;
+        let Window { stream, stream_id, .. } = &*window;
         let (ticket, limit, due, cursor) = match self.retrying.take() {
             Some(ticket) => (ticket, 0, 0..0, 0),
             None => {
@@ -299,6 +318,10 @@ impl<W, M> Dispatcher<W, M> {
                     self.window_records = (2 * self.window_records).min(WINDOW_RECORDS.1);
                 }
                 let next = next.filter(|next| window.seqs.contains(&next.start))?;
+                let needs_letter = view.letter_of(*stream_id, next.start).is_some();
+                if needs_letter && window.record(next.start).is_none() {
+                    return None;
+                }
                 let ticket = self.first_for(*stream_id, stream)?;
                 let records = window.records_in(&(next.start..window.seqs.end));
                 let limit = self.waiting[&ticket].want.limit_among(records);
@@ -323,7 +346,10 @@ impl<W, M> Dispatcher<W, M> {
         let request = Acquisition { holder, limit, lease, window: window.seqs.clone(), present };
         let operation =
             Operation::of_jobs(&self.queue, (stream, *stream_id), QueueAction::Acquire(request));
-        self.claims.push(Claim { ticket, stream_id: *stream_id, due, cursor, index: None });
+        let mut taken = view.queue.partition(*stream_id).runs_in(due.clone());
+        let takes_suspect = taken.any(|run| run.is_suspect);
+        let stream_id = *stream_id;
+        self.claims.push(Claim { ticket, stream_id, due, cursor, takes_suspect, index: None });
         self.in_flight.insert(ticket, (waiter, Arc::clone(&window)));
         self.window = Some((window, end_ms));
         Some((ticket, operation))
@@ -387,7 +413,10 @@ impl<W, M> Dispatcher<W, M> {
         let limit = usize::try_from(wanted)
             .unwrap_or(usize::MAX)
             .clamp(self.window_records, WINDOW_RECORDS.1);
-        let read = WindowRead::new(view.catalog, (id, seq), limit, view.settings.isolation)?;
+        let read = match view.letter_of(id, seq) {
+            Some(letter) => WindowRead::of_letter(view.catalog, id, seq, letter)?,
+            None => WindowRead::new(view.catalog, id, seq, limit, view.settings.isolation)?,
+        };
         (self.reader, self.retrying, self.turn) = (Some(ticket), retrying, Some(id));
         Some(Task::Read(read, &self.waiting[&ticket].worker))
     }
@@ -422,7 +451,8 @@ impl<W, M> Dispatcher<W, M> {
         let jobs = jobs.iter().flat_map(|(seqs, deliveries)| {
             window.records_in(seqs).iter().map(|record| (record.clone(), *deliveries))
         });
-        let (jobs, WindowRead { stream, stream_id, .. }) = (Vec::from_iter(jobs), &window.read);
+        let jobs = Vec::from_iter(jobs);
+        let Window { stream, stream_id, .. } = &*window;
         if jobs.is_empty() {
             self.waiting.insert(ticket, waiter);
             return None;

@@ -1,15 +1,19 @@
-//! The work for queues that needs records, and so cannot be part of a leader's decision. Both parts only say what to
+//! The work for queues that needs records, and so cannot be part of a leader's decision. Its parts only say what to
 //! read and to propose, so the server and the simulator run the same code.
 
 mod dead_letters;
 mod dispatcher;
+mod letter;
+mod retry;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-pub use self::dead_letters::{DeadJobs, DeadLetter};
+pub use self::dead_letters::{DeadJobs, GiveUp};
 pub use self::dispatcher::{Delivery, Dispatcher, Scope, Task, Ticket, Want};
-use crate::{Catalog, Isolation, Name, Reading, Start, StreamRecord};
+use self::letter::DeadLetter;
+pub use self::retry::{Retry, RetryError, RetryRequest};
+use crate::{Catalog, Isolation, LetterPlace, Name, Reading, Start, StreamRecord};
 
 /// The size of the records at which a window ends, and with it an acquisition.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -29,14 +33,25 @@ pub struct WindowRead {
     pub bytes_max: usize,
     /// The records of transactions that count.
     pub isolation: Isolation,
-    /// The wanted record. It is before `from_seq` if it is trimmed.
-    wanted_seq: u64,
+    /// The first job of the window.
+    wanted: JobPlace,
+    /// Whether the page is that job's dead letter. Otherwise it begins at the job, or later if that is trimmed.
+    is_of_letter: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct JobPlace {
+    stream: Name,
+    stream_id: u64,
+    seq: u64,
 }
 
 /// The result of a [`WindowRead`].
 #[derive(Debug)]
 pub struct Window<M> {
-    read: WindowRead,
+    /// The partition of its jobs.
+    stream: Name,
+    stream_id: u64,
     /// The numbers that it covers, and those among them that have a record.
     seqs: Range<u64>,
     present: Arc<[Range<u64>]>,
@@ -45,16 +60,32 @@ pub struct Window<M> {
 }
 
 impl WindowRead {
+    /// Returns the read from a record on, in the stream with an id.
     fn new(
         catalog: &Catalog,
-        (stream_id, seq): (u64, u64),
+        stream_id: u64,
+        seq: u64,
         limit: usize,
         isolation: Isolation,
     ) -> Option<Self> {
-        let (stream, first_seq) =
-            (catalog.name_of(stream_id)?, catalog.ends(stream_id)?.first_seq());
-        let (stream, from_seq, bytes_max) = (stream.clone(), seq.max(first_seq), WINDOW_BYTES);
-        Some(Self { stream, stream_id, from_seq, limit, bytes_max, isolation, wanted_seq: seq })
+        let stream = catalog.name_of(stream_id)?;
+        Some(Self {
+            stream: stream.clone(),
+            stream_id,
+            from_seq: seq.max(catalog.ends(stream_id)?.first_seq()),
+            limit,
+            bytes_max: WINDOW_BYTES,
+            isolation,
+            wanted: JobPlace { stream: stream.clone(), stream_id, seq },
+            is_of_letter: false,
+        })
+    }
+
+    /// Returns the read of one job from its dead letter.
+    fn of_letter(catalog: &Catalog, stream_id: u64, seq: u64, letter: LetterPlace) -> Option<Self> {
+        let wanted = JobPlace { stream: catalog.name_of(stream_id)?.clone(), stream_id, seq };
+        let read = Self::new(catalog, letter.stream_id, letter.seq, 1, Isolation::Uncommitted)?;
+        Some(Self { wanted, is_of_letter: true, ..read })
     }
 
     /// Returns the read for a replica.
@@ -68,17 +99,28 @@ impl WindowRead {
     /// Makes the window of a page that ends before `resume_seq`. `memory` lives as long as the window does.
     pub fn into_window<M>(
         self,
-        records: Vec<StreamRecord>,
-        resume_seq: u64,
+        mut records: Vec<StreamRecord>,
+        mut resume_seq: u64,
         memory: M,
     ) -> Window<M> {
+        let JobPlace { stream, stream_id, seq } = self.wanted;
+        if self.is_of_letter {
+            let letter = records.first().filter(|letter| letter.seq == self.from_seq);
+            let job = letter.and_then(|letter| DeadLetter::of(letter)?.copy);
+            records = Vec::from_iter(job.filter(|job| job.seq == seq));
+            resume_seq = seq + records.len() as u64;
+        }
         let chunks = records.chunk_by(|record, next| record.seq + 1 == next.seq);
         let present = chunks.map(|run| run[0].seq..run[0].seq + run.len() as u64).collect();
-        Window { seqs: self.wanted_seq..resume_seq, read: self, present, records, _memory: memory }
+        Window { stream, stream_id, seqs: seq..resume_seq, present, records, _memory: memory }
     }
 }
 
 impl<M> Window<M> {
+    fn record(&self, seq: u64) -> Option<&StreamRecord> {
+        self.records_in(&(seq..seq + 1)).first()
+    }
+
     /// Returns its records among these numbers.
     fn records_in(&self, seqs: &Range<u64>) -> &[StreamRecord] {
         let at = |seq| self.records.partition_point(|record| record.seq < seq);

@@ -2,6 +2,7 @@
 
 mod cleaning;
 mod consistency;
+mod dead_letters;
 mod decisions;
 mod extremes;
 mod groups;

@@ -1,6 +1,6 @@
 //! Tests of a leader's decisions on the queue `q` of the stream `a`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::Duration;
@@ -10,25 +10,33 @@ use tercet_wal::{Batch, HardState, Head, MemDisk, Wal, WalOptions};
 
 use super::groups::{commit, position, require_idle};
 use super::*;
-use crate::QueueAction::{Acknowledge, Begin, GiveUp, ReleaseAll, Reset, Retried, Revive};
+use crate::QueueAction::{Acknowledge, Begin, GiveUp, ReleaseAll, Reset, Revive};
 use crate::QueueRefusal::{Exists, Full, IsGroup, IsQueue, NotFound, NotHeld, Outdated};
 use crate::Verdict::{Accept, Reject, Release, Renew};
+use crate::format::Receipt;
+use crate::leader::draft::Draft;
+use crate::leader::sweep::Sweep;
 
-const X: Holder = Holder::of_lease(2);
-const Y: Holder = Holder::of_lease(4);
+pub(super) const X: Holder = Holder::of_lease(2);
+pub(super) const Y: Holder = Holder::of_lease(4);
 const SECOND: Duration = Duration::from_secs(1);
 
-fn step(stream: &str, action: QueueAction) -> Operation {
+pub(super) fn step(stream: &str, action: QueueAction) -> Operation {
     on(stream, Action::Queue("q".parse().unwrap(), action.into()))
 }
 
-fn create(settings: &[(&str, &str)]) -> QueueAction {
+pub(super) fn create(settings: &[(&str, &str)]) -> QueueAction {
     let settings = settings.iter().map(|(name, value)| ((*name).into(), Some((*value).into())));
     QueueAction::Create(settings.collect(), Vec::new())
 }
 
 /// Returns an acquisition whose read has found all numbers of the window but the holes.
-fn acquire(holder: Holder, limit: u32, window: Range<u64>, holes: &[u64]) -> QueueAction {
+pub(super) fn acquire(
+    holder: Holder,
+    limit: u32,
+    window: Range<u64>,
+    holes: &[u64],
+) -> QueueAction {
     let present = window.clone().filter(|seq| !holes.contains(seq)).map(|seq| seq..seq + 1);
     QueueAction::Acquire(Acquisition {
         holder,
@@ -39,31 +47,31 @@ fn acquire(holder: Holder, limit: u32, window: Range<u64>, holes: &[u64]) -> Que
     })
 }
 
-fn take(holder: Holder, limit: u32) -> QueueAction {
+pub(super) fn take(holder: Holder, limit: u32) -> QueueAction {
     acquire(holder, limit, 1..7, &[])
 }
 
-fn ack(holder: Holder, seqs: Range<u64>, verdict: Verdict) -> QueueAction {
+pub(super) fn ack(holder: Holder, seqs: Range<u64>, verdict: Verdict) -> QueueAction {
     Acknowledge(holder, vec![(seqs, verdict)])
 }
 
 impl Pair {
     /// Returns a pair with the queue, and six records in its stream, whose id is 1.
-    fn with_queue(settings: &[(&str, &str)]) -> Self {
+    pub(super) fn with_queue(settings: &[(&str, &str)]) -> Self {
         let mut pair = Self::extended();
         pair.decide(&[step("default", create(settings)), on("a", append(6, 1))]).unwrap();
         pair
     }
 
-    fn queue(&self) -> QueueInfo<'_> {
+    pub(super) fn queue(&self) -> QueueInfo<'_> {
         self.follower.queue("q").unwrap()
     }
 
     /// Shows each run with its holder or state and its delivery count, and then the cursor.
-    fn jobs(&self) -> String {
+    pub(super) fn jobs(&self) -> String {
         self.check();
         let (partition, mut text) = (self.queue().partition(1), String::new());
-        for JobRun { seqs, deliveries, state } in partition.runs() {
+        for JobRun { seqs, deliveries, state, .. } in partition.runs() {
             let state = match *state {
                 JobState::Held(X, _) => "X",
                 JobState::Held(Y, _) => "Y",
@@ -79,7 +87,7 @@ impl Pair {
 
     /// Makes steps. Each leaves these jobs, or is refused and changes nothing.
     #[track_caller]
-    fn play(&mut self, steps: &[(QueueAction, Result<&str, QueueRefusal>)]) {
+    pub(super) fn play(&mut self, steps: &[(QueueAction, Result<&str, QueueRefusal>)]) {
         for (action, wanted) in steps {
             let before = self.tip.catalog.clone();
             let found = self.decide(&[step("a", action.clone())]).map(|_| self.jobs());
@@ -89,7 +97,7 @@ impl Pair {
     }
 
     /// Lets time pass, sweeps, and shows the jobs.
-    fn jobs_after(&mut self, ms: u64) -> String {
+    pub(super) fn jobs_after(&mut self, ms: u64) -> String {
         self.log_ms += ms;
         self.sweep(None);
         self.jobs()
@@ -225,66 +233,11 @@ fn a_poison_job_fails_alone_and_is_given_up_once() {
         (ack(Y, 3..4, Accept), Ok("2..3 X 2, 4")),
         (Revive(vec![1, 2, 4]), Ok("1..2 waiting 0, 2..3 X 2, 4")),
         (take(Y, 6), Ok("1..2 Y 1, 2..3 X 2, 4")),
-        (Retried(1..3, 1), Ok("1..2 Y 1, 2..3 X 2, 4")),
-        (Retried(2..4, 1), Err(Outdated)),
     ]);
     assert_eq!(
         pair.queue().obstacle(0, false),
         Some(QueueObstacle::Partition("a".parse().unwrap()))
     );
-}
-
-#[test]
-fn a_reset_or_another_topic_ends_the_retry_of_dead_letters() {
-    let target = |name: &str| {
-        step(
-            "a",
-            QueueAction::Configure(vec![(QueueSettings::DEAD_LETTERS.into(), Some(name.into()))]),
-        )
-    };
-    for operations in
-        [vec![step("a", Reset(vec![(1, Some(1))]))], vec![target("other"), target("dead")]]
-    {
-        let mut pair = Pair::with_queue(&[(QueueSettings::DEAD_LETTERS, "dead")]);
-        pair.decide(&[step("a", take(X, 1)), step("a", ack(X, 1..2, Reject))]).unwrap();
-        pair.decide(&[step("a", GiveUp(vec![1])), on("dead", append(1, 1))]).unwrap();
-        assert_eq!(pair.queue().dead(), 1);
-        pair.decide(&operations).unwrap();
-        assert_eq!(pair.queue().dead(), 0);
-        assert_eq!(pair.decide(&[step("dead", Retried(1..2, 1))]).err(), Some(Outdated.into()));
-    }
-}
-
-#[test]
-fn a_dead_letter_names_its_job_and_has_what_fits() {
-    let (queue, bytes) = ("q".parse().unwrap(), |text: &'static str| Some(Bytes::from(text)));
-    let headers = vec![Header { name: "own".into(), value: None }];
-    let job = StreamRecord { seq: 2, time_ms: 0, value: bytes("v"), key: bytes("k"), headers };
-    let mut pair =
-        Pair::with_queue(&[(QueueSettings::DEAD_LETTERS, "dead"), (QueueSettings::COPIES, "true")]);
-    pair.decide(&[step("a", take(X, 2)), step("a", ack(X, 2..3, Reject))]).unwrap();
-    assert_eq!(pair.queue().obstacle(20_000, false), Some(QueueObstacle::DeadLetters));
-    let dead = DeadJobs::of(&pair.follower, pair.queue()).next().unwrap();
-    let window = dead.read.clone().into_window(vec![job.clone()], 3, ());
-    let request = |fits: fn(&NewRecord) -> bool| dead.request(&window, 9, fits).0;
-    for (operations, wanted) in [
-        (request(|_| true), (bytes("k"), bytes("v"), 7)),
-        (request(|it| it.value.is_none()), (bytes("k"), None, 6)),
-        (request(|_| false), (None, None, 6)),
-    ] {
-        let NewRecord { key, value, headers, .. } = operations[1].records()[0].clone();
-        let headers = headers.iter().map(|(name, value)| Header {
-            name: name.into(),
-            value: value.map(Bytes::copy_from_slice),
-        });
-        let record = StreamRecord { key, value, headers: headers.collect(), ..job.clone() };
-        let letter = DeadLetter::of(&record, &queue).unwrap();
-        assert!(letter.is_of(&job) && DeadLetter::of(&record, &"r".parse().unwrap()).is_none());
-        assert_eq!((record.key, record.value, record.headers.len()), wanted);
-    }
-    pair.decide(&request(|_| true)).unwrap();
-    assert_eq!(pair.decide(&request(|_| true)).err(), Some(Outdated.into()));
-    assert_eq!((&*pair.jobs(), pair.queue().dead()), ("1..2 X 1, 3", 1));
 }
 
 #[test]
@@ -304,10 +257,91 @@ fn holes_are_passed_and_trimmed_jobs_are_counted() {
     ]);
     let trim = on("a", Action::Trim(TrimTo::Keep(0)));
     pair.decide(&[Operation { accepts_loss: true, ..trim }]).unwrap();
-    assert_eq!((&*pair.jobs_after(0), pair.queue().totals().lost), ("2..3 X 1, 3", 5));
+    assert_eq!((&*pair.jobs(), pair.queue().totals().lost), ("2..3 X 1, 7", 5));
     // The read is from before the trim.
-    pair.play(&[(take(Y, 6), Ok("2..3 X 1, 7")), (ack(X, 2..3, Accept), Ok("7"))]);
+    pair.play(&[(take(Y, 6), Err(Outdated)), (ack(X, 2..3, Accept), Ok("7"))]);
     assert_eq!(pair.queue().totals().lost, 5);
+}
+
+pub(super) fn trim_all(stream: &str) -> Operation {
+    Operation { accepts_loss: true, ..on(stream, Action::Trim(TrimTo::Keep(0))) }
+}
+
+#[test]
+fn the_entry_that_deletes_jobs_counts_them() {
+    for (version, delete) in [(5, trim_all("a")), (6, trim_all("a")), (6, on("a", Action::Delete))]
+    {
+        // The queue is older than its topic, so it has no cursor.
+        let mut pair = Pair { version, ..Pair::new() };
+        pair.decide(&[step("default", create(&[(QueueSettings::TOPIC, "a")]))]).unwrap();
+        pair.run("a", append(6, 1)).unwrap();
+        pair.decide(std::slice::from_ref(&delete)).unwrap();
+        assert_eq!(pair.queue().totals().lost, 6);
+
+        pair.run("a", append(4, 1)).unwrap();
+        let seqs = pair.follower.ends(pair.follower.id_of("a").unwrap()).unwrap();
+        let first = seqs.first_seq();
+        pair.decide(&[step("a", acquire(X, 2, first..first + 4, &[]))]).unwrap();
+        pair.decide(&[step("a", ack(X, first..first + 1, Accept)), step("a", ReleaseAll(X))])
+            .unwrap();
+        assert_eq!(pair.queue().totals().lost, 6);
+        pair.decide(&[delete]).unwrap();
+        assert_eq!(pair.queue().totals().lost, 9);
+        pair.check();
+    }
+}
+
+#[test]
+fn a_trim_counts_the_jobs_of_a_later_partition() {
+    let mut pair = Pair::with_queue(&[(QueueSettings::TOPIC, "a")]);
+    pair.run("a", Action::Partition { count: 2, create: None }).unwrap();
+    pair.run("a:1", append(10, 0)).unwrap();
+    pair.decide(&[trim_all("a:1")]).unwrap();
+    assert_eq!(pair.queue().totals().lost, 10);
+}
+
+#[test]
+fn a_held_job_without_a_record_is_lost_when_its_attempt_fails() {
+    let mut pair = Pair::with_queue(&[]);
+    pair.play(&[(take(X, 6), Ok("1..7 X 1, 7"))]);
+    pair.decide(&[trim_all("a")]).unwrap();
+    pair.play(&[(ack(X, 1..3, Release(None)), Ok("3..7 X 1, 7"))]);
+    assert_eq!(pair.queue().totals().lost, 2);
+    assert_eq!((&*pair.jobs_after(30_000), pair.queue().totals().lost), ("7", 6));
+}
+
+#[test]
+fn a_new_leader_counts_the_losses_that_an_older_program_has_left() {
+    let mut pair = Pair::with_queue(&[]);
+    pair.play(&[(take(X, 2), Ok("1..3 X 1, 3")), (ReleaseAll(X), Ok("1..3 waiting 1, 3"))]);
+    let lead = pair.lead();
+    let mut draft = Draft::new(&mut pair.tip, Receipt::own(0), &lead);
+    draft.trim(1, draft.catalog().extent(1).end());
+    let node = &NodeView::default();
+    Sweep { ends_leases: false, node, lost: &BTreeMap::new() }.add_to(&mut draft);
+    let entry = draft.finish().unwrap();
+    pair.commit(&entry);
+    assert_eq!((&*pair.jobs(), pair.queue().totals().lost), ("7", 6));
+}
+
+#[test]
+fn suspects_have_their_last_attempts_one_at_a_time() {
+    let mut pair = Pair::with_queue(&[(QueueSettings::DELIVERIES, "3")]);
+    let z = Holder::of_lease(6);
+    // One process has both leases, and dies.
+    pair.play(&[(take(X, 1), Ok("1..2 X 1, 2")), (take(Y, 1), Ok("1..2 X 1, 2..3 Y 1, 3"))]);
+    assert_eq!(pair.jobs_after(30_000), "1..3 waiting 1, 3");
+    pair.play(&[
+        (take(X, 1), Ok("1..2 X 2, 2..3 waiting 1, 3")),
+        (acquire(Y, 1, 1..3, &[]), Err(Outdated)),
+        // New jobs go on.
+        (take(z, 1), Ok("1..2 X 2, 2..3 waiting 1, 3..4 member 1, 4")),
+        (ack(z, 3..4, Accept), Ok("1..2 X 2, 2..3 waiting 1, 4")),
+        // A job that its worker has released is no suspect any more.
+        (ack(X, 1..2, Release(None)), Ok("1..2 waiting 2, 2..3 waiting 1, 4")),
+        (take(X, 1), Ok("1..2 X 3, 2..3 waiting 1, 4")),
+        (take(Y, 1), Ok("1..2 X 3, 2..3 Y 2, 4")),
+    ]);
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod compaction;
 mod compaction_faults;
 mod compat;
 mod compression;
+mod dead_letters;
 mod dev;
 mod diagnosis;
 mod dirs;

@@ -58,11 +58,11 @@ fn a_queue_runs_a_program_for_each_job() {
             ("tercet trim --stream jobs --before 2", "[..]\n"),
             (
                 "tercet queue retry q; tercet queue retry q",
-                "retried 2 dead letters\nnote: 1 record appended [..]\nretried 0 dead letters\n",
+                "retried 2 dead letters\nretried 0 dead letters\n",
             ),
             (&work("--results out -- tr a-z A-Z"), ""),
-            ("test ! -e x; tercet read --stream out", "; TOUCH X\n$(TOUCH X)\n"),
-            ("tercet queue reset q first", "the queue q is reset, with 3 waiting jobs[..]\n"),
+            ("test ! -e x; tercet read --stream out", "$(TOUCH X)\n; TOUCH X\n"),
+            ("tercet queue reset q first", "the queue q is reset, with 2 waiting jobs[..]\n"),
             (
                 "tercet queue work q 2>said -- sh -c 'kill $PPID; until grep -q finishing said; do sleep 0.05; done; cat'",
                 "; touch x",
@@ -71,14 +71,11 @@ fn a_queue_runs_a_program_for_each_job() {
                 "tercet queue set q --max-deliveries 1 --dead-letters none",
                 "[..]dead letters: none)\n",
             ),
-            (
-                &work("--timeout 100ms -- sleep 60"),
-                "record 3 [..] killed at its timeout\nrecord 4 [..] killed at its timeout\n",
-            ),
-            ("tercet submit --stream jobs d", &appended(5)),
+            (&work("--timeout 100ms -- sleep 60"), "record 3 [..] killed at its timeout\n"),
+            ("tercet submit --stream jobs d", &appended(4)),
             (
                 &work("--results out -- cat /dev/zero"),
-                "[...]record 5 [..] its output is larger than 16 MiB\n",
+                "[...]record 4 [..] its output is larger than 16 MiB\n",
             ),
             ("tercet groups q", "error: [..] is no group, but a queue: [..]\n[exit 1]"),
             (
@@ -112,10 +109,8 @@ fn no_retry_repeats_a_job_that_is_done() {
             ("tercet queue retry q", "retried 0 dead letters\n"),
             (&reject(4), ""),
             ("tercet trim --stream jobs --before 2 --accept-loss", "jobs begins with record 2\n"),
-            (
-                "tercet queue retry q",
-                "retried 1 dead letter\nwarning: skipped 1 [..]other readers[..]\n",
-            ),
+            ("tercet trim --stream jobs.dead --before 4", "jobs.dead begins with record 4\n"),
+            ("tercet queue retry q", "retried 1 dead letter\n"),
             // The worker ends when nobody reads its program's output.
             (
                 "tercet queue work q -- sh -c 'while echo y; do :; done' 2>/dev/null | head -1",

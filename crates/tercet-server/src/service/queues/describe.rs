@@ -72,6 +72,7 @@ fn message(
         accepted: totals.accepted,
         redelivered: totals.redelivered,
         lost: totals.lost,
+        died: totals.dead,
         obstacle,
         partitions: streams.iter().map(|stream| partition_message(queue, stream)).collect(),
         ..Default::default()

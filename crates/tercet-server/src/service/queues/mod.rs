@@ -3,7 +3,7 @@
 //! ```text
 //!  acquire ─► dispatch.rs: this node's dispatcher reads records ─┐
 //!  acknowledge: an operation of an atomic request ───────────────┼─► the leader decides
-//!  admin.rs, dead_letters.rs ────────────────────────────────────┘
+//!  admin.rs, dead_letters.rs, retry.rs ──────────────────────────┘
 //! ```
 //! A client sees a queue if it may read all of the queue's topics.
 
@@ -11,6 +11,7 @@ mod admin;
 mod dead_letters;
 pub(crate) mod describe;
 mod dispatch;
+mod retry;
 
 use std::time::{Duration, Instant};
 

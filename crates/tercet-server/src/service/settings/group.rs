@@ -18,7 +18,6 @@ use super::{NO_LIST, Stored, refuse};
 use crate::command::steps::millis;
 
 /// The setting that says whether the members of a share group may renew their leases.
-pub(crate) const RENEWALS: &str = "share.renew.acknowledge.enable";
 /// The longest session timeout, and the longest lease.
 const TIMEOUT_MS_MAX: i32 = 1_800_000;
 const LEASE_MS_MAX: i32 = 43_200_000;
@@ -38,7 +37,7 @@ pub(super) const ALL: [Known; 14] = [
     known(Queue::ISOLATION, OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted", ""),
     known(Queue::PENDING, Int(1, PENDING_MAX.cast_signed()), "2000", "group.share.partition.max.record.locks"),
     known(Queue::LEASE, Int(1000, LEASE_MS_MAX), "30000", "group.share.record.lock.duration.ms"),
-    known(RENEWALS, Bool, "true", ""),
+    known(Queue::RENEWALS, Bool, "true", ""),
     known(SHARE_SESSION_TIMEOUT, Int(1000, TIMEOUT_MS_MAX), "45000", "group.share.session.timeout.ms"),
 ];
 

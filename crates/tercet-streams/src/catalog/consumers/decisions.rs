@@ -190,6 +190,7 @@ impl<'a> Draft<'a> {
         }
         let [before, after] =
             [&old.settings, &settings].map(|it| QueueSettings::of(it).dead_letters);
+        self.check_letter_topic(changes)?;
         self.set_group(name, Group { settings, ..old })?;
         if before != after {
             self.retire_dead_letters(name);

@@ -10,14 +10,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::decisions::Steps;
-use super::partition::{are_ordered, gaps, overlaps};
-use super::{QueueChange, QueueInfo};
+use super::partition::{Update, are_ordered, gaps, overlaps};
+use super::steps::Steps;
+use super::{HeldSuspects, QueueChange, QueueInfo};
 use crate::catalog::Feature;
 use crate::format::{Change, millis};
 use crate::leader::draft::Draft;
 use crate::{
-    Acquired, Acquisition, ConsumerName, JobState, LEASE_MAX, PENDING_MAX, QueueRefusal,
+    Acquired, Acquisition, ConsumerName, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueRefusal,
     QueueSettings, StreamRefusal,
 };
 
@@ -25,8 +25,6 @@ use crate::{
 struct Choice<'a> {
     request: &'a Acquisition,
     steps: Steps,
-    /// The first record of the stream that is kept.
-    first_seq: u64,
     /// The state that the jobs get.
     held: JobState,
     /// How many more it may take.
@@ -35,29 +33,32 @@ struct Choice<'a> {
 }
 
 impl<'a> Choice<'a> {
-    /// Returns the parts of `seqs` that have records. A trim may have come after the read.
-    fn present(&self, seqs: &Range<u64>) -> impl Iterator<Item = Range<u64>> + use<'a> {
-        let kept = seqs.start.max(self.first_seq)..seqs.end;
-        overlaps(kept, &self.request.present, |seqs| seqs).map(|(seqs, _)| seqs)
+    /// Returns the parts of a run that have records. A trim may have come after the read.
+    fn present(&self, run: &JobRun) -> impl Iterator<Item = JobRun> + use<'a> {
+        let kept = self.steps.untrimmed(run);
+        let parts = overlaps(kept.seqs.clone(), &self.request.present, |seqs| seqs);
+        parts.map(move |(seqs, _)| kept.part(seqs))
     }
 
-    /// Takes jobs from the beginning of `seqs` while it may, and returns the number after the last.
-    fn take(&mut self, seqs: &Range<u64>, deliveries: u16) -> u64 {
-        let taken = seqs.start..seqs.end.min(seqs.start + self.left);
+    /// Takes jobs from the beginning of a run while it may, and returns the number after the last.
+    fn take(&mut self, run: &JobRun, deliveries: u16) -> u64 {
+        let taken = run.seqs.start..run.seqs.end.min(run.seqs.start + self.left);
         self.left -= taken.end - taken.start;
         if !taken.is_empty() {
-            self.steps.updates.push((taken.clone(), Some((deliveries, self.held))));
+            let held = JobRun { deliveries, state: self.held, ..run.part(taken.clone()) };
+            self.steps.updates.push(Update::Pending(held));
             self.jobs.push((taken.clone(), deliveries));
         }
         taken.end
     }
 
-    /// Ends the pending jobs among `seqs` whose records are gone.
-    fn drop_missing(&mut self, seqs: &Range<u64>) {
-        self.steps.drop_trimmed(seqs, self.first_seq);
-        let kept = seqs.start.max(self.first_seq)..seqs.end;
-        let missing = gaps(kept, &self.request.present, |seqs| seqs);
-        self.steps.updates.extend(missing.map(|seqs| (seqs, None)));
+    /// Ends the jobs of a run whose records are gone.
+    fn drop_missing(&mut self, run: &JobRun) {
+        if run.letter.is_none() {
+            let kept = self.steps.drop_trimmed(run);
+            let missing = gaps(kept.seqs, &self.request.present, |seqs| seqs);
+            self.steps.updates.extend(missing.map(Update::Done));
+        }
     }
 
     /// Gives a lease the jobs that it holds, because the answer to its first request was lost.
@@ -65,46 +66,44 @@ impl<'a> Choice<'a> {
         self.left = PENDING_MAX.into();
         let runs = queue.partition(id).runs_in(self.request.window.clone());
         for run in runs.filter(|run| run.state.holder() == Some(self.request.holder)) {
-            self.drop_missing(&run.seqs);
-            for seqs in self.present(&run.seqs) {
-                self.take(&seqs, run.deliveries);
+            self.drop_missing(&run);
+            for part in self.present(&run) {
+                self.take(&part, run.deliveries);
             }
         }
     }
 
-    fn take_due(
-        &mut self,
-        queue: QueueInfo<'_>,
-        id: u64,
-        (settings, log_ms): (&QueueSettings, u64),
-    ) {
+    fn take_due(&mut self, queue: QueueInfo<'_>, id: u64, settings: &QueueSettings, log_ms: u64) {
+        let suspects = HeldSuspects::of(queue);
         for run in queue.partition(id).runs_in(self.request.window.clone()) {
-            if !matches!(run.state, JobState::Waiting(due_ms) if due_ms <= log_ms) {
+            if !run.is_due(log_ms) || !suspects.admit(&run, settings) {
                 continue;
             }
-            self.drop_missing(&run.seqs);
-            for seqs in self.present(&run.seqs) {
+            self.drop_missing(&run);
+            for part in self.present(&run) {
                 if settings.delivers_alone(run.deliveries) {
                     self.left = u64::from(self.jobs.is_empty());
                 }
-                let end = self.take(&seqs, run.deliveries.saturating_add(1));
-                self.steps.counted.redelivered +=
-                    if run.deliveries > 0 { end - seqs.start } else { 0 };
+                let end = self.take(&part, run.deliveries.saturating_add(1));
+                if run.deliveries > 0 {
+                    self.steps.counted.redelivered += end - part.seqs.start;
+                }
             }
         }
     }
 
     /// Takes at most `room` new jobs. The cursor also passes the holes after them.
     fn take_new(&mut self, room: u64) {
-        let (window, cursor) = (&self.request.window, self.steps.cursor.max(self.first_seq));
+        let window = &self.request.window;
+        let cursor = self.steps.cursor;
         if cursor < window.start {
             return;
         }
-        self.steps.counted.lost += cursor - self.steps.cursor;
-        (self.steps.cursor, self.left) = (cursor.max(window.end), self.left.min(room));
-        for seqs in self.present(&(cursor..window.end)) {
-            let end = self.take(&seqs, 1);
-            if end < seqs.end {
+        self.steps.cursor = cursor.max(window.end);
+        self.left = self.left.min(room);
+        for part in self.present(&JobRun::waiting(cursor..window.end)) {
+            let end = self.take(&part, 1);
+            if end < part.seqs.end {
                 self.steps.cursor = end;
                 return;
             }
@@ -134,8 +133,7 @@ impl Draft<'_> {
         let lease = lease.unwrap_or(settings.lease).clamp(Duration::from_millis(1), LEASE_MAX);
         let mut choice = Choice {
             request,
-            steps: Steps::of(partition),
-            first_seq: ends.first_seq(),
+            steps: Steps::of(queue, id),
             held: JobState::Held(*holder, self.log_ms + millis(lease)),
             left: (*limit).min(PENDING_MAX).into(),
             jobs: Vec::new(),
@@ -149,7 +147,7 @@ impl Draft<'_> {
                 choice.take_own(queue, id);
             }
         } else if *limit > 0 {
-            choice.take_due(queue, id, (&settings, self.log_ms));
+            choice.take_due(queue, id, &settings, self.log_ms);
             let room = u64::from(settings.pending_max).saturating_sub(partition.pending());
             let mut room = room.min(queue.room());
             let changes_owner =
@@ -160,6 +158,7 @@ impl Draft<'_> {
                 room = room.min(queue.room_for(&self.receipt.client).max(1));
             }
             let due = choice.jobs.len();
+            choice.steps.pass_trimmed(queue, id);
             choice.take_new(room);
             new_owner =
                 (changes_owner && choice.jobs.len() > due).then(|| self.receipt.client.clone());

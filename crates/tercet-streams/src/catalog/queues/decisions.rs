@@ -1,70 +1,22 @@
-//! A leader's decisions on queues, apart from acquisitions.
+//! A leader's decisions on the settings and cursors of queues, and on the jobs that workers hold.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::time::Duration;
 
 use super::partition::{Update, are_ordered, gaps};
-use super::{ITEM_BYTES, QueueChange, QueueInfo, QueuePartition};
+use super::steps::Steps;
+use super::{ITEM_BYTES, QueueChange, QueueInfo};
 use crate::catalog::{Feature, Group};
 use crate::format::{Change, millis};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::{
-    ConsumerName, DEFAULT_ID, GroupKind, Holder, JobRun, JobState, LEASE_MAX, QueueAction,
-    QueueRefusal, QueueSettings, QueueTotals, SettingChanges, SettingsReach, StreamRefusal,
-    Verdict,
+    ConsumerName, GroupKind, Holder, JobRun, JobState, LEASE_MAX, Operation, QueueAction,
+    QueueRefusal, QueueSettings, SettingChanges, SettingsReach, StreamRefusal, Verdict,
 };
 
-/// The size of an entry's changes from which a sweep leaves further partitions to the next one.
-const SWEEP_BYTES_MAX: usize = 1 << 20;
-
-const OUT_OF_ORDER: StreamRefusal =
+pub(super) const OUT_OF_ORDER: StreamRefusal =
     StreamRefusal::Invalid("the request names a job twice, or a number that no record can have");
-
-/// The steps of jobs in one partition, while they are collected.
-pub(super) struct Steps {
-    pub(super) cursor: u64,
-    pub(super) updates: Vec<Update>,
-    pub(super) counted: QueueTotals,
-}
-
-impl Steps {
-    pub(super) fn of(partition: &QueuePartition) -> Self {
-        Self { cursor: partition.cursor, updates: Vec::new(), counted: QueueTotals::default() }
-    }
-
-    /// Ends the jobs among `seqs` that are before `first_seq`, and counts them as lost.
-    pub(super) fn drop_trimmed(&mut self, seqs: &Range<u64>, first_seq: u64) {
-        let trimmed = seqs.start..seqs.end.min(first_seq);
-        if !trimmed.is_empty() {
-            self.counted.lost += trimmed.end - trimmed.start;
-            self.updates.push((trimmed, None));
-        }
-    }
-
-    fn set(&mut self, run: &JobRun, state: JobState) {
-        self.updates.push((run.seqs.clone(), Some((run.deliveries, state))));
-    }
-
-    /// Ends an attempt that has failed at a log time.
-    fn fail(&mut self, run: &JobRun, settings: &QueueSettings, log_ms: u64, delay: Duration) {
-        match run.deliveries >= settings.deliveries_max {
-            true => self.set(run, JobState::Exhausted(log_ms)),
-            false => self.set(run, JobState::Waiting(due_ms(log_ms, delay))),
-        }
-    }
-}
-
-/// Without a delay a job is due at any time, also for a node whose log time is a little behind.
-fn due_ms(log_ms: u64, delay: Duration) -> u64 {
-    if delay.is_zero() { 0 } else { log_ms + millis(delay.min(LEASE_MAX)) }
-}
-
-/// Returns each of these numbers as a range.
-fn ranges_of(seqs: &[u64]) -> Result<Vec<Range<u64>>, StreamRefusal> {
-    let ranges = Vec::from_iter(seqs.iter().map(|seq| *seq..seq.saturating_add(1)));
-    (are_ordered(&ranges) && !seqs.contains(&0)).then_some(ranges).ok_or(OUT_OF_ORDER)
-}
 
 impl Draft<'_> {
     pub(super) fn queue(&self, name: &ConsumerName) -> Result<QueueInfo<'_>, StreamRefusal> {
@@ -76,26 +28,13 @@ impl Draft<'_> {
         self.catalog().name_of(id).is_some_and(|stream| queue.reach().has(stream.as_str()))
     }
 
-    pub(super) fn make_steps(&mut self, id: u64, name: &ConsumerName, steps: Steps) {
-        let Steps { cursor, mut updates, counted } = steps;
-        updates.sort_unstable_by_key(|(seqs, _)| seqs.start);
-        updates.dedup_by(|(next, next_job), (seqs, job)| {
-            let joins = seqs.end == next.start && job == next_job;
-            seqs.end = if joins { next.end } else { seqs.end };
-            joins
-        });
-        self.change(
-            id,
-            Change::Queue(name.clone(), QueueChange::Jobs { cursor, updates, counted }),
-        );
-    }
-
-    /// Adds a step of a queue in the stream with an id, and its results.
+    /// Adds a step of a queue in the stream with an id, and its results. `next` is the operation after it.
     pub(crate) fn step_queue(
         &mut self,
         id: u64,
         name: &ConsumerName,
         action: &QueueAction,
+        next: Option<&Operation>,
     ) -> Result<(), StreamRefusal> {
         self.version().require(Feature::Queues)?;
         match action {
@@ -117,8 +56,9 @@ impl Draft<'_> {
                 self.acknowledge(id, name, *holder, verdicts)
             }
             QueueAction::ReleaseAll(holder) => self.release_all(name, *holder),
-            QueueAction::GiveUp(seqs) => self.give_up(id, name, seqs),
-            QueueAction::Revive(seqs) => self.revive(id, name, seqs),
+            QueueAction::GiveUp(seqs) => self.give_up(id, name, seqs, next),
+            QueueAction::Revive(seqs) => self.revive(id, name, seqs, None),
+            QueueAction::ReviveFrom(seq, letter) => self.revive(id, name, &[*seq], Some(*letter)),
             QueueAction::Retried(seqs, count) => self.note_retried(id, name, seqs, *count),
         }?;
         self.results.push(id);
@@ -145,22 +85,11 @@ impl Draft<'_> {
             }
             old.settings.remove(SettingsReach::SETTING);
         }
+        self.check_letter_topic(settings)?;
         let settings = changed_settings(&old.settings, settings)?;
         self.set_group(name, Group { kind: GroupKind::Share, settings, ..old })?;
         self.retire_dead_letters(name);
         self.begin_queue(name, cursors)
-    }
-
-    /// Keeps retries from the dead letters so far. Their jobs may be done: by an earlier queue with this name, after a
-    /// reset, or by a retry while the queue last had this topic for them.
-    pub(crate) fn retire_dead_letters(&mut self, name: &ConsumerName) {
-        let Ok(queue) = self.queue(name) else { return };
-        let count = queue.row.totals.dead.saturating_sub(queue.row.totals.retried);
-        let letters = queue.settings().dead_letters.and_then(|it| self.catalog().find(it.as_str()));
-        let end = letters.map(|(id, stream)| (id, stream.extent.next_seq));
-        if let Some((id, next_seq)) = end.or((count > 0).then_some((DEFAULT_ID, 0))) {
-            self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
-        }
     }
 
     fn begin_queue(
@@ -214,7 +143,7 @@ impl Draft<'_> {
         let mut named = Vec::from_iter(verdicts.iter().map(|(seqs, _)| seqs));
         named.sort_unstable_by_key(|seqs| seqs.start);
         are_ordered(named).then_some(()).ok_or(OUT_OF_ORDER)?;
-        let mut steps = Steps::of(partition);
+        let mut steps = Steps::of(queue, id);
         for (seqs, verdict) in verdicts {
             if let Some(done) = gaps(seqs.clone(), partition.runs(), |run| &run.seqs).next() {
                 return Err(QueueRefusal::NotHeld(done.start).into());
@@ -226,9 +155,11 @@ impl Draft<'_> {
                 match *verdict {
                     Verdict::Accept => {
                         steps.counted.accepted += run.count();
-                        steps.updates.push((run.seqs, None));
+                        steps.updates.push(Update::Done(run.seqs));
                     }
                     Verdict::Release(delay) => {
+                        // Its worker has survived it.
+                        let run = JobRun { is_suspect: false, ..run };
                         steps.fail(&run, &settings, log_ms, delay.unwrap_or(settings.retry_delay));
                     }
                     Verdict::Reject => steps.set(&run, JobState::Rejected(log_ms)),
@@ -239,9 +170,7 @@ impl Draft<'_> {
                 }
             }
         }
-        if !steps.updates.is_empty() {
-            self.make_steps(id, name, steps);
-        }
+        self.make_steps(id, name, steps);
         Ok(())
     }
 
@@ -257,83 +186,33 @@ impl Draft<'_> {
             .try_for_each(|(id, verdicts)| self.acknowledge(id, name, holder, &verdicts))
     }
 
-    fn give_up(&mut self, id: u64, name: &ConsumerName, seqs: &[u64]) -> Result<(), StreamRefusal> {
-        let partition = self.queue(name)?.partition(id);
-        let mut steps = Steps::of(partition);
-        for seqs in ranges_of(seqs)? {
-            let run = partition.runs_in(seqs.clone()).next();
-            run.and_then(|run| run.state.dead_since()).ok_or(QueueRefusal::Outdated)?;
-            steps.updates.push((seqs, None));
-            steps.counted.dead += 1;
-        }
-        steps.updates.first().ok_or(QueueRefusal::Outdated)?;
-        self.make_steps(id, name, steps);
-        Ok(())
-    }
-
-    /// After a reset, a job may be pending or new already, and is then left as it is.
-    fn revive(&mut self, id: u64, name: &ConsumerName, seqs: &[u64]) -> Result<(), StreamRefusal> {
-        let queue = self.queue(name)?;
-        let (partition, most) = (queue.partition(id), queue.settings().pending_max);
-        let is_done = |seqs: &Range<u64>| {
-            seqs.end <= partition.cursor && partition.runs_in(seqs.clone()).next().is_none()
-        };
-        let mut steps = Steps::of(partition);
-        let done = ranges_of(seqs)?.into_iter().filter(is_done);
-        steps.updates.extend(done.map(|seqs| (seqs, Some((0, JobState::Waiting(0))))));
-        let room = u64::from(most).saturating_sub(partition.pending).min(queue.room());
-        if steps.updates.len() as u64 > room {
-            return Err(QueueRefusal::Full.into());
-        } else if !steps.updates.is_empty() {
-            self.make_steps(id, name, steps);
-        }
-        Ok(())
-    }
-
-    fn note_retried(
-        &mut self,
-        id: u64,
-        name: &ConsumerName,
-        seqs: &Range<u64>,
-        count: u64,
-    ) -> Result<(), StreamRefusal> {
-        let is_new = self.queue(name)?.retried_before(id) <= seqs.start
-            && seqs.end <= self.catalog().extent(id).next_seq
-            && count <= seqs.end.saturating_sub(seqs.start);
-        is_new.then_some(()).ok_or(QueueRefusal::Outdated)?;
-        let change = QueueChange::Retried { next_seq: seqs.end, count };
-        self.change(id, Change::Queue(name.clone(), change));
-        Ok(())
-    }
-
-    /// Ends the leases that have run out or belong to an earlier term, and the waiting jobs that are trimmed.
-    pub(super) fn sweep_queues(&mut self, ends_leases: bool) {
-        let (catalog, log_ms) = (self.catalog().clone(), self.log_ms);
-        for queue in catalog.queues_from(Bound::Unbounded).filter(|it| it.row.pending > 0) {
+    /// Ends the leases of the members of earlier terms, and those that have run out. Those of native workers end
+    /// only with `ends_native`.
+    pub(super) fn end_leases(&mut self, ends_native: bool) {
+        let catalog = self.catalog().clone();
+        let log_ms = self.log_ms;
+        let marks_suspects = self.version().has(Feature::JobMarks);
+        for queue in catalog.queues_from(Bound::Unbounded) {
+            if queue.row.jobs.pending == 0 {
+                continue;
+            }
             let settings = queue.settings();
-            for (id, partition) in queue.partitions().filter(|(_, it)| it.pending > 0) {
-                let first_seq = catalog.ends(id).expect("a cursor has its stream").first_seq();
-                let mut steps = Steps::of(partition);
+            for (id, partition) in queue.partitions().filter(|(_, own)| own.pending > 0) {
+                if self.is_large() {
+                    return;
+                }
+                let mut steps = Steps::of(queue, id);
                 for run in partition.runs() {
-                    match run.state {
+                    let JobState::Held(holder, deadline_ms) = run.state else { continue };
+                    if holder.is_stale_in(self.term) {
                         // The worker has not failed, so this makes no dead letter.
-                        JobState::Held(holder, _) if holder.is_stale_in(self.term) => {
-                            steps.set(run, JobState::Waiting(0));
-                        }
-                        JobState::Held(holder, deadline_ms)
-                            if deadline_ms <= log_ms && (ends_leases || !holder.is_lease()) =>
-                        {
-                            steps.fail(run, &settings, log_ms, Duration::ZERO);
-                        }
-                        JobState::Waiting(_) => steps.drop_trimmed(&run.seqs, first_seq),
-                        JobState::Held(..) | JobState::Rejected(_) | JobState::Exhausted(_) => {}
+                        steps.wait(run, 0);
+                    } else if deadline_ms <= log_ms && (ends_native || !holder.is_lease()) {
+                        let run = JobRun { is_suspect: marks_suspects, ..run.clone() };
+                        steps.fail(&run, &settings, log_ms, Duration::ZERO);
                     }
                 }
-                if self.change_bytes() > SWEEP_BYTES_MAX {
-                    return;
-                } else if !steps.updates.is_empty() {
-                    self.make_steps(id, queue.name, steps);
-                }
+                self.make_steps(id, queue.name, steps);
             }
         }
     }

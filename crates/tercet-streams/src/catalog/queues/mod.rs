@@ -8,43 +8,53 @@
 //! 4. Each record before the cursor is pending, accepted, given up or removed.
 //! 5. A dead letter is written once.
 //! 6. Results are appended if and only if their acceptance is.
+//! 7. A count changes in the entry that causes it.
 
 mod acquire;
 mod decisions;
+mod letters;
+mod losses;
 mod partition;
 mod queries;
+mod steps;
+mod suspects;
 
 use bytes::{Buf as _, BufMut as _};
 
 pub use self::partition::QueuePartition;
-use self::partition::{Splice, UNTOUCHED, Update, are_ordered, count_dead, get_update, put_update};
+use self::partition::{Counts, Splice, UNTOUCHED, Update, are_ordered, get_update, put_update};
 pub use self::queries::{QueueInfo, QueueObstacle};
+pub(crate) use self::suspects::HeldSuspects;
 use super::{
-    Catalog, CatalogTable, Checked, Consumer, Edit, SharedMap, Stream, Table, Usage, Version,
-    require, shared,
+    Catalog, CatalogTable, Checked, Consumer, Edit, Feature, SharedMap, Stream, Table, Usage,
+    Version, require, shared,
 };
 use crate::format::{get_client, get_list, get_small_varint, put_list, put_text, put_varint};
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
-use crate::{ClientName, ConsumerName, QueueTotals};
+use crate::{ClientName, ConsumerName, JobRun, LetterPlace, QueueTotals};
 
 /// What a pending job and a partition count for among the offsets. A job is charged when it is first acquired, and
-/// as if it were a run of its own, so that no acknowledgement needs room.
+/// as if it were a run of its own, so that no acknowledgement needs room. The place of its letter is a further item.
 const ITEM_BYTES: usize = 32;
 /// The most bytes of a row without its partitions. They count for its group.
 pub(super) const ROW_BYTES: usize = 144;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Queue {
+    /// The log time of its creation, which tells it from earlier queues with its name. It is 0 if it is older than
+    /// cluster version 6.
+    id: u64,
     /// The client in whose share its partitions and jobs count: the last one that took new jobs, or else its creator.
     owner: ClientName,
     totals: QueueTotals,
     /// The id of a stream with dead letters, and the first one there that no retry has looked at.
     retried: (u64, u64),
+    /// The number after its last dead letter, if that was written in cluster version 6.
+    letters_end: Option<u64>,
     partitions: SharedMap<u64, QueuePartition>,
-    /// The pending jobs in all partitions, and the dead ones among them.
-    pending: u64,
-    dead: u64,
+    /// The pending jobs of all partitions.
+    jobs: Counts,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -100,9 +110,31 @@ pub(crate) enum QueueChange {
     Retried { next_seq: u64, count: u64 },
     /// The queue counts for this client from now on.
     Owner(ClientName),
+    /// Its dead letters end before this number.
+    LettersEnd(u64),
 }
 
 impl QueueChange {
+    /// Returns the feature that a cluster needs for it.
+    pub(super) fn feature(&self) -> Feature {
+        match self {
+            Self::Jobs { updates, .. }
+                if updates.iter().filter_map(Update::run).any(JobRun::is_marked) =>
+            {
+                Feature::JobMarks
+            }
+            Self::Jobs { .. } | Self::Reset(_) | Self::Retried { .. } => Feature::Queues,
+            Self::Owner(_) => Feature::QueueOwners,
+            Self::LettersEnd(_) => Feature::OwnLetters,
+        }
+    }
+
+    /// Returns whether it only ends jobs whose records were deleted.
+    pub(crate) fn is_loss(&self) -> bool {
+        let Self::Jobs { updates, counted, .. } = self else { return false };
+        counted.lost > 0 && updates.iter().all(|update| update.run().is_none())
+    }
+
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Jobs { cursor, updates, counted } => {
@@ -123,6 +155,10 @@ impl QueueChange {
                 out.put_u8(4);
                 put_text(out, client.as_str());
             }
+            Self::LettersEnd(seq) => {
+                out.put_u8(5);
+                put_varint(out, *seq);
+            }
         }
     }
 
@@ -139,6 +175,7 @@ impl QueueChange {
             },
             (2, cursor) => Self::Reset((cursor > 0).then_some(cursor)),
             (3, next_seq) => Self::Retried { next_seq, count: get_small_varint(rest)? },
+            (5, seq @ 1..) => Self::LettersEnd(seq),
             _ => return None,
         })
     }
@@ -156,6 +193,7 @@ enum Part {
     Jobs(u64, Splice),
     Totals(QueueTotals, (u64, u64)),
     Owner(ClientName),
+    LettersEnd(Option<u64>),
 }
 
 impl QueueEdit {
@@ -164,7 +202,7 @@ impl QueueEdit {
         match &self.1 {
             Part::Partition(id, _) | Part::Jobs(id, _) => vec![*id],
             Part::Row(queue) => queue.iter().flat_map(|it| it.partitions.keys()).copied().collect(),
-            Part::Totals(..) | Part::Owner(_) => Vec::new(),
+            Part::Totals(..) | Part::Owner(_) | Part::LettersEnd(_) => Vec::new(),
         }
     }
 }
@@ -179,16 +217,13 @@ impl Queue {
     }
 
     fn job_bytes(&self) -> usize {
-        usize::try_from(self.pending).expect("each run is limited") * ITEM_BYTES
+        let items = self.jobs.pending + self.jobs.from_letters;
+        usize::try_from(items).expect("each run is limited") * ITEM_BYTES
     }
 
     fn set_partition(&mut self, id: u64, new: Option<QueuePartition>) -> Option<QueuePartition> {
-        let counts = |it: Option<&QueuePartition>| {
-            it.map_or((0, 0), |it| (it.pending, count_dead(&it.runs)))
-        };
-        let (added, removed) = (counts(new.as_ref()), counts(self.partitions.get(&id)));
-        self.pending = self.pending + added.0 - removed.0;
-        self.dead = self.dead + added.1 - removed.1;
+        let added = Counts::of(new.iter().flat_map(QueuePartition::runs));
+        self.jobs.replace(Counts::of(self.partition(id).runs()), added);
         shared::replace(&mut self.partitions, &id, new)
     }
 
@@ -197,10 +232,9 @@ impl Queue {
             Part::Partition(id, new) => Part::Partition(id, self.set_partition(id, new)),
             Part::Jobs(id, splice) => {
                 let partition = self.partitions.get_mut(&id).expect("it was added before");
-                let (pending, dead) = (partition.pending, count_dead(&splice.runs));
+                let added = Counts::of(&splice.runs);
                 let inverse = partition.splice(splice);
-                self.pending = self.pending + partition.pending - pending;
-                self.dead = self.dead + dead - count_dead(&inverse.runs);
+                self.jobs.replace(Counts::of(&inverse.runs), added);
                 Part::Jobs(id, inverse)
             }
             Part::Totals(totals, retried) => Part::Totals(
@@ -208,6 +242,9 @@ impl Queue {
                 std::mem::replace(&mut self.retried, retried),
             ),
             Part::Owner(owner) => Part::Owner(std::mem::replace(&mut self.owner, owner)),
+            Part::LettersEnd(end) => {
+                Part::LettersEnd(std::mem::replace(&mut self.letters_end, end))
+            }
             Part::Row(_) => unreachable!("the table replaces rows"),
         }
     }
@@ -220,7 +257,10 @@ impl Catalog {
         name: &ConsumerName,
         new: Option<&Consumer>,
     ) -> Option<Edit> {
-        let row = |it: &Consumer| Box::new(Queue { owner: it.owner.clone(), ..Queue::default() });
+        let row = |consumer: &Consumer| {
+            let id = if self.version().has(Feature::OwnLetters) { consumer.used_ms } else { 0 };
+            Box::new(Queue { id, owner: consumer.owner.clone(), ..Queue::default() })
+        };
         let new = new.filter(|consumer| consumer.is_queue());
         (new.is_some() != self.queues.contains(name)).then(|| edit(name, Part::Row(new.map(row))))
     }
@@ -240,8 +280,9 @@ impl Catalog {
         Ok(match change {
             QueueChange::Jobs { cursor, updates, counted } => {
                 require((old.cursor..=next_seq).contains(&cursor), "its cursor is out of place")?;
-                let fits = are_ordered(updates.iter().map(|(seqs, _)| seqs))
-                    && updates.iter().all(|(seqs, _)| 0 < seqs.start && seqs.end <= cursor);
+                let mut named = updates.iter().map(Update::seqs);
+                let fits = are_ordered(named.clone())
+                    && named.all(|seqs| 0 < seqs.start && seqs.end <= cursor);
                 require(fits, "its jobs are out of order, or beyond the cursor")?;
                 let begin = (!queue.partitions.contains_key(&id))
                     .then(|| edit(name, Part::Partition(id, Some(UNTOUCHED.clone()))));
@@ -258,6 +299,7 @@ impl Catalog {
                 totals(QueueTotals { retried: count, ..QueueTotals::default() }, (id, next_seq))
             }
             QueueChange::Owner(owner) => edit(name, Part::Owner(owner)),
+            QueueChange::LettersEnd(seq) => edit(name, Part::LettersEnd(Some(seq))),
         })
     }
 
@@ -267,7 +309,14 @@ impl Catalog {
             for (id, old) in &queue.partitions {
                 let cursor = old.cursor.min(self.extent(new_id(*id)).next_seq);
                 let mut new = old.clone();
-                new.splice(old.splice_for(cursor, &[(cursor..u64::MAX, None)]));
+                new.splice(old.splice_for(cursor, &[Update::Done(cursor..u64::MAX)]));
+                for run in &mut new.runs {
+                    let moved = |letter: LetterPlace| LetterPlace {
+                        stream_id: new_id(letter.stream_id),
+                        ..letter
+                    };
+                    run.letter = run.letter.map(moved).filter(|letter| self.has_letter(*letter));
+                }
                 self.edit(edit(name, Part::Partition(*id, None)));
                 self.edit(edit(name, Part::Partition(new_id(*id), Some(new))));
             }
@@ -291,7 +340,7 @@ impl Charge {
     fn of(queue: &Queue) -> Self {
         let job_bytes = queue.job_bytes();
         let offset_bytes = job_bytes + queue.partitions.size() * ITEM_BYTES;
-        Self { owner: queue.owner.clone(), job_bytes, offset_bytes, dead: queue.dead }
+        Self { owner: queue.owner.clone(), job_bytes, offset_bytes, dead: queue.jobs.dead }
     }
 
     /// Returns no charge, for the same owner.
@@ -312,7 +361,11 @@ impl CatalogTable for QueueTable {
             Part::Row(new) => {
                 Part::Row(shared::replace(rows, &name, new.map(|it| *it)).map(Box::new))
             }
-            Part::Partition(..) | Part::Jobs(..) | Part::Totals(..) | Part::Owner(_) => {
+            Part::Partition(..)
+            | Part::Jobs(..)
+            | Part::Totals(..)
+            | Part::Owner(_)
+            | Part::LettersEnd(_) => {
                 rows.get_mut(&name).expect("an edit is for a queue that exists").edit(part)
             }
         };
@@ -346,10 +399,15 @@ impl CatalogTable for QueueTable {
 
     /// The names are those of the consumers' section, in its order.
     fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
-        for Queue { owner, totals, retried, partitions, .. } in catalog.queues.rows.values() {
+        for queue in catalog.queues.rows.values() {
+            let Queue { owner, totals, retried, partitions, .. } = queue;
             put_text(out, owner.as_str());
             totals.encode(out);
             [retried.0, retried.1].into_iter().for_each(|number| put_varint(out, number));
+            if catalog.version().has(Feature::OwnLetters) {
+                out.put_u64_le(queue.id);
+                put_varint(out, queue.letters_end.unwrap_or(0));
+            }
             put_list(out, &Vec::from_iter(partitions), |out, (id, partition)| {
                 put_varint(out, **id);
                 partition.encode(out);
@@ -362,6 +420,10 @@ impl CatalogTable for QueueTable {
             let (owner, totals) = (get_client(rest)?, QueueTotals::decode(rest)?);
             let retried = (get_small_varint(rest)?, get_small_varint(rest)?);
             let mut queue = Queue { owner, totals, retried, ..Queue::default() };
+            if catalog.version().has(Feature::OwnLetters) {
+                queue.id = rest.try_get_u64_le().ok()?;
+                queue.letters_end = Some(get_small_varint(rest)?).filter(|seq| *seq > 0);
+            }
             let get =
                 |rest: &mut &[u8]| Some((get_small_varint(rest)?, QueuePartition::decode(rest)?));
             for (id, partition) in get_list(rest, get)? {
@@ -376,17 +438,20 @@ impl CatalogTable for QueueTable {
         let Queues { rows, usage, dead } = &catalog.queues;
         require(names(catalog).eq(rows.keys()), "the queues are not the groups of their kind")?;
         for queue in rows.values() {
-            let mut counts = (0, 0);
             for (id, partition) in &queue.partitions {
                 let stream = catalog.get(*id).filter(|stream| !stream.name.is_internal());
                 let is_sound = stream.is_some_and(|it| partition.is_sound(it.extent.next_seq));
                 require(is_sound, "the jobs of a queue do not fit their stream")?;
-                counts = (counts.0 + partition.pending, counts.1 + count_dead(&partition.runs));
             }
-            require(counts == (queue.pending, queue.dead), "the jobs of a queue are miscounted")?;
+            let runs = || queue.partitions.values().flat_map(QueuePartition::runs);
+            require(Counts::of(runs()) == queue.jobs, "the jobs of a queue are miscounted")?;
+            if runs().any(JobRun::is_marked) {
+                catalog.version().check(Feature::JobMarks)?;
+            }
         }
-        let sums = rows.values().fold((0, 0), |sum, it| (sum.0 + it.job_bytes(), sum.1 + it.dead));
-        require(sums == (usage.bytes(), *dead), "the jobs are miscounted")
+        let job_bytes: usize = rows.values().map(Queue::job_bytes).sum();
+        let dead_jobs: u64 = rows.values().map(|queue| queue.jobs.dead).sum();
+        require(job_bytes == usage.bytes() && dead_jobs == *dead, "the jobs are miscounted")
     }
 
     fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
@@ -404,7 +469,11 @@ impl CatalogTable for QueueTable {
     }
 
     fn sweep(&self, draft: &mut Draft<'_>, sweep: &Sweep<'_>) {
-        draft.sweep_queues(sweep.ends_leases);
+        // No lease ends in the first seconds of a leader.
+        if !sweep.ends_leases {
+            draft.count_earlier_losses();
+        }
+        draft.end_leases(sweep.ends_leases);
     }
 }
 

@@ -12,7 +12,11 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 
 use crate::format::{get_list, get_range, get_small_varint, put_list, put_range, put_varint};
-use crate::{Holder, JobRun, JobState, PENDING_MAX};
+use crate::{Holder, JobRun, JobState, LetterPlace, PENDING_MAX};
+
+/// The bits that a run adds to the byte of its state, from cluster version 6 on.
+const IS_SUSPECT: u8 = 1 << 4;
+const HAS_LETTER: u8 = 1 << 5;
 
 /// The state of a queue in one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,8 +30,22 @@ pub struct QueuePartition {
 /// The state of a partition that the queue has never looked at.
 pub(super) static UNTOUCHED: QueuePartition = QueuePartition::at(1);
 
-/// The new delivery count and state of some jobs. With `None` they are done.
-pub(crate) type Update = (Range<u64>, Option<(u16, JobState)>);
+/// What some neighbouring jobs become.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Update {
+    Done(Range<u64>),
+    Pending(JobRun),
+}
+
+/// The number of some pending jobs.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) struct Counts {
+    pub(super) pending: u64,
+    /// Those that wait to be given up.
+    pub(super) dead: u64,
+    /// Those that are read from their dead letters.
+    pub(super) from_letters: u64,
+}
 
 /// Sets the cursor, and replaces the runs at some positions.
 #[derive(Debug)]
@@ -71,6 +89,67 @@ pub(crate) fn gaps<T>(
         .filter(|gap| !gap.is_empty())
 }
 
+impl Update {
+    pub(crate) const fn seqs(&self) -> &Range<u64> {
+        match self {
+            Self::Done(seqs) | Self::Pending(JobRun { seqs, .. }) => seqs,
+        }
+    }
+
+    pub(crate) const fn run(&self) -> Option<&JobRun> {
+        if let Self::Pending(run) = self { Some(run) } else { None }
+    }
+
+    /// Takes in the next update, if that continues this one. Returns whether it does.
+    pub(super) fn join(&mut self, next: &Self) -> bool {
+        match (self, next) {
+            (Self::Pending(run), Self::Pending(next)) => run.join(next),
+            (Self::Done(seqs), Self::Done(next)) if seqs.end == next.start => {
+                seqs.end = next.end;
+                true
+            }
+            (Self::Pending(_) | Self::Done(_), _) => false,
+        }
+    }
+}
+
+impl JobRun {
+    /// Takes in the next run, if that continues this one. Returns whether it does.
+    fn join(&mut self, next: &Self) -> bool {
+        let is_alike = self.letter.is_none() && self.part(next.seqs.clone()) == *next;
+        let joins = is_alike && self.seqs.end == next.seqs.start;
+        if joins {
+            self.seqs.end = next.seqs.end;
+        }
+        joins
+    }
+
+    /// Returns whether it needs cluster version 6.
+    pub(crate) const fn is_marked(&self) -> bool {
+        self.is_suspect || self.letter.is_some()
+    }
+}
+
+impl Counts {
+    pub(super) fn of<'a>(runs: impl IntoIterator<Item = &'a JobRun>) -> Self {
+        let mut counts = Self::default();
+        for run in runs {
+            counts.pending += run.count();
+            if run.state.dead_since().is_some() {
+                counts.dead += run.count();
+            }
+            counts.from_letters += u64::from(run.letter.is_some());
+        }
+        counts
+    }
+
+    pub(super) const fn replace(&mut self, removed: Self, added: Self) {
+        self.pending = self.pending + added.pending - removed.pending;
+        self.dead = self.dead + added.dead - removed.dead;
+        self.from_letters = self.from_letters + added.from_letters - removed.from_letters;
+    }
+}
+
 impl QueuePartition {
     pub(super) const fn at(cursor: u64) -> Self {
         Self { cursor, runs: Vec::new(), pending: 0 }
@@ -91,34 +170,30 @@ impl QueuePartition {
         self.pending
     }
 
+    /// Returns whether a job is neither new nor pending.
+    pub(crate) fn is_done(&self, seq: u64) -> bool {
+        seq < self.cursor && self.runs_in(seq..seq + 1).next().is_none()
+    }
+
     /// Returns the pending jobs among these records.
     pub(crate) fn runs_in(&self, seqs: Range<u64>) -> impl Iterator<Item = JobRun> {
-        overlaps(seqs, &self.runs, |run| &run.seqs).map(|(seqs, run)| JobRun { seqs, ..*run })
+        overlaps(seqs, &self.runs, |run| &run.seqs).map(|(seqs, run)| run.part(seqs))
     }
 
     /// Returns the splice that makes these ordered updates. It touches only the runs near them.
     pub(super) fn splice_for(&self, cursor: u64, updates: &[Update]) -> Splice {
-        let (Some((first, _)), Some((last, _))) = (updates.first(), updates.last()) else {
+        let (Some(first), Some(last)) = (updates.first(), updates.last()) else {
             return Splice { cursor, at: 0..0, runs: Vec::new() };
         };
-        let at = self.runs.partition_point(|run| run.seqs.end < first.start)
-            ..self.runs.partition_point(|run| run.seqs.start <= last.end);
+        let at = self.runs.partition_point(|run| run.seqs.end < first.seqs().start)
+            ..self.runs.partition_point(|run| run.seqs.start <= last.seqs().end);
         let kept = self.runs[at.clone()].iter().flat_map(|run| {
-            gaps(run.seqs.clone(), updates, |it| &it.0).map(|seqs| JobRun { seqs, ..*run })
+            gaps(run.seqs.clone(), updates, Update::seqs).map(|seqs| run.part(seqs))
         });
-        let new = updates.iter().filter_map(|(seqs, job)| {
-            job.map(|(deliveries, state)| JobRun { seqs: seqs.clone(), deliveries, state })
-        });
+        let new = updates.iter().filter_map(Update::run).cloned();
         let mut runs = Vec::from_iter(kept.chain(new));
         runs.sort_unstable_by_key(|run| run.seqs.start);
-        runs.dedup_by(|next, run| {
-            let joins = (run.seqs.end, run.deliveries, run.state)
-                == (next.seqs.start, next.deliveries, next.state);
-            if joins {
-                run.seqs.end = next.seqs.end;
-            }
-            joins
-        });
+        runs.dedup_by(|next, run| run.join(next));
         Splice { cursor, at, runs }
     }
 
@@ -143,17 +218,12 @@ impl QueuePartition {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.cursor);
-        put_list(out, &self.runs, |out, run| {
-            put_update(out, &(run.seqs.clone(), Some((run.deliveries, run.state))));
-        });
+        put_list(out, &self.runs, put_run);
     }
 
     pub(super) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let cursor = get_small_varint(rest)?;
-        let runs = get_list(rest, |rest| {
-            let (seqs, job) = get_update(rest)?;
-            job.map(|(deliveries, state)| JobRun { seqs, deliveries, state })
-        })?;
+        let runs = get_list(rest, |rest| get_update(rest)?.run().cloned())?;
         Some(Self { cursor, pending: count(&runs), runs })
     }
 }
@@ -162,38 +232,63 @@ fn count(runs: &[JobRun]) -> u64 {
     runs.iter().map(JobRun::count).sum()
 }
 
-/// Returns the number of the dead jobs among these.
-pub(super) fn count_dead(runs: &[JobRun]) -> u64 {
-    runs.iter().filter(|run| run.state.dead_since().is_some()).map(JobRun::count).sum()
+pub(super) fn put_update(out: &mut Vec<u8>, update: &Update) {
+    match update {
+        Update::Pending(run) => put_run(out, run),
+        Update::Done(seqs) => {
+            put_range(out, seqs);
+            out.put_u8(0);
+        }
+    }
 }
 
-pub(super) fn put_update(out: &mut Vec<u8>, (seqs, job): &Update) {
-    put_range(out, seqs);
-    let Some((deliveries, state)) = *job else { return out.put_u8(0) };
-    let (tag, log_ms) = match state {
+fn put_run(out: &mut Vec<u8>, run: &JobRun) {
+    let (mut tag, log_ms) = match run.state {
         JobState::Waiting(log_ms) => (1, log_ms),
         JobState::Held(_, log_ms) => (2, log_ms),
         JobState::Rejected(log_ms) => (3, log_ms),
         JobState::Exhausted(log_ms) => (4, log_ms),
     };
+    if run.is_suspect {
+        tag |= IS_SUSPECT;
+    }
+    if run.letter.is_some() {
+        tag |= HAS_LETTER;
+    }
+    put_range(out, &run.seqs);
     out.put_u8(tag);
-    out.put_u16_le(deliveries);
+    out.put_u16_le(run.deliveries);
     put_varint(out, log_ms);
-    state.holder().into_iter().for_each(|holder| out.put_u64_le(holder.0));
+    if let Some(holder) = run.state.holder() {
+        out.put_u64_le(holder.0);
+    }
+    if let Some(letter) = run.letter {
+        put_varint(out, letter.stream_id);
+        put_varint(out, letter.seq);
+    }
 }
 
 pub(super) fn get_update(rest: &mut &[u8]) -> Option<Update> {
-    let (seqs, tag) = (get_range(rest)?, rest.try_get_u8().ok()?);
+    let seqs = get_range(rest)?;
+    let tag = rest.try_get_u8().ok()?;
     if tag == 0 {
-        return Some((seqs, None));
+        return Some(Update::Done(seqs));
     }
-    let (deliveries, log_ms) = (rest.try_get_u16_le().ok()?, get_small_varint(rest)?);
-    let state = match tag {
+    let deliveries = rest.try_get_u16_le().ok()?;
+    let log_ms = get_small_varint(rest)?;
+    let state = match tag & !(IS_SUSPECT | HAS_LETTER) {
         1 => JobState::Waiting(log_ms),
         2 => JobState::Held(Holder(rest.try_get_u64_le().ok()?), log_ms),
         3 => JobState::Rejected(log_ms),
         4 => JobState::Exhausted(log_ms),
         _ => return None,
     };
-    (seqs.end - seqs.start <= PENDING_MAX.into()).then_some((seqs, Some((deliveries, state))))
+    let mut letter = None;
+    if tag & HAS_LETTER != 0 {
+        letter =
+            Some(LetterPlace { stream_id: get_small_varint(rest)?, seq: get_small_varint(rest)? });
+    }
+    let run = JobRun { seqs, deliveries, state, is_suspect: tag & IS_SUSPECT != 0, letter };
+    let count_max = if letter.is_some() { 1 } else { PENDING_MAX.into() };
+    (run.count() <= count_max).then_some(Update::Pending(run))
 }

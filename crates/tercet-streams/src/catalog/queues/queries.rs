@@ -6,7 +6,8 @@ use std::ops::Bound;
 use super::{ITEM_BYTES, Queue, QueuePartition};
 use crate::catalog::{Catalog, shared};
 use crate::{
-    ClientName, ConsumerName, Ends, Name, QueueSettings, QueueTotals, SettingsReach, StreamInfo,
+    ClientName, ConsumerName, Ends, LetterPlace, Name, QueueSettings, QueueTotals, SettingsReach,
+    StreamInfo,
 };
 
 /// The room among the offsets that jobs leave free, so that the offsets which are there can still grow.
@@ -20,7 +21,7 @@ pub struct QueueInfo<'a> {
     /// The name.
     pub name: &'a ConsumerName,
     pub(super) row: &'a Queue,
-    catalog: &'a Catalog,
+    pub(super) catalog: &'a Catalog,
 }
 
 /// Something that keeps a queue from going on.
@@ -30,6 +31,8 @@ pub enum QueueObstacle {
     Disks,
     /// Dead jobs stay pending, because their dead letters are not appended.
     DeadLetters,
+    /// The same, because this topic for them is compacted. Only a leader of 0.4.0 allows that.
+    CompactedLetters(Name),
     /// It has new jobs, and the catalog has no room for further pending ones.
     Catalog,
     /// This partition has new jobs, and as many pending ones as the settings allow.
@@ -58,15 +61,14 @@ impl<'a> QueueInfo<'a> {
         &self.row.owner
     }
 
-    /// Returns its totals. They include the records that were trimmed ahead of a cursor since its last step.
-    pub fn totals(&self) -> QueueTotals {
-        let lost = self.partitions().filter_map(|(id, partition)| {
-            Some(self.catalog.ends(id)?.first_seq().saturating_sub(partition.cursor))
-        });
-        QueueTotals {
-            lost: lost.fold(self.row.totals.lost, u64::saturating_add),
-            ..self.row.totals
-        }
+    /// Returns the number that tells it from earlier queues with its name.
+    pub const fn id(&self) -> u64 {
+        self.row.id
+    }
+
+    /// Returns its totals.
+    pub const fn totals(&self) -> QueueTotals {
+        self.row.totals
     }
 
     /// Returns the partitions in which it has a cursor, by the ids of their streams.
@@ -84,9 +86,20 @@ impl<'a> QueueInfo<'a> {
         self.row.partition(id)
     }
 
+    /// Returns the topic that it was created for. A share group of Kafka's clients has none.
+    pub fn own_topic(&self) -> Option<&'a str> {
+        self.stored_settings().get(QueueSettings::TOPIC).map(String::as_str)
+    }
+
+    /// Returns whether the records of the stream with an id are its jobs.
+    pub(crate) fn reads(&self, id: u64) -> bool {
+        let is_own = |stream: &Name| self.own_topic() == Some(stream.split().0);
+        self.has_cursor(id) || self.catalog.name_of(id).is_some_and(is_own)
+    }
+
     /// Returns the topic that it was created for, and those in which it has a cursor.
     pub fn topics(&self) -> BTreeSet<&'a str> {
-        let named = self.stored_settings().get(QueueSettings::TOPIC).map(String::as_str);
+        let named = self.own_topic();
         let streams = &self.catalog.streams;
         self.partitions().map(|(id, _)| streams[&id].name.split().0).chain(named).collect()
     }
@@ -108,18 +121,34 @@ impl<'a> QueueInfo<'a> {
     }
 
     /// Returns the number of its dead jobs that were not retried. Those whose dead letters are deleted do not count.
-    pub fn dead(&self) -> u64 {
-        let kept = self.settings().dead_letters.map_or(u64::MAX, |target| {
-            let Some((id, stream)) = self.catalog.find(target.as_str()) else { return 0 };
-            let seqs = self.catalog.seqs_of(stream);
-            seqs.end.saturating_sub(seqs.start.max(self.retried_before(id)))
-        });
-        self.row.dead + kept.min(self.row.totals.dead.saturating_sub(self.row.totals.retried))
+    pub const fn dead(&self) -> u64 {
+        self.row.jobs.dead + self.unretried()
+    }
+
+    /// Returns the number of those among them that are given up.
+    pub(super) const fn unretried(&self) -> u64 {
+        self.row.totals.dead.saturating_sub(self.row.totals.retried)
     }
 
     /// Returns whether it has dead jobs that wait for their dead letters.
     pub const fn has_dead_jobs(&self) -> bool {
-        self.row.dead > 0
+        self.row.jobs.dead > 0
+    }
+
+    /// Returns the topic that gets the dead letters of the jobs in a stream.
+    pub(crate) fn letter_topic_for(&self, stream: &Name) -> Option<Name> {
+        let topic = self.settings().dead_letters?;
+        // A dead letter among the jobs would die again, without an end.
+        let is_own = topic.as_str() == stream.split().0;
+        // A leader of 0.4.0 knows no reach, and may have let the queue begin outside of it.
+        (!is_own && self.reach().has(stream.as_str())).then_some(topic)
+    }
+
+    /// Returns the places of the dead letters from which pending jobs are read.
+    pub(crate) fn letters_in_use(&self) -> impl Iterator<Item = LetterPlace> + use<'a> {
+        let has_any = self.row.jobs.from_letters > 0;
+        let partitions = self.partitions().take_while(move |_| has_any);
+        partitions.flat_map(|(_, partition)| partition.runs()).filter_map(|run| run.letter)
     }
 
     /// Returns how many more pending jobs the catalog has room for. Like a client, a queue leaves a part to others.
@@ -142,12 +171,16 @@ impl<'a> QueueInfo<'a> {
         let is_new = |it: &StreamInfo| self.partition(it.id).cursor.max(it.first_seq) < it.next_seq;
         let has_new = || self.streams().iter().any(is_new);
         if has_full_disks {
-            return (self.row.pending > 0 || has_new()).then_some(QueueObstacle::Disks);
+            return (self.row.jobs.pending > 0 || has_new()).then_some(QueueObstacle::Disks);
         } else if dead_since.any(|since_ms| since_ms + DEAD_LETTER_TIMEOUT_MS < log_ms) {
-            return Some(QueueObstacle::DeadLetters);
+            let topic = self.settings().dead_letters;
+            return Some(match topic.filter(|topic| self.catalog.is_compacted(topic)) {
+                Some(topic) => QueueObstacle::CompactedLetters(topic),
+                None => QueueObstacle::DeadLetters,
+            });
         } else if self.room() == 0 {
             return has_new().then_some(QueueObstacle::Catalog);
-        } else if self.row.pending == 0 {
+        } else if self.row.jobs.pending == 0 {
             return None;
         }
         let most = u64::from(self.settings().pending_max);
@@ -179,6 +212,16 @@ impl Catalog {
     /// Returns whether any queue [has dead jobs](QueueInfo::has_dead_jobs).
     pub const fn has_dead_jobs(&self) -> bool {
         self.queues.dead > 0
+    }
+
+    /// Returns whether a dead letter is not deleted.
+    pub(super) fn has_letter(&self, letter: LetterPlace) -> bool {
+        self.get(letter.stream_id).is_some_and(|stream| self.seqs_of(stream).contains(&letter.seq))
+    }
+
+    /// Returns whether a topic exists, and its settings ask for compaction.
+    pub(crate) fn is_compacted(&self, topic: &Name) -> bool {
+        self.find(topic.as_str()).is_some_and(|(_, stream)| self.policy_of(stream).is_some())
     }
 
     /// Returns the name of the stream with an id.

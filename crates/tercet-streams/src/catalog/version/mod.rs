@@ -8,8 +8,8 @@ mod three;
 use super::consumers::Consumers;
 use super::producers::Window;
 use super::{
-    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, QueueChange, Stream, StreamEdit,
-    Table, TransactionChange, Usage, require,
+    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, Stream, StreamEdit, Table,
+    TransactionChange, Usage, require,
 };
 use crate::format::{Change, varint_bytes};
 use crate::{ConsumerName, Lead, PARTITIONS_MAX_V4, StreamRefusal};
@@ -53,6 +53,10 @@ pub(crate) enum Feature {
     PurgedOffsets,
     /// A queue counts for its worker, and not for its creator.
     QueueOwners,
+    /// A job can be a suspect, and can be read from its dead letter.
+    JobMarks,
+    /// A queue has an id, and knows where its dead letters end.
+    OwnLetters,
 }
 
 impl Version {
@@ -73,7 +77,9 @@ impl Version {
             Feature::Creations
             | Feature::BatchChecksums
             | Feature::PurgedOffsets
-            | Feature::QueueOwners => Self::Six,
+            | Feature::QueueOwners
+            | Feature::JobMarks
+            | Feature::OwnLetters => Self::Six,
         }
     }
 
@@ -112,8 +118,7 @@ impl Version {
                 Feature::TransactionEpochs
             }
             Change::Transaction(..) => Feature::Transactions,
-            Change::Queue(_, QueueChange::Owner(_)) => Feature::QueueOwners,
-            Change::Queue(..) => Feature::Queues,
+            Change::Queue(_, change) => change.feature(),
             Change::Import(_) => Feature::Imports,
             Change::CreatedAfter(_) => Feature::Creations,
             Change::Producer(_, ProducerChange::Write { batch, .. })

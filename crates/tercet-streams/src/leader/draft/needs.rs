@@ -16,7 +16,8 @@ impl Draft<'_> {
         if !operation.accepts_loss {
             self.check_unneeded(id, cut.first_seq)?;
         }
-        Ok(self.trim(id, cut))
+        let queues = self.catalog().queues_using([id]);
+        Ok(self.trim_with_jobs(id, cut, &queues))
     }
 
     /// Checks that nobody needs the records of a stream before `seq`.

@@ -69,7 +69,7 @@ async fn show(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
     print_queues(std::slice::from_ref(&info))?;
     let v1::QueueInfo { redelivered, lost, partitions, .. } = &info;
     output::text(format!(
-        "\n{}\nrepeated deliveries: {redelivered}, trimmed before they were done: {lost}\n",
+        "\n{}\nrepeated deliveries: {redelivered}, deleted before they were done: {lost}\n",
         settings_text(&info)
     ))?;
     let row = |it: &v1::QueuePartition| {
@@ -192,15 +192,9 @@ async fn retry(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
     } else {
         output::text(format!("retried {}", count(done.retried, "dead letter")))?;
     }
-    if done.appended > 0 {
-        output::note(&format!(
-            "note: {} appended to the topic again, because it had lost them",
-            count(done.appended, "record")
-        ));
-    }
     if done.skipped > 0 {
         output::note(&format!(
-            "warning: skipped {}: the topic has lost their records, and is compacted, gone or has other readers, or they have no copy",
+            "warning: skipped {}: their topic was deleted, or it has lost their records and they have no copy",
             count(done.skipped, "dead letter")
         ));
     }

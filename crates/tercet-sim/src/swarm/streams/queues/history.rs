@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, Violation};
 use tercet_replica::{
-    Acquired, Action, Catalog, ConsumerName, Holder, JobState, LEASE_GRACE, Name, Operation,
-    QueueAction, QueueSettings, Receipt, Replay, Verdict,
+    Acquired, Action, Catalog, ConsumerName, Holder, JobState, LEASE_GRACE, LetterPlace, Name,
+    Operation, QueueAction, QueueSettings, Receipt, Replay, Verdict,
 };
 use tercet_wal::Entry;
 
+use super::ledger::{Fact, Ledger};
 use super::tenants::check_privacy;
 use crate::swarm::run::Found;
 use crate::swarm::streams::model::{OpenJobs, State};
@@ -30,11 +31,13 @@ enum Job {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Partition {
     pub(super) stream: Name,
-    settings: QueueSettings,
+    pub(super) settings: QueueSettings,
     /// The first record that the stream holds, and the next one.
-    seqs: Range<u64>,
+    pub(super) seqs: Range<u64>,
     pub(super) cursor: u64,
     pub(super) pending: BTreeMap<u64, (u16, JobState)>,
+    /// The pending jobs that are read from their dead letters.
+    pub(super) letters: BTreeMap<u64, LetterPlace>,
 }
 
 /// All partitions, by their queues and the ids of their streams.
@@ -53,14 +56,24 @@ impl Partition {
         OpenJobs { pending: self.pending.keys().copied().collect(), cursor: self.cursor }
     }
 
+    fn is_trimmed(&self, seq: u64) -> bool {
+        seq < self.seqs.start && !self.letters.contains_key(&seq)
+    }
+
+    /// Returns a job that is to be delivered again from a log time on.
+    fn waiting(&self, seq: u64, deliveries: u16, due_ms: u64) -> Job {
+        if self.is_trimmed(seq) {
+            return Job::Done;
+        }
+        Job::Pending(deliveries, JobState::Waiting(due_ms))
+    }
+
     /// Returns a job after an attempt has failed.
-    fn failed(&self, deliveries: u16, log_ms: u64, delay: Duration) -> Job {
-        let state = match delay.as_millis() {
-            _ if deliveries >= self.settings.deliveries_max => JobState::Exhausted(log_ms),
-            0 => JobState::Waiting(0),
-            _ => JobState::Waiting(after(log_ms, delay)),
-        };
-        Job::Pending(deliveries, state)
+    fn failed(&self, seq: u64, deliveries: u16, log_ms: u64, delay: Duration) -> Job {
+        if deliveries >= self.settings.deliveries_max {
+            return Job::Pending(deliveries, JobState::Exhausted(log_ms));
+        }
+        self.waiting(seq, deliveries, if delay.is_zero() { 0 } else { after(log_ms, delay) })
     }
 }
 
@@ -75,12 +88,16 @@ pub(super) fn partitions_in(catalog: &Catalog) -> Partitions {
             let jobs = own.runs().iter();
             let pending =
                 jobs.flat_map(|run| run.seqs.clone().map(|seq| (seq, (run.deliveries, run.state))));
-            let (settings, cursor, pending) = (queue.settings(), own.cursor(), pending.collect());
-            let seqs = stream.first_seq..stream.next_seq;
-            (
-                (queue.name.clone(), stream.id),
-                Partition { stream: stream.name, seqs, settings, cursor, pending },
-            )
+            let letters = own.runs().iter().filter_map(|run| Some((run.seqs.start, run.letter?)));
+            let partition = Partition {
+                stream: stream.name,
+                settings: queue.settings(),
+                seqs: stream.first_seq..stream.next_seq,
+                cursor: if queue.has_cursor(stream.id) { own.cursor() } else { stream.first_seq },
+                pending: pending.collect(),
+                letters: letters.collect(),
+            };
+            ((queue.name.clone(), stream.id), partition)
         })
     });
     of_queues.collect()
@@ -90,6 +107,7 @@ pub(super) fn partitions_in(catalog: &Catalog) -> Partitions {
 pub(in crate::swarm::streams) struct History {
     replay: Replay,
     pub(super) partitions: Partitions,
+    ledger: Ledger,
     /// The last term, and the log time of its first entry.
     term: (u64, u64),
 }
@@ -150,6 +168,7 @@ impl Step<'_> {
                     Verdict::Accept => Job::Done,
                     Verdict::Reject => Job::Pending(deliveries, JobState::Rejected(log_ms)),
                     Verdict::Release(delay) => self.before.failed(
+                        seq,
                         deliveries,
                         log_ms,
                         delay.unwrap_or(settings.retry_delay),
@@ -161,7 +180,7 @@ impl Step<'_> {
                 }
             }
             Some(QueueAction::ReleaseAll(holder)) if let Some(deliveries) = held_by(*holder) => {
-                self.before.failed(deliveries, log_ms, Duration::ZERO)
+                self.before.failed(seq, deliveries, log_ms, Duration::ZERO)
             }
             Some(QueueAction::GiveUp(seqs)) if seqs.contains(&seq) => {
                 let is_dead = matches!(job, Job::Pending(_, state) if state.dead_since().is_some());
@@ -170,8 +189,45 @@ impl Step<'_> {
             Some(QueueAction::Revive(seqs)) if seqs.contains(&seq) && job == Job::Done => {
                 Job::Pending(0, JobState::Waiting(0))
             }
+            Some(QueueAction::ReviveFrom(named, _)) if *named == seq && job == Job::Done => {
+                Job::Pending(0, JobState::Waiting(0))
+            }
             Some(_) | None => return Ok(None),
         }))
+    }
+
+    /// Returns what a job's checked step means for the counts. `is_deleted` says that a trim or a deletion has taken its
+    /// record.
+    fn fact(&self, seq: u64, now: Job, is_deleted: bool) -> Option<Fact> {
+        let before = self.before.job(seq);
+        let is_accepted = |(seqs, verdict): &(Range<u64>, Verdict)| {
+            seqs.contains(&seq) && *verdict == Verdict::Accept
+        };
+        match (self.action, before, now) {
+            _ if before == now => None,
+            (Some(QueueAction::Acknowledge(_, verdicts)), ..)
+                if verdicts.iter().any(is_accepted) =>
+            {
+                Some(Fact::Accepted)
+            }
+            (Some(QueueAction::GiveUp(_)), ..) => Some(Fact::GivenUp),
+            (.., Job::Done) if is_deleted => Some(Fact::Lost),
+            (.., Job::Done) => Some(Fact::Removed),
+            (_, Job::Done, _) => Some(Fact::Revived),
+            (_, Job::Pending(1.., JobState::Waiting(_)), Job::Pending(_, JobState::Held(..))) => {
+                Some(Fact::Redelivered)
+            }
+            (
+                _,
+                Job::Pending(_, JobState::Held(holder, _)),
+                Job::Pending(_, JobState::Waiting(_)),
+            ) => match self.action {
+                Some(_) => Some(Fact::Released),
+                None if holder.is_stale_in(self.term) => None,
+                None => Some(Fact::Abandoned),
+            },
+            _ => None,
+        }
     }
 
     /// Checks a job, and returns a name for its step if that is rare. `is_gone` says that it has no record.
@@ -192,8 +248,9 @@ impl Step<'_> {
                     Some("a job delivered again")
                 }
                 (Some(QueueAction::GiveUp(_)), ..) => Some("a dead letter"),
+                (Some(QueueAction::ReviveFrom(..)), ..) => Some("a job revived from its letter"),
                 (_, Job::Done, _) => Some("a job revived"),
-                (.., Job::Done) if is_gone => Some("a job accepted after its record was gone"),
+                (.., Job::Done) if is_gone => Some("a held job ended after its record was gone"),
                 _ => None,
             });
         }
@@ -222,13 +279,18 @@ impl Step<'_> {
                 let has_run_out =
                     deadline_ms <= self.log_ms && (self.ends_leases || !holder.is_lease());
                 match holder.is_stale_in(self.term) {
-                    true if now == Job::Pending(deliveries, JobState::Waiting(0)) => {
+                    true if now == self.before.waiting(seq, deliveries, 0) => {
                         "a member's job released by the next leader"
                     }
                     false
                         if has_run_out
                             && now
-                                == self.before.failed(deliveries, self.log_ms, Duration::ZERO) =>
+                                == self.before.failed(
+                                    seq,
+                                    deliveries,
+                                    self.log_ms,
+                                    Duration::ZERO,
+                                ) =>
                     {
                         "a lease ran out"
                     }
@@ -258,17 +320,23 @@ impl History {
         let old = std::mem::replace(&mut self.partitions, partitions_in(catalog));
         let results = Receipt::of(entry).map_or_else(Vec::new, |it| it.results().collect());
         let acquired = Acquired::from_results(&results);
+        self.ledger.begin(entry, catalog, state.has_purged_offsets);
         for (key @ (queue, id), now) in &self.partitions {
             let Some(before) = old.get(key) else { continue };
             check_trim(before, now, operations, watch).map_err(|seq| {
                 let facts = format!("entry {index} deletes the unfinished job {seq} of {key:?}");
                 Violation::new(Invariant::Durability, facts)
             })?;
-            let action = operations.iter().find_map(|operation| {
+            let actions = Vec::from_iter(operations.iter().filter_map(|operation| {
                 let Action::Queue(name, action) = &operation.action else { return None };
                 (name == queue && operation.stream_id.is_none_or(|own| own == *id))
                     .then_some(&**action)
-            });
+            }));
+            let action = actions.first().copied();
+            check_records_remain(now).map_err(|seq| {
+                let facts = format!("after entry {index}, job {seq} of {key:?} has no record");
+                Violation::new(Invariant::ExactlyOnce, facts)
+            })?;
             let is_same = before.cursor == now.cursor && before.pending == now.pending;
             if matches!(action, Some(QueueAction::Reset(_))) || is_same && action.is_none() {
                 continue;
@@ -278,38 +346,57 @@ impl History {
             })?;
             // Log time is rounded, and a new leader may sweep before its first entry.
             let ends_leases = log_ms + 1_000 >= after(self.term.1, LEASE_GRACE);
-            let step =
-                Step { before, action, acquired: acquired.as_ref(), term, log_ms, ends_leases };
             let first_seq = catalog.ends(*id).expect("it was listed").first_seq();
             let stream =
                 state.streams[&now.stream].clone().seen_with(now.settings.isolation, first_seq);
             let mut seqs =
                 BTreeSet::from_iter(before.pending.keys().chain(now.pending.keys()).copied());
-            seqs.extend((before.cursor..now.cursor).chain(action.into_iter().flat_map(named_in)));
+            seqs.extend(
+                (before.cursor..now.cursor).chain(actions.iter().copied().flat_map(named_in)),
+            );
             for seq in seqs {
-                let is_gone = seq < first_seq || seq < stream.next && !stream.holds(seq);
+                let own = actions.iter().copied().find(|action| names(action, seq));
+                let action = own.or(action);
+                let step =
+                    Step { before, action, acquired: acquired.as_ref(), term, log_ms, ends_leases };
+                let is_hole = seq < stream.next && !stream.holds(seq);
+                let is_deleted = match before.letters.get(&seq) {
+                    Some(letter) => !has_letter(catalog, *letter),
+                    None => seq < first_seq,
+                };
+                let is_gone = is_deleted || is_hole && !before.letters.contains_key(&seq);
                 let rare = step.check(seq, now.job(seq), is_gone).map_err(|why| {
                     let (before, now) = (before.job(seq), now.job(seq));
                     let facts = format!("entry {index}, job {seq} of {key:?}: {why}: {before:?} to {now:?} by {action:?}");
                     Violation::new(Invariant::ExactlyOnce, facts)
                 })?;
                 rare.into_iter().for_each(|name| watch.count(name));
+                if let Some(fact) = step.fact(seq, now.job(seq), is_deleted) {
+                    self.ledger.note(key, seq, fact);
+                }
                 if seq >= before.cursor && seq < stream.gap_seq() && stream.is_aborted(seq) {
                     watch.count("a cursor passed a gap");
                 }
             }
         }
-        self.tell_model(state);
+        self.ledger.note_deletions(catalog, &old, operations);
+        self.ledger.note_letters(catalog, operations, state, watch)?;
+        self.ledger.check(catalog, &self.partitions, watch)?;
+        self.tell_model(catalog, state);
         Ok(())
     }
 
-    /// Gives each stream of the model the jobs that are open in it. No stream has two queues.
-    fn tell_model(&self, state: &mut Rc<State>) {
+    /// Gives each stream of the model the jobs that are open in it, or the letters from which jobs are read. No stream
+    /// has both, or two queues.
+    fn tell_model(&self, catalog: &Catalog, state: &mut Rc<State>) {
         let jobs_in = |name: &Name| {
-            self.partitions
-                .values()
-                .find(|partition| partition.stream == *name)
-                .map(Partition::open_jobs)
+            if let Some(own) = self.partitions.values().find(|own| own.stream == *name) {
+                return Some(own.open_jobs());
+            }
+            let letters = self.partitions.values().flat_map(|own| own.letters.values());
+            let letters = letters.filter(|letter| catalog.name_of(letter.stream_id) == Some(name));
+            let pending = BTreeSet::from_iter(letters.map(|letter| letter.seq));
+            (!pending.is_empty()).then_some(OpenJobs { pending, cursor: u64::MAX })
         };
         for name in Vec::from_iter(state.streams.keys().cloned()) {
             let jobs = jobs_in(&name);
@@ -344,8 +431,29 @@ fn check_trim(
     Ok(())
 }
 
+/// Checks that no new or waiting job is trimmed. The error is such a job.
+fn check_records_remain(partition: &Partition) -> Result<(), u64> {
+    let pending = partition.pending.iter();
+    let waiting = pending.filter(|(_, (_, state))| matches!(state, JobState::Waiting(_)));
+    let mut unheld = waiting.map(|(seq, _)| *seq).chain([partition.cursor]);
+    unheld.find(|seq| partition.is_trimmed(*seq)).map_or(Ok(()), Err)
+}
+
+pub(super) fn has_letter(catalog: &Catalog, letter: LetterPlace) -> bool {
+    catalog.ends(letter.stream_id).is_some_and(|ends| ends.first_seq() <= letter.seq)
+}
+
+/// Returns whether a step of a retry is for this job.
+fn names(action: &QueueAction, seq: u64) -> bool {
+    matches!(action, QueueAction::Revive(_) | QueueAction::ReviveFrom(..))
+        && named_in(action).contains(&seq)
+}
+
 /// Returns the jobs that a step names.
 fn named_in(action: &QueueAction) -> Vec<u64> {
+    if let QueueAction::ReviveFrom(seq, _) = action {
+        return vec![*seq];
+    }
     if let QueueAction::Acknowledge(_, verdicts) = action {
         return verdicts.iter().flat_map(|(seqs, _)| seqs.clone()).collect();
     }

@@ -3,31 +3,34 @@
 //!
 //! ```text
 //!  worker.rs ── waits at any node ──► Dispatcher ── acquisitions ──► leader ──► history.rs
-//!      └─────── acknowledges, late or never, with its results ───────┘
+//!      └─────── acknowledges, late or never, with its results ───────┘          ledger.rs
 //! ```
 //! After the faults the workers go on failing until leases have run out. Then they must finish every job.
 
 pub(super) mod history;
+mod ledger;
+mod operator;
+mod share;
 mod tenants;
 mod worker;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, Random, Time};
 use tercet_replica::{
-    Action, Catalog, ConsumerName, DeadJobs, Delivery, Dispatcher, LEASE_GRACE, Name, Operation,
-    Order, QueueAction, QueueRefusal, QueueSettings, QueueTask, Request, StreamRefusal,
-    SubmitError, Ticket, VERSION_KAFKA_4, Window, WindowRead,
+    Catalog, ConsumerName, Delivery, Dispatcher, LEASE_GRACE, Operation, Order, QueueAction,
+    QueueRefusal, QueueSettings, QueueTask, Request, StreamRefusal, SubmitError, Ticket, Window,
+    WindowRead,
 };
 
 use self::history::partitions_in;
+use self::share::Sessions;
 use self::tenants::Tenants;
-use self::worker::Worker;
+use self::worker::{Turn, Worker};
 use super::PATIENCE;
 use super::oracle::{Oracle, ensure};
-use super::requests::{BUSY, TABLE};
+use super::requests::{BUSY, TABLE, name};
 use crate::swarm::faults::leader;
 use crate::swarm::run::{Found, SimulationRun};
 use crate::swarm::watch::Watch;
@@ -61,6 +64,7 @@ pub(super) struct Queues {
     workers: Vec<Worker>,
     tenants: Option<Tenants>,
     dispatchers: BTreeMap<Process, Dispatcher<Waiter, ()>>,
+    sessions: Sessions,
     attempts: BTreeMap<OpId, Attempt>,
     /// Whether workers and operators make mistakes.
     has_mishaps: bool,
@@ -84,6 +88,8 @@ impl Queues {
         random.chance(RUNS_PERCENT).then_some(())?;
         let (mut created, mut workers) = (BTreeMap::new(), Vec::new());
         for topic in [BUSY[0], BUSY[2], TABLE] {
+            let letters =
+                if random.chance(50) { "dead".to_owned() } else { format!("{topic}.dead") };
             let settings = [
                 (QueueSettings::TOPIC, Some(topic.to_owned())),
                 (QueueSettings::LEASE, Some((200 + random.below(1_500)).to_string())),
@@ -94,16 +100,20 @@ impl Queues {
                 ),
                 (QueueSettings::PENDING, Some((4 << random.below(6)).to_string())),
                 (QueueSettings::ISOLATION, random.chance(80).then(|| "read_committed".to_owned())),
-                (QueueSettings::DEAD_LETTERS, random.chance(80).then(|| "dead".to_owned())),
-                (QueueSettings::COPIES, Some(random.chance(50).to_string())),
+                (QueueSettings::DEAD_LETTERS, random.chance(80).then_some(letters)),
+                (QueueSettings::COPIES, Some(random.chance(75).to_string())),
             ];
             let settings = settings.map(|(name, value)| (name.to_owned(), value));
             let queue: ConsumerName = format!("jobs of {topic}").parse().expect("it is a name");
-            workers.extend((0..=random.below(3)).map(|_| Worker::new(queue.clone(), &mut random)));
+            for _ in 0..=random.below(3) {
+                workers.push(Worker::new(queue.clone(), name(topic), &mut random));
+            }
             created.insert(queue, QueueAction::Create(settings.into(), Vec::new()));
         }
         let tenants = Tenants::new(seed);
-        workers.extend(tenants.iter().map(|tenant| Worker::new(tenant.group.clone(), &mut random)));
+        if let Some(tenants) = &tenants {
+            workers.push(Worker::new(tenants.group.clone(), name(tenants::TOPIC), &mut random));
+        }
         let (dispatchers, attempts) = Default::default();
         let (has_mishaps, serial, next_at) = (true, 0, begins_at);
         Some(Self {
@@ -112,6 +122,7 @@ impl Queues {
             workers,
             tenants,
             dispatchers,
+            sessions: Sessions::default(),
             attempts,
             has_mishaps,
             serial,
@@ -162,8 +173,20 @@ impl Queues {
             }
         }
         for at in 0..self.workers.len() {
-            let (serial, worker) = (&mut self.serial, &mut self.workers[at]);
-            let (wait, requests) = worker.act(world, (&mut self.random, serial), self.has_mishaps);
+            self.serial += 1;
+            let mut turn = Turn {
+                world,
+                random: &mut self.random,
+                sessions: &mut self.sessions,
+                watch,
+                has_mishaps: self.has_mishaps,
+                ticket: Ticket(self.serial),
+                wait: None,
+                requests: Vec::new(),
+            };
+            let worker = &mut self.workers[at];
+            worker.act(&mut turn);
+            let Turn { wait, requests, .. } = turn;
             // A dispatcher on a node that is down would get the answers for the one that has crashed.
             if let Some((id, ticket, want, term)) = wait.filter(|(id, ..)| world.is_up(*id)) {
                 let queue = worker.queue.clone();
@@ -174,59 +197,14 @@ impl Queues {
                     (at, ticket, term),
                 );
             }
-            for operations in requests {
-                self.submit((world, oracle), (operations, None), None);
+            for (operations, term) in requests {
+                self.submit((world, oracle), (operations, term), None);
             }
         }
         for process in Vec::from_iter(self.dispatchers.keys().cloned()) {
             self.dispatch(&process, world, oracle)?;
         }
         Ok(())
-    }
-
-    /// Returns the requests for dead letters and for missing queues, and now and then one of an operator.
-    fn operate(&mut self, world: &World, id: NodeId) -> Vec<Vec<Operation>> {
-        let is_upgraded =
-            world.replica(id).is_some_and(|it| it.versions().cluster >= VERSION_KAFKA_4);
-        let Some(catalog) = catalog_of(world, id).filter(|_| is_upgraded) else {
-            return Vec::new();
-        };
-        let missing =
-            self.created.iter().filter(|(name, _)| catalog.queue(name.as_str()).is_none());
-        let mut requests = Vec::from_iter(
-            missing.map(|(name, create)| vec![Operation::of_queue(name, create.clone())]),
-        );
-        if let Some(tenants) = self.tenants.as_mut().filter(|_| self.has_mishaps) {
-            requests.push(vec![tenants.request(&catalog)]);
-        }
-        for queue in catalog.queues_from(Bound::Unbounded) {
-            for dead in DeadJobs::of(&catalog, queue) {
-                let window = read(world, id, dead.read.clone());
-                let request =
-                    window.map(|it| dead.request(&it, usize::MAX, |it| it.bytes() < 10_000));
-                requests.extend(request.map(|(operations, _)| operations));
-            }
-            let Some(stream) = queue.streams().pop().filter(|_| self.has_mishaps) else { continue };
-            let seq = stream.first_seq + self.random.below(1 + stream.next_seq - stream.first_seq);
-            let (group, idle, prefixes) = (queue.name.clone(), Duration::ZERO, Vec::new());
-            requests.push(vec![match self.random.below(200) {
-                0 => Operation::of_queue(
-                    queue.name,
-                    QueueAction::Reset(vec![(stream.id, Some(seq))]),
-                ),
-                1 => Operation::new(
-                    Name::default_stream(),
-                    Action::RequireIdle { group, idle, deletes: true, prefixes },
-                ),
-                2..6 => Operation::of_jobs(
-                    queue.name,
-                    (&stream.name, stream.id),
-                    QueueAction::Revive(vec![seq]),
-                ),
-                _ => continue,
-            }]);
-        }
-        requests
     }
 
     fn dispatch(&mut self, process: &Process, world: &mut World, oracle: &mut Oracle) -> Found {
@@ -283,7 +261,7 @@ impl Queues {
                 check_records(oracle, &delivery)?;
                 let is_lost = self.has_mishaps && self.random.chance(5);
                 if self.workers[at].waits_with(ticket) && !is_lost {
-                    self.workers[at].take(delivery, world.now(), &mut self.random);
+                    self.workers[at].take(delivery, world.now(), &mut self.random)?;
                 }
             }
         }

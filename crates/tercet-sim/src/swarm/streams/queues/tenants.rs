@@ -17,7 +17,7 @@ use crate::swarm::watch::Watch;
 const RUNS_PERCENT: u64 = 30;
 const GROUP: &str = "shared";
 /// The owner's topic, which is also its prefix. No other client of the run uses it.
-const TOPIC: &str = "own";
+pub(super) const TOPIC: &str = "own";
 /// The neighbour's topic, which is also its prefix.
 const LOOT: &str = "loot";
 

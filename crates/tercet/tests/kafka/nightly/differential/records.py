@@ -50,7 +50,9 @@ def consume(partition, first_offset):
 
 
 def describe(record):
-    digest = zlib.crc32(repr((record.value, record.headers)).encode())
+    # Our dead letters also name their jobs by id.
+    headers = [header for header in record.headers if not header[0].startswith("__dlq.tercet.")]
+    digest = zlib.crc32(repr((record.value, headers)).encode())
     return {
         "offset": record.offset,
         "record": f"{record.key}={record.value and record.value[:8].strip()} #{digest:08x}",

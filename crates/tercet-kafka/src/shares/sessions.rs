@@ -1,15 +1,13 @@
-//! Share sessions (KIP-932). A session has the partitions that a member fetches from, so that each request names only
+//! Share sessions. A session has the partitions that a member fetches from, so that each request names only
 //! the changes. It outlives its connection, and has no part in the leases: those are in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::{Demand, SharePartition, ShareRequest};
 use crate::code::{Code, Refusal};
 use crate::coordinator::{Charge, Memory};
-pub use crate::requests::share_fetch::{
-    Demand, SharePartition, ShareRequest, Shared, SharedPartition, Verdicts,
-};
 
 /// How long an unused session outlives the leases of its last request.
 const IDLE_MAX: Duration = Duration::from_mins(1);

@@ -1,0 +1,61 @@
+//! Retries dead letters for an operator. [`Retry`] has the rules, and this file does its reads and its submit.
+
+use std::time::Instant;
+
+use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_replica::{RequestName, Retry, RetryError, RetryRequest};
+
+use super::dispatch::read_window;
+use super::queue_name;
+use crate::command::{Submission, quoted};
+use crate::security::Right;
+use crate::service::Context;
+
+fn refusal(error: RetryError) -> ApiError {
+    let reason = match error {
+        RetryError::NoLetters => Reason::Invalid,
+        RetryError::UpgradeNeeded => Reason::UpgradeNeeded,
+    };
+    ApiError::new(reason, error.to_string())
+}
+
+impl Context {
+    /// Retries the next dead letters of a queue. The route has checked the right to operate.
+    pub(crate) async fn retry_dead_letters(
+        &self,
+        request: v1::RetryDeadLettersRequest,
+        deadline: Instant,
+    ) -> Result<v1::RetryDeadLettersResponse, ApiError> {
+        let name = queue_name(&request.queue)?;
+        self.allow_group(name.as_str())?;
+        let view = self.node.view(true, deadline).await?;
+        let queue = self.find_queue(&view, &name)?;
+        let mut retry = Retry::begin(&view.catalog, queue, request.end_seq).map_err(refusal)?;
+        drop(view);
+        self.allow(Right::Read, &retry.topic)?;
+        while let Some(read) = retry.next_read() {
+            retry.note_read(&read_window(self.node.clone(), read).await?);
+        }
+
+        loop {
+            let RetryRequest { operations, retried, skipped, more } =
+                retry.request().map_err(refusal)?;
+            let end_seq = retry.end_seq;
+            let response =
+                v1::RetryDeadLettersResponse { retried, appended: 0, skipped, more, end_seq };
+            if operations.is_empty() {
+                return Ok(response);
+            }
+            let submission = Submission::of(operations, RequestName::None, deadline);
+            let result = self.submit(submission, self.node.budget.nothing(), Instant::now()).await;
+            let lacks_room = result.as_ref().is_err_and(|error| {
+                error.reason == Reason::TooMany && error.outcome == Outcome::NotAppended
+            });
+            if !lacks_room || !retry.halve() {
+                let queue = quoted(name.as_str());
+                self.node.audit_request(&format!("retry dead letters of the queue {queue}"));
+                return result.map(|_| response);
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! A leader's decisions on dead jobs. The catalog lists no dead letters, but knows between which numbers they are:
+//!
+//! ```text
+//!  seq   1  2  3 │ 4  5  6  7 │ 8        the topic for dead letters
+//!        q  q  r │ q  r  r  q │ r        q, r: letters of two queues
+//!                ▲ retried    ▲ letters_end, both of q
+//! ```
+
+use std::ops::Range;
+
+use super::QueueChange;
+use super::decisions::OUT_OF_ORDER;
+use super::partition::{Update, are_ordered};
+use super::steps::Steps;
+use crate::catalog::Feature;
+use crate::format::Change;
+use crate::leader::draft::Draft;
+use crate::{
+    ConsumerName, DEFAULT_ID, JobRun, LetterPlace, Name, Operation, QueueRefusal, QueueSettings,
+    StreamRefusal,
+};
+
+/// Returns each of these numbers as a range.
+fn ranges_of(seqs: &[u64]) -> Result<Vec<Range<u64>>, StreamRefusal> {
+    let ranges = Vec::from_iter(seqs.iter().map(|seq| *seq..seq.saturating_add(1)));
+    (are_ordered(&ranges) && !seqs.contains(&0)).then_some(ranges).ok_or(OUT_OF_ORDER)
+}
+
+impl Draft<'_> {
+    /// Checks that these changes of a group's settings send no dead letters to a compacted topic.
+    pub(crate) fn check_letter_topic(
+        &self,
+        changes: &[(String, Option<String>)],
+    ) -> Result<(), StreamRefusal> {
+        let change = changes.iter().rfind(|(name, _)| name == QueueSettings::DEAD_LETTERS);
+        let topic: Option<Name> = change.and_then(|(_, value)| value.as_ref()?.parse().ok());
+        if topic.is_some_and(|topic| self.catalog().is_compacted(&topic)) {
+            return Err(QueueRefusal::CompactedLetters.into());
+        }
+        Ok(())
+    }
+
+    /// Checks that no group sends dead letters to the topic with an id. It may not be a queue yet.
+    pub(crate) fn check_no_letters_in(&self, id: u64) -> Result<(), StreamRefusal> {
+        let topic = self.stream(id).name.as_str();
+        let rows = self.catalog().consumers.rows.values();
+        let groups = rows.filter_map(|row| row.consumer.group.as_ref());
+        let mut topics = groups.filter_map(|group| group.settings.get(QueueSettings::DEAD_LETTERS));
+        if topics.any(|named| named == topic) {
+            return Err(QueueRefusal::CompactedLetters.into());
+        }
+        Ok(())
+    }
+
+    /// Ends dead jobs. `append` is the operation with their letters.
+    pub(super) fn give_up(
+        &mut self,
+        id: u64,
+        name: &ConsumerName,
+        seqs: &[u64],
+        append: Option<&Operation>,
+    ) -> Result<(), StreamRefusal> {
+        let queue = self.queue(name)?;
+        let topic = queue.letter_topic_for(&self.stream(id).name);
+        if seqs.is_empty() || topic.as_ref() != append.map(|append| &append.stream) {
+            return Err(QueueRefusal::Outdated.into());
+        }
+        if topic.as_ref().is_some_and(|topic| self.catalog().is_compacted(topic)) {
+            return Err(QueueRefusal::CompactedLetters.into());
+        }
+        let mut steps = Steps::of(queue, id);
+        for seqs in ranges_of(seqs)? {
+            let run = queue.partition(id).runs_in(seqs.clone()).next();
+            run.and_then(|run| run.state.dead_since()).ok_or(QueueRefusal::Outdated)?;
+            steps.updates.push(Update::Done(seqs));
+            steps.counted.dead += 1;
+        }
+        if topic.is_none() && queue.settings().dead_letters.is_some() {
+            // A retry would look for them in vain.
+            steps.counted.retried = steps.counted.dead;
+        }
+        self.make_steps(id, name, steps);
+
+        if let Some(topic) = topic.filter(|_| self.version().has(Feature::OwnLetters)) {
+            let letters = self.catalog().find(topic.as_str());
+            let first_seq = letters.map_or(1, |(_, stream)| stream.extent.next_seq);
+            let change = QueueChange::LettersEnd(first_seq + seqs.len() as u64);
+            self.change(id, Change::Queue(name.clone(), change));
+        }
+        Ok(())
+    }
+
+    /// Makes done jobs wait again. One that is pending or new is left as it is.
+    pub(super) fn revive(
+        &mut self,
+        id: u64,
+        name: &ConsumerName,
+        seqs: &[u64],
+        letter: Option<LetterPlace>,
+    ) -> Result<(), StreamRefusal> {
+        if let Some(letter) = letter {
+            self.version().require(Feature::JobMarks)?;
+            if !self.catalog().has_letter(letter) {
+                return Err(QueueRefusal::Outdated.into());
+            }
+        }
+        let queue = self.queue(name)?;
+        let partition = queue.partition(id);
+        let mut steps = Steps::of(queue, id);
+        for seqs in ranges_of(seqs)?.into_iter().filter(|seqs| partition.is_done(seqs.start)) {
+            let job = JobRun { letter, ..JobRun::waiting(seqs) };
+            if steps.untrimmed(&job) != job {
+                return Err(QueueRefusal::Outdated.into());
+            }
+            steps.updates.push(Update::Pending(job));
+        }
+        let count = steps.updates.len() as u64;
+        let items = if letter.is_some() { 2 * count } else { count };
+        let free = u64::from(queue.settings().pending_max).saturating_sub(partition.pending);
+        if count > free || items > queue.room() {
+            return Err(QueueRefusal::Full.into());
+        }
+        self.make_steps(id, name, steps);
+        Ok(())
+    }
+
+    /// Records that a retry has taken so many letters among some records of the stream with an id.
+    pub(super) fn note_retried(
+        &mut self,
+        id: u64,
+        name: &ConsumerName,
+        seqs: &Range<u64>,
+        count: u64,
+    ) -> Result<(), StreamRefusal> {
+        let queue = self.queue(name)?;
+        let stream = self.stream(id);
+        let kept = self.catalog().seqs_of(stream);
+        let is_new = queue.settings().dead_letters.as_ref() == Some(&stream.name)
+            && queue.retried_before(id).max(kept.start) <= seqs.start
+            && seqs.end <= kept.end
+            && count <= seqs.end.saturating_sub(seqs.start);
+        is_new.then_some(()).ok_or(QueueRefusal::Outdated)?;
+        // Somebody may have appended copies of letters.
+        let count = count.min(queue.unretried());
+        let change = QueueChange::Retried { next_seq: seqs.end, count };
+        self.change(id, Change::Queue(name.clone(), change));
+        self.forget_deleted_letters(name);
+        Ok(())
+    }
+
+    /// Keeps retries from the dead letters so far. Their jobs may be done: by an earlier queue with this name, after a
+    /// reset, or by a retry while the queue last had this topic for them.
+    pub(crate) fn retire_dead_letters(&mut self, name: &ConsumerName) {
+        let Ok(queue) = self.queue(name) else { return };
+        let count = queue.unretried();
+        let topic = queue.settings().dead_letters;
+        let letters = topic.and_then(|topic| self.catalog().find(topic.as_str()));
+        let end = letters.map(|(id, stream)| (id, stream.extent.next_seq));
+        if let Some((id, next_seq)) = end.or((count > 0).then_some((DEFAULT_ID, 0))) {
+            self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
+        }
+    }
+
+    /// Lowers the count of dead jobs to the number of records that can still be their letters. That is exact unless
+    /// other writers have records between them.
+    pub(super) fn forget_deleted_letters(&mut self, name: &ConsumerName) {
+        let Ok(queue) = self.queue(name) else { return };
+        let Some(topic) = queue.settings().dead_letters else { return };
+        let Some((id, stream)) = self.catalog().find(topic.as_str()) else {
+            return self.retire_dead_letters(name);
+        };
+        let kept = self.catalog().seqs_of(stream);
+        let next_seq = queue.retried_before(id);
+        let end_seq = queue.row.letters_end.map_or(kept.end, |seq| seq.min(kept.end));
+        let left = end_seq.saturating_sub(next_seq.max(kept.start));
+        let count = queue.unretried().saturating_sub(left);
+        if count > 0 {
+            self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Retries one page of a queue's dead letters. It appends nothing, so no other reader of the topic notices:
+//!
+//! | the job's record | the job |
+//! | --- | --- |
+//! | is there | waits again |
+//! | is deleted, and the letter has a copy | waits again under its old number, and is read from the letter |
+//! | is deleted without a copy, or with its topic | is skipped |
+//!
+//! The request fails if anything has changed on which it depends, so each letter is retried once.
+
+use std::ops::Range;
+
+use super::letter::DeadLetter;
+use super::{Window, WindowRead};
+use crate::catalog::Feature;
+use crate::{
+    Catalog, ConsumerName, Isolation, LetterPlace, Name, Operation, QueueAction, QueueInfo,
+};
+
+/// The most records of a page. Each may take an operation.
+const PAGE_RECORDS: usize = 100;
+
+/// The reason why a retry cannot be made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RetryError {
+    /// The queue has no topic for dead letters.
+    #[error(
+        "the queue keeps no dead letters: for later ones, name a topic with tercet queue set --dead-letters"
+    )]
+    NoLetters,
+    /// The next job must be read from its letter.
+    #[error(
+        "the topic has deleted the next dead job, and only cluster version 6 can retry it from its dead letter: \
+         run tercet upgrade"
+    )]
+    UpgradeNeeded,
+}
+
+/// The request for a page.
+#[derive(Default, Debug)]
+pub struct RetryRequest {
+    /// Its operations. There are none if no letter is left.
+    pub operations: Vec<Operation>,
+    /// The number of the jobs that wait again.
+    pub retried: u64,
+    /// The number of the letters whose jobs cannot.
+    pub skipped: u64,
+    /// Whether further records follow before [`Retry::end_seq`].
+    pub more: bool,
+}
+
+/// What becomes of a letter. The numbers are the ids of the jobs' streams.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Plan {
+    /// It depends on the record at the job's place.
+    Look(u64),
+    Revive(u64),
+    ReadLetter(u64),
+    Skip,
+}
+
+#[derive(Debug)]
+struct Planned {
+    /// The number of the letter in its own stream.
+    seq: u64,
+    letter: DeadLetter,
+    plan: Plan,
+}
+
+/// A retry. Read what [`Self::next_read`] asks for, and then submit its [request](Self::request).
+#[derive(Debug)]
+pub struct Retry {
+    /// The topic with the letters.
+    pub topic: Name,
+    /// The number there before which the retry ends.
+    pub end_seq: u64,
+    catalog: Catalog,
+    queue: ConsumerName,
+    /// The read of the page, until that is done.
+    unread: Option<WindowRead>,
+    /// The numbers that the page covers, and the queue's letters among them.
+    page: Range<u64>,
+    letters: Vec<Planned>,
+}
+
+impl Retry {
+    /// Begins at the first letter that was not retried. Without `end_seq`, it ends with those that there are now.
+    ///
+    /// # Errors
+    /// Returns [`RetryError::NoLetters`].
+    pub fn begin(
+        catalog: &Catalog,
+        queue: QueueInfo<'_>,
+        end_seq: Option<u64>,
+    ) -> Result<Self, RetryError> {
+        let topic = queue.settings().dead_letters.ok_or(RetryError::NoLetters)?;
+        let mut retry = Self {
+            topic,
+            end_seq: 0,
+            catalog: catalog.clone(),
+            queue: queue.name.clone(),
+            unread: None,
+            page: 0..0,
+            letters: Vec::new(),
+        };
+        let Some(id) = catalog.id_of(retry.topic.as_str()) else { return Ok(retry) };
+        let kept = catalog.ends(id).expect("it was found").visible(Isolation::Committed);
+        let from_seq = queue.retried_before(id).max(kept.start);
+        retry.end_seq = end_seq.unwrap_or(u64::MAX).min(kept.end);
+        if from_seq < retry.end_seq {
+            retry.unread =
+                WindowRead::new(catalog, id, from_seq, PAGE_RECORDS, Isolation::Committed);
+        }
+        Ok(retry)
+    }
+
+    fn queue(&self) -> QueueInfo<'_> {
+        self.catalog.queue(self.queue.as_str()).expect("the retry has begun with this catalog")
+    }
+
+    /// Returns the page to read next. Call [`Self::note_read`] with it.
+    pub fn next_read(&self) -> Option<WindowRead> {
+        self.unread.clone().or_else(|| {
+            self.letters.iter().find_map(|planned| {
+                let Plan::Look(id) = planned.plan else { return None };
+                WindowRead::new(&self.catalog, id, planned.letter.seq, 1, Isolation::Uncommitted)
+            })
+        })
+    }
+
+    /// Takes the result of [`Self::next_read`].
+    pub fn note_read<M>(&mut self, window: &Window<M>) {
+        if self.unread.take().is_some() {
+            return self.note_page(window);
+        }
+        for planned in &mut self.letters {
+            if let Plan::Look(id) = planned.plan {
+                planned.plan = match window.record(planned.letter.seq) {
+                    Some(record) if planned.letter.is_of(record) => Plan::Revive(id),
+                    Some(_) => Plan::Skip,
+                    None => without_record(&planned.letter, id),
+                };
+                return;
+            }
+        }
+    }
+
+    fn note_page<M>(&mut self, window: &Window<M>) {
+        self.page = window.seqs.start..window.seqs.end.min(self.end_seq);
+        let queue_id = self.queue().id();
+        for record in window.records_in(&self.page) {
+            let Some(letter) = DeadLetter::of(record) else { continue };
+            if letter.queue == self.queue && letter.ids.map_or(0, |ids| ids.queue) == queue_id {
+                let plan = self.plan(&letter);
+                self.letters.push(Planned { seq: record.seq, letter, plan });
+            }
+        }
+    }
+
+    fn plan(&self, letter: &DeadLetter) -> Plan {
+        let Some((id, stream)) = self.catalog.find(letter.stream.as_str()) else {
+            return Plan::Skip;
+        };
+        let is_same_stream = letter.ids.is_none_or(|ids| ids.stream == id);
+        if !is_same_stream || !self.queue().partition(id).is_done(letter.seq) {
+            return Plan::Skip;
+        }
+        if letter.seq < self.catalog.seqs_of(stream).start {
+            return without_record(letter, id);
+        }
+        let is_compacted = stream.base().is_some() || self.catalog.policy_of(stream).is_some();
+        match letter.ids {
+            Some(_) if !is_compacted => Plan::Revive(id),
+            // A pass may remove the record before the request is in the log.
+            Some(_) if letter.copy.is_some() && self.can_read_letters() => Plan::ReadLetter(id),
+            Some(_) | None => Plan::Look(id),
+        }
+    }
+
+    fn can_read_letters(&self) -> bool {
+        self.catalog.version().has(Feature::JobMarks)
+    }
+
+    /// Leaves the second half of the letters to the next page. Returns `false` if there is only one.
+    pub fn halve(&mut self) -> bool {
+        let has_several = self.letters.len() > 1;
+        if has_several {
+            let later = self.letters.split_off(self.letters.len() / 2);
+            self.page.end = later[0].seq;
+        }
+        has_several
+    }
+
+    /// Returns the request, after all reads.
+    ///
+    /// # Errors
+    /// Returns [`RetryError::UpgradeNeeded`]. That letter and the later ones can be retried after the upgrade.
+    pub fn request(&self) -> Result<RetryRequest, RetryError> {
+        let letters_id = self.catalog.id_of(self.topic.as_str());
+        let Some(letters_id) = letters_id.filter(|_| !self.page.is_empty()) else {
+            return Ok(RetryRequest::default());
+        };
+        let step = |id, action| {
+            let stream = self.catalog.name_of(id).expect("it was found");
+            Operation::of_jobs(&self.queue, (stream, id), action)
+        };
+        let mut request = RetryRequest::default();
+        let mut page = self.page.clone();
+        for Planned { seq, letter, plan } in &self.letters {
+            match *plan {
+                Plan::Look(_) => unreachable!("all reads are done"),
+                Plan::Skip => request.skipped += 1,
+                Plan::Revive(id) => {
+                    request.operations.push(step(id, QueueAction::Revive(vec![letter.seq])));
+                }
+                Plan::ReadLetter(id) if self.can_read_letters() => {
+                    let place = LetterPlace { stream_id: letters_id, seq: *seq };
+                    request.operations.push(step(id, QueueAction::ReviveFrom(letter.seq, place)));
+                }
+                Plan::ReadLetter(_) if *seq == page.start => return Err(RetryError::UpgradeNeeded),
+                Plan::ReadLetter(_) => {
+                    page.end = *seq;
+                    break;
+                }
+            }
+        }
+        request.retried = request.operations.len() as u64;
+        request.more = page.end < self.end_seq;
+        let retried = QueueAction::Retried(page, request.retried + request.skipped);
+        request.operations.insert(0, step(letters_id, retried));
+        Ok(request)
+    }
+}
+
+/// Returns the plan for a job whose record is deleted from the stream with an id.
+const fn without_record(letter: &DeadLetter, id: u64) -> Plan {
+    if letter.copy.is_some() { Plan::ReadLetter(id) } else { Plan::Skip }
+}
