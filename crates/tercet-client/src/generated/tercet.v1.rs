@@ -296,7 +296,7 @@ pub mod stream_trim {
     }
 }
 /// One atomic request. Its trims happen first, then its appends, positions and acknowledgements. Each list
-/// has up to 100 items. The other fields are those of `SubmitRequest`.
+/// has up to 100 items, and all have up to 300 together. The other fields are those of `SubmitRequest`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendRequest {
     #[prost(message, repeated, tag = "1")]
