@@ -8,6 +8,7 @@
 //!  worker ◄── guard   a byte: I have got SIGTERM, so the program has got it, too
 //! ```
 
+use std::fs::{self, DirEntry};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -16,12 +17,15 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, getpid, kill_process_group};
+use rustix::process::{Pid, Signal, getpgid, getpid, getsid, kill_process_group};
+use tercet_client::random_u64;
 use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The name under which this executable is a guard.
 pub(crate) const NAME: &str = "tercet-guard";
+/// A variable with a random value for each run. The program passes it on to all that it starts.
+const MARK: &str = "TERCET_JOB_RUN";
 
 /// The worker's side of a guard. Dropping it ends the guard, and leaves the program alone.
 #[derive(Debug)]
@@ -29,6 +33,7 @@ pub(crate) struct Guard {
     process: Child,
     socket: UnixStream,
     program: Option<Pid>,
+    mark: String,
 }
 
 impl Guard {
@@ -36,20 +41,22 @@ impl Guard {
         let (socket, its_socket) = UnixStream::pair()?;
         // A guard that is stopped must not hold up the worker.
         socket.set_nonblocking(true)?;
+        let mark = format!("{:016x}", random_u64());
         let process = Command::new(own_executable()?)
             .arg0(NAME)
+            .env(MARK, &mark)
             .stdin(OwnedFd::from(its_socket))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, socket, program: None })
+        Ok(Self { process, socket, program: None, mark })
     }
 
     /// Starts the program in the guard's group. A Ctrl-C at the worker's terminal does not reach it there.
     pub(crate) fn spawn(&mut self, command: &mut Command) -> io::Result<Child> {
         let group = Pid::from_child(&self.process);
-        let child = command.process_group(group.as_raw_pid()).spawn()?;
+        let child = command.env(MARK, &self.mark).process_group(group.as_raw_pid()).spawn()?;
         self.program = Some(Pid::from_child(&child));
         Ok(child)
     }
@@ -70,7 +77,7 @@ impl Guard {
 
     /// Kills the program with all that it has started.
     pub(crate) fn kill_all(&self) {
-        kill_groups(Pid::from_child(&self.process), self.program);
+        kill_groups(Pid::from_child(&self.process), self.program, &self.mark);
     }
 }
 
@@ -86,11 +93,32 @@ fn own_executable() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
 }
 
-/// The program may have begun a group of its own, as `timeout` and `setsid` do.
-fn kill_groups(guard: Pid, program: Option<Pid>) {
-    for group in program.into_iter().chain([guard]) {
+/// The program or a child may have begun a group of its own, as `timeout` does. The guard's group comes last, because
+/// the guard itself may be the killer.
+fn kill_groups(guard: Pid, program: Option<Pid>, mark: &str) {
+    let others = marked_groups(mark).into_iter().filter(|group| *group != guard);
+    for group in program.into_iter().chain(others).chain([guard]) {
         let _ = kill_process_group(group, Signal::KILL);
     }
+}
+
+/// Returns the groups of the processes with this mark. Only Linux shows them. A daemon has left the session on
+/// purpose, and is spared.
+fn marked_groups(mark: &str) -> Vec<Pid> {
+    let wanted = format!("{MARK}={mark}");
+    let session = getsid(None).ok();
+    let group_of = |entry: DirEntry| {
+        let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        if getsid(Some(id)).ok() != session {
+            return None;
+        }
+        let environment = fs::read(entry.path().join("environ")).ok()?;
+        let mut variables = environment.split(|byte| *byte == 0);
+        let is_marked = variables.any(|variable| variable == wanted.as_bytes());
+        getpgid(Some(id)).ok().filter(|_| is_marked)
+    };
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    processes.filter_map(group_of).collect()
 }
 
 /// Is the guard, with the worker's socket as standard input.
@@ -106,7 +134,7 @@ pub(crate) fn run() -> anyhow::Result<u8> {
             break;
         }
     }
-    kill_groups(getpid(), program);
+    kill_groups(getpid(), program, &std::env::var(MARK)?);
     Ok(0)
 }
 

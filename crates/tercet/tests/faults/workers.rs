@@ -46,12 +46,21 @@ fn a_program_ends_with_its_worker() {
     let with_its_group = format!("setsid $WORK -- {LINGERS} & {STARTED}; kill -9 -$!; cat <&3");
     let in_its_own_group =
         format!("$WORK -- timeout 60 {LINGERS} & {STARTED}; kill -9 $!; cat <&3");
+    let with_a_child_in_another_group = format!(
+        "$WORK -- sh -c '\"$@\"; true' sh timeout 60 {LINGERS} & {STARTED}; kill -9 $!; cat <&3"
+    );
     let leaves_a_child = "$WORK --until-empty 2>/dev/null 3>alive -- sh -c '(sleep 20; echo survived) >&3 & exit 1' & \
                           cat alive; wait $!";
     scripts_say(
         "a_program_ends_with_its_worker",
         "--max-deliveries 1",
-        &[(&killed, ""), (&with_its_group, ""), (&in_its_own_group, ""), (leaves_a_child, "")],
+        &[
+            (&killed, ""),
+            (&with_its_group, ""),
+            (&in_its_own_group, ""),
+            (&with_a_child_in_another_group, ""),
+            (leaves_a_child, ""),
+        ],
     );
 }
 
