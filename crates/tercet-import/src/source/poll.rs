@@ -32,7 +32,7 @@ const ANSWERS_MAX: usize = 16;
 pub enum Hearing {
     /// Those that do so in time, and at least one. The result may be outdated.
     Prompt,
-    /// All that the newest answer lists.
+    /// All that the newest answer lists, and all bootstrap servers. A broker that is cut off may list only itself.
     All,
 }
 
@@ -41,6 +41,7 @@ pub enum Hearing {
 struct Poll {
     /// The links that were asked, or will be, by their addresses.
     links: BTreeMap<String, Arc<Link>>,
+    bootstrap: Vec<String>,
     heard: BTreeSet<String>,
     errors: BTreeMap<String, Error>,
     newest: Option<Answer>,
@@ -72,7 +73,7 @@ impl Source {
             let (brokers, metadata) = self.ask(&link, &request).await?;
             Ok::<_, Error>(Answer { address: link.address.clone(), brokers, metadata })
         };
-        let mut poll = Poll::default();
+        let mut poll = Poll { bootstrap: self.properties.servers.clone(), ..Poll::default() };
         let mut pending = FuturesUnordered::new();
         for link in self.known_links() {
             pending.extend(poll.add(link).map(&ask));
@@ -109,7 +110,7 @@ impl Source {
     }
 
     fn conclude(&self, mut poll: Poll, hearing: Hearing) -> Result<Metadata, Error> {
-        let failed = poll.unheard(hearing).find_map(|address| poll.errors.get(address)).cloned();
+        let failed = poll.unheard(hearing).find_map(|address| poll.error_of(address));
         let Some(newest) = poll.newest.take() else { return Err(self.best_error(&poll)) };
         let link_of = |address: &String| Arc::clone(&poll.links[address]);
         let mut known = self.known();
@@ -161,7 +162,21 @@ impl Poll {
         let topics = self.newest.iter().flat_map(|newest| &newest.metadata.topics);
         let mut partitions = topics.flat_map(|topic| &topic.partitions);
         let needs_all = hearing == Hearing::All && partitions.any(|partition| partition.epoch >= 0);
-        self.listed().filter(move |address| needs_all && !self.heard.contains(*address))
+        let all = self.listed().chain(&self.bootstrap);
+        all.filter(move |address| needs_all && !self.heard.contains(*address))
+    }
+
+    fn error_of(&self, address: &String) -> Option<Error> {
+        let error = self.errors.get(address)?.clone();
+        if !error.is_retriable() || self.listed().any(|listed| listed == address) {
+            return Some(error);
+        }
+        let why = format!(
+            "{}. The others do not list it, but it may know more than they do: if it is gone, take it out of \
+             bootstrap.servers",
+            error.cause
+        );
+        Some(Error { cause: Cause::Network(why), ..error })
     }
 
     fn take(&mut self, answer: Answer) -> Result<(), Error> {

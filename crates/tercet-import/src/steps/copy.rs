@@ -26,6 +26,8 @@ pub struct Copied {
     pub bytes: u64,
     /// The offsets that the source had at the last survey, and that are not copied.
     pub lag: u64,
+    /// Further offsets, which an open transaction holds back.
+    pub held_back: u64,
     /// The offsets that the source has deleted before this run could copy them.
     pub missed: u64,
     /// Whether all topics are open, so that nothing more can be copied.
@@ -84,7 +86,10 @@ impl Import<'_> {
                 Vec::from_iter(lasting.iter().chain(stopped).map(|it| it.message.clone()));
             if temporary.is_empty() && !cursors.iter().any(|it| it.has_work(follows)) {
                 self.note_held_back(cursors.iter().map(|it| &it.partition));
+                let held_back =
+                    |cursor: &Cursor| cursor.partition.end.saturating_sub(cursor.partition.stable);
                 return Ok(Copied {
+                    held_back: cursors.iter().map(held_back).fold(0, u64::saturating_add),
                     missed: tracks.values().map(|track| track.missed).sum(),
                     topics: topics.len(),
                     partitions: topics.iter().map(|topic| topic.count).sum(),

@@ -159,7 +159,7 @@ impl Import<'_> {
             match result.err() {
                 Some(failure) if failure.is_temporary => outcome = Err(failure),
                 lasting => {
-                    drop(checked.insert(key_of(partition), lasting.map(|failure| failure.message)))
+                    checked.insert(key_of(partition), lasting.map(|failure| failure.message));
                 }
             }
         }

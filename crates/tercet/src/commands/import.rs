@@ -132,6 +132,9 @@ fn copied(copied: Copied) -> Outcome {
     let Copied { topics, partitions, bytes, lag, .. } = copied;
     let end = match lag {
         _ if copied.is_finished => "the import is finished".to_owned(),
+        0 if copied.failures.is_empty() && copied.held_back > 0 => {
+            format!("an open transaction holds back {}", counted(copied.held_back, "offset"))
+        }
         0 if copied.failures.is_empty() => "nothing is left".to_owned(),
         // The lag leaves out the partitions that could not be examined, and those that are open.
         0 => "the copy is incomplete".to_owned(),

@@ -129,6 +129,27 @@ fn no_step_ends_on_the_word_of_one_broker_while_another_is_silent() {
 }
 
 #[test]
+fn a_broker_that_lists_only_itself_does_not_speak_for_a_silent_bootstrap_server() {
+    on_scene("a_broker_that_lists_only_itself", |scene| {
+        scene.depose("t");
+        scene.kafka.change(1, |view| view.listed = vec![1]);
+        scene.kafka.change(2, |view| view.is_cut_off = true);
+        let servers = [1, 2].map(|broker| scene.kafka.address(broker).to_string()).join(",");
+        let file = scene.target.dir().join("kafka.properties");
+        std::fs::write(file, format!("bootstrap.servers={servers}\n"))?;
+        scene.import(
+            &format!("{FINISH} t --timeout 200ms"),
+            3,
+            "take it out of bootstrap.servers",
+        )?;
+        scene.kafka.change(2, |view| view.is_cut_off = false);
+        scene.import(&format!("{FINISH} t"), 0, "opened")?;
+        ensure!(scene.end("t")? == 30);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_large_batch_is_cut_between_its_records() {
     on_scene("a_large_batch_is_cut_between_its_records", |scene| {
         // The first is too large without its compression, and the second for any request.
