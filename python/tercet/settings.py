@@ -76,6 +76,8 @@ class QueueInfo:
     retry_delay: timedelta
     max_pending: int
     dead_letters: str | None
+    died: int = 0
+    """The jobs that were given up. Unlike `dead`, a retry does not lower it."""
 
 
 def encode_queue_settings(settings: Mapping[str, Any]) -> dict[str, str]:
@@ -95,6 +97,7 @@ def decode_queue(queue: dict[str, Any]) -> QueueInfo:
         retry_delay=timedelta(milliseconds=settings["retry_delay_ms"]),
         max_pending=settings["max_pending"],
         dead_letters=settings.get("dead_letters") or None,
+        died=queue.get("died", 0),  # A node of 0.4.0 does not say.
         **{name: queue[name] for name in counts},
     )
 

@@ -178,6 +178,7 @@ def test_a_poison_job_dies_and_is_retried(client, stream, queue):
     dead = client.stream(f"{stream.name}.dead").follow()
     assert values(dead.next_page(wait=TIMEOUT)) == [b"poison"]
     assert [queue.retry_dead_letters(), queue.retry_dead_letters()] == [1, 0]
+    assert (queue.describe().dead, queue.describe().died) == (0, 1)
     with take(queue)[0] as job:
         assert (job.value, job.deliveries) == (b"poison", 1)
 

@@ -117,8 +117,8 @@ pub(crate) fn describe_obstacle(
                 .to_owned()
         }
         QueueObstacle::DeadLetters => {
-            "dead jobs wait because their dead letters cannot be written: the leader's log \
-            says why, and tercet queue set --dead-letters names another topic"
+            "dead jobs have waited long for their dead letters. If that lasts, the leader's log says why: \
+            repair their topic, or name another with tercet queue set --dead-letters, which ends the retry of earlier ones"
                 .to_owned()
         }
         QueueObstacle::CompactedLetters(topic) => format!(

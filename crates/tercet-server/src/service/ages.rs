@@ -27,6 +27,11 @@ pub(crate) struct Unread {
 }
 
 impl Unread {
+    /// Returns the place of a record that is there.
+    pub(crate) const fn at(stream: Source, seq: u64) -> Self {
+        Self { stream, seq }
+    }
+
     /// Returns `None` if a reader at `seq` has nothing to read.
     pub(crate) fn of(stream: &StreamInfo, seq: u64) -> Option<Self> {
         let seq = seq.max(stream.first_seq);

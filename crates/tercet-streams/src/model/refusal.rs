@@ -270,7 +270,11 @@ fn describe_need(need: &Need, first_seq: u64) -> String {
 fn remedy_for_need(need: &Need, first_seq: u64, stream: &Name) -> String {
     let (topic, partition) = stream.split();
     let safe_way = match need {
-        Need::Jobs(_) => format!("trim with --stream {topic}:{partition} --before {first_seq}"),
+        Need::Jobs(_) => {
+            format!(
+                "let its workers finish them, trim with --stream {topic}:{partition} --before {first_seq}"
+            )
+        }
         Need::Keys => "free its space with tombstones and tercet stream compact instead".to_owned(),
     };
     format!("{safe_way}, or accept the loss with --accept-loss (in a program: accept_loss)")

@@ -44,15 +44,13 @@ impl DeadJobs {
         let all = queue.partition(id).runs().iter();
         let mut dead = all.filter(|run| run.state.dead_since().is_some()).peekable();
         let first = *dead.peek()?;
-        // A job that is read from an earlier letter has a page of its own.
-        let same_page = dead.take_while(|run| run.letter == first.letter);
+        // A page has either records or earlier letters.
+        let same_page = dead.take_while(|run| run.letter.is_some() == first.letter.is_some());
         let runs = Vec::from_iter(same_page.take(LETTERS_MAX).cloned());
         let span = runs.last()?.seqs.end - first.seqs.start;
         let limit = usize::try_from(span).map_or(LETTERS_MAX, |span| span.min(LETTERS_MAX));
-        let read = match first.letter {
-            Some(letter) => WindowRead::of_letter(catalog, id, first.seqs.start, letter)?,
-            None => WindowRead::new(catalog, id, first.seqs.start, limit, Isolation::Uncommitted)?,
-        };
+        let seq = first.seqs.start;
+        let read = WindowRead::of_jobs(queue, id, seq, limit, Isolation::Uncommitted)?;
         let stream = catalog.name_of(id)?.clone();
         let ids = Ids { queue: queue.id(), stream: id };
         Some(Self {

@@ -413,10 +413,8 @@ impl<W, M> Dispatcher<W, M> {
         let limit = usize::try_from(wanted)
             .unwrap_or(usize::MAX)
             .clamp(self.window_records, WINDOW_RECORDS.1);
-        let read = match view.letter_of(id, seq) {
-            Some(letter) => WindowRead::of_letter(view.catalog, id, seq, letter)?,
-            None => WindowRead::new(view.catalog, id, seq, limit, view.settings.isolation)?,
-        };
+        let isolation = view.settings.isolation;
+        let read = WindowRead::of_jobs(view.queue, id, seq, limit, isolation)?;
         (self.reader, self.retrying, self.turn) = (Some(ticket), retrying, Some(id));
         Some(Task::Read(read, &self.waiting[&ticket].worker))
     }

@@ -13,7 +13,7 @@ pub use self::dead_letters::{DeadJobs, GiveUp};
 pub use self::dispatcher::{Delivery, Dispatcher, Scope, Task, Ticket, Want};
 use self::letter::DeadLetter;
 pub use self::retry::{Retry, RetryError, RetryRequest};
-use crate::{Catalog, Isolation, LetterPlace, Name, Reading, Start, StreamRecord};
+use crate::{Catalog, Isolation, Name, QueueInfo, Reading, Start, StreamRecord};
 
 /// The size of the records at which a window ends, and with it an acquisition.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -35,8 +35,9 @@ pub struct WindowRead {
     pub isolation: Isolation,
     /// The first job of the window.
     wanted: JobPlace,
-    /// Whether the page is that job's dead letter. Otherwise it begins at the job, or later if that is trimmed.
-    is_of_letter: bool,
+    /// The numbers of the dead letters of that job and the next ones, if the page has those. Otherwise it begins at
+    /// the job, or later if that is trimmed.
+    letters: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,15 +78,40 @@ impl WindowRead {
             bytes_max: WINDOW_BYTES,
             isolation,
             wanted: JobPlace { stream: stream.clone(), stream_id, seq },
-            is_of_letter: false,
+            letters: Vec::new(),
         })
     }
 
-    /// Returns the read of one job from its dead letter.
-    fn of_letter(catalog: &Catalog, stream_id: u64, seq: u64, letter: LetterPlace) -> Option<Self> {
-        let wanted = JobPlace { stream: catalog.name_of(stream_id)?.clone(), stream_id, seq };
-        let read = Self::new(catalog, letter.stream_id, letter.seq, 1, Isolation::Uncommitted)?;
-        Some(Self { wanted, is_of_letter: true, ..read })
+    /// Returns the read of a queue's jobs from `seq` on, in the stream with an id.
+    fn of_jobs(
+        queue: QueueInfo<'_>,
+        stream_id: u64,
+        seq: u64,
+        limit: usize,
+        isolation: Isolation,
+    ) -> Option<Self> {
+        let catalog = queue.catalog();
+        let read = Self::new(catalog, stream_id, seq, limit, isolation)?;
+        let mut runs = queue.partition(stream_id).runs_in(seq..seq + limit as u64);
+        let first = runs.next().filter(|run| run.seqs.start == seq);
+        let Some(first) = first.and_then(|run| run.letter) else { return Some(read) };
+
+        // The window ends at any other number, because the leader would take that for a hole.
+        let mut letters = vec![first.seq];
+        let page = first.seq..first.seq + limit as u64;
+        for (next_seq, run) in (seq + 1..).zip(runs) {
+            match run.letter.filter(|_| run.seqs.start == next_seq) {
+                Some(letter)
+                    if letter.stream_id == first.stream_id && page.contains(&letter.seq) =>
+                {
+                    letters.push(letter.seq);
+                }
+                Some(_) | None => break,
+            }
+        }
+        let span = usize::try_from(letters.iter().max()? + 1 - first.seq).ok()?;
+        let page = Self::new(catalog, first.stream_id, first.seq, span, Isolation::Uncommitted)?;
+        Some(Self { wanted: read.wanted, letters, ..page })
     }
 
     /// Returns the read for a replica.
@@ -104,10 +130,12 @@ impl WindowRead {
         memory: M,
     ) -> Window<M> {
         let JobPlace { stream, stream_id, seq } = self.wanted;
-        if self.is_of_letter {
-            let letter = records.first().filter(|letter| letter.seq == self.from_seq);
-            let job = letter.and_then(|letter| DeadLetter::of(letter)?.copy);
-            records = Vec::from_iter(job.filter(|job| job.seq == seq));
+        if !self.letters.is_empty() {
+            let job_in = |(job_seq, letter_seq): (u64, &u64)| {
+                let at = records.binary_search_by_key(letter_seq, |letter| letter.seq).ok()?;
+                DeadLetter::of(&records[at])?.copy.filter(|job| job.seq == job_seq)
+            };
+            records = (seq..).zip(&self.letters).map_while(job_in).collect();
             resume_seq = seq + records.len() as u64;
         }
         let chunks = records.chunk_by(|record, next| record.seq + 1 == next.seq);

@@ -105,8 +105,9 @@ impl Retry {
         };
         let Some(id) = catalog.id_of(retry.topic.as_str()) else { return Ok(retry) };
         let kept = catalog.ends(id).expect("it was found").visible(Isolation::Committed);
-        let from_seq = queue.retried_before(id).max(kept.start);
-        retry.end_seq = end_seq.unwrap_or(u64::MAX).min(kept.end);
+        let own = queue.letters_in(id);
+        let from_seq = own.start.max(kept.start);
+        retry.end_seq = end_seq.unwrap_or(u64::MAX).min(own.end).min(kept.end);
         if from_seq < retry.end_seq {
             retry.unread =
                 WindowRead::new(catalog, id, from_seq, PAGE_RECORDS, Isolation::Committed);

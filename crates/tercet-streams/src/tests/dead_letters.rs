@@ -72,11 +72,15 @@ impl Log {
         read.into_window(records, resume_seq, ())
     }
 
-    /// Lets a dispatcher give the next job to a holder.
     fn deliver(&mut self, holder: Holder) -> Option<StreamRecord> {
+        self.deliver_up_to(holder, 1)?.pop()
+    }
+
+    /// Lets a dispatcher give the next jobs to a holder.
+    fn deliver_up_to(&mut self, holder: Holder, limit: u32) -> Option<Vec<StreamRecord>> {
         let id = self.pair.follower.id_of("a").unwrap();
         let scope = Scope::Streams(BTreeSet::from([id]).into());
-        let want = Want { holder, limit: 1, bytes_max: usize::MAX, lease: None, scope };
+        let want = Want { holder, limit, bytes_max: usize::MAX, lease: None, scope };
         let mut dispatcher = Dispatcher::new("q".parse().unwrap());
         dispatcher.wait(Ticket(1), want, ());
         loop {
@@ -86,9 +90,9 @@ impl Log {
                     let entry = self.pair.decide(&[operation]).unwrap();
                     let results = Vec::from_iter(format::Receipt::of(&entry).unwrap().results());
                     let answer = Some((entry.header.index, &results[..]));
-                    let ((), mut delivery) = dispatcher.note_answer(ticket, answer).unwrap();
+                    let ((), delivery) = dispatcher.note_answer(ticket, answer).unwrap();
                     assert_eq!(delivery.stream_id, id);
-                    return Some(delivery.jobs.remove(0).0);
+                    return Some(delivery.jobs.into_iter().map(|(job, _)| job).collect());
                 }
                 Task::Dismiss(()) => unreachable!("the wait has no end"),
             }
@@ -227,6 +231,35 @@ fn a_copy_of_a_letter_is_not_for_a_later_queue_with_its_name() {
     log.deliver(X).unwrap();
     log.decide(&[step("a", ack(X, 1..2, Verdict::Accept)), give_up[1].clone()]).unwrap();
     assert_eq!(log.retry(), "retried 0, skipped 0");
+}
+
+#[test]
+fn a_copy_of_a_retried_letter_revives_nothing() {
+    let mut log = Log::new(6);
+    log.append("a", vec![job("done")]);
+    let give_up = log.reject(usize::MAX);
+    log.decide(&give_up).unwrap();
+    assert_eq!(log.retry(), "retried 1, skipped 0");
+    log.deliver(X).unwrap();
+    log.decide(&[step("a", ack(X, 1..2, Verdict::Accept)), give_up[1].clone()]).unwrap();
+    assert_eq!(log.retry(), "retried 0, skipped 0");
+    log.kill("later", usize::MAX);
+    log.decide(&give_up[1..]).unwrap();
+    assert_eq!(log.retry(), "retried 1, skipped 0");
+    assert_eq!(log.pair.jobs(), "2..3 waiting 0, 3");
+}
+
+#[test]
+fn neighbours_are_read_from_their_letters_together() {
+    let mut log = Log::new(6);
+    for value in ["a", "b", "c"] {
+        log.kill(value, usize::MAX);
+        log.append("dead", vec![job("of another queue")]);
+    }
+    log.decide(&[trim_all("a")]).unwrap();
+    assert_eq!(log.retry(), "retried 3, skipped 0");
+    let jobs = log.deliver_up_to(X, 10).unwrap();
+    assert_eq!(jobs, log.records[&1]);
 }
 
 #[test]

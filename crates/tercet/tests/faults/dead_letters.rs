@@ -37,6 +37,10 @@ fn a_retry_reaches_only_its_queue_and_only_its_job() {
             ("tercet trim --stream orders --keep 0", "orders begins with record 3\n"),
             ("tercet queue retry q", "retried 2 dead letters\n"),
             ("tercet read orders --consumer billing", ""),
+            (
+                "until tercet queues --json | grep -q 'oldest_age_ms\":[0-9]'; do sleep 0.05; done",
+                "",
+            ),
             ("tercet trim --stream orders.dead --keep 0", "error: [..]STILL_NEEDED[..]\n[exit 1]"),
             (work, "1 7\n2 1048576\n"),
             // The same number in a new topic is another job.

@@ -8,7 +8,7 @@ use tercet_replica::{Catalog, JobRun, JobState, QueueInfo, StreamInfo};
 
 use super::queue_name;
 use crate::command::steps::millis;
-use crate::command::{Claim, Reserved, describe_obstacle, text_memory};
+use crate::command::{Claim, Reserved, Source, describe_obstacle, text_memory};
 use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
 use crate::service::groups::rights_of;
@@ -24,6 +24,8 @@ const PAGE_PARTITIONS: usize = 4000;
 /// Queues as far as the catalog describes them, each with its partitions.
 pub(crate) struct QueuePage {
     queues: Vec<(v1::QueueInfo, Vec<StreamInfo>)>,
+    /// For each of those partitions, the record that has the age of its oldest job.
+    oldest: Vec<Option<Unread>>,
     more: bool,
     log_ms: u64,
 }
@@ -50,6 +52,15 @@ fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePart
             .or((next_seq < stream.next_seq).then_some(next_seq)),
         oldest_age_ms: None,
     }
+}
+
+/// A job that is read from its dead letter has the age of that.
+fn oldest_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> Option<Unread> {
+    let own = queue.partition(stream.id);
+    let Some(run) = own.runs().first() else { return Unread::of(stream, own.cursor()) };
+    let Some(letter) = run.letter else { return Unread::of(stream, run.seqs.start) };
+    let name = queue.catalog().name_of(letter.stream_id)?.clone();
+    Some(Unread::at(Source { name, id: Some(letter.stream_id) }, letter.seq))
 }
 
 fn message(
@@ -87,19 +98,20 @@ impl QueuePage {
         (log_ms, refuses_records): (u64, bool),
         claim: &Claim,
     ) -> Result<Self, ApiError> {
-        let (mut queues, mut partitions) = (Vec::new(), 0);
+        let mut queues = Vec::new();
+        let mut oldest = Vec::new();
         while queues.len() < limit
-            && partitions < PAGE_PARTITIONS
+            && oldest.len() < PAGE_PARTITIONS
             && let Some(queue) = all.next()
         {
             let streams = queue.streams();
             let names = streams.iter().map(|it| it.name.as_str()).chain([queue.name.as_str()]);
             claim.add(names.map(|name| ITEM_MEMORY + text_memory(name)).sum())?;
-            partitions += streams.len();
+            oldest.extend(streams.iter().map(|stream| oldest_in(queue, stream)));
             let obstacle = describe_obstacle(queue, log_ms, refuses_records);
             queues.push((message(queue, &streams, obstacle), streams));
         }
-        Ok(Self { queues, more: all.next().is_some(), log_ms })
+        Ok(Self { queues, oldest, more: all.next().is_some(), log_ms })
     }
 
     /// Adds the new jobs and the ages.
@@ -108,12 +120,7 @@ impl QueuePage {
         node: &NodeHandle,
         with_partitions: bool,
     ) -> v1::ListQueuesResponse {
-        let all =
-            self.queues.iter().flat_map(|(queue, streams)| queue.partitions.iter().zip(streams));
-        let oldest = Vec::from_iter(
-            all.map(|(partition, stream)| Unread::of(stream, partition.oldest_seq?)),
-        );
-        let mut ages = Ages::new(node, self.log_ms).of(&oldest).await.into_iter();
+        let mut ages = Ages::new(node, self.log_ms).of(&self.oldest).await.into_iter();
         let (mut counter, mut queues) = (Counter::new(node), Vec::new());
         for (mut queue, streams) in self.queues {
             for (partition, stream) in queue.partitions.iter_mut().zip(&streams) {

@@ -79,15 +79,25 @@ impl Draft<'_> {
             // A retry would look for them in vain.
             steps.counted.retried = steps.counted.dead;
         }
-        self.make_steps(id, name, steps);
-
-        if let Some(topic) = topic.filter(|_| self.version().has(Feature::OwnLetters)) {
-            let letters = self.catalog().find(topic.as_str());
-            let first_seq = letters.map_or(1, |(_, stream)| stream.extent.next_seq);
-            let change = QueueChange::LettersEnd(first_seq + seqs.len() as u64);
-            self.change(id, Change::Queue(name.clone(), change));
+        if let Some(topic) = &topic {
+            self.note_letters(id, name, topic, steps.counted.dead);
         }
+        self.make_steps(id, name, steps);
         Ok(())
+    }
+
+    /// Records where the next so many letters will be, whose jobs are in the stream with an id.
+    fn note_letters(&mut self, id: u64, name: &ConsumerName, topic: &Name, count: u64) {
+        let letters_id = self.catalog().id_of(topic.as_str());
+        let next_seq = letters_id.map_or(1, |id| self.catalog().extent(id).next_seq);
+        let are_first = self.queue(name).is_ok_and(|queue| queue.unretried() == 0);
+        if let Some(letters_id) = letters_id.filter(|_| are_first) {
+            let change = QueueChange::Retried { next_seq, count: 0 };
+            self.change(letters_id, Change::Queue(name.clone(), change));
+        }
+        if self.version().has(Feature::OwnLetters) {
+            self.change(id, Change::Queue(name.clone(), QueueChange::LettersEnd(next_seq + count)));
+        }
     }
 
     /// Makes done jobs wait again. One that is pending or new is left as it is.
@@ -171,7 +181,7 @@ impl Draft<'_> {
         };
         let kept = self.catalog().seqs_of(stream);
         let next_seq = queue.retried_before(id);
-        let end_seq = queue.row.letters_end.map_or(kept.end, |seq| seq.min(kept.end));
+        let end_seq = queue.letters_in(id).end.min(kept.end);
         let left = end_seq.saturating_sub(next_seq.max(kept.start));
         let count = queue.unretried().saturating_sub(left);
         if count > 0 {

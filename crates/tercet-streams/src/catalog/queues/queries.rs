@@ -1,7 +1,7 @@
 //! Views of the queues in a catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use super::{ITEM_BYTES, Queue, QueuePartition};
 use crate::catalog::{Catalog, shared};
@@ -61,6 +61,11 @@ impl<'a> QueueInfo<'a> {
         &self.row.owner
     }
 
+    /// Returns the catalog that has it.
+    pub const fn catalog(&self) -> &'a Catalog {
+        self.catalog
+    }
+
     /// Returns the number that tells it from earlier queues with its name.
     pub const fn id(&self) -> u64 {
         self.row.id
@@ -118,6 +123,14 @@ impl<'a> QueueInfo<'a> {
     /// Returns the first record of a stream with dead letters that no retry has looked at.
     pub const fn retried_before(&self, id: u64) -> u64 {
         if self.row.retried.0 == id { self.row.retried.1 } else { 0 }
+    }
+
+    /// Returns the numbers between which its unretried letters are, if the stream with an id is its topic for them.
+    /// Any others are copies that somebody has appended.
+    pub(crate) fn letters_in(&self, id: u64) -> Range<u64> {
+        let start = self.retried_before(id);
+        let end = self.row.letters_end.unwrap_or(u64::MAX);
+        start..if self.unretried() > 0 { end } else { start }
     }
 
     /// Returns the number of its dead jobs that were not retried. Those whose dead letters are deleted do not count.

@@ -67,9 +67,9 @@ async fn show(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
         return Ok(0);
     }
     print_queues(std::slice::from_ref(&info))?;
-    let v1::QueueInfo { redelivered, lost, partitions, .. } = &info;
+    let v1::QueueInfo { redelivered, died, lost, partitions, .. } = &info;
     output::text(format!(
-        "\n{}\nrepeated deliveries: {redelivered}, deleted before they were done: {lost}\n",
+        "\n{}\nrepeated deliveries: {redelivered}, died: {died}, deleted before they were done: {lost}\n",
         settings_text(&info)
     ))?;
     let row = |it: &v1::QueuePartition| {
