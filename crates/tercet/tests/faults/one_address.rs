@@ -155,6 +155,30 @@ fn all_say(cluster: &Cluster, id: usize, cases: &[(&str, i32, &str)]) -> anyhow:
     })
 }
 
+/// Checks that `tercet page` reaches these nodes.
+fn page_shows(balancer: &Balancer, ids: &[usize]) -> anyhow::Result<()> {
+    let mut page = Running::start(&format!("{TERCET} page --port=0 --node={}", balancer.address))?;
+    page.expect("http://")?;
+    let url = page.said.split_whitespace().find_map(|word| word.strip_prefix("http://"));
+    let (port, key) = url.and_then(|url| url.split_once('/')).context("the page's address")?;
+    for id in ids {
+        gets(port, &format!("/{key}v1/nodes/{id}/v1/status"), 200, &format!("\"node\":{id},"))?;
+    }
+    Ok(())
+}
+
+/// Returns another cluster with a topic, and the command that copies that.
+fn source_of_import(topic: &str) -> anyhow::Result<(Cluster, String)> {
+    let options = Options { nodes: 1, ..Options::three("") };
+    let mut source = Cluster::new_in(&dirs::memory_root(), TERCET.as_ref(), options)?;
+    let file = source.dir().join("kafka.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}\n", source.enable_kafka()?.join(",")))?;
+    source.start_all()?;
+    source.await_healed()?;
+    says(&format!("submit --stream {topic} a b {}", at(&source, &[1])), 0, "ok")?;
+    Ok((source, format!("import copy {topic} --from={}", file.display())))
+}
+
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn commands_find_each_node_behind_a_balancer() {
@@ -174,15 +198,7 @@ fn commands_find_each_node_behind_a_balancer() {
         let balancer = Balancer::beginning_at(cluster, follower)?;
         let said = says(&format!("clients --node={}", balancer.address), 0, "topic")?;
         ensure!(!said.contains("missing") && !said.contains("only"), "{said}");
-        let mut page =
-            Running::start(&format!("{TERCET} page --port=0 --node={}", balancer.address))?;
-        page.expect("http://")?;
-        let url = page.said.split_whitespace().find_map(|word| word.strip_prefix("http://"));
-        let (port, key) = url.and_then(|url| url.split_once('/')).context("the page's address")?;
-        for id in 1..=3 {
-            let path = format!("/{key}v1/nodes/{id}/v1/status");
-            gets(port, &path, 200, &format!("\"node\":{id},"))?;
-        }
+        page_shows(&balancer, &[1, 2, 3])?;
 
         // This one never leads to the others.
         balancer.lead_to(cluster, &[], &[follower]);
@@ -201,6 +217,7 @@ fn commands_pass(name: &str, fault: Fault) {
         says(&format!("submit --stream orders a {}", at(cluster, &[1, 2, 3])), 0, "ok")?;
         fault.begin(cluster, follower)?;
         let backup = format!("backup {}", cluster.dir().join("backup").display());
+        let (_source, import) = source_of_import("moved")?;
         let cases = [
             ("submit b", 0, "ok: 1"),
             ("read --stream orders --consumer billing", 0, "a\n"),
@@ -212,6 +229,14 @@ fn commands_pass(name: &str, fault: Fault) {
             (&backup, 0, ""),
         ];
         all_say(cluster, follower, &cases)?;
+        let cases = [
+            (&*import, 0, "nothing is left"),
+            ("clients", 0, "topic"),
+            ("clean", 0, "no record was ever deleted"),
+        ];
+        all_say(cluster, follower, &cases)?;
+        let balancer = Balancer::beginning_at(cluster, follower)?;
+        page_shows(&balancer, &others_than(follower))?;
         let machine = Balancer::start()?;
         let add = format!("member add 4 --learner --peer={}", machine.address);
         all_say(cluster, follower, &[("transfer", 0, "leads"), (&add, 0, "n4 is a member")])
@@ -279,17 +304,10 @@ fn running_clients_leave_a_node_that_hangs() {
 #[ignore = "run by cargo xtask test"]
 fn an_import_finds_the_leader_behind_a_balancer() {
     behind_a_balancer("an_import_finds_the_leader_behind_a_balancer", |cluster, follower| {
-        let options = Options { nodes: 1, ..Options::three("") };
-        let mut source = Cluster::new_in(&dirs::memory_root(), TERCET.as_ref(), options)?;
-        let file = source.dir().join("kafka.properties");
-        std::fs::write(&file, format!("bootstrap.servers={}\n", source.enable_kafka()?.join(",")))?;
-        source.start_all()?;
-        source.await_healed()?;
-        says(&format!("submit --stream orders a b {}", at(&source, &[1])), 0, "ok")?;
+        let (_source, copy) = source_of_import("orders")?;
         let balancer = Balancer::start()?;
         // The search for the members sees only this node, so the import must find the leader by itself.
         balancer.lead_to(cluster, &[follower; 40], &[1, 2, 3]);
-        let copy = format!("import copy orders --from={}", file.display());
         says(&format!("{copy} --node={}", balancer.address), 0, "nothing is left").map(drop)
     });
 }
