@@ -2369,6 +2369,9 @@ pub struct PrepareImportResponse {
     /// The size of the largest ImportBatchesRequest, and of the largest batch without its compression.
     #[prost(uint64, tag = "6")]
     pub request_bytes_max: u64,
+    /// The bytes that are left in the cluster's table of offsets. A node of 0.4.0 does not say.
+    #[prost(uint64, optional, tag = "7")]
+    pub offsets_free_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedSetting {

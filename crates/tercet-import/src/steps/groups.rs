@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 use tercet_client::{Reason, v1};
 use tercet_streams::GROUP_NOTE_BYTES_MAX;
-use tercet_text::visible;
+use tercet_text::{show_size, visible};
 
 use super::survey::{Survey, matches};
 use super::{CONCURRENCY, Failure, Import};
@@ -14,6 +14,10 @@ use crate::source::{Cause, Code, Error, Group, GroupOffset};
 
 pub(super) const UNLISTED_GROUPS: &str = "without Describe on the source's cluster, only the groups that this user may \
                                           describe are listed, and move: check that none of yours is missing";
+
+/// The least that a group and an offset take in Tercet's table of offsets, without their name and metadata.
+const GROUP_BYTES: usize = 30;
+const OFFSET_BYTES: usize = 10;
 
 /// A group that moves.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -27,6 +31,13 @@ pub struct PlannedGroup {
     /// Its offsets in the topics that move.
     #[serde(skip)]
     pub(super) offsets: Vec<GroupOffset>,
+}
+
+impl PlannedGroup {
+    fn bytes(&self) -> u64 {
+        let offsets = self.offsets.iter().map(|stored| OFFSET_BYTES + stored.metadata.len());
+        (GROUP_BYTES + self.name.len() + offsets.sum::<usize>()) as u64
+    }
 }
 
 /// The result of reading one group.
@@ -87,7 +98,35 @@ impl Import<'_> {
                 first_few(&hidden)
             ));
         }
+        problems.extend(self.retry(async || self.check_room(&groups, survey).await).await?);
         Ok((groups, problems))
+    }
+
+    /// Returns why the offsets of these groups do not fit on Tercet, if they do not.
+    async fn check_room(
+        &self,
+        groups: &[PlannedGroup],
+        survey: &Survey,
+    ) -> Result<Option<String>, Failure> {
+        let free = survey.topics.first().and_then(|topic| topic.own.offsets_free_bytes);
+        let mut needed: u64 = groups.iter().map(PlannedGroup::bytes).sum();
+        let Some(free) = free.filter(|free| needed > *free) else { return Ok(None) };
+        // An earlier finish may have stored some.
+        for group in groups {
+            match self.client.group(&group.name).await {
+                Ok(_) => needed -= group.bytes(),
+                Err(error) if matches!(error.reason, Reason::NotFound | Reason::Forbidden) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok((needed > free).then(|| {
+            format!(
+                "the groups need {} in the table of offsets, which has {} left: leave out those that are \
+                 not in use (--skip-group), or delete consumers here",
+                show_size(needed),
+                show_size(free)
+            )
+        }))
     }
 
     async fn describe(&self, group: &Group, survey: &Survey) -> Result<Found, Failure> {

@@ -293,6 +293,20 @@ fn a_plan_names_each_group_that_would_stop_the_finish() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
+fn a_plan_says_that_the_offsets_would_not_fit() {
+    on_scene("a_plan_says_that_the_offsets_would_not_fit", |scene| {
+        scene.put("t", Topic::of(vec![small(0..10)]));
+        for number in 0..1300 {
+            scene.commit(1, format!("g{number}").leak(), 5, &"m".repeat(4096));
+        }
+        scene.import("plan t", 1, "in the table of offsets")?;
+        scene.import("plan t --skip-group g1*", 0, "Nothing stands in the way")?;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_plan_names_each_topic_that_would_stop_a_later_step() {
     on_scene("a_plan_names_each_topic", |scene| {
         let fault = Some(Fault::Refuses(Code::TOPIC_AUTHORIZATION_FAILED, u32::MAX));

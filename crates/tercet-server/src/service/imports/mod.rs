@@ -127,14 +127,19 @@ impl Context {
             self.node.operate(what, change).await?;
         }
         let describe = |catalog: &Catalog| {
-            let (streams, room) = (catalog.partitions_of(&topic), catalog.room(Table::Streams));
+            let streams = catalog.partitions_of(&topic);
+            let free_in = |table| {
+                let room = catalog.room(table);
+                room.limit.saturating_sub(room.used) as u64
+            };
             v1::PrepareImportResponse {
                 partitions: streams.iter().map_while(partition_message).collect(),
                 refused_settings,
                 retention_bytes: plan.outcome().0.bytes,
                 record_bytes_max: self.intake.limits.record_bytes_ceiling() as u64,
                 request_bytes_max: self.intake.limits.message_bytes_max() as u64,
-                catalog_free_bytes: room.limit.saturating_sub(room.used) as u64,
+                catalog_free_bytes: free_in(Table::Streams),
+                offsets_free_bytes: Some(free_in(Table::Offsets)),
             }
         };
         self.node.inspect(changes, deadline, describe).await
