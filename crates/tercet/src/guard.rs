@@ -13,11 +13,11 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, getpgid, getpid, getsid, kill_process_group};
+use rustix::process::{Pid, Signal, getpid, kill_process_group};
 use tercet_client::random_u64;
 use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{SignalKind, signal};
@@ -106,19 +106,33 @@ fn kill_groups(guard: Pid, program: Option<Pid>, mark: &str) {
 /// purpose, and is spared.
 fn marked_groups(mark: &str) -> Vec<Pid> {
     let wanted = format!("{MARK}={mark}");
-    let session = getsid(None).ok();
+    let Some(own) = Membership::of(Path::new("/proc/self")) else { return Vec::new() };
     let group_of = |entry: DirEntry| {
-        let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        if getsid(Some(id)).ok() != session {
-            return None;
-        }
+        let process = Membership::of(&entry.path()).filter(|other| other.session == own.session)?;
         let environment = fs::read(entry.path().join("environ")).ok()?;
         let mut variables = environment.split(|byte| *byte == 0);
         let is_marked = variables.any(|variable| variable == wanted.as_bytes());
-        getpgid(Some(id)).ok().filter(|_| is_marked)
+        Pid::from_raw(process.group).filter(|_| is_marked && process.group > 1)
     };
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     processes.filter_map(group_of).collect()
+}
+
+/// The group and the session of a process. They are 0 if they began outside of a container, which rustix does not take.
+struct Membership {
+    group: i32,
+    session: i32,
+}
+
+impl Membership {
+    /// Reads the directory of a process.
+    fn of(process: &Path) -> Option<Self> {
+        let stat = fs::read(process.join("stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        // The state and the parent follow the name.
+        let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(2);
+        Some(Self { group: fields.next()?.parse().ok()?, session: fields.next()?.parse().ok()? })
+    }
 }
 
 /// Is the guard, with the worker's socket as standard input.
