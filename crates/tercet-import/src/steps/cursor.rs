@@ -124,8 +124,7 @@ impl Cursor {
         if let Some((offset, why)) = obstacle.filter(|_| next_offset == from) {
             return Err(self.partition.stops(offset, why));
         }
-        let has_begun = offset > 0 || own.caught_up.is_some();
-        if from > offset && has_begun {
+        if from > offset && own.caught_up.is_some() {
             self.track.missed += from.saturating_sub(offset.max(self.track.missed_end));
             self.track.missed_end = from.max(self.track.missed_end);
             let (partition, last) = (&self.partition, from - 1);

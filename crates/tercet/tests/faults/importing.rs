@@ -210,10 +210,11 @@ fn what_would_be_lost_stops_an_import_and_names_the_remedy() {
 
         // A partition that stops in its first copy also reports the record that is then given up.
         pair.append("early", 0..3, 1)?;
+        pair.there("trim --stream early --keep 0")?;
         pair.append("early", 3..4, 20_000)?;
         pair.import("copy early", 1, "stops at offset 3")?;
         pair.there("trim --stream early --keep 0")?;
-        pair.import("copy early --json", 0, r#""missed":1"#)?;
+        pair.import("copy early --json", 0, r#""missed":1,"#)?;
 
         pair.there("stream create a --retention-size 100KiB")?;
         pair.append("a", 0..10, 1)?;

@@ -130,6 +130,7 @@ impl Parts {
                     Err(why) => {
                         part.result.refused_offset = why.offset().unwrap_or(offset);
                         (part.result.refusal, goes_on) = (why.to_string(), false);
+                        next_seq = next_seq.max(part.rest.first_offset + 1).min(seq_max);
                     }
                 }
             }
@@ -137,10 +138,12 @@ impl Parts {
                 next_seq = (part.rest.next_offset + 1).min(seq_max);
                 (part.result.complete, goes_on) = (next_seq > part.rest.next_offset, false);
             }
+            // The first time shows that the copy has begun, so that the source's later deletions count as missed.
+            let begins = part.rest.offset == 0 && next_seq > part.rest.first_offset;
             let caught_up = part
                 .rest
                 .caught_up
-                .filter(|_| part.result.complete)
+                .filter(|_| part.result.complete || begins)
                 .map(|it| CaughtUp { time_ms: it.time_ms, tombstone_ms: it.tombstone_ms });
             operations.push(part.append(ImportedPart { first_seq, batches, next_seq, caught_up }));
             part.result.next_offset = next_seq - 1;
