@@ -128,10 +128,7 @@ impl Context {
         }
         let describe = |catalog: &Catalog| {
             let streams = catalog.partitions_of(&topic);
-            let free_in = |table| {
-                let room = catalog.room(table);
-                room.limit.saturating_sub(room.used) as u64
-            };
+            let free_in = |table| catalog.free_once_extended(table) as u64;
             v1::PrepareImportResponse {
                 partitions: streams.iter().map_while(partition_message).collect(),
                 refused_settings,

@@ -191,6 +191,12 @@ impl Catalog {
         if self.is_extended() { self.extended_version } else { Version::Three }
     }
 
+    /// Returns the free bytes of a table once the catalog is extended. That of a new cluster is not yet.
+    pub fn free_once_extended(&self, table: Table) -> usize {
+        let (limit, _) = self.version().max(Version::Four).limits(table);
+        limit.saturating_sub(self.room(table).used)
+    }
+
     /// Returns the change that raises the version by one, if the cluster's is higher.
     pub(crate) fn upgrade(&self, lead: &Lead) -> Option<Change> {
         match (self.version(), lead.cluster_version) {
