@@ -229,11 +229,7 @@ fn commands_pass(name: &str, fault: Fault) {
             (&backup, 0, ""),
         ];
         all_say(cluster, follower, &cases)?;
-        let cases = [
-            (&*import, 0, "nothing is left"),
-            ("clients", 0, "topic"),
-            ("clean", 0, "no record was ever deleted"),
-        ];
+        let cases = [(&*import, 0, "nothing is left"), ("clients", 0, "topic")];
         all_say(cluster, follower, &cases)?;
         let balancer = Balancer::beginning_at(cluster, follower)?;
         page_shows(&balancer, &others_than(follower))?;

@@ -32,6 +32,9 @@ use crate::commands::simulator::Simulator;
 use crate::config::parse_node;
 use crate::output::{Failure, shown};
 
+/// How often the page asks at its start. Behind a balancer, the next connection may pass a node that hangs.
+const FIRST_ATTEMPTS: usize = 4;
+
 /// Running nodes, for their page.
 #[derive(Clone, Debug)]
 pub(super) struct Live {
@@ -92,7 +95,12 @@ impl Live {
     /// Asks a client's nodes for their cluster, for a page with these rights.
     pub(super) async fn discover(client: Client, may: Vec<Right>) -> Result<Self, Failure> {
         let mut live = Self { may, ..Self::new(client.clone(), "", BTreeMap::new()) };
-        let permissions = live.permissions().await;
+        let mut permissions = live.permissions().await;
+        for _ in 1..FIRST_ATTEMPTS {
+            if matches!(permissions, Err(Refused::Text(..))) {
+                permissions = live.permissions().await;
+            }
+        }
         let permissions = permissions.map_err(|refused| refused.into_failure())?;
         if !permissions.may.contains(&Right::Read) {
             let why = "the web UI shows records: use a token from `tercet token --may read`";

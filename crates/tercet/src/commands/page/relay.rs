@@ -19,6 +19,8 @@ use tonic::codegen::Service as _;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The most connections that are opened in search of one node.
 const DIALS_MAX: usize = 16;
+/// How many of them may fail. Each may have led to another node, which hangs.
+const FAILURES_MAX: usize = 3;
 /// The size of the largest answer that this program reads itself.
 pub(super) const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -102,6 +104,7 @@ impl Relay {
 impl Target {
     /// Returns a new connection to the node.
     pub(super) async fn connect(&self, access: Option<&Access>) -> anyhow::Result<Channel> {
+        let mut failures = 0;
         for _ in 0..DIALS_MAX {
             let channel = Channel::new(&self.address, access, |endpoint| {
                 endpoint
@@ -110,8 +113,11 @@ impl Target {
                     .keep_alive_timeout(TIMEOUT)
             });
             let channel = channel.map_err(anyhow::Error::msg)?;
-            if self.is_behind(&channel).await? {
-                return Ok(channel);
+            match self.is_behind(&channel).await {
+                Ok(true) => return Ok(channel),
+                Ok(false) => {}
+                Err(error) if failures == FAILURES_MAX => return Err(error),
+                Err(_) => failures += 1,
             }
         }
         anyhow::bail!("{} leads only to other nodes", self.address)
