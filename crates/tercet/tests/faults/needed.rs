@@ -13,8 +13,8 @@ use crate::{http, on_three};
 #[ignore = "run by cargo xtask test"]
 fn the_command_line_names_the_safe_number_and_the_flag() {
     on_three("the_command_line_names_the_safe_number_and_the_flag", 1, |cluster, _| {
-        let for_jobs = "error: stream jobs: the queue q has unfinished jobs from record 3 on: trim with \
-                        --stream jobs:0 --before 3, or accept the loss with --accept-loss [..](STILL_NEEDED, not appended)\n[exit 1]";
+        let for_jobs = "error: stream jobs: the queue q has unfinished jobs from record 3 on: let its workers \
+                        finish them, trim with --stream jobs:0 --before 3, or accept the loss with --accept-loss [..](STILL_NEEDED, not appended)\n[exit 1]";
         let for_keys = "error: stream prices[..]live keys[..]--accept-loss[..]\n[exit 1]";
         let cases = [
             ("tercet submit --stream jobs a b && tercet queue create q --topic jobs", "[...]"),
