@@ -192,8 +192,9 @@ fn queued() -> [Vec<u8>; 2] {
     (0..5).for_each(|_| node.change("a", append(NewRecord::default())));
     let (holder, present) = (Holder::of_lease(0), [1..3, 3..6].into());
     let verdicts = [Verdict::Accept, Verdict::Reject, Verdict::Release(None)];
+    let letters = (tercet_streams::QueueSettings::DEAD_LETTERS.to_owned(), Some("a".to_owned()));
     for step in [
-        QueueAction::Create(Vec::new(), vec![(1, 1)]),
+        QueueAction::Create(vec![letters], vec![(1, 1)]),
         QueueAction::Acquire(Acquisition { holder, limit: 4, lease: None, window: 1..6, present }),
         QueueAction::Acknowledge(holder, (1..4).map(|seq| seq..seq + 1).zip(verdicts).collect()),
         QueueAction::Retried(1..2, 1),
@@ -202,7 +203,7 @@ fn queued() -> [Vec<u8>; 2] {
         node.change("a", Action::Queue("q".parse().expect("a name"), step.into()));
     }
     let pending = node.replica.inspect(|catalog| Some(catalog.queue("q")?.partition(1).pending()));
-    assert_eq!(pending.ok(), Some(Some(3)));
+    assert_eq!(pending.ok(), Some(Some(4)));
     let young = log_of(&disk);
     node.change("b", Action::Create(Retention { records: Some(1), ..Retention::default() }));
     node.clean();
