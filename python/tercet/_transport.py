@@ -224,9 +224,9 @@ class Transport:
     async def post_urgently(self, path: str, body: bytes, lease_seconds: float) -> Json:
         """Does the same ahead of the calls that queue, behind which a lease could run out.
 
-        It leaves a silent node while the lease has time for another.
+        It leaves a silent node early, because a balancer may lead to that node again.
         """
-        patience = min(_ATTEMPT, lease_seconds / 4)
+        patience = min(_ATTEMPT, lease_seconds / 10)
         request = _change("POST", path, {}, body)._replace(patience=patience)
         timeout = min(self.timeout, _URGENT_TIMEOUT)
         return await self._retry(request, True, timeout, time.monotonic() + timeout)

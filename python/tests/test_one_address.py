@@ -17,7 +17,7 @@ from support import (
     values,
 )
 
-LEASE = timedelta(seconds=9)
+LEASE = timedelta(seconds=6)
 LONG = timedelta(hours=1)
 
 
@@ -136,7 +136,7 @@ def test_a_worker_keeps_its_job(nodes, stream, fault):
         client.stream(stream.name).append("a")
         open_connections(client, stream.name, 8)
         [job] = client.queue(stream.name).create(stream.name, lease=LEASE).acquire()
-        balancer.send_to(*good)
+        balancer.send_to(bad, bad, *good)
         with fault(nodes), tercet.Client(url_of(*good), timeout=TIMEOUT) as other:
             assert not other.queue(stream.name).acquire(wait=LEASE.total_seconds() + 2)
             assert job.is_held

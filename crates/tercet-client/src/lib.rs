@@ -21,6 +21,7 @@ mod diagnostics;
 mod error;
 pub mod explain;
 mod gaps;
+mod hedge;
 mod import;
 mod operate;
 mod pin;

@@ -266,7 +266,7 @@ fn attempt_limit(rounds: usize) -> Duration {
 }
 
 /// Returns whether an error may be that of one node, so that another one could serve the request.
-fn is_of_node(error: &ApiError) -> bool {
+pub(crate) fn is_of_node(error: &ApiError) -> bool {
     let is_late = error.reason == Reason::Deadline && !error.is_behind_transaction();
     is_late
         || matches!(

@@ -13,16 +13,17 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{timeout, timeout_at};
 
 use super::lock;
-use crate::client::{Client, SubmitOptions};
-use crate::error::Reason;
+use crate::client::Client;
+use crate::error::{ApiError, Reason};
 use crate::v1;
+use crate::write::Write as _;
 
 /// How long a renewal waits for others.
 const GATHER: Duration = Duration::from_millis(20);
 /// The most leases and jobs in a request that a node takes.
 const LEASES_MAX: usize = 100;
 const JOBS_MAX: usize = 10_000;
-/// The longest time for one renewal. The next one may reach another node.
+/// The longest time for one renewal.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// After this time, a renewal counts as slow.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
@@ -49,7 +50,7 @@ pub(super) struct Lease {
 /// The renewals of a client.
 #[derive(Debug, Default)]
 pub(crate) struct Renewals {
-    /// Those that wait for their request.
+    /// The renewals that wait for their request.
     waiting: Mutex<Vec<Due>>,
     /// The number of those that are slow.
     slow: watch::Sender<usize>,
@@ -171,14 +172,17 @@ fn renew<'a>(client: &'a Client, jobs: &'a [Renewed<'a>]) -> BoxFuture<'a, ()> {
         let mut jobs = jobs.to_vec();
         jobs.retain(|job| job.lease.held_until(job.seq).is_some());
         let Some(shortest) = jobs.iter().map(|job| job.lease.length).min() else { return };
-        let options =
-            SubmitOptions { timeout: TIMEOUT_MAX.min(shortest / 3), ..Default::default() };
-        let asked = Instant::now();
-        let Err(error) = client.write(request_for(&jobs), options).await else {
-            for job in jobs {
-                job.lease.extend(job.seq, asked + job.lease.length);
+        let request = request_for(&jobs);
+        let send = || send_renewal(client, &request, TIMEOUT_MAX.min(shortest / 3));
+        // All copies are sent while the lease still holds.
+        let error = match client.hedged(shortest / 8, send).await {
+            Ok(asked) => {
+                for job in jobs {
+                    job.lease.extend(job.seq, asked + job.lease.length);
+                }
+                return;
             }
-            return;
+            Err(error) => error,
         };
         if error.reason == Reason::DiskFull {
             for job in jobs {
@@ -194,6 +198,18 @@ fn renew<'a>(client: &'a Client, jobs: &'a [Renewed<'a>]) -> BoxFuture<'a, ()> {
             join(renew(client, first), renew(client, second)).await;
         }
     })
+}
+
+/// Returns when the renewal was sent. It has no id, because a repeated one does no harm.
+async fn send_renewal(
+    client: &Client,
+    request: &v1::AppendRequest,
+    time_limit: Duration,
+) -> Result<Instant, ApiError> {
+    let asked = Instant::now();
+    let attempt = |node, left| request.clone().send(client, node, left);
+    client.retry((time_limit, Duration::ZERO), attempt, &mut false).await?;
+    Ok(asked)
 }
 
 const fn is_about_one_job(reason: Reason) -> bool {
