@@ -5,6 +5,7 @@
 //! client could not send it then. Without this, a stalled cluster would get fewer requests, and the
 //! measurement would miss most of the delay ("coordinated omission").
 
+mod connection;
 mod named;
 
 use std::collections::VecDeque;
@@ -14,18 +15,17 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use bytes::Bytes;
 use tercet_client::v1::log_client::LogClient;
-use tercet_client::v1::streams_client::StreamsClient;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{
-    Access, ApiError, Channel, Client, Submission, SubmitOptions, Submitter, from_status, v1,
+    Access, ApiError, Channel, Client, Reason, Submission, SubmitOptions, Submitter, v1,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
+use self::connection::Connection;
 use self::named::Appends;
 pub use self::named::NamedStream;
 use crate::measure::SampleSink;
@@ -35,8 +35,6 @@ use crate::threads::{Thread, Threads};
 /// run, and the time when the value was due.
 pub const STAMP: usize = 16;
 
-/// The pause after an error. It keeps clients from flooding a cluster that has no leader.
-const PAUSE: Duration = Duration::from_millis(20);
 /// The time limit of a single read.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The fewest requests in flight for the client that submits values to followers. It needs many, so
@@ -131,48 +129,6 @@ impl Pace {
         if self.every.is_some() && self.due() > Instant::now() {
             tokio::time::sleep_until(self.due().into()).await;
         }
-    }
-}
-
-/// The connections of a client: to the node that takes the load, and to the others in case it
-/// fails.
-#[derive(Clone)]
-struct Connection {
-    logs: Vec<LogClient<Channel>>,
-    streams: Vec<StreamsClient<Channel>>,
-    /// The index of the node that gets the requests.
-    at: usize,
-}
-
-impl Connection {
-    fn new(addresses: &[String], access: Option<&Access>) -> anyhow::Result<Self> {
-        let mut connection = Self { logs: Vec::new(), streams: Vec::new(), at: 0 };
-        for address in addresses {
-            let set = |endpoint: Endpoint| endpoint.connect_timeout(Duration::from_millis(500));
-            let channel = Channel::new(address, access, set).map_err(anyhow::Error::msg)?;
-            connection
-                .logs
-                .push(LogClient::new(channel.clone()).max_decoding_message_size(usize::MAX));
-            connection
-                .streams
-                .push(StreamsClient::new(channel).max_decoding_message_size(usize::MAX));
-        }
-        Ok(connection)
-    }
-
-    fn streams(&mut self) -> &mut StreamsClient<Channel> {
-        &mut self.streams[self.at]
-    }
-
-    fn log(&mut self) -> &mut LogClient<Channel> {
-        &mut self.logs[self.at]
-    }
-
-    /// Counts an error, and switches to the next node.
-    async fn turn(&mut self, sink: &SampleSink, status: &Status) {
-        sink.failed(&from_status(status).reason.to_string());
-        self.at = (self.at + 1) % self.logs.len();
-        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -412,8 +368,18 @@ impl Load {
                         answer = answers.next(), if !pending.is_empty() => match answer {
                             Some(Ok(answer)) => {
                                 let at = S::position(&answer, &pending);
-                                if let Some((_, due)) = at.and_then(|at| pending.remove(at)) {
-                                    streamed.note(&sink, due, &answer);
+                                let Some((_, due)) = at.and_then(|at| pending.remove(at)) else {
+                                    continue;
+                                };
+                                match streamed.result(&answer) {
+                                    Ok(records) => sink.done(due, records),
+                                    Err(reason) if reason == Reason::NoLeader.as_str() => {
+                                        // The requests in flight are given up with this one.
+                                        (0..=pending.len()).for_each(|_| sink.failed(reason));
+                                        connection.leave().await;
+                                        break;
+                                    }
+                                    Err(reason) => sink.failed(reason),
                                 }
                             }
                             Some(Err(status)) => {
@@ -503,8 +469,8 @@ trait Streamed: Send + 'static {
     /// request, and the time when it was due.
     fn position(answer: &Self::Response, pending: &VecDeque<(u64, Instant)>) -> Option<usize>;
 
-    /// Records the answer to a request that was due at this time.
-    fn note(&self, sink: &SampleSink, due: Instant, answer: &Self::Response);
+    /// Returns the number of records that an answer stands for, or the reason of its error.
+    fn result<'a>(&self, answer: &'a Self::Response) -> Result<usize, &'a str>;
 }
 
 /// Requests that submit values.
@@ -553,10 +519,10 @@ impl Streamed for Submits {
         pending.iter().position(|(number, _)| *number == answer.id)
     }
 
-    fn note(&self, sink: &SampleSink, due: Instant, answer: &v1::SubmitStreamResponse) {
+    fn result<'a>(&self, answer: &'a v1::SubmitStreamResponse) -> Result<usize, &'a str> {
         match &answer.result {
-            Some(Answer::Error(error)) => sink.failed(&error.reason),
-            Some(Answer::Done(_)) | None => sink.done(due, self.load.records),
+            Some(Answer::Error(error)) => Err(&error.reason),
+            Some(Answer::Done(_)) | None => Ok(self.load.records),
         }
     }
 }
@@ -587,8 +553,8 @@ impl Streamed for Reads {
         (!pending.is_empty()).then_some(0)
     }
 
-    fn note(&self, sink: &SampleSink, due: Instant, answer: &v1::ReadResponse) {
-        sink.done(due, answer.records.len());
+    fn result<'a>(&self, answer: &'a v1::ReadResponse) -> Result<usize, &'a str> {
+        Ok(answer.records.len())
     }
 }
 

@@ -127,10 +127,10 @@ impl Streamed for Appends {
         pending.iter().position(|(number, _)| *number == answer.id)
     }
 
-    fn note(&self, sink: &SampleSink, due: Instant, answer: &v1::AppendManyResponse) {
+    fn result<'a>(&self, answer: &'a v1::AppendManyResponse) -> Result<usize, &'a str> {
         match &answer.result {
-            Some(Answer::Error(error)) => sink.failed(&error.reason),
-            Some(Answer::Done(_)) | None => sink.done(due, self.submits.load.records),
+            Some(Answer::Error(error)) => Err(&error.reason),
+            Some(Answer::Done(_)) | None => Ok(self.submits.load.records),
         }
     }
 }

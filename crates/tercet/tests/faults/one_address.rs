@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
@@ -294,6 +295,68 @@ fn running_clients_leave_a_node_that_is_cut_off() {
 #[ignore = "run by cargo xtask test"]
 fn running_clients_leave_a_node_that_hangs() {
     running_clients_leave("running_clients_leave_a_node_that_hangs", Fault::Hang);
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_lease_holds_when_the_balancer_leads_to_the_hung_node_again() {
+    let name = "a_lease_holds_when_the_balancer_leads_to_the_hung_node_again";
+    behind_a_balancer(name, |cluster, follower| {
+        let healthy = others_than(follower);
+        let direct = at(cluster, &healthy);
+        says(&format!("queue create q --topic jobs --lease 4s {direct}"), 0, "exists")?;
+        says(&format!("submit --stream jobs a {direct}"), 0, "ok")?;
+        let balancer = Balancer::start()?;
+        balancer.lead_to(cluster, &[], &[follower]);
+        let client = cluster.run(async { Client::new([&balancer.address]) })?;
+        let job = cluster.run(client.queue("q").next())?;
+
+        balancer.lead_to(cluster, &[follower], &healthy);
+        Fault::Hang.begin(cluster, follower)?;
+        let work = async { tokio::time::timeout(Duration::from_secs(5), job.lost()).await };
+        ensure!(cluster.run(work).is_err(), "the lease is lost");
+        Ok(cluster.run(job.accept())?)
+    });
+}
+
+fn benches_leave(name: &str, fault: Fault) {
+    behind_a_balancer(name, |cluster, follower| {
+        let balancer = Balancer::start()?;
+        balancer.lead_to(cluster, &[], &[follower]);
+        let options = format!("--duration=5m --clients=2 --rate=20 --node={}", balancer.address);
+        let started = Instant::now();
+        let mut benches = Vec::new();
+        for load in ["submit", "submit --stream", "read", "tail"] {
+            benches.push(Running::start(&format!("{TERCET} bench {load} {options}"))?);
+        }
+        benches.iter_mut().try_for_each(|bench| bench.expect("/s"))?;
+
+        balancer.lead_to(cluster, &[], &others_than(follower));
+        fault.begin(cluster, follower)?;
+        // The clock of a bench starts later than this one.
+        let second_after_fault = started.elapsed().as_secs() + 2;
+        for bench in &mut benches {
+            bench.expect(&format!(" {second_after_fault} s "))?;
+            let paused = Instant::now();
+            while bench.said.lines().next_back().is_some_and(|second| second.contains(" 0/s")) {
+                ensure!(paused.elapsed() < PATIENCE, "the load stays at its node: {}", bench.said);
+                bench.expect("/s")?;
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn benches_leave_a_node_that_is_cut_off() {
+    benches_leave("benches_leave_a_node_that_is_cut_off", Fault::CutOff);
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn benches_leave_a_node_that_hangs() {
+    benches_leave("benches_leave_a_node_that_hangs", Fault::Hang);
 }
 
 #[test]
