@@ -9,11 +9,20 @@ use crate::{cargo, output, skipped, step, target};
 /// The last release, 0.4.0.
 pub(crate) const RELEASE: &str = "434eb9f9";
 /// The releases from which a cluster is upgraded one node at a time, oldest first, each with the tests that
-/// do not apply to it. 0.2.0 brought named streams and Kafka's groups, and 0.3.0 compaction.
+/// do not apply to it. 0.2.0 brought named streams and Kafka's groups, 0.3.0 compaction, and 0.4.0 queues.
 const ROLLING: [(&str, &[&str]); 4] = [
-    ("7b2ceea", &["rolling_group", "rolling_holes", "rolling_compaction", "rolling_topics"]),
-    ("75e7340", &["rolling_compaction", "rolling_topics"]),
-    ("3bf37908", &["rolling_holes", "rolling_topics"]),
+    (
+        "7b2ceea",
+        &[
+            "rolling_group",
+            "rolling_holes",
+            "rolling_compaction",
+            "rolling_topics",
+            "rolling_queues",
+        ],
+    ),
+    ("75e7340", &["rolling_compaction", "rolling_topics", "rolling_queues"]),
+    ("3bf37908", &["rolling_holes", "rolling_topics", "rolling_queues"]),
     (RELEASE, &["rolling_holes"]),
 ];
 

@@ -5,6 +5,7 @@
 mod rolling_compaction;
 mod rolling_group;
 mod rolling_holes;
+mod rolling_queues;
 mod rolling_topics;
 
 use std::fs;
