@@ -21,6 +21,19 @@ use crate::foreign::{appended, expect, expect_of};
 use crate::{dirs, metric, not_run, on_cluster, on_three_with};
 
 pub(crate) const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
+
+/// Runs a test on three nodes that have 40 MiB of disk each.
+pub(crate) fn on_small_disks(name: &str, body: impl FnOnce(&mut Cluster) -> anyhow::Result<()>) {
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(name, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(name, 1, &SMALL, |cluster, _| {
+        let disks = (1..=3).map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20));
+        let _disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
+        body(cluster)
+    });
+}
 const BUSY_BYTES: u64 = 2 << 20;
 const STREAMS: [&str; 3] = ["busy", "quiet", "default"];
 

@@ -5,11 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tercet_client::{ApiError, Reason};
 
-use crate::cleaning::SMALL;
-use crate::disks::SmallDisk;
+use crate::cleaning::on_small_disks;
 use crate::foreign::{appended, expect_of};
 use crate::operator::{at, says, soon};
-use crate::{PATIENCE, not_run, on_three, on_three_with};
+use crate::{PATIENCE, on_three};
 
 /// Returns a command that waits until the queue `q` has given up so many jobs.
 fn await_deaths(count: u64) -> String {
@@ -70,14 +69,7 @@ fn a_retry_reaches_only_its_queue_and_only_its_job() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_rejected_job_does_not_keep_the_disks_full() {
-    const NAME: &str = "a_rejected_job_does_not_keep_the_disks_full";
-    let probe = tempfile::tempdir().expect("a directory");
-    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
-        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
-    }
-    on_three_with(NAME, 1, &SMALL, |cluster, _| {
-        let disks = (1..=3).map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20));
-        let _disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
+    on_small_disks("a_rejected_job_does_not_keep_the_disks_full", |cluster| {
         cluster.start_all()?;
         cluster.await_healed()?;
         let client = cluster.client();

@@ -5,11 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tercet_client::Reason;
 
-use crate::cleaning::SMALL;
-use crate::disks::SmallDisk;
+use crate::cleaning::on_small_disks;
 use crate::foreign::expect_of;
+use crate::on_three;
 use crate::operator::{at, says, soon};
-use crate::{not_run, on_three, on_three_with};
 
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -50,14 +49,7 @@ fn compaction_deletes_only_finished_jobs() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_backlog_stops_its_writers_and_no_others() {
-    const NAME: &str = "a_backlog_stops_its_writers_and_no_others";
-    let probe = tempfile::tempdir().expect("a directory");
-    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
-        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
-    }
-    on_three_with(NAME, 1, &SMALL, |cluster, _| {
-        let disks = (1..=3).map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20));
-        let _disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
+    on_small_disks("a_backlog_stops_its_writers_and_no_others", |cluster| {
         let setup = "tercet stream create jobs --partitions 2 --retention-size 1MiB && tercet queue create q --topic jobs && \
                      tercet submit --stream first a b && tercet queue create earlier --topic first";
         expect_of(cluster, &[(setup, "[...]")])?;

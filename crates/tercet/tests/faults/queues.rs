@@ -8,14 +8,13 @@ use tercet_client::{ApiError, Client, Reason};
 use tokio::time::timeout;
 
 use crate::backups::restore;
-use crate::cleaning::SMALL;
-use crate::disks::SmallDisk;
+use crate::cleaning::on_small_disks;
 use crate::foreign::{appended, expect_of};
 use crate::operator::{at, says, soon};
 use crate::releases::install;
 use crate::secrets::init;
 use crate::streams_http::{Port, with_curl};
-use crate::{PATIENCE, not_run, on_three, on_three_with};
+use crate::{PATIENCE, on_three, on_three_with};
 
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -243,14 +242,7 @@ fn a_rust_worker_cancels_its_wait_and_keeps_to_its_generation() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_queue_on_full_disks_says_so_and_goes_on_after_a_deletion() {
-    const NAME: &str = "a_queue_on_full_disks_says_so_and_goes_on_after_a_deletion";
-    let probe = tempfile::tempdir().expect("a directory");
-    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
-        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
-    }
-    on_three_with(NAME, 1, &SMALL, |cluster, _| {
-        let disks = (1..=3).map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20));
-        let _disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
+    on_small_disks("a_queue_on_full_disks_says_so_and_goes_on_after_a_deletion", |cluster| {
         cluster.start_all()?;
         cluster.await_healed()?;
         let (client, all) = (cluster.client(), at(cluster, &[1, 2, 3]));
