@@ -24,7 +24,7 @@ pub(crate) struct Address {
     current: Mutex<Node>,
 }
 
-/// What all connections of a client have in common.
+/// The settings that all connections of a client share.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) access: Option<Access>,

@@ -26,10 +26,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The most further connections to one address. A balancer that picks at random among three nodes then hides one in
 /// fewer than 1 of 100,000 searches.
 const DIALS_MAX: usize = 32;
-/// How many of them are open at once. Those to a node that hangs stay until the search ends.
+/// The most connections that are open at once. One to a node that hangs stays until the search ends.
 const DIALS_AT_ONCE: usize = 8;
 
-/// What came back on one connection.
+/// A node's answer on one connection.
 struct Answer {
     node: Node,
     status: Result<v1::StatusResponse, Status>,

@@ -81,7 +81,7 @@ fn import(batch: &Bytes) {
     checked.for_each(&mut |record| records.push(record));
     assert_eq!(records.iter().filter(|record| record.seq > 1).count(), checked.count());
 
-    // Its pieces have the same records. Of a very wide batch, only the beginning was taken.
+    // Its pieces have the same records. A very wide batch was taken only in part.
     let Some(mut pieces) = pieces.expect("the batch is sound") else { return };
     let mut of_pieces = Vec::new();
     while !pieces.is_empty() && of_pieces.len() < records.len() {

@@ -37,7 +37,7 @@ const KEY: &[&str] =
 struct Verifier {
     standard: Arc<WebPkiServerVerifier>,
     authorities: Vec<CertificateDer<'static>>,
-    /// The authorities that may sign a certificate of version 1. Those of the system may not.
+    /// The authorities that may sign a certificate of version 1. The system's authorities may not.
     named_anchors: Vec<TrustAnchor<'static>>,
     checks_name: bool,
 }

@@ -24,13 +24,13 @@ use super::{Cause, Error, Link, Metadata, Partition, Source, Topic, connection, 
 
 /// How long after the first answer a poll waits for the brokers that it can do without.
 const GRACE: Duration = Duration::from_secs(2);
-/// The most answers that are on their way together.
+/// The most requests in flight.
 const ANSWERS_MAX: usize = 16;
 
 /// The brokers that must answer a poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hearing {
-    /// Those that do so in time, and at least one. The result may be outdated.
+    /// The brokers that answer in time, and at least one. The result may be outdated.
     Prompt,
     /// All that the newest answer lists, and all bootstrap servers. A broker that is cut off may list only itself.
     All,

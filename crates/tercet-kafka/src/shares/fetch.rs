@@ -39,7 +39,7 @@ pub struct ShareMember {
 /// The node that answers.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareNode<'a> {
-    /// What it has applied.
+    /// The node's applied state.
     pub catalog: &'a Catalog,
     /// The ids of its cluster's topics.
     pub topic_ids: TopicIds,
@@ -71,7 +71,7 @@ pub struct ShareFetch {
     streams: BTreeMap<SharePartition, Result<Stream, Refusal>>,
     /// The ids of the session's streams.
     scope: BTreeSet<u64>,
-    /// Those in which the queue has no cursor yet.
+    /// The partitions in which the queue has no cursor yet.
     unbegun: Vec<StreamInfo>,
 }
 
@@ -136,7 +136,7 @@ impl ShareFetch {
         Order { term: Some(self.term), place: None }
     }
 
-    /// Returns the operation for each partition that has acknowledgements, or the reason why there is none.
+    /// Returns the operation for each partition that has acknowledgements, or their refusal.
     pub fn acknowledgements(&self) -> Vec<(SharePartition, Result<Operation, Refusal>)> {
         let named = self.request.partitions.iter();
         let acknowledged =

@@ -8,7 +8,7 @@ use tercet_sim::broker::{Anonymous, Broker, Step};
 
 use super::*;
 
-/// What became of a commit.
+/// The result of a commit.
 struct Outcome {
     failed: BTreeMap<Name, Code>,
     /// The operations that the log had to judge.

@@ -287,7 +287,7 @@ impl<W, M> Dispatcher<W, M> {
                     seq = claim.due.end;
                 }
                 let is_alone = view.settings.delivers_alone(run.deliveries);
-                // The leader would not deliver it beside the suspect of a request in flight.
+                // The leader would not deliver it while a request in flight takes another suspect.
                 if run.is_suspect && is_alone && self.claims.iter().any(|claim| claim.takes_suspect)
                 {
                     continue;

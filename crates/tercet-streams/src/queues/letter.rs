@@ -84,7 +84,7 @@ impl Sender {
     }
 }
 
-/// What a dead letter says of its job.
+/// The description of a job in its dead letter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct DeadLetter {
     pub(super) queue: ConsumerName,

@@ -39,7 +39,7 @@ pub enum RetryError {
 /// The request for a page.
 #[derive(Default, Debug)]
 pub struct RetryRequest {
-    /// Its operations. There are none if no letter is left.
+    /// Its operations, which are empty if no letter is left.
     pub operations: Vec<Operation>,
     /// The number of the jobs that wait again.
     pub retried: u64,
@@ -49,7 +49,7 @@ pub struct RetryRequest {
     pub more: bool,
 }
 
-/// What becomes of a letter. The numbers are the ids of the jobs' streams.
+/// The action for one letter. The numbers are the ids of the jobs' streams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Plan {
     /// It depends on the record at the job's place.

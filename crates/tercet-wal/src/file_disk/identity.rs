@@ -14,7 +14,7 @@ use super::{open_file, options, with_descriptor};
 /// The first bytes of a file that tell it from others. A segment has its header, its seal and its summary there.
 const HEAD_BYTES: u64 = 4096;
 
-/// What is known of a file, to tell it from any other that takes its name.
+/// The facts that tell a file from any other that takes its name.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Identity {
     inode: Inode,

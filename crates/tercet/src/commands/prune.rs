@@ -111,7 +111,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     result.map(|()| 0)
 }
 
-/// What the requests so far have deleted.
+/// The deletions of all requests so far.
 struct Pruned {
     names: BTreeSet<String>,
     offsets: u64,

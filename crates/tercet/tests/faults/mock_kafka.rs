@@ -19,7 +19,7 @@ const FETCH_VERSION: i16 = 12;
 /// How long a fetch without records waits at most.
 const WAIT: Duration = Duration::from_millis(10);
 
-/// What one broker believes.
+/// One broker's view of its cluster.
 #[derive(Clone, Default)]
 pub(crate) struct View {
     /// The ids of the brokers that it lists.
@@ -41,10 +41,10 @@ pub(crate) struct Topic {
     pub(crate) fault: Option<Fault>,
 }
 
-/// What goes wrong when a topic is fetched.
+/// A fault in the fetches of a topic.
 #[derive(Clone, Copy)]
 pub(crate) enum Fault {
-    /// So many further fetches get this code.
+    /// The next fetches get this code, as many as the number says.
     Refuses(Code, u32),
     /// All batches but the last come only to a fetch that waits so many milliseconds.
     Tiered(i32),

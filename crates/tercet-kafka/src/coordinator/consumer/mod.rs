@@ -135,7 +135,7 @@ impl<W> Group<W> {
         member.sync_deadline = None;
         member.renew(now);
         self.revision += 1;
-        // It reads no more, so what it was told to give up need not wait for its successor.
+        // The member reads no more, so its revoked partitions need not wait for its successor.
         if !self.assignment.owned(epochs.number, true).is_empty() {
             self.assignment.release(epochs.number);
             self.raise_fence();

@@ -2,8 +2,8 @@
 //!
 //! A record may consist of escapes alone, so none of them allocates or starts a parser.
 
-/// Returns the bytes with their escapes resolved. Returns `None` if there are none, or if a backslash begins
-/// none, as in binary data.
+/// Returns the bytes with their escapes resolved. Returns `None` if they have no escape, or an
+/// invalid one, as in binary data.
 pub(super) fn unescaped(mut bytes: &[u8]) -> Option<Vec<u8>> {
     memchr::memchr(b'\\', bytes)?;
     let mut plain = Vec::with_capacity(bytes.len());

@@ -186,8 +186,8 @@ impl Draft<'_> {
             .try_for_each(|(id, verdicts)| self.acknowledge(id, name, holder, &verdicts))
     }
 
-    /// Ends the leases of the members of earlier terms, and those that have run out. Those of native workers end
-    /// only with `ends_native`.
+    /// Ends the leases of the members of earlier terms, and those that have run out. Native workers' leases
+    /// end only with `ends_native`.
     pub(super) fn end_leases(&mut self, ends_native: bool) {
         let catalog = self.catalog().clone();
         let log_ms = self.log_ms;

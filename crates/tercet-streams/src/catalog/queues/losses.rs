@@ -1,4 +1,4 @@
-//! What a trim or a deletion takes from queues. The same entry ends those jobs, and counts them.
+//! The jobs that a trim or a deletion takes from queues. The same entry ends them, and counts them.
 //!
 //! ```text
 //!  seq      1  2  3  4 │ 5  6  7        · done   h held   w waiting

@@ -30,7 +30,7 @@ pub struct QueuePartition {
 /// The state of a partition that the queue has never looked at.
 pub(super) static UNTOUCHED: QueuePartition = QueuePartition::at(1);
 
-/// What some neighbouring jobs become.
+/// The new state of some neighbouring jobs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Update {
     Done(Range<u64>),
@@ -41,9 +41,9 @@ pub(crate) enum Update {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Counts {
     pub(super) pending: u64,
-    /// Those that wait to be given up.
+    /// The jobs that wait to be given up.
     pub(super) dead: u64,
-    /// Those that are read from their dead letters.
+    /// The jobs that are read from their dead letters.
     pub(super) from_letters: u64,
 }
 

@@ -28,7 +28,7 @@ impl<'a> HeldSuspects<'a> {
         Self { queue, deliveries: OnceCell::new() }
     }
 
-    /// Returns whether the jobs of a run may be delivered beside them.
+    /// Returns whether the jobs of a run may be delivered while these suspects are held.
     pub(crate) fn admit(&self, run: &JobRun, settings: &QueueSettings) -> bool {
         if !run.is_suspect {
             return true;

@@ -17,7 +17,7 @@ use crate::swarm::streams::model::State;
 use crate::swarm::streams::oracle::ensure;
 use crate::swarm::watch::Watch;
 
-/// What an entry has done to a job.
+/// The effect of an entry on a job.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fact {
     Accepted,

@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_millis(500);
 type Wait = (NodeId, Ticket, Want, Option<u64>);
 type Verdicts = Vec<(Range<u64>, Verdict)>;
 
-/// What a worker may use while it acts, and what it asks for.
+/// The inputs and the requests of one step of a worker.
 pub(super) struct Turn<'a> {
     pub(super) world: &'a World,
     pub(super) random: &'a mut Random,
@@ -38,7 +38,7 @@ pub(super) struct Turn<'a> {
     pub(super) requests: Vec<(Vec<Operation>, Option<u64>)>,
 }
 
-/// What a worker does after its work.
+/// A worker's step after its work.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Renews,

@@ -20,7 +20,7 @@ use crate::commands::pipe;
 use crate::output::{self, Failure, read_failure};
 
 /// The time within which a job comes if one is waiting. A signal does not cancel so young an acquisition, because
-/// the job that is on its way would lose an attempt.
+/// the job in flight would lose an attempt.
 const ACQUISITION: Duration = Duration::from_millis(500);
 /// How long `--until-empty` waits for a job before it looks at the queue.
 const EMPTY_AFTER: Duration = Duration::from_millis(200);

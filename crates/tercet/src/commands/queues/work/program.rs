@@ -147,7 +147,7 @@ fn file_with(value: &[u8]) -> io::Result<File> {
 }
 
 /// A program that was started. Dropping it kills the program with all that it has started, because the next attempt
-/// must not meet them. What a successful program has left may still be writing its output, and goes on.
+/// must not meet them. The children of a successful program go on, since they may still write its output.
 struct Running {
     guard: Guard,
     id: Pid,
