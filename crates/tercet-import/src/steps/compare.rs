@@ -202,7 +202,17 @@ impl Import<'_> {
         let Some(offset) = self.lost_offset(partition).await? else { return Ok(()) };
         // A deposed leader lacks the newest records, too.
         let name = [partition.topic.name.clone()];
-        let topic = self.source.metadata(Some(&name), Hearing::All).await?.topics.remove(0);
+        let unsure = |error| {
+            let failure = Failure::from(error);
+            let message = format!(
+                "the leader of {partition} lacks records that were copied, and only all brokers together can tell \
+                 whether the source has lost them: {}",
+                failure.message
+            );
+            Failure { message, ..failure }
+        };
+        let mut metadata = self.source.metadata(Some(&name), Hearing::All).await.map_err(unsure)?;
+        let topic = metadata.topics.remove(0);
         let now = topic.partitions.get(partition.number.cast_unsigned() as usize);
         if now
             .is_none_or(|now| now.leader != Some(partition.leader) || now.epoch != partition.epoch)

@@ -649,8 +649,10 @@ class Move:
             importer.until("the record is copied", lambda: self.target.end(place) == 2)
             self.kafka.kill(1)
             self.kafka.start(2)
+            assert [self.append(self.source, place) for _ in range(2)] == [1, 2]
+            importer.until("the copy waits", lambda: "lacks records" in importer.log.read_text())
+            self.kafka.start(1)
             assert copy.wait(TIMEOUT) == 1, f"the copy misses the loss: see {importer.log}"
-        assert [self.append(self.source, place) for _ in range(2)] == [1, 2]
         for step in ["copy", "finish"]:
             importer.run(step, refusal="the source has lost")
         assert self.target.end(place) == 2

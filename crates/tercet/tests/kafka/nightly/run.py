@@ -178,7 +178,9 @@ def run_programs(args, programs):
         command = [python, install.HERE / PROGRAMS[name][1], args.tercet, name, str(port), logs]
         succeeded, output = execute(command, logs / "faults.log")
         said = "; ".join(
-            re.findall(r"^(?:\d+ (?:records|commands), |\w+Error: ).*", output, re.MULTILINE)
+            re.findall(
+                r"^(?:\d+ (?:records|commands), |[\w.]+(?:Error|Expired): ).*", output, re.MULTILINE
+            )
         )
         again = f"\n    logs: {logs}\n    again: cargo xtask kafka {name}"
         print(f"{name}: {said}" if succeeded else f"{name}: FAILED: {said}{again}", flush=True)
