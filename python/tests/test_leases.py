@@ -10,7 +10,17 @@ from http.client import HTTPConnection
 import pytest
 import tercet
 from balancer import Balancer
-from support import TIMEOUT, Proxy, eventually, in_loop, on_both_networks, refusal, run, values
+from support import (
+    TIMEOUT,
+    Proxy,
+    background,
+    eventually,
+    in_loop,
+    on_both_networks,
+    refusal,
+    run,
+    values,
+)
 
 LONG = timedelta(hours=1)
 
@@ -118,6 +128,27 @@ def test_a_job_without_renewals_is_not_held_and_is_never_accepted(shared, stream
     assert "the lease of job 1" in caplog.text
     assert queue.describe().accepted == 0
     assert values(queue.acquire(wait=TIMEOUT)) == [b"a"]
+
+
+def test_a_job_that_was_lost_before_its_answer_was_read_is_not_handed_out(
+    shared, client, stream, queue
+):
+    stream.append("a")
+    transport = client._core._transport
+    post = transport.post
+    taken = []
+
+    async def pause_after_the_first(*arguments, **options):
+        transport.post = post
+        answer = await post(*arguments, **options)
+        taken.append(background(other.queue(queue.name).acquire, 1).result(TIMEOUT))
+        return answer
+
+    transport.post = pause_after_the_first
+    with tercet.Client(shared.url, timeout=TIMEOUT) as other:
+        assert not client.queue(queue.name, lease=timedelta(seconds=1)).acquire(wait=0)
+        assert [job.deliveries for job in taken[0]] == [2]
+        taken[0].accept()
 
 
 def test_a_failed_renewal_is_repeated_soon(shared, stream, queue, caplog):

@@ -91,7 +91,8 @@ class Lease:
         self.seconds: float = self._length_ms / 1000
         self._interval = self.seconds / _RENEWALS_PER_LEASE
         self.renew_at = asked_at + self._interval
-        self._ends_at = time.monotonic() + self.seconds
+        # This counts from the sending of a request, so it is never later than the leader's end.
+        self._ends_at = asked_at + self.seconds
         self.alarm = Alarm(self.renew_at)
         self.claims = [Claim(job["seq"], self.alarm) for job in answer["jobs"]]
         self.is_tended: Callable[[], bool] = lambda: False
@@ -219,7 +220,7 @@ class Lease:
             _end(notice.claims)
             return
         self.renew_at = begun + self._interval
-        self._ends_at = time.monotonic() + self.seconds
+        self._ends_at = begun + self.seconds
         self._has_failed = False
         self._renewals += 1
         idle = [it for it in self.held() if not (it.is_in_block or it.is_prefetched)]
@@ -251,6 +252,12 @@ class Lease:
         error = LeaseLost("CONFLICT", message, "not_appended" if is_sure else "unknown")
         error.stream, error._lease = self.stream, self.names["lease_id"]
         return error
+
+
+def is_due(answer: Json, asked_at: float) -> bool:
+    """Whether the lease of an acquisition may need its first renewal already."""
+    lease_seconds: float = answer["lease_ms"] / 1000
+    return time.monotonic() - asked_at > lease_seconds / _RENEWALS_PER_LEASE
 
 
 def _end(claims: list[Claim]) -> None:

@@ -14,7 +14,7 @@ from ..records import time_text
 from ..settings import QueueInfo, QueueSettings, decode_queue, encode_queue_settings
 from .job import Batch, Job
 from .keeper import Keeper
-from .leases import Claim, Lease
+from .leases import Claim, Lease, is_due
 from .progress import Progress
 from .reader import LONG_POLL, wait_seconds
 
@@ -34,9 +34,9 @@ class Queue:
         self._keeper = keeper
         self._path = path_of("queues", name)
         self._query = {} if lease is None else {"lease": f"{age_ms('lease', lease)}ms"}
-        # Lease ids that have returned no jobs, but may hold some after a lost or cancelled request,
-        # each with the time since which it may. They are kept by process and by limit.
-        self._unused: dict[tuple[int, int], list[tuple[str, float | None]]] = {}
+        # Lease ids that have returned no jobs, but may hold some after a lost or cancelled request.
+        # They are kept by process and by limit.
+        self._unused: dict[tuple[int, int], list[str]] = {}
 
     def __aiter__(self) -> AsyncIterator[Job]:
         return self.jobs()
@@ -51,29 +51,33 @@ class Queue:
         deadline = time.monotonic() + wait_seconds(wait)
         unused = self._unused.setdefault((os.getpid(), _limit("limit", limit)), [])
         try:
-            lease_id, asked_at = unused.pop()
+            lease_id = unused.pop()
         except IndexError:
-            lease_id, asked_at = os.urandom(16).hex(), None
+            lease_id = os.urandom(16).hex()
         path, query = f"{self._path}/acquire", {**self._query, "lease_id": lease_id, "limit": limit}
         while True:
             try:
                 # Thousands of workers that connect at once would hold up the renewals.
                 async with transport.network.in_line(path, deadline - time.monotonic()):
                     transport.raise_if_closed(closes)
-                    asked_at = asked_at or time.monotonic()
-                    poll = min(max(deadline - time.monotonic(), 0), LONG_POLL)
+                    asked_at = time.monotonic()
+                    poll = min(max(deadline - asked_at, 0), LONG_POLL)
                     answer = await transport.post(path, query, wait=poll)
+                    if answer["jobs"] and is_due(answer, asked_at):
+                        # This process may have been paused since the lease began. A repetition
+                        # gets the jobs only if they are still held, and begins their lease again.
+                        asked_at = time.monotonic()
+                        answer = await transport.post(path, query)
             except BaseException:
-                unused.append((lease_id, asked_at))
+                unused.append(lease_id)
                 raise
             if answer["jobs"]:
                 lease = Lease(transport, self.name, answer, asked_at)
                 batch = Batch(lease, answer["jobs"])
                 self._keeper.add(lease)
                 return batch
-            asked_at = None
             if time.monotonic() >= deadline:
-                unused.append((lease_id, None))
+                unused.append(lease_id)
                 return Batch(None, [])
 
     async def create(
