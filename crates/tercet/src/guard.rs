@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, getpid, kill_process_group};
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 use tercet_client::random_u64;
 use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{SignalKind, signal};
@@ -96,42 +96,45 @@ fn own_executable() -> io::Result<PathBuf> {
 /// The program or a child may have begun a group of its own, as `timeout` does. The guard's group comes last, because
 /// the guard itself may be the killer.
 fn kill_groups(guard: Pid, program: Option<Pid>, mark: &str) {
-    let others = marked_groups(mark).into_iter().filter(|group| *group != guard);
+    let marked = marked_processes(mark);
+    // Otherwise a script could see its command die, and begin the next one.
+    for process in marked.iter().filter(|process| process.id != guard) {
+        let _ = kill_process(process.id, Signal::STOP);
+    }
+    let others = marked.iter().map(|process| process.group).filter(|group| *group != guard);
     for group in program.into_iter().chain(others).chain([guard]) {
         let _ = kill_process_group(group, Signal::KILL);
     }
 }
 
-/// Returns the groups of the processes with this mark. Only Linux shows them. A daemon has left the session on
-/// purpose, and is spared.
-fn marked_groups(mark: &str) -> Vec<Pid> {
+/// Returns the processes with this mark, in any session. Only Linux shows them.
+fn marked_processes(mark: &str) -> Vec<Process> {
     let wanted = format!("{MARK}={mark}");
-    let Some(own) = Membership::of(Path::new("/proc/self")) else { return Vec::new() };
-    let group_of = |entry: DirEntry| {
-        let process = Membership::of(&entry.path()).filter(|other| other.session == own.session)?;
+    let if_marked = |entry: DirEntry| {
         let environment = fs::read(entry.path().join("environ")).ok()?;
         let mut variables = environment.split(|byte| *byte == 0);
-        let is_marked = variables.any(|variable| variable == wanted.as_bytes());
-        Pid::from_raw(process.group).filter(|_| is_marked && process.group > 1)
+        variables.find(|variable| *variable == wanted.as_bytes())?;
+        Process::read(&entry.path())
     };
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes.filter_map(group_of).collect()
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(if_marked).collect()
 }
 
-/// The group and the session of a process. They are 0 if they began outside of a container, which rustix does not take.
-struct Membership {
-    group: i32,
-    session: i32,
+struct Process {
+    id: Pid,
+    group: Pid,
 }
 
-impl Membership {
-    /// Reads the directory of a process.
-    fn of(process: &Path) -> Option<Self> {
-        let stat = fs::read(process.join("stat")).ok()?;
+impl Process {
+    /// Reads its directory. A group that began outside of a container is 0, which rustix's own call does not take.
+    fn read(directory: &Path) -> Option<Self> {
+        let stat = fs::read(directory.join("stat")).ok()?;
         let stat = String::from_utf8_lossy(&stat);
+        let parse = |text: &str| text.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw);
+        let id = parse(stat.split_once(' ')?.0)?;
         // The state and the parent follow the name.
-        let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(2);
-        Some(Self { group: fields.next()?.parse().ok()?, session: fields.next()?.parse().ok()? })
+        let group = parse(stat.rsplit_once(')')?.1.split_whitespace().nth(2)?)?;
+        Some(Self { id, group })
     }
 }
 

@@ -49,6 +49,9 @@ fn a_program_ends_with_its_worker() {
     let with_a_child_in_another_group = format!(
         "$WORK -- sh -c '\"$@\"; true' sh timeout 60 {LINGERS} & {STARTED}; kill -9 $!; cat <&3"
     );
+    let with_a_child_in_another_session = format!(
+        "$WORK -- sh -c '\"$@\"; true' sh setsid {LINGERS} & {STARTED}; kill -9 $!; cat <&3"
+    );
     let leaves_a_child = "$WORK --until-empty 2>/dev/null 3>alive -- sh -c '(sleep 20; echo survived) >&3 & exit 1' & \
                           cat alive; wait $!";
     scripts_say(
@@ -59,6 +62,7 @@ fn a_program_ends_with_its_worker() {
             (&with_its_group, ""),
             (&in_its_own_group, ""),
             (&with_a_child_in_another_group, ""),
+            (&with_a_child_in_another_session, ""),
             (leaves_a_child, ""),
         ],
     );
@@ -67,11 +71,11 @@ fn a_program_ends_with_its_worker() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn no_program_gets_a_part_of_its_job() {
-    // The reader is in a session of its own, so it survives, and reads only when the worker is dead.
+    // The reader has left its session and its mark, so it survives, and reads only when the worker is dead.
     let script = format!(
         "tercet queue reset $Q end >/dev/null; mkfifo go; \
          head -c 300000 /dev/zero | tr '\\0' x | tercet submit - --stream $Q >/dev/null 2>&1; \
-         $WORK -- sh -c 'setsid sh -c \"echo started; read go <go; wc -c\" >alive; true' & \
+         $WORK -- sh -c 'env -u TERCET_JOB_RUN setsid sh -c \"echo started; read go <go; wc -c\" >alive; true' & \
          {STARTED}; kill -9 $!; wait $! 2>/dev/null || true; echo >go; cat <&3"
     );
     scripts_say("no_program_gets_a_part_of_its_job", "", &[(&script, "300000\n")]);
