@@ -285,9 +285,10 @@ fn is_unreached(status: &Status) -> bool {
     cause::<tonic::ConnectError>(status).is_some() || cause(status).is_some_and(is_refused)
 }
 
-/// Returns whether the client's own timer has ended the attempt.
+/// Returns whether the client's own timer has ended the attempt: that of the request, or that of a ping.
 fn is_timeout(status: &Status) -> bool {
     cause::<tonic::TimeoutExpired>(status).is_some()
+        || cause(status).is_some_and(hyper::Error::is_timeout)
 }
 
 /// Returns whether the connection broke, or the answer is not gRPC. A node's own errors have details.
@@ -441,6 +442,21 @@ mod tests {
             .await
             .unwrap_err();
         assert!(error.message.starts_with(&address), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_node_that_answers_no_ping_is_not_taken_for_another_protocol() {
+        // The system accepts connections for it, as for a node that is paused.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let soon = Duration::from_millis(20);
+        let ping = |endpoint: tonic::transport::Endpoint| {
+            endpoint.http2_keep_alive_interval(soon).keep_alive_timeout(soon)
+        };
+        let channel = crate::Channel::new(&address, None, ping).unwrap();
+        let mut log = crate::connection::log_client(&channel);
+        let status = log.submit(v1::SubmitRequest::default()).await.unwrap_err();
+        assert!(is_timeout(&status), "{status:?}");
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ use crate::v1::queues_client::QueuesClient;
 use crate::write::Write;
 
 /// The longest wait at one node. One that is paused is noticed only afterwards.
-const POLL: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_secs(2);
 
 /// A queue, which hands each record of its topic to one worker at a time. [`Client::queue`] returns it. Clones are
 /// cheap.
