@@ -208,7 +208,7 @@ fn commands_find_each_node_behind_a_balancer() {
         ensure!(!said.contains("down"), "{said}");
         says(&format!("clients {node}"), 0, &format!("only the clients of n{follower}"))?;
         let bench = "bench --duration=1s --warm-up=0s --clients=1 --rate=20";
-        says(&format!("{bench} {node}"), 0, "followers take the load")?;
+        says(&format!("{bench} {node}"), 0, "followers may take the load")?;
         all_say(cluster, follower, &[(&format!("transfer --to={follower}"), 0, "leads")])
     });
 }

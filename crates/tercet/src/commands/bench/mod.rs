@@ -175,7 +175,7 @@ async fn targets(client: &Client, to: BenchTarget) -> anyhow::Result<Vec<Vec<Str
         if begun.elapsed() > ELECTION {
             if let Some(place) = follower {
                 output::note(
-                    "note: the leader is not at these addresses, so followers take the load",
+                    "note: these addresses have not led to the leader, so followers may take the load",
                 );
                 break place;
             }

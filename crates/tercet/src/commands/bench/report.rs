@@ -36,6 +36,9 @@ fn shown(us: u64) -> String {
     }
 }
 
+/// The share of a run's requests that may still be in flight at its end without a mention.
+const IN_FLIGHT_SHARE: f64 = 0.02;
+
 /// The result of a run, with its load.
 pub(super) struct Report {
     load: Load,
@@ -68,6 +71,22 @@ impl Report {
     fn errors(&self) -> String {
         let told = self.measured.seen.errors.iter().map(|(why, count)| format!("{count} × {why}"));
         told.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns about how many requests of an open loop were due, and got neither an answer nor an error.
+    #[allow(clippy::cast_precision_loss, reason = "it is an estimate")]
+    fn unanswered(&self) -> Option<f64> {
+        let Measured { seen, took, .. } = &self.measured;
+        // Each follower measures each value of a request.
+        let samples_per_request = match self.load.what {
+            Operation::Tail => self.load.clients * self.load.records,
+            Operation::Submit | Operation::Read => 1,
+        };
+        let due = self.load.rate? * took.as_secs_f64();
+        let answered = seen.latency.len() as f64 / samples_per_request as f64;
+        let failed = seen.errors.values().sum::<u64>() as f64;
+        let unanswered = (due - answered - failed).floor();
+        Some(unanswered).filter(|count| *count > (due * IN_FLIGHT_SHARE).max(1.0))
     }
 
     fn rate(&self) -> f64 {
@@ -134,6 +153,12 @@ impl Report {
         let _ = write!(text, " max {}", shown(self.measured.seen.latency.max()));
         let errors = self.errors();
         let _ = write!(text, "\n  errors      {}", if errors.is_empty() { "0" } else { &errors });
+        if let Some(count) = self.unanswered() {
+            let _ = write!(
+                text,
+                "\n  unanswered  about {count} requests, which the latency leaves out"
+            );
+        }
         text
     }
 
@@ -154,7 +179,8 @@ impl Report {
                 "p50": self.at(0.5), "p90": self.at(0.9), "p99": self.at(0.99),
                 "p99_9": self.at(0.999), "max": measured.seen.latency.max(),
             },
-            "errors": measured.seen.errors, "each_second": measured.seconds,
+            "errors": measured.seen.errors, "unanswered": self.unanswered(),
+            "each_second": measured.seconds,
         })
         .to_string()
     }
@@ -382,6 +408,15 @@ mod tests {
         assert_eq!(json["records"], 600);
         assert!(json["latency_us"]["max"].as_u64().is_some_and(|max| (3000..3010).contains(&max)));
         assert_eq!(json["each_second"].as_array().map(Vec::len), Some(3));
+    }
+
+    #[test]
+    fn requests_that_were_due_and_got_no_answer_are_counted() {
+        let mut report = report();
+        assert!(!report.text().contains("unanswered"), "{}", report.text());
+        report.load.rate = Some(150.0);
+        assert!(report.text().contains("unanswered  about 147 requests"), "{}", report.text());
+        assert!(report.json().contains("\"unanswered\":147"), "{}", report.json());
     }
 
     #[test]
