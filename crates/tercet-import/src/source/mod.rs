@@ -35,6 +35,9 @@ pub struct Source {
     known: Mutex<Known>,
 }
 
+/// The bytes of partitions, by their topics and numbers.
+pub type Sizes = BTreeMap<(String, i32), u64>;
+
 /// The state of a cluster's topics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Metadata {
@@ -246,7 +249,7 @@ impl Source {
     ///
     /// # Errors
     /// A broker fails. Before Kafka 3.2, a user without Describe on the cluster gets no sizes instead.
-    pub async fn sizes(&self, topics: &[String]) -> Result<BTreeMap<(String, i32), u64>, Error> {
+    pub async fn sizes(&self, topics: &[String]) -> Result<Sizes, Error> {
         let topics: BTreeSet<_> = topics.iter().collect();
         let mut sizes = BTreeMap::new();
         for (_, link) in self.brokers().await? {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tercet_client::{Reason, v1};
 use tercet_text::{show_size, visible};
 
-use super::groups::{PlannedGroup, UNLISTED_GROUPS};
+use super::groups::{PlannedGroup, UNLISTED_GROUPS, lacks_describe};
 use super::survey::{Partition, Survey, stream_of};
 use super::{CONCURRENCY, Failure, Import};
 use crate::source::Hearing;
@@ -65,9 +65,8 @@ impl Import<'_> {
         if running(&before).next().is_none() {
             return Ok(Finished::default());
         }
-        // The right to see sizes is also the right to list all groups.
         let first = [before.topics[0].name.clone()];
-        if self.source.sizes(&first).await.unwrap_or_default().is_empty() {
+        if lacks_describe(&self.source.sizes(&first).await) {
             self.note(UNLISTED_GROUPS);
         }
         let copied = self.copy_in_rounds(false).await?;

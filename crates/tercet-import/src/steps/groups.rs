@@ -10,10 +10,18 @@ use tercet_text::{show_size, visible};
 
 use super::survey::{Survey, matches};
 use super::{CONCURRENCY, Failure, Import};
-use crate::source::{Cause, Code, Error, Group, GroupOffset};
+use crate::source::{Cause, Code, Error, Group, GroupOffset, Sizes};
 
 pub(super) const UNLISTED_GROUPS: &str = "without Describe on the source's cluster, only the groups that this user may \
                                           describe are listed, and move: check that none of yours is missing";
+
+/// Returns whether the answer for sizes shows that the user may not describe the cluster, and so not list all groups.
+pub(super) fn lacks_describe(sizes: &Result<Sizes, Error>) -> bool {
+    match sizes {
+        Ok(sizes) => sizes.is_empty(),
+        Err(error) => matches!(error.cause, Cause::Refused(_, Code::CLUSTER_AUTHORIZATION_FAILED)),
+    }
+}
 
 /// The least that a group and an offset take in Tercet's table of offsets, without their name and metadata.
 const GROUP_BYTES: usize = 30;

@@ -9,10 +9,10 @@ use tercet_text::show_size;
 
 use super::compare::SourceRecords;
 use super::gaps::END_GAP;
-use super::groups::{PlannedGroup, UNLISTED_GROUPS};
+use super::groups::{PlannedGroup, UNLISTED_GROUPS, lacks_describe};
 use super::survey::{Partition, Survey, Topic};
 use super::{Backoff, CONCURRENCY, Failure, Import};
-use crate::source::{FetchLimits, Hearing};
+use crate::source::{Error, FetchLimits, Hearing, Sizes};
 
 /// About the most that a partition takes in the table of streams without its name, and what a topic adds.
 const PARTITION_BYTES: usize = 168;
@@ -51,6 +51,19 @@ pub struct PlannedTopic {
     pub state: &'static str,
 }
 
+/// Returns the warnings for an answer that lacks some sizes.
+fn unknown_sizes(sizes: &Result<Sizes, Error>) -> Vec<String> {
+    let unknown = "sizes are unknown, so the disks are not checked";
+    if lacks_describe(sizes) {
+        let advice = format!("{unknown}: allow this user Describe on the source's cluster");
+        return vec![advice, UNLISTED_GROUPS.to_owned()];
+    }
+    match sizes {
+        Ok(_) => vec![format!("{unknown}: no broker reports those of some partitions")],
+        Err(error) => vec![format!("{unknown}: {error}")],
+    }
+}
+
 impl Import<'_> {
     /// Looks at both clusters.
     ///
@@ -59,14 +72,16 @@ impl Import<'_> {
     pub async fn plan(&self) -> Result<Plan, Failure> {
         let survey = self.first_survey(Hearing::All).await?;
         let names = Vec::from_iter(survey.topics.iter().map(|topic| topic.name.clone()));
-        let sizes = self.source.sizes(&names).await.unwrap_or_default();
+        let sizes = self.source.sizes(&names).await;
         let (groups, problems) = self.groups(&survey).await?;
         let mut plan = Plan { groups, problems, ..Plan::default() };
         plan.problems.extend(survey.failures.iter().map(|failure| failure.message.clone()));
         let mut needed = 0;
         for partitions in survey.partitions.chunk_by(|a, b| a.topic.name == b.topic.name) {
             let topic = &partitions[0].topic;
-            let size = |it: &Partition| sizes.get(&(topic.name.clone(), it.number)).copied();
+            let size = |it: &Partition| {
+                sizes.as_ref().ok()?.get(&(topic.name.clone(), it.number)).copied()
+            };
             let bytes = partitions
                 .iter()
                 .map(size)
@@ -92,8 +107,7 @@ impl Import<'_> {
             });
         }
         if plan.topics.iter().any(|topic| topic.bytes.is_none()) {
-            let why = "sizes are unknown, so the disks are not checked: allow this user Describe on the source's cluster";
-            plan.warnings.splice(..0, [why, UNLISTED_GROUPS].map(str::to_owned));
+            plan.warnings.splice(..0, unknown_sizes(&sizes));
         }
         plan.problems.extend(check_catalog(&survey));
         plan.warnings.extend(survey.partitions.iter().filter_map(Partition::held_back));
@@ -267,4 +281,21 @@ fn check_catalog(survey: &Survey) -> Option<String> {
             show_size(free)
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::source::{Cause, Code};
+
+    #[test]
+    fn only_a_refusal_makes_unknown_sizes_a_matter_of_permissions() {
+        let warnings =
+            |cause| unknown_sizes(&Err(Error { broker: "b:1".to_owned(), cause })).join(" ");
+        let refused =
+            warnings(Cause::Refused("DescribeLogDirs", Code::CLUSTER_AUTHORIZATION_FAILED));
+        assert!(refused.contains("allow this user Describe"), "{refused}");
+        let down = warnings(Cause::Closed);
+        assert!(down.contains("b:1") && !down.contains("Describe"), "{down}");
+    }
 }
