@@ -2,6 +2,7 @@
 //! need no second vocabulary. A program reports no events: they follow from its states and messages.
 
 use tercet_raft::{ConflictHint, DenyReason, Event, Index, LogPos, NodeId, RoleKind, Term};
+use tercet_replica::report::{OLD_TERM, OTHER_TERM, TOO_SHORT};
 
 use crate::protocol::{Append, Body, Exchange, Input, Message, State};
 use crate::referee::{Knowledge, common};
@@ -108,6 +109,21 @@ fn of_request(exchange: &Exchange, request: &Message) -> Vec<Event> {
             conflict(before, append).map(rejected).into_iter().collect()
         }
         Body::Append(_) | Body::VoteReply { .. } | Body::AppendReply { .. } => Vec::new(),
+    }
+}
+
+/// Returns the reason that Figure 2 gives a node to refuse the request of an exchange, if there is one.
+pub(crate) fn reason_to_refuse(exchange: &Exchange) -> Option<&'static str> {
+    let request = exchange.input.message()?;
+    let before = &exchange.before;
+    match &request.body {
+        Body::Vote { last } => reason_to_deny(before, request.term, *last).map(|it| it.name()),
+        Body::Append(_) if request.term < before.term => Some(OLD_TERM),
+        Body::Append(append) => conflict(before, append).map(|hint| match hint {
+            ConflictHint::TooShort { .. } => TOO_SHORT,
+            ConflictHint::Term { .. } => OTHER_TERM,
+        }),
+        Body::VoteReply { .. } | Body::AppendReply { .. } => None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use tercet_lab::trace::InputPlace;
 use tercet_raft::NodeId;
 use tercet_text::visible;
 
@@ -68,6 +69,8 @@ pub struct Finding {
     pub answered_again: Option<String>,
     /// The lines that the program wrote to standard error after the input.
     pub stderr: Vec<String>,
+    /// Where the input stands in the trace, if the run is recorded.
+    pub(crate) place: Option<InputPlace>,
 }
 
 impl Finding {
@@ -83,6 +86,7 @@ impl Finding {
             answered: None,
             answered_again: None,
             stderr: Vec::new(),
+            place: None,
         }
     }
 
@@ -99,6 +103,7 @@ impl Finding {
             received: Some(exchange.input.line(exchange.node)),
             answered: Some(exchange.line.trim_end().to_owned()),
             stderr: exchange.stderr.clone(),
+            place: exchange.place,
             ..Self::new(exchange.node, breach)
         }
     }

@@ -18,8 +18,6 @@ use crate::protocol::{Body, Message, Origin};
 pub(crate) struct Packet {
     pub(crate) message: Rc<Message>,
     pub(crate) origin: Origin,
-    /// Its place among the reports, if they are kept.
-    report: Option<usize>,
 }
 
 impl Gated for Packet {
@@ -61,14 +59,21 @@ impl Network {
         }
     }
 
-    pub(crate) fn send(&mut self, now: Duration, message: &Rc<Message>, origin: Origin) {
+    /// Sends a message. `refusal` is why it refuses, if it does so for a reason.
+    pub(crate) fn send(
+        &mut self,
+        now: Duration,
+        message: &Rc<Message>,
+        origin: Origin,
+        refusal: Option<&str>,
+    ) {
         let report = self.reports.as_mut().map(|reports| {
-            reports.push(report_of(now, message));
+            reports.push(report_of(now, message, refusal));
             reports.len() - 1
         });
         let (gate, mut passed) = (self.gates.entry(message.from).or_default(), Vec::new());
         let why = if gate.cut.contains(&message.to) { "cut" } else { "dropped" };
-        let packet = Packet { message: Rc::clone(message), origin, report };
+        let packet = Packet { message: Rc::clone(message), origin: Origin { report, ..origin } };
         match gate.send(message.to, packet.clone(), &mut passed) {
             Some(number) => self.update(&packet, |report| report.held = Some(number)),
             None if passed.is_empty() => self.lose(now, &packet, why),
@@ -95,11 +100,11 @@ impl Network {
             let latest = self.latest.entry((packet.message.from, to)).or_default();
             *latest = (now + self.latency + jitter).max(*latest);
             let arrives = latest.saturating_add(later);
-            if let (Some(reports), Some(place)) = (&mut self.reports, packet.report)
+            if let (Some(reports), Some(place)) = (&mut self.reports, packet.origin.report)
                 && reports[place].arrives.is_some()
             {
                 // The gate has doubled the message.
-                packet.report = Some(reports.len());
+                packet.origin.report = Some(reports.len());
                 reports.push(reports[place].clone());
             }
             self.update(&packet, |report| {
@@ -144,7 +149,7 @@ impl Network {
     }
 
     fn update(&mut self, packet: &Packet, change: impl FnOnce(&mut report::Message)) {
-        if let (Some(reports), Some(place)) = (&mut self.reports, packet.report) {
+        if let (Some(reports), Some(place)) = (&mut self.reports, packet.origin.report) {
             change(&mut reports[place]);
         }
     }
@@ -170,7 +175,7 @@ impl Network {
     }
 }
 
-fn report_of(now: Duration, message: &Message) -> report::Message {
+fn report_of(now: Duration, message: &Message, refusal: Option<&str>) -> report::Message {
     let mut report = report::Message {
         at: micros(now),
         from: message.from.slot(),
@@ -195,6 +200,9 @@ fn report_of(now: Duration, message: &Message) -> report::Message {
         Body::AppendReply { prev, last: None } => {
             (report.ok, report.prev) = (Some(false), Some(*prev as u64));
         }
+    }
+    if report.ok == Some(false) {
+        report.reason = refusal.map(str::to_owned);
     }
     report
 }

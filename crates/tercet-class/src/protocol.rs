@@ -5,6 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use serde_json::{Value, json};
+use tercet_lab::trace::InputPlace;
 use tercet_raft::{LogPos, NodeId, RoleKind};
 use tercet_replica::gate::MessageKind;
 
@@ -178,6 +179,8 @@ pub(crate) struct Origin {
     pub(crate) cause: u64,
     /// The number of messages before it that each caused the next.
     pub(crate) depth: usize,
+    /// Its place among the reports, if they are kept.
+    pub(crate) report: Option<usize>,
 }
 
 /// A line from the lab to a node.
@@ -191,6 +194,17 @@ pub(crate) enum Input {
 }
 
 impl Input {
+    /// Returns the name of its kind in a trace.
+    pub(crate) const fn kind(&self) -> &'static str {
+        match self {
+            Self::Start { .. } => "start",
+            Self::ElectionTimeout => "election_timeout",
+            Self::Heartbeat => "heartbeat",
+            Self::Submit { .. } => "submit",
+            Self::Message(..) => "message",
+        }
+    }
+
     /// Returns the line for this node, without its end.
     pub(crate) fn line(&self, node: NodeId) -> String {
         match self {
@@ -235,6 +249,8 @@ pub(crate) enum Reply {
 /// One input of a node with its answer.
 #[derive(Debug)]
 pub(crate) struct Exchange {
+    /// Where the input stands in the trace, if the run is recorded.
+    pub(crate) place: Option<InputPlace>,
     /// Its number in the run, from 1.
     pub(crate) number: u64,
     pub(crate) node: NodeId,

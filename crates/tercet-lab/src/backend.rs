@@ -223,6 +223,9 @@ pub struct LabEvent {
 }
 
 impl LabEvent {
+    /// The kind of the event that a script has deleted the log of a node that is down.
+    pub const WIPED: &str = "wiped";
+
     /// Converts an event of a trace. Returns `None` if no node can have its number.
     pub fn of(event: &Event) -> Option<Self> {
         Some(Self {

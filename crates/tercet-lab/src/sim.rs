@@ -160,7 +160,7 @@ impl SimBackend {
                 cut,
                 events: &events,
                 sent: flights.len(),
-                message: &|place| message(&flights[place], self.started),
+                message: &|place| message(&flights[place], &flights[..place], self.started),
             });
         }
         self.events.extend(events);
@@ -313,10 +313,12 @@ pub fn lab_event(begun: Time, happened: &WorldEvent) -> LabEvent {
     }
 }
 
-/// Converts a message with its present fate.
-fn message(flight: &Flight, started: Time) -> Message {
+/// Converts a message with its present fate. `earlier` are the messages that were sent before it.
+fn message(flight: &Flight, earlier: &[Flight], started: Time) -> Message {
     let at = |time: Time| micros(time.since(started));
-    let mut item = Message::new(at(flight.sent), flight.from, flight.to, &flight.message);
+    let has_led =
+        |term| earlier.iter().rev().any(|it| it.from == flight.to && it.is_append_of(term));
+    let mut item = Message::new(at(flight.sent), flight.from, flight.to, &flight.message, has_led);
     (item.held, item.released) = (flight.held, flight.released.map(at));
     match flight.fate {
         Some(FlightFate::Arrives(time)) => item.arrives = Some(at(time)),

@@ -39,6 +39,8 @@ fn time_of(item: &Item) -> Micros {
         | Item::Answer { at, .. }
         | Item::Told { at, .. }
         | Item::Broken { at, .. }
+        | Item::Fault { at, .. }
+        | Item::Done { at, .. }
         | Item::End { at } => *at,
         Item::Run { .. } | Item::Error { .. } | Item::Branch { .. } => panic!("{item:?}"),
     }
@@ -161,6 +163,8 @@ fn traces_agree_with_the_simulator() {
                     | Item::Ask { .. }
                     | Item::Answer { .. }
                     | Item::Told { .. }
+                    | Item::Fault { .. }
+                    | Item::Done { .. }
                     | Item::Broken { .. } => {}
                 }
             }

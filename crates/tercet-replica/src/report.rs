@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tercet_raft::{AppendOutcome, Message as Content, NodeId, SlotState, Table};
+use tercet_raft::{AppendOutcome, ConflictHint, Message as Content, NodeId, SlotState, Table};
 
 use crate::content::{LoggedContent, LoggedEntry};
 use crate::io::PeerMessage;
@@ -220,10 +220,11 @@ pub struct Message {
     /// The type, as scripts write it: `Append`.
     #[serde(rename = "type")]
     pub of_type: String,
-    /// Whether a reply grants a vote or accepts entries.
+    /// Whether a reply grants what was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ok: Option<bool>,
-    /// Why a vote is refused.
+    /// Why a reply refuses. For votes it is the name of a `DenyReason`. For entries and heartbeats it
+    /// is [`OLD_TERM`], [`TOO_SHORT`] or [`OTHER_TERM`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The index of the last entry: of a candidate's log, or up to which a follower has the
@@ -266,9 +267,25 @@ pub struct Message {
     pub seq: Option<u64>,
 }
 
+/// The reason of a refusal: the request's term is over.
+pub const OLD_TERM: &str = "old-term";
+/// The reason of a refusal: the log ends before the entry that the request builds on.
+pub const TOO_SHORT: &str = "too-short";
+/// The reason of a refusal: the entry that the request builds on has another term in this log.
+pub const OTHER_TERM: &str = "other-term";
+
 impl Message {
     /// Describes a message that is sent at this time. Its fate is not known yet.
-    pub fn new(at: Micros, from: NodeId, to: NodeId, message: &PeerMessage) -> Self {
+    ///
+    /// `has_led` says whether the receiver has led a term. A reply has no field that says "your term
+    /// is over": it only has a later term than the one that its receiver led.
+    pub fn new(
+        at: Micros,
+        from: NodeId,
+        to: NodeId,
+        message: &PeerMessage,
+        has_led: impl FnOnce(u64) -> bool,
+    ) -> Self {
         let mut item = Self {
             at,
             from: from.slot(),
@@ -279,6 +296,10 @@ impl Message {
         if let PeerMessage::Raft { envelope, .. } = message {
             item.term = envelope.term.0;
             item.fill(&envelope.message);
+            if refuses_old_term(&envelope.message, || has_led(envelope.term.0)) {
+                item.ok = Some(false);
+                item.reason = Some(OLD_TERM.to_owned());
+            }
         }
         item
     }
@@ -302,22 +323,45 @@ impl Message {
                 AppendOutcome::Accepted { last } => {
                     (self.ok, self.last) = (Some(true), Some(last.0));
                 }
-                AppendOutcome::Rejected { prev, .. } => {
+                AppendOutcome::Rejected { prev, hint } => {
                     (self.ok, self.prev) = (Some(false), Some(prev.index.0));
+                    let reason = match hint {
+                        ConflictHint::TooShort { .. } => TOO_SHORT,
+                        ConflictHint::Term { .. } => OTHER_TERM,
+                    };
+                    self.reason = Some(reason.to_owned());
                 }
             },
             Content::Heartbeat { commit, .. } => self.commit = Some(commit.0),
             Content::Head { to, .. } => self.commit = Some(to.index.0),
+            Content::ReadIndexReply { index, .. } => self.ok = Some(index.is_some()),
             Content::HeartbeatReply { .. }
             | Content::LearnerReply { outcome: None }
             | Content::Rejoin
             | Content::Fetch { .. }
             | Content::FetchReply { .. }
             | Content::TimeoutNow
-            | Content::ReadIndex { .. }
-            | Content::ReadIndexReply { .. } => {}
+            | Content::ReadIndex { .. } => {}
         }
     }
+}
+
+/// Returns whether a message answers a leader of an earlier term. `is_to_leader` says whether its
+/// receiver has led the message's own term.
+fn refuses_old_term(content: &Content, is_to_leader: impl FnOnce() -> bool) -> bool {
+    if let Content::HeartbeatReply { round } = content {
+        return *round == 0 && !is_to_leader();
+    }
+    let (Content::AppendReply { outcome, .. } | Content::LearnerReply { outcome: Some(outcome) }) =
+        content
+    else {
+        return false;
+    };
+    let AppendOutcome::Rejected { prev, hint: ConflictHint::TooShort { last } } = outcome else {
+        return false;
+    };
+    // The receiver may lead again. Then a log that is long enough shows that the request was old.
+    *last >= prev.index || !is_to_leader()
 }
 
 /// An event on a node.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
-use tercet_raft::{Event as CoreEvent, NodeId, Status};
+use tercet_raft::{Event as CoreEvent, NodeId, RoleKind, Status};
 use tercet_replica::MessageKind;
 use tercet_replica::report::{
     Entry, Event, Health, Message, Micros, Peer, State, is_worth_telling, micros,
@@ -46,9 +46,11 @@ pub(crate) enum Report {
 /// Returns whether a stream of reports can have items of this kind.
 pub(crate) fn is_kind(kind: &str) -> bool {
     // `none` asks only for the items about the stream.
-    let of_stream = ["none", "live", "clock", "gap", "away", "step", "told"];
+    let of_stream = ["none", "live", "clock", "gap", "away"];
+    let of_lab = ["step", "told", "done", "crashed", "paused", "resumed", "wiped"];
     let of_node = ["state", "message", "notice", "warning", "audit"];
-    [&of_stream, &of_node[..], tercet_raft::Event::KINDS].iter().any(|kinds| kinds.contains(&kind))
+    let all = [&of_stream[..], &of_lab, &of_node, tercet_raft::Event::KINDS];
+    all.iter().any(|kinds| kinds.contains(&kind))
 }
 
 impl Report {
@@ -242,6 +244,8 @@ pub(crate) struct Reporter {
     health: Option<Health>,
     /// When the last message that changed nothing was reported, by sender.
     heartbeats: BTreeMap<NodeId, Micros>,
+    /// The latest term that this process has led.
+    led: Option<u64>,
 }
 
 impl Reporter {
@@ -260,6 +264,7 @@ impl Reporter {
             sync: None,
             health: None,
             heartbeats: BTreeMap::new(),
+            led: None,
         }
     }
 
@@ -273,6 +278,9 @@ impl Reporter {
     pub(crate) fn event(&mut self, term: u64, event: &CoreEvent) {
         if let CoreEvent::Truncated { from, .. } = event {
             self.changed_from = self.changed_from.min(from.0);
+        }
+        if let CoreEvent::Role { role: RoleKind::Leader, term, .. } = event {
+            self.led = Some(term.0);
         }
         let kind = event.kind();
         // A busy leader commits thousands of times a second.
@@ -329,7 +337,7 @@ impl Reporter {
             }
             *last = at;
         }
-        let mut message = Message::new(at, from, self.node, message);
+        let mut message = Message::new(at, from, self.node, message, |term| self.led == Some(term));
         message.arrives = Some(at);
         message.seq = (!changes_nothing).then(|| self.next_seq());
         self.history.push(Report::Message(message), changes_nothing);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tercet_raft::{NodeId, Time};
+use tercet_raft::{Message, NodeId, Time};
 use tercet_replica::PeerMessage;
 
 /// A message from one node to another, and its fate.
@@ -22,6 +22,14 @@ pub struct Flight {
     pub released: Option<Time>,
     /// The fate; `None` while the gate holds the message.
     pub fate: Option<FlightFate>,
+}
+
+impl Flight {
+    /// Returns whether the message is an Append of this term, which only its leader sends.
+    pub const fn is_append_of(&self, term: u64) -> bool {
+        let PeerMessage::Raft { envelope, .. } = &self.message else { return false };
+        envelope.term.0 == term && matches!(envelope.message, Message::Append { .. })
+    }
 }
 
 /// The fate of a message.

@@ -17,13 +17,13 @@ use std::time::Duration;
 use tercet_lab::ast::{Script, Timers};
 use tercet_lab::backend::{ClientAnswer, Done, LabEvent, NodeView, Ticket, WorldError};
 use tercet_lab::given_of;
-use tercet_lab::trace::SharedRecorder;
+use tercet_lab::trace::{InputPlace, SharedRecorder};
 use tercet_raft::{NodeId, Random};
 use tercet_replica::report::micros;
 use tercet_sim::WorldConfig;
 
 use crate::answer;
-use crate::events::events_of;
+use crate::events::{events_of, reason_to_refuse};
 use crate::finding::{Breach, Finding, breach};
 use crate::network::Network;
 use crate::process::Process;
@@ -166,6 +166,9 @@ impl<'a> Cluster<'a> {
             let fact = "wrote more than one answer to an earlier input";
             finding = Finding::new(finding.node, breach(Rule::OneAnswer, fact));
         }
+        if let (Some(recorder), Some(place)) = (&self.recorder, finding.place) {
+            recorder.borrow_mut().blame(finding.node, place);
+        }
         let text = finding.to_string();
         self.record.borrow_mut().finding.get_or_insert(finding);
         WorldError(text)
@@ -248,8 +251,16 @@ impl<'a> Cluster<'a> {
         checked.and_then(|()| self.count_burst(exchange))
     }
 
+    /// Returns where an input that a node gets now stands in the trace, if the run is recorded.
+    fn place_of(&self, input: &Input) -> Option<InputPlace> {
+        let items_before = self.recorder.as_ref()?.borrow().item_count();
+        let message = if let Input::Message(_, origin) = input { origin.report } else { None };
+        Some(InputPlace { items_before, at: self.now, kind: input.kind(), message })
+    }
+
     /// Writes an input to the program, and reads its answer.
     fn ask(&mut self, id: NodeId, input: Input) -> Result<Exchange, Box<Finding>> {
+        let place = self.place_of(&input);
         let (nodes, now) = (self.config.nodes, self.now);
         let node = self.nodes.get_mut(&id).expect("it is a member");
         let (received, before) = (input.line(id), node.state.clone());
@@ -267,7 +278,7 @@ impl<'a> Cluster<'a> {
                 self.events.0.extend(stderr.iter().map(event));
                 self.exchanges += 1;
                 let (number, line) = (self.exchanges, line.unwrap_or_default());
-                Ok(Exchange { number, node: id, before, input, answer, line, stderr })
+                Ok(Exchange { place, number, node: id, before, input, answer, line, stderr })
             }
             Err(breach) => {
                 let finding = Finding {
@@ -275,6 +286,7 @@ impl<'a> Cluster<'a> {
                     received: Some(received),
                     answered: line.filter(|_| breach.rule != Rule::StrayPrint),
                     stderr,
+                    place,
                     ..Finding::new(id, breach)
                 };
                 Err(Box::new(finding))
@@ -348,8 +360,9 @@ impl<'a> Cluster<'a> {
         if let Input::Message(_, cause) = &exchange.input {
             (origin.cause, origin.depth) = (cause.sent_in, cause.depth + 1);
         }
+        let refusal = reason_to_refuse(exchange);
         for message in &exchange.answer.send {
-            self.network.send(self.now, message, origin);
+            self.network.send(self.now, message, origin, refusal);
         }
     }
 

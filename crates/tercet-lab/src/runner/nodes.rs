@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tercet_raft::NodeId;
 
-use super::{DynRunner, ELECTIONS, StepError, Stepped};
-use crate::ast::{MOST_NODES, Mutant, NodeRef, NodeRefs, Pred};
-use crate::backend::{Backend, Done};
+use super::{DynRunner, ELECTIONS, Progress, StepError, Stepped};
+use crate::ast::{MOST_NODES, Mutant, NodeRef, NodeRefs, Pred, Wipe};
+use crate::backend::{Backend, Done, LabEvent};
 use crate::setup::switch;
 
 impl DynRunner<'_, '_> {
@@ -72,6 +72,21 @@ impl DynRunner<'_, '_> {
 
     pub(super) fn resume(&mut self, nodes: &NodeRefs) -> Stepped {
         self.each(&self.processes(nodes), |backend, node| backend.resume(node))
+    }
+
+    pub(super) fn wipe(&mut self, nodes: &NodeRefs, what: Wipe) -> Stepped {
+        for node in self.nodes(nodes)? {
+            self.backend.wipe(node, what)?;
+            let down = self.views.iter().find(|view| view.node == node && !view.up);
+            // A node that is down cannot report that its log is gone.
+            if let Some(view) = down.filter(|_| what != Wipe::Meta) {
+                let at = self.backend.elapsed();
+                let event =
+                    LabEvent::spoken(at, node, view.term, LabEvent::WIPED, "its log is gone");
+                (self.tell)(Progress::Event(event));
+            }
+        }
+        self.observe()
     }
 
     pub(super) fn set_heartbeat(

@@ -58,9 +58,7 @@ impl DynRunner<'_, '_> {
             StepKind::Restart(nodes) => self.restart(nodes),
             StepKind::Pause(nodes) => self.pause(nodes),
             StepKind::Resume(nodes) => self.resume(nodes),
-            StepKind::Wipe { nodes, what } => {
-                self.each(nodes, |backend, node| backend.wipe(node, *what))
-            }
+            StepKind::Wipe { nodes, what } => self.wipe(nodes, *what),
             StepKind::Tear { node, count } => Ok(self.backend.tear(self.node(node)?, *count)?),
             StepKind::SetHeartbeat { node, interval, until_stepdown } => {
                 self.set_heartbeat(node, *interval, *until_stepdown)

@@ -136,6 +136,26 @@ pub enum Item {
         /// The entries that contradict each other, as node and index.
         cells: Vec<(Slot, u64)>,
     },
+    /// A student's node gets the input to which it answers against a rule. The items before this one
+    /// show the state in which it gets it.
+    Fault {
+        /// When the node gets the input.
+        at: Micros,
+        /// The node.
+        node: Slot,
+        /// The kind of the input: `start`, `election_timeout`, `heartbeat`, `submit` or `message`.
+        input: String,
+        /// If the input is a message: how many messages of the branch come before its item.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        message: Option<usize>,
+    },
+    /// A step has succeeded on running nodes. A line that was entered can have several steps.
+    Done {
+        /// When the step began.
+        at: Micros,
+        /// The step as it is written.
+        text: String,
+    },
     /// The steps of the branch are over. The check that every script ends with follows.
     End {
         /// When they are over.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use item::Item;
 pub(crate) use item::unnamed_value;
-pub use record::{Moment, Recorder, SharedRecorder};
+pub use record::{InputPlace, Moment, Recorder, SharedRecorder};
 pub use tercet_replica::report::{Entry, Event, Message, Micros, Peer, Slot, State};
 
 use crate::ast::{Script, StepKind};

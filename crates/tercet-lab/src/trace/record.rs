@@ -38,6 +38,19 @@ pub struct Moment<'a> {
     pub message: &'a dyn Fn(usize) -> Message,
 }
 
+/// The place in a recorded run at which a node got an input.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct InputPlace {
+    /// The number of items before it; see [`Recorder::item_count`].
+    pub items_before: usize,
+    /// The time since the beginning of the run.
+    pub at: std::time::Duration,
+    /// The kind of the input, as [`Item::Fault`] has it.
+    pub kind: &'static str,
+    /// If the input is a message: its number in the run, from 0.
+    pub message: Option<usize>,
+}
+
 /// The items of a run so far.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
@@ -123,6 +136,23 @@ impl Recorder {
     }
 
     // --- what the cluster reports ---
+
+    /// Returns the number of items so far.
+    pub const fn item_count(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Marks the input to which a node has answered against a rule. That ends the branch.
+    pub fn blame(&mut self, node: NodeId, place: InputPlace) {
+        let InputPlace { items_before, at, kind, message } = place;
+        let input = kind.to_owned();
+        let fault = Item::Fault { at: micros(at), node: node.slot(), input, message };
+        self.now = self.now.max(micros(at));
+        self.items.insert(items_before, fault);
+        for (item, _) in self.open.iter_mut().filter(|(item, _)| *item >= items_before) {
+            *item += 1;
+        }
+    }
 
     /// Records what changed since the last moment: first states, then events, then messages.
     pub fn look(&mut self, moment: &Moment<'_>) {
@@ -214,7 +244,7 @@ impl Recorder {
                 Item::Step { at, line: Some(*line), text: text.clone(), ok: true, found: None }
             }
             Progress::Event(event) => {
-                if !self.shown.is_empty() {
+                if !self.shown.is_empty() && event.kind != LabEvent::WIPED {
                     // The cluster has reported it already.
                     return;
                 }

@@ -255,6 +255,8 @@ impl Shown {
             | Item::Message(_)
             | Item::Link { .. }
             | Item::Ask { .. }
+            | Item::Fault { .. }
+            | Item::Done { .. }
             | Item::End { .. } => return,
         };
         self.lines.push(text);

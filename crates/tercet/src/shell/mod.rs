@@ -38,6 +38,7 @@ use crate::output::{self, Failure};
 pub(crate) use client::BlockingClient;
 pub(crate) use input::{Input, PipedInput, Terminal, restore_terminal};
 pub(crate) use menu::cancel_item;
+pub(crate) use menu::is_item;
 pub(crate) use plain::Plain;
 pub(crate) use real::Real;
 pub(crate) use run::{answer_lines, do_lines};
@@ -264,7 +265,7 @@ impl<'a> Shell<'a> {
         if let Some(word) = word.filter(|word| !word.is_for(kind)) {
             return Err(usage(word.instead()));
         }
-        let is_item = menu::is_item(first);
+        let is_item = is_item(first);
         if is_item && kind == Kind::Plain {
             return Err(usage(words::needs_the_lab(first)));
         }
@@ -337,7 +338,7 @@ impl<'a> Shell<'a> {
             ["export", format] => self.export(format, None)?,
             ["export", format, file] => self.export(format, Some(file))?,
             ["menu"] => self.print_menu()?,
-            [word, answers @ ..] if menu::is_item(word) => self.menu(word, answers)?,
+            [word, answers @ ..] if is_item(word) => self.menu(word, answers)?,
             ["undo" | "back" | "history" | "fork" | "switch" | "branches", ..] => {
                 self.travel(words)?;
             }

@@ -13,11 +13,13 @@ use tercet_lab::backend::members_of;
 use tercet_lab::{Lab, Runner, interrupt, parse};
 use tercet_raft::{NodeId, Profile};
 use tercet_replica::faults::ActiveFaults;
+use tercet_server::watch;
 
-use super::input::Completions;
+use super::input::{Completions, NoInput};
 use super::words::Kind;
 use super::{
-    BlockingClient, SUBMIT_CANCELLED, Voice, World, ended, offered_of, profile_name, step_error,
+    BlockingClient, SUBMIT_CANCELLED, Shell, Voice, World, ended, offered_of, profile_name,
+    step_error,
 };
 use crate::commands::{PageLine, PageLink, explain_of, node_command, status_of};
 use crate::output::note;
@@ -109,7 +111,13 @@ impl World for Real {
             let running = self.client.statuses().into_iter().filter_map(|(_, status)| status.ok());
             self.data.extend(running.map(|status| (status.node, status.data)));
         }
+        let began = watch::now();
         let done = self.runner.run_line(step);
+        // `watch` lets time pass in many short steps, which no page needs.
+        let is_news = done.is_ok() && !matches!(step.kind, StepKind::Run(_));
+        if let Some(page) = self.page.as_ref().filter(|_| is_news) {
+            page.story.done(began, &step.text);
+        }
         self.follow_members()?;
         done.map_err(|why| {
             let is_submit = matches!(step.kind, StepKind::Submit { .. } | StepKind::Retry { .. });
@@ -167,11 +175,12 @@ impl World for Real {
     fn run_for_page(&mut self) -> Vec<String> {
         let mut said = Vec::new();
         while let Some(line) = self.page.as_ref().and_then(|page| page.lines.try_recv().ok()) {
-            let PageLine { text, step, reply } = line;
-            self.begin(&text);
+            let PageLine { text, reply } = line;
             let voice = self.voice.clone();
+            let mut input = NoInput;
+            let mut shell = Shell::new(self, &mut input, voice.clone());
             let mut done = Ok(());
-            let sentences = voice.collect(|| done = self.step(&step));
+            let sentences = voice.collect(|| done = shell.line(&text).map(drop));
             let why = done.err().map(|error| format!("{error:#}"));
             said.push(format!("on the page: {text}"));
             said.extend(sentences.iter().cloned().chain(why.clone()));

@@ -93,6 +93,15 @@ impl Voice {
         self.say_raw(tercet_text::visible_lines(&text.into()).into_owned())
     }
 
+    /// Says a sentence here and on the page.
+    pub(crate) fn announce(&self, text: impl Into<String>) -> anyhow::Result<()> {
+        let text = text.into();
+        if let Some(page) = &self.0.borrow().page {
+            page.tell(&text);
+        }
+        self.say(text)
+    }
+
     fn say_raw(&self, text: String) -> anyhow::Result<()> {
         let mut heard = self.0.borrow_mut();
         match heard.mode {
@@ -124,6 +133,9 @@ impl Voice {
         self.0.borrow_mut().trace.note(progress);
         let text = match progress {
             Progress::Event(event) => {
+                if let Some(page) = &self.0.borrow().page {
+                    page.note(event);
+                }
                 let Some(text) = self.line_of(event) else { return };
                 let last = &mut self.0.borrow_mut().event;
                 if *last == text {
@@ -152,13 +164,9 @@ impl Voice {
                 format!("{value}: {text}")
             }
         };
-        if !matches!(progress, Progress::Event(_))
-            && let Some(page) = &self.0.borrow().page
-        {
-            page.tell(&text);
-        }
         // A run continues if its output has no reader.
-        let _ = self.say(text);
+        let _ =
+            if let Progress::Event(_) = progress { self.say(text) } else { self.announce(text) };
     }
 
     /// Returns [`Self::tell`] as the callback of a runner.

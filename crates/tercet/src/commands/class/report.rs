@@ -124,8 +124,18 @@ fn evidence(finding: &Finding, script: &str, file: Option<&Path>, program: &Prog
 }
 
 fn failure_json((failure, file): (&Failure, Option<&Path>)) -> Value {
-    let Finding { rule, weight, node, what, before, received, answered, answered_again, stderr } =
-        &failure.finding;
+    let Finding {
+        rule,
+        weight,
+        node,
+        what,
+        before,
+        received,
+        answered,
+        answered_again,
+        stderr,
+        ..
+    } = &failure.finding;
     let finding = json!({
         "rule": rule.name(), "weight": weight.name(), "source": rule.source(),
         "sentence": rule.sentence(), "node": node.to_string(), "what": what, "before": before,

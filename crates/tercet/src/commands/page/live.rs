@@ -31,6 +31,7 @@ use super::relay::{ANSWER_BYTES_MAX, Relay, Target, only_appends, right_for};
 use crate::commands::simulator::Simulator;
 use crate::config::parse_node;
 use crate::output::{Failure, shown};
+use crate::shell;
 
 /// How often the page asks at its start. Behind a balancer, the next connection may pass a node that hangs.
 const FIRST_ATTEMPTS: usize = 4;
@@ -313,7 +314,7 @@ fn note_addresses(
 
 /// An error as an answer to the page.
 enum Refused {
-    /// The access or the page's own rights are not enough. It has the form of a node's refusal.
+    /// The nodes or the page's own rights refuse the request. It has the form of a node's refusal.
     Api(Box<ApiError>),
     Text(StatusCode, String),
 }
@@ -335,22 +336,26 @@ impl IntoResponse for Refused {
                 return (status, format!("{}\n", why.trim_end())).into_response();
             }
         };
-        let status = match error.reason == Reason::Forbidden {
-            true => StatusCode::FORBIDDEN,
-            false => StatusCode::UNAUTHORIZED,
+        let status = if error.reason == Reason::Forbidden {
+            StatusCode::FORBIDDEN
+        } else if error.reason == Reason::Unauthenticated {
+            StatusCode::UNAUTHORIZED
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
         };
-        let reason = error.reason.to_string();
-        let problem = json!({"status": status.as_u16(), "reason": reason, "detail": error.message});
+        let problem = json!({
+            "status": status.as_u16(),
+            "reason": error.reason.to_string(),
+            "outcome": error.outcome.as_str(),
+            "detail": error.message,
+        });
         let kind = [(header::CONTENT_TYPE, "application/problem+json")];
         (status, kind, problem.to_string()).into_response()
     }
 }
 
 fn refused(error: &ApiError) -> Refused {
-    if matches!(error.reason, Reason::Forbidden | Reason::Unauthenticated) {
-        return Refused::Api(Box::new(error.clone()));
-    }
-    Refused::Text(StatusCode::SERVICE_UNAVAILABLE, error.message.clone())
+    Refused::Api(Box::new(error.clone()))
 }
 
 fn bad_request(why: impl Into<String>) -> Refused {
@@ -538,17 +543,19 @@ async fn transfer(
     Ok(axum::Json(json!({"leader": leader})).into_response())
 }
 
-/// Runs a line of the lab's language at the prompt, and returns what it printed.
+/// Runs a line of the lab's language or an item of the menu at the prompt, and returns what it printed.
 async fn run_line(State(live): State<Live>, text: String) -> Result<Response, Refused> {
     let needs_lab = || "this needs the lab: start the nodes with `tercet dev --lab`".to_owned();
     let lines = live.lines.ok_or_else(|| Refused::Text(StatusCode::FORBIDDEN, needs_lab()))?;
     let nodes = live.nodes.load(Ordering::SeqCst);
-    let step = parse_step(&text, nodes)
-        .map_err(|error| bad_request(trace::to_text(&[trace::error_item(&text, error)])))?;
+    let is_item = text.split_whitespace().next().is_some_and(shell::is_item);
+    if !is_item && let Err(error) = parse_step(&text, nodes) {
+        return Err(bad_request(trace::to_text(&[trace::error_item(&text, error)])));
+    }
     let (reply, answer) = oneshot::channel();
     let ended =
         || Refused::Text(StatusCode::SERVICE_UNAVAILABLE, "the prompt has ended".to_owned());
-    lines.send(PageLine { text, step, reply }).map_err(|_| ended())?;
+    lines.send(PageLine { text, reply }).map_err(|_| ended())?;
     let said = answer.await.map_err(|_| ended())?;
     let said = said.map_err(|why| Refused::Text(StatusCode::CONFLICT, why))?;
     let at = watch::now();

@@ -13,9 +13,8 @@ use std::sync::atomic::AtomicU8;
 use anyhow::Context as _;
 use tercet_class::Program;
 use tercet_client::{Access, Client};
-use tercet_lab::ast::Step;
-use tercet_lab::trace;
-use tercet_lab::trace::Item;
+use tercet_lab::backend::LabEvent;
+use tercet_lab::trace::{self, Event, Item, Micros};
 use tercet_server::{Right, watch};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -91,11 +90,10 @@ async fn listen(port: Option<u16>, usual: u16) -> anyhow::Result<TcpListener> {
     }
 }
 
-/// A line of the lab's language that somebody entered on the page.
+/// A line of the lab's language, or an item of its menu, that somebody entered on the page.
 #[derive(Debug)]
 pub(crate) struct PageLine {
     pub(crate) text: String,
-    pub(crate) step: Step,
     /// Gets the sentences that the line printed, or the reason why it failed.
     pub(crate) reply: oneshot::Sender<Result<Vec<String>, String>>,
 }
@@ -125,6 +123,18 @@ impl PageStory {
     /// Shows what a step printed.
     pub(crate) fn tell(&self, text: &str) {
         self.push(Item::Told { at: watch::now(), text: text.to_owned() });
+    }
+
+    /// Notes that a step has succeeded, which began at that time.
+    pub(crate) fn done(&self, at: Micros, text: &str) {
+        self.push(Item::Done { at, text: text.to_owned() });
+    }
+
+    /// Passes an event on if only the lab can know it. The nodes report all others themselves.
+    pub(crate) fn note(&self, event: &LabEvent) {
+        if matches!(&*event.kind, "crashed" | "paused" | "resumed" | LabEvent::WIPED) {
+            self.push(Item::Event(Event { at: watch::now(), ..event.into() }));
+        }
     }
 
     fn push(&self, item: Item) {

@@ -82,7 +82,7 @@ fn find(word: &str) -> Option<&'static Listed> {
 }
 
 /// Returns whether this word starts an item of the menu.
-pub(super) fn is_item(word: &str) -> bool {
+pub(crate) fn is_item(word: &str) -> bool {
     find(word).is_some()
 }
 
@@ -117,7 +117,7 @@ impl Shell<'_> {
 
 impl Item<'_, '_> {
     fn say(&self, text: impl Into<String>) -> anyhow::Result<()> {
-        self.shell.voice.say(text)
+        self.shell.voice.announce(text)
     }
 
     /// Prints a line and runs it.
