@@ -128,6 +128,7 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         StreamRefusal::StaleEpoch => Code::InvalidProducerEpoch,
         // The request was based on an outdated state, so another attempt may succeed.
         StreamRefusal::Recreated
+        | StreamRefusal::Reconfigured
         | StreamRefusal::Conflict { .. }
         | StreamRefusal::Moved { .. }
         | StreamRefusal::OtherGeneration

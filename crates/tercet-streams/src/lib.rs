@@ -84,8 +84,8 @@ pub use offline::{
 };
 pub use queues::*;
 pub use read::{
-    EncodedRecords, Encoder, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan, Reading,
-    RecordPage, Start, StoredBatch, Undecoded,
+    AppendTime, EncodedRecords, Encoder, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan,
+    Reading, RecordPage, Start, StoredBatch, Undecoded,
 };
 
 /// The id of the stream `default`.

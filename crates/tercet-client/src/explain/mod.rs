@@ -389,6 +389,7 @@ impl<'a> Cluster<'a> {
         };
         let lost = up.clone().filter(|status| !has_state(status) && !begins(status)).count();
         let (voters, quorum) = (self.voters.len(), self.view.quorum as usize);
+        let reached = self.view.peers.iter().filter(|peer| peer.reachable).count();
         let reason = if lost > 0 && able < quorum {
             let advice = if up.count() < voters {
                 " Start the nodes that are down; do not delete their directories."
@@ -415,6 +416,9 @@ impl<'a> Cluster<'a> {
             "too few nodes are up"
         } else if self.known.iter().any(|status| !status.lab_remedies.is_empty()) {
             "faults of the lab are active"
+        } else if 1 + reached < quorum {
+            // One node alone cannot tell a dead peer from a dead link.
+            "too few nodes are up, or they cannot reach each other"
         } else if is_linked {
             findings.push(
                 "No link has failed so far. Election timeouts grow by themselves while disks or links are \

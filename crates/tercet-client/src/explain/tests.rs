@@ -409,6 +409,14 @@ fn a_node_that_cannot_write_cannot_vote() {
 }
 
 #[test]
+fn a_node_that_reaches_nobody_sees_no_election() {
+    let mut alone = status(1, "pre-candidate", None);
+    alone.peers.iter_mut().for_each(|peer| peer.reachable = false);
+    let said = explain_up(vec![alone]);
+    assert!(said.summary.starts_with("no leader: too few nodes are up, or"), "{said:?}");
+}
+
+#[test]
 fn frozen_timers_are_no_election() {
     let mut statuses = [1, 2, 3].map(|n| status(n, "follower", None));
     statuses[0].lab_faults = vec!["it is cut".to_owned(), "it is frozen".to_owned()];

@@ -794,7 +794,7 @@ pub struct GroupOffset {
     /// The number that its next record will get.
     #[prost(uint64, tag = "6")]
     pub end_seq: u64,
-    /// The number of records from `next_seq` to the end.
+    /// The number of records from `next_seq` or `began_seq` to the end.
     #[prost(uint64, optional, tag = "7")]
     pub lag: ::core::option::Option<u64>,
     /// The id of the member to which the partition is assigned.
@@ -803,10 +803,14 @@ pub struct GroupOffset {
     /// The text that was stored with the offset.
     #[prost(string, tag = "9")]
     pub note: ::prost::alloc::string::String,
-    /// For how long the oldest unread record has waited, in milliseconds of log time. It is absent if there is
-    /// no such record, or if the node had no time to read it.
+    /// For how long the oldest unread record has waited, in milliseconds. It is absent if there is no such record,
+    /// or if the node had no time to read it.
     #[prost(uint64, optional, tag = "10")]
     pub lag_age_ms: ::core::option::Option<u64>,
+    /// Without `next_seq`: the record at which a member has begun to read. Only the leader knows it, and only for
+    /// an hour after that member was last seen.
+    #[prost(uint64, optional, tag = "11")]
+    pub began_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResetGroupRequest {
@@ -1175,7 +1179,7 @@ pub struct QueuePartition {
     /// The jobs that are not done begin here, if there are any.
     #[prost(uint64, optional, tag = "8")]
     pub oldest_seq: ::core::option::Option<u64>,
-    /// The age of the first of them, in milliseconds of log time. It is absent if the node had no time to read it.
+    /// The age of the first of them, in milliseconds. It is absent if the node had no time to read it.
     #[prost(uint64, optional, tag = "9")]
     pub oldest_age_ms: ::core::option::Option<u64>,
 }

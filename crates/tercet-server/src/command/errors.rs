@@ -42,6 +42,7 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::NotFound => (Reason::NotFound, None, None),
         StreamRefusal::Recreated => (Reason::Recreated, None, None),
         StreamRefusal::Exists => (Reason::Exists, None, None),
+        StreamRefusal::Reconfigured => (Reason::Conflict, None, None),
         StreamRefusal::Conflict { next_seq } => (Reason::Conflict, Some(next_seq), None),
         StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
         StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
-use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail};
+use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail, v1};
 use tercet_raft::NodeId;
 use tercet_replica::{
-    Action, Catalog, ClientName, LiveKey, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Reach,
-    Request, RequestId, StreamError, StreamRefusal, Submitted, VERSION_GROUPS, VERSION_KAFKA_4,
-    plain,
+    Action, Catalog, ClientName, ExpectedSettings, LiveKey, Operation, PARTITIONS_MAX,
+    PARTITIONS_MAX_V4, Reach, Request, RequestId, StreamError, StreamRefusal, Submitted,
+    VERSION_GROUPS, VERSION_KAFKA_4, plain,
 };
 
 use super::limits::check_parts;
-use super::steps::Step;
+use super::steps::{Step, retention_message, retention_of};
 
 /// A forwarded submit on the wire.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -52,12 +52,23 @@ pub(crate) struct WireSubmit {
 struct WireOperation {
     #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     step: Option<Step>,
+    /// A leader of release 0.4.0 skips this field, and makes the change anyway.
+    #[prost(message, optional, tag = "13")]
+    expected: Option<WireExpectedSettings>,
     /// Whether its name stands for the whole topic. A leader of release 0.4.0 skips this field and the next,
     /// and takes the first partition.
     #[prost(bool, tag = "14")]
     is_for_topic: bool,
     #[prost(message, optional, tag = "15")]
     searched: Option<WireLiveKeys>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireExpectedSettings {
+    #[prost(message, required, tag = "1")]
+    retention: v1::Retention,
+    #[prost(bool, optional, tag = "2")]
+    is_compacted: Option<bool>,
 }
 
 /// The [`LiveKey`]s of an append, as two lists of the same length.
@@ -79,7 +90,11 @@ impl WireOperation {
             }),
         };
         let is_for_topic = operation.reach != Reach::Stream;
-        Self { step: Some(operation.into()), is_for_topic, searched }
+        let expected = operation.expected.as_ref().map(|expected| WireExpectedSettings {
+            retention: retention_message(expected.retention),
+            is_compacted: expected.is_compacted,
+        });
+        Self { step: Some(operation.into()), expected, is_for_topic, searched }
     }
 
     fn into_operation(self) -> Result<Operation, ApiError> {
@@ -93,7 +108,10 @@ impl WireOperation {
             None if self.is_for_topic => Reach::Topic,
             None => Reach::Stream,
         };
-        Ok(Operation { reach, ..operation })
+        let expected = self.expected.map(|WireExpectedSettings { retention, is_compacted }| {
+            Box::new(ExpectedSettings { retention: retention_of(retention), is_compacted })
+        });
+        Ok(Operation { reach, expected, ..operation })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The filter and the order of a list of topics or groups.
+//! The filter and the order of a list of topics, groups or queues.
 
 /// The order of a list. Figures come greatest first, and equal ones by name.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -6,10 +6,12 @@ pub(crate) enum Order {
     #[default]
     Name,
     Bytes,
-    /// The records that a topic holds, or that a group has not read.
+    /// The records that a topic holds, that a group has not read, or that wait in a queue.
     Records,
-    /// The age of a group's lag.
+    /// The age of a group's lag, or of a queue's oldest job.
     Age,
+    /// The dead jobs of a queue.
+    Dead,
 }
 
 #[derive(Clone, Default, Debug)]

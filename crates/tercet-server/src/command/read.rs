@@ -7,8 +7,8 @@ use std::sync::{LazyLock, Weak};
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    CommittedEntries, EncodedRecords, Encoder, Ends, Isolation, Name, Reading, RecordPage, Start,
-    StoredBatch, StreamInfo, StreamRecord, Undecoded,
+    AppendTime, CommittedEntries, EncodedRecords, Encoder, Ends, Isolation, Name, Reading,
+    RecordPage, Start, StoredBatch, StreamInfo, StreamRecord, Undecoded,
 };
 use tercet_wal::RealFile;
 use tokio::sync::{Notify, oneshot, watch};
@@ -72,7 +72,7 @@ pub(crate) struct Page {
     pub(crate) compacted_seq: u64,
     pub(crate) purged_seq: u64,
     pub(crate) aborted_seq: u64,
-    pub(crate) first_log_ms: Option<u64>,
+    pub(crate) first_appended: Option<AppendTime>,
     pub(crate) has_append_time: bool,
     /// The memory of the records; `None` if it is counted elsewhere.
     pub(crate) taken: Option<Reservation>,
@@ -146,7 +146,7 @@ impl Page {
             batches: self.batches.iter().filter(|it| is_wanted(it.seqs().start)).cloned().collect(),
             resume_seq,
             records_left: None,
-            first_log_ms: None,
+            first_appended: None,
             ..self.empty()
         })
     }
@@ -167,7 +167,7 @@ impl From<RecordPage> for Page {
             compacted_seq: page.compacted_seq,
             purged_seq: page.purged_seq,
             aborted_seq: page.aborted_seq,
-            first_log_ms: page.first_log_ms,
+            first_appended: page.first_appended,
             has_append_time: page.has_append_time,
             taken: None,
         }

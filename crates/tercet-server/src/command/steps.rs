@@ -480,7 +480,7 @@ pub(crate) fn header_message(Header { name, value }: Header) -> v1::Header {
     v1::Header { name, value }
 }
 
-fn retention_of(v1::Retention { age_ms, bytes, records }: v1::Retention) -> Retention {
+pub(crate) fn retention_of(v1::Retention { age_ms, bytes, records }: v1::Retention) -> Retention {
     Retention { age: age_ms.map(Duration::from_millis), bytes, records }
 }
 

@@ -43,7 +43,7 @@ impl Target {
     /// Returns a step on the records or the offsets of this target.
     pub(crate) fn operation(self, stream_id: Option<u64>, action: Action) -> Operation {
         let reach = if self.is_topic(stream_id) { Reach::Topic } else { Reach::Stream };
-        Operation { stream: self.name, stream_id, reach, accepts_loss: false, action }
+        Operation { stream_id, reach, ..Operation::new(self.name, action) }
     }
 }
 

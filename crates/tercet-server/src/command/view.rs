@@ -75,7 +75,7 @@ impl View {
         Listing { order, .. }: &Listing,
     ) -> Box<dyn Iterator<Item = StreamInfo> + 'a> {
         let figure = match order {
-            Order::Name | Order::Age => return Box::new(topics),
+            Order::Name | Order::Age | Order::Dead => return Box::new(topics),
             Order::Bytes => |stream: &StreamInfo| stream.bytes,
             Order::Records => StreamInfo::records,
         };

@@ -13,7 +13,7 @@ use super::pipeline::{request_of, take_key, until_stop};
 use super::status;
 use super::streams::record_message;
 use crate::command::steps::millis;
-use crate::command::{Reserved, Submission};
+use crate::command::{Listing, Reserved, Submission};
 use crate::service::Context;
 use crate::service::intake::is_linearizable;
 
@@ -70,7 +70,7 @@ async fn acquire_one(
 
 async fn list(mut call: Call) -> Reply {
     let request = call.request().await?;
-    description(call.context.queues(request, call.deadline()).await?)
+    description(call.context.queues(request, Listing::default(), call.deadline()).await?)
 }
 
 async fn describe(mut call: Call) -> Reply {

@@ -28,6 +28,10 @@ pub(crate) struct SearchParams {
     /// The same for a key that is not text.
     #[serde(default, deserialize_with = "params::text")]
     key_base64: Option<String>,
+    /// The same for a signed big-endian number, of each width that it fits: 8, 4, 2 or 1 bytes.
+    #[serde(default, deserialize_with = "params::text")]
+    #[cfg_attr(test, param(value_type = Option<i64>))]
+    key_number: Option<String>,
     /// Finds the records with this text in their key, their value or a header, in any case.
     #[serde(default, deserialize_with = "params::text")]
     text: Option<String>,
@@ -100,8 +104,8 @@ impl<'a> SearchMatch<'a> {
 
 /// Search a topic
 ///
-/// One of `key`, `key_base64` and `text` says what to look for. The search goes through the partitions one
-/// after another, each from its newest record backwards. A request makes one bounded step: repeat it with the
+/// One of `key`, `key_base64`, `key_number` and `text` says what to look for. The search goes through the partitions
+/// one after another, each from its newest record backwards. A request makes one bounded step: repeat it with the
 /// `cursor` of the answer, at any node, until the search is `finished`.
 #[cfg_attr(test, utoipa::path(
     get, path = "/v1/topics/{topic}/search", operation_id = "searchTopic", params(SearchParams),
@@ -113,17 +117,20 @@ pub(crate) async fn search(
     Params(params): Params<SearchParams>,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    let what = match (params.key, params.key_base64, params.text) {
-        (Some(key), None, None) => What::Key(key.into()),
-        (None, Some(encoded), None) => {
+    let what = match (params.key, params.key_base64, params.key_number, params.text) {
+        (Some(key), None, None, None) => What::Key(key.into()),
+        (None, Some(encoded), None, None) => {
             // A `+` arrives as a space, unless the client has escaped it.
             let key = BASE64_STANDARD.decode(encoded.replace(' ', "+"));
             What::Key(
                 key.map_err(|why| invalid(format!("key_base64 is not base64: {why}")))?.into(),
             )
         }
-        (None, None, Some(text)) => What::Text(text),
-        _ => return Err(invalid("give one of key, key_base64 and text").into()),
+        (None, None, Some(number), None) => What::KeyNumber(
+            number.parse().map_err(|_| invalid("key_number is no whole number of 64 bits"))?,
+        ),
+        (None, None, None, Some(text)) => What::Text(text),
+        _ => return Err(invalid("give one of key, key_base64, key_number and text").into()),
     };
     let request = v1::SearchRequest {
         topic,

@@ -16,7 +16,7 @@ use super::path::Named;
 use super::records::{Consistency, Wait, submission_of};
 use super::streams::GetParams;
 use crate::command::steps::millis;
-use crate::command::{Reserved, invalid};
+use crate::command::{Order, Reserved, invalid};
 use crate::net::Problem;
 use crate::service::Context;
 
@@ -114,6 +114,17 @@ pub(crate) async fn acquire(
     Ok(Reserved(jobs, taken).into_response())
 }
 
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum Sort {
+    #[default]
+    Name,
+    Waiting,
+    Dead,
+    Age,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
@@ -127,6 +138,16 @@ pub(crate) struct ListParams {
     /// Only the queues of this topic.
     #[serde(default, deserialize_with = "params::text")]
     topic: Option<String>,
+    /// Only names that contain this, in any case.
+    #[serde(default, deserialize_with = "params::text")]
+    contains: Option<String>,
+    /// The order. The greatest figures come first, and equal ones by name.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    sort: Sort,
+    /// Leaves out so many at the beginning.
+    #[serde(default, deserialize_with = "params::number")]
+    skip: Option<u64>,
     /// The most queues. The default, also for 0, is 1000, which is the most.
     #[serde(default, deserialize_with = "params::number")]
     limit: Option<u64>,
@@ -143,13 +164,21 @@ pub(crate) struct ListParams {
 ))]
 pub(crate) async fn list(
     context: Context,
-    Params(ListParams { prefix, after, topic, limit, consistency }): Params<ListParams>,
+    Params(params): Params<ListParams>,
     _: NoBody,
 ) -> Result<Reserved<v1::ListQueuesResponse>, Problem> {
+    let ListParams { prefix, after, topic, contains, sort, skip, limit, consistency } = params;
+    let order = match sort {
+        Sort::Name => Order::Name,
+        Sort::Waiting => Order::Records,
+        Sort::Dead => Order::Dead,
+        Sort::Age => Order::Age,
+    };
+    let listing = params::listing((contains.as_deref(), skip), order, after.as_deref())?;
     let (prefix, limit) = (prefix.unwrap_or_default(), saturated(limit.unwrap_or(0)));
     let consistency = v1::Consistency::from(consistency).into();
     let request = v1::ListQueuesRequest { prefix, after, limit, consistency, topic };
-    Ok(context.queues(request, context.deadline(None)).await?)
+    Ok(context.queues(request, listing, context.deadline(None)).await?)
 }
 
 /// Describe a queue

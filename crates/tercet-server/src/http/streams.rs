@@ -8,12 +8,12 @@ use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::Operation;
+use tercet_replica::{ExpectedSettings, Operation};
 
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerName, StreamName};
 use super::records::{Consistency, Wait, submission_of};
-use crate::command::steps::{Step, operations_of_change};
+use crate::command::steps::{Step, operations_of_change, retention_of};
 use crate::command::{Reserved, Target, invalid};
 use crate::net::{Problem, headers};
 use crate::service::Context;
@@ -138,6 +138,21 @@ pub(crate) struct LimitParams {
     #[serde(default, rename = "accept-loss", deserialize_with = "params::bare_flag")]
     #[cfg_attr(test, param(required = false))]
     accept_loss: bool,
+    /// A change fails with `CONFLICT` unless the stream has this limit now, or with `none` no such limit.
+    #[serde(default, deserialize_with = "params::age_limit")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
+    expect_retention_age: Option<u64>,
+    /// The same for the limit of its size.
+    #[serde(default, deserialize_with = "params::size_limit")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "10GiB"))]
+    expect_retention_size: Option<u64>,
+    /// The same for the limit of its records.
+    #[serde(default, deserialize_with = "params::count_limit")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "1000"))]
+    expect_retention_records: Option<u64>,
+    /// The same for whether it is compacted.
+    #[serde(default, deserialize_with = "params::some_flag")]
+    expect_compact: Option<bool>,
     /// The request fails unless the stream exists with this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
@@ -154,6 +169,16 @@ impl LimitParams {
             bytes: self.retention_size,
             records: self.retention_records,
         }
+    }
+
+    fn expected(&self) -> Option<Box<ExpectedSettings>> {
+        let retention = retention_of(v1::Retention {
+            age_ms: self.expect_retention_age,
+            bytes: self.expect_retention_size,
+            records: self.expect_retention_records,
+        });
+        let expected = ExpectedSettings { retention, is_compacted: self.expect_compact };
+        (expected != ExpectedSettings::default()).then(|| Box::new(expected))
     }
 
     fn compaction(&self) -> Option<v1::Compaction> {
@@ -216,6 +241,9 @@ pub(crate) async fn create(
     if params.compaction().is_some_and(|it| it.enabled.is_none()) {
         return Err(invalid("tombstone_retention and compaction_lag need compact=true").into());
     }
+    if params.expected().is_some() {
+        return Err(invalid("only a change can expect settings: use PATCH").into());
+    }
     let operations = params.operations(&name, Change::Create(params.limits()))?;
     carry_out(&context, operations, &headers, params.timeout).await
 }
@@ -241,7 +269,9 @@ pub(crate) async fn configure(
         let why = "say what to change, with retention_age, retention_size, retention_records, compact or partitions";
         return Err(invalid(why).into());
     }
-    let operations = params.operations(&name, Change::Configure(params.limits()))?;
+    let mut operations = params.operations(&name, Change::Configure(params.limits()))?;
+    // The others see what the first has changed.
+    operations[0].expected = params.expected();
     carry_out(&context, operations, &headers, params.timeout).await
 }
 

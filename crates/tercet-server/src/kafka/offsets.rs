@@ -157,11 +157,12 @@ impl Client {
 
     async fn delete_group(&self, name: &str) -> Result<(), Code> {
         let group = self.own_group(name).map_err(|why| why.code)?;
-        let change = OffsetChange::new(group, Purpose::DeleteGroup, BTreeMap::new());
+        let change = OffsetChange::new(group.clone(), Purpose::DeleteGroup, BTreeMap::new());
         let catalog = self.inspect(Catalog::clone).await.map_err(|_| Code::NotCoordinator)?;
         self.allow_queue_change(catalog.queue(name)).map_err(|why| why.code)?;
         drop(catalog);
         let failed = self.audited("delete", name, change).await?;
+        self.node().forget_first_reads(&group);
         failed.into_values().next().map_or(Ok(()), Err)
     }
 
@@ -202,7 +203,12 @@ impl Client {
             if naming.refused.iter().any(|(.., why)| why.code == Code::NotLeaderOrFollower) {
                 return Err(Code::NotCoordinator);
             }
+            let node = self.node().clone();
             let look = move |catalog: &Catalog, rights: &Rights| {
+                let partitions = wanted.iter().flatten().flat_map(|(_, partitions)| partitions);
+                for stream in partitions.filter_map(|(_, stream)| stream.as_ref().ok()) {
+                    node.note_offset_request(catalog, group.as_str(), stream);
+                }
                 let topics =
                     offsets_in(catalog, rights, group.as_str(), must_be_stable, wanted.as_ref());
                 let unnamed = topics.iter().filter(|_| wants_all && has_ids);

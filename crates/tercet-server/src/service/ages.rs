@@ -1,6 +1,6 @@
 //! The age of a lag: for how long the oldest record that a consumer has not read has waited.
 //!
-//! It is measured in log time, because a writer may give a record any time. Only a read finds that record, which may
+//! It counts from the append, because a writer may give a record any time. Only a read finds that record, which may
 //! follow holes. Its time never changes, so a consumer that is stuck costs one read, however often it is asked for.
 
 use std::collections::BTreeMap;
@@ -8,10 +8,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tercet_client::random_u64;
-use tercet_replica::{Start, StreamInfo};
+use tercet_replica::{AppendTime, Start, StreamInfo};
 
 use super::{Cursor, Mode, NodeHandle};
 use crate::command::Source;
+use crate::security::now_ms;
 
 /// The most reads for one answer, and how long they may take together.
 const READS_MAX: usize = 2000;
@@ -42,23 +43,23 @@ impl Unread {
 /// The generation of the log, the id of the stream, and the position.
 type Key = (Option<u64>, Option<u64>, u64);
 
-/// The log times that reads have found. The newer half replaces the older one when it is full.
+/// The times that reads have found. The newer half replaces the older one when it is full.
 #[derive(Default, Debug)]
-pub(crate) struct AgeCache(Mutex<[BTreeMap<Key, u64>; 2]>);
+pub(crate) struct AgeCache(Mutex<[BTreeMap<Key, AppendTime>; 2]>);
 
 impl AgeCache {
-    fn lock(&self) -> MutexGuard<'_, [BTreeMap<Key, u64>; 2]> {
+    fn lock(&self) -> MutexGuard<'_, [BTreeMap<Key, AppendTime>; 2]> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn get(&self, key: Key) -> Option<u64> {
+    fn get(&self, key: Key) -> Option<AppendTime> {
         let found = self.lock().iter().find_map(|half| half.get(&key).copied());
-        found.inspect(|log_ms| self.insert(key, *log_ms))
+        found.inspect(|appended| self.insert(key, *appended))
     }
 
-    fn insert(&self, key: Key, log_ms: u64) {
+    fn insert(&self, key: Key, appended: AppendTime) {
         let [newer, older] = &mut *self.lock();
-        newer.insert(key, log_ms);
+        newer.insert(key, appended);
         if newer.len() >= CACHED_MAX {
             *older = std::mem::take(newer);
         }
@@ -87,18 +88,18 @@ impl<'a> Ages<'a> {
         for at in (first..lags.len()).chain(0..first) {
             let Some(unread) = &lags[at] else { continue };
             let key = (self.node.present_generation(), unread.stream.id, unread.seq);
-            let log_ms = match self.node.ages.get(key) {
-                Some(log_ms) => Some(log_ms),
+            let appended = match self.node.ages.get(key) {
+                Some(appended) => Some(appended),
                 None => {
                     Box::pin(self.read(unread)).await.inspect(|it| self.node.ages.insert(key, *it))
                 }
             };
-            ages[at] = log_ms.map(|log_ms| self.log_ms.saturating_sub(log_ms));
+            ages[at] = appended.map(|appended| age(appended, self.log_ms, now_ms()));
         }
         ages
     }
 
-    async fn read(&mut self, unread: &Unread) -> Option<u64> {
+    async fn read(&mut self, unread: &Unread) -> Option<AppendTime> {
         self.reads_left = self.reads_left.checked_sub(1).filter(|_| !self.time_left.is_zero())?;
         let mut cursor =
             Cursor::new(self.node.clone(), unread.stream.clone(), Start::Seq(unread.seq))
@@ -106,14 +107,33 @@ impl<'a> Ages<'a> {
         let begun = Instant::now();
         let mode = Mode { deadline: begun + TIMEOUT, ..Mode::local() };
         // Among very many aborted records, a page may have none.
-        let mut log_ms = None;
-        while log_ms.is_none()
+        let mut appended = None;
+        while appended.is_none()
             && !cursor.is_at_end()
             && let Ok(page) = cursor.read(mode).await
         {
-            log_ms = page.first_log_ms;
+            appended = page.first_appended;
         }
         self.time_left = self.time_left.saturating_sub(begun.elapsed());
-        log_ms
+        appended
+    }
+}
+
+/// Returns an age as people count it: by the time of day, because log time leaves outages out. But log time never
+/// runs too fast, so it corrects a clock that is behind.
+fn age(appended: AppendTime, log_ms: u64, time_of_day_ms: u64) -> u64 {
+    let by_log = log_ms.saturating_sub(appended.log_ms);
+    time_of_day_ms.saturating_sub(appended.time_of_day_ms).max(by_log)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_counts_and_a_clock_that_is_behind_does_not() {
+        let appended = AppendTime { log_ms: 1000, time_of_day_ms: 500_000 };
+        assert_eq!(age(appended, 3000, 682_000), 182_000);
+        assert_eq!(age(appended, 3000, 400_000), 2000);
     }
 }

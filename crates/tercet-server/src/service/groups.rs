@@ -59,7 +59,9 @@ pub(super) struct Group {
     pub(super) idle: Option<Duration>,
     /// The next record and the note, by the id of the stream.
     pub(super) offsets: BTreeMap<u64, (u64, String)>,
-    /// The topics of these offsets, and after [`Context::add_members`] those of its members, too.
+    /// Where a member has begun to read the partitions without an offset, by their ids.
+    pub(super) first_reads: BTreeMap<u64, u64>,
+    /// The topics of the offsets, and after [`Context::add_members`] those that its members read or have read.
     pub(super) topics: BTreeSet<String>,
     /// Whether it has offsets that the client may not read.
     pub(super) has_foreign_offsets: bool,
@@ -85,6 +87,7 @@ impl Group {
             stored: None,
             idle: None,
             offsets: BTreeMap::new(),
+            first_reads: BTreeMap::new(),
             topics: BTreeSet::new(),
             has_foreign_offsets: false,
             kafka_streams: None,
@@ -108,6 +111,7 @@ impl Group {
             stored: consumer.group(),
             idle: consumer.idle_at(log_ms),
             offsets: positions.map(|it| (it.stream_id, (it.next_seq, it.note.into()))).collect(),
+            first_reads: BTreeMap::new(),
             topics: readable().map(|(stream, _)| stream.split().0.to_owned()).collect(),
             has_foreign_offsets: readable().count() < consumer.streams().count(),
             kafka_streams: consumer.group().map(|_| of_kafka.collect()),
@@ -127,6 +131,12 @@ impl Group {
             .chain(self.stored.as_ref().map(|stored| &stored.protocol_type));
         let bytes: usize = texts.map(|text| ELEMENT_MEMORY + text_memory(text)).sum();
         claim.add(ITEM_MEMORY + text_memory(self.name.as_str()) + bytes).map(|()| self)
+    }
+
+    /// Returns the next record that it reads in the stream with an id, if that is known.
+    pub(super) fn place_in(&self, stream_id: u64) -> Option<u64> {
+        let stored = self.offsets.get(&stream_id).map(|(seq, _)| seq);
+        stored.or(self.first_reads.get(&stream_id)).copied()
     }
 
     /// Returns whether a member subscribes to a topic.
@@ -452,7 +462,30 @@ impl Context {
             return Ok(group.native_part());
         }
         group.topics.extend(topics);
+        self.add_first_reads(&mut group, claim).await?;
         Ok(Some(group))
+    }
+
+    async fn add_first_reads(&self, group: &mut Group, claim: &Claim) -> Result<(), ApiError> {
+        if group.stored.is_none() || group.is_queue() || self.node.clients.fetch_starts.is_empty() {
+            return Ok(());
+        }
+        let view = self.node.view(false, self.deadline(None)).await?;
+        let Some(consumer) = view.catalog.consumer(group.name.as_str()) else { return Ok(()) };
+        if let Some(members) = &group.members {
+            self.node.note_members(&view.catalog, consumer, members);
+        }
+        let rights = rights_of(self.principal()?);
+        for (id, (stream, seq)) in self.node.first_reads(&view.catalog, consumer) {
+            let (topic, _) = stream.name.split();
+            // Members that have moved on to other topics are not stuck in this one.
+            if rights.may_read(topic) && (!group.has_members() || group.reads(topic)) {
+                claim.add(ELEMENT_MEMORY + text_memory(topic))?;
+                group.first_reads.insert(id, seq);
+                group.topics.insert(topic.to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the partitions of these topics, in order.
@@ -481,12 +514,13 @@ impl Context {
             claim.add(bytes.sum()).map(|()| streams)
         };
         let streams = self.node.inspect(false, deadline, look).await??;
-        let unread = |it: &StreamInfo| Unread::of(it, group.offsets.get(&it.id)?.0);
+        let unread = |it: &StreamInfo| Unread::of(it, group.place_in(it.id)?);
         let ages = ages.of(&Vec::from_iter(streams.iter().map(unread))).await;
         for (stream, lag_age_ms) in streams.into_iter().zip(ages) {
             let (topic, partition) = stream.name.split();
+            let place = group.place_in(stream.id);
             let (next_seq, note) = group.offsets.remove(&stream.id).unzip();
-            let lag = match next_seq {
+            let lag = match place {
                 Some(seq) => Some(counter.records_from(&stream, seq).await),
                 None => None,
             };
@@ -495,6 +529,7 @@ impl Context {
                 topic: topic.to_owned(),
                 partition,
                 next_seq,
+                began_seq: place.filter(|_| next_seq.is_none()),
                 first_seq: stream.first_seq,
                 end_seq: stream.next_seq,
                 lag,

@@ -24,6 +24,7 @@ pub(crate) mod intake;
 pub(crate) mod operations;
 pub(crate) mod queues;
 mod ranking;
+mod readers;
 mod readiness;
 mod resets;
 pub(crate) mod rights;

@@ -25,8 +25,8 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Returns the groups after a name. One with members passes the filter by topic, because their
-    /// subscriptions are not in the catalog.
+    /// Returns the groups after a name. One with members or without offsets passes the filter by topic,
+    /// because the catalog does not say what it reads.
     pub(super) fn consumers<'a>(
         &'a self,
         catalog: &'a Catalog,
@@ -36,7 +36,9 @@ impl Selection {
         let may_read = |it: &ConsumerInfo<'_>| {
             let has_offset = |topic| it.positions().any(|at| at.stream.split().0 == topic);
             self.topic.as_deref().is_none_or(has_offset)
-                || it.group().is_some_and(|group| group.members.is_some())
+                || it
+                    .group()
+                    .is_some_and(|group| group.members.is_some() || it.positions().len() == 0)
         };
         (catalog.consumers_from(after.map_or(Bound::Included(&self.prefix), Bound::Excluded)))
             .take_while(|consumer| consumer.name.as_str().starts_with(&self.prefix))
@@ -61,6 +63,7 @@ impl Context {
         }
         let (selection, claim, rights) =
             (selection.clone(), claim.clone(), rights_of(self.principal()?));
+        let node = self.node.clone();
         let look = move |catalog: &Catalog| {
             let (mut groups, mut unread) = (Vec::new(), Vec::new());
             for consumer in selection.consumers(catalog, None) {
@@ -71,6 +74,13 @@ impl Context {
                         let stream = consumer.stream_of(at);
                         lag += stream.records_from(at.next_seq);
                         unread.extend(Unread::of(&stream, at.next_seq).map(Some));
+                    }
+                }
+                for (stream, seq) in node.first_reads(catalog, consumer).into_values() {
+                    if rights.may_read(stream.name.split().0) {
+                        claim.add(RANKED_MEMORY)?;
+                        lag += stream.records_from(seq);
+                        unread.extend(Unread::of(&stream, seq).map(Some));
                     }
                 }
                 groups.push((lag, first..unread.len(), consumer.name.clone()));

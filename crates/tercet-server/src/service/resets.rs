@@ -102,7 +102,9 @@ impl Context {
             let old_seq = group.offsets.get(&stream.id).map(|(seq, _)| *seq);
             let next_seq = match start {
                 Start::Seq(seq) if skips => {
-                    self.seq_after_skip(stream, seq, old_seq, deadline).await?
+                    // A member may have begun behind the first record, or someone else's fetch may be taken for its.
+                    let began = group.first_reads.get(&stream.id).filter(|began| **began <= seq);
+                    self.seq_after_skip(stream, seq, old_seq, began.copied(), deadline).await?
                 }
                 Start::Seq(seq) => check_place(stream, seq)?,
                 Start::First | Start::Last(_) | Start::Since(_) => {
@@ -132,19 +134,20 @@ impl Context {
         Cursor::new(self.node.clone(), Source::of(stream), start)
     }
 
-    /// Returns the number after `seq`, if that is the next record of a group at `stored`. A record that is gone must
-    /// not stand for the one after it, which nobody has looked at.
+    /// Returns the number after `seq`, if that is the next record of a group at `stored`, or else at `began`. A record
+    /// that is gone must not stand for the one after it, which nobody has looked at.
     async fn seq_after_skip(
         &self,
         stream: &StreamInfo,
         seq: u64,
         stored: Option<u64>,
+        began: Option<u64>,
         deadline: Instant,
     ) -> Result<u64, ApiError> {
         if let Some(after) = stored.filter(|stored| seq.checked_add(1) == Some(*stored)) {
             return Ok(after);
         }
-        let from = stored.unwrap_or(0).max(stream.first_seq);
+        let from = stored.or(began).unwrap_or(0).max(stream.first_seq);
         let (mut cursor, mut next) = (self.cursor(stream, Start::Seq(from)).with_pages(1, 1), None);
         while next.is_none() && !cursor.is_at_end() {
             let page = cursor.read(Mode { deadline, ..Mode::local() }).await?;
@@ -209,6 +212,7 @@ impl Context {
             let prefixes = rights_of(self.principal()?).prefixes;
             self.carry_out(vec![require_idle(&group, idle, Some(prefixes))], deadline).await?;
         }
+        self.node.forget_first_reads(&group.name);
         Ok(v1::DeleteGroupResponse {})
     }
 

@@ -52,7 +52,7 @@ impl Page {
             compacted_seq: 0,
             purged_seq: 0,
             aborted_seq: 0,
-            first_log_ms: None,
+            first_appended: None,
             has_append_time: false,
             taken: None,
         }

@@ -199,6 +199,9 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
                     Err(StreamRefusal::Recreated)
                 }
+                (Some((id, _)), _) if !self.is_as_expected(id, operation) => {
+                    Err(StreamRefusal::Reconfigured)
+                }
                 (None, Action::Create(_) | Action::CreateWith(..)) if stream.split().1 > 0 => {
                     Err(StreamRefusal::Invalid(
                         "this names a partition: choose a name without a colon, and give it partitions",
@@ -404,6 +407,14 @@ impl<'a> Draft<'a> {
             self.change(id, Change::CreatedAfter(self.catalog().index));
         }
         self.check_room_of(id)
+    }
+
+    fn is_as_expected(&self, id: u64, operation: &Operation) -> bool {
+        let Some(expected) = &operation.expected else { return true };
+        let stream = self.stream(id);
+        let is_compacted = self.catalog().policy_of(stream).is_some();
+        merged(stream.extent.retention, &expected.retention) == stream.extent.retention
+            && expected.is_compacted.is_none_or(|expected| expected == is_compacted)
     }
 
     /// Checks that a stream to create exists with the same limits and the same compaction.

@@ -36,8 +36,8 @@ pub use self::import::{
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX, PARTITIONS_MAX_V4};
 pub use self::operation::{
-    Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
-    Sequence, SettingChanges, StreamInfo, TrimTo,
+    Action, ExpectedSettings, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation,
+    Position, Retention, Sequence, SettingChanges, StreamInfo, TrimTo,
 };
 pub use self::partitioning::{LiveKey, Reach, partition_of};
 pub use self::queue::{

@@ -32,6 +32,17 @@ pub struct Operation {
     pub action: Action,
     /// Whether a trim or a limit may delete what is [still needed](super::Need).
     pub accepts_loss: bool,
+    /// If set, the stream must still have these settings.
+    pub expected: Option<Box<ExpectedSettings>>,
+}
+
+/// The settings that a client has seen before it decided on a change. What is `None` is not checked.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ExpectedSettings {
+    /// The limits, with 0 for one that is not set.
+    pub retention: Retention,
+    /// Whether the stream is compacted.
+    pub is_compacted: Option<bool>,
 }
 
 /// The step of an [`Operation`].
@@ -143,7 +154,14 @@ pub enum TrimTo {
 impl Operation {
     /// Returns an operation for whichever stream has this name.
     pub const fn new(stream: Name, action: Action) -> Self {
-        Self { stream, stream_id: None, reach: Reach::Stream, accepts_loss: false, action }
+        Self {
+            stream,
+            stream_id: None,
+            reach: Reach::Stream,
+            accepts_loss: false,
+            expected: None,
+            action,
+        }
     }
 
     /// Returns a step of a queue that is for no single partition.

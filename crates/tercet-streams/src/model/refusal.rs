@@ -56,6 +56,9 @@ pub enum StreamRefusal {
         "it exists with other limits, other partitions or another compaction: change them with tercet stream set"
     )]
     Exists,
+    /// The stream has other settings than the request [expects](super::ExpectedSettings).
+    #[error("someone else has changed its settings meanwhile: look at them again")]
+    Reconfigured,
     /// The first record would not get the number in `expect_next`.
     #[error("the next sequence number is {next_seq}")]
     Conflict {

@@ -28,7 +28,9 @@ use std::sync::Arc;
 
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, SegmentFiles, StoredEntries, Wal, WalError};
 
-pub use self::page::{EncodedRecords, Encoder, RecordPage, Start, StoredBatch, Undecoded};
+pub use self::page::{
+    AppendTime, EncodedRecords, Encoder, RecordPage, Start, StoredBatch, Undecoded,
+};
 pub use self::plan::{Needs, ReadPlan};
 pub use self::reading::Reading;
 use self::scan::Scan;

@@ -7,6 +7,15 @@ use bytes::Bytes;
 use crate::format::Batch;
 use crate::{Ends, Isolation, StreamRecord};
 
+/// When a batch was appended, by two clocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AppendTime {
+    /// The log time, which stands still during an outage.
+    pub log_ms: u64,
+    /// The leader's time of day, in milliseconds since 1970.
+    pub time_of_day_ms: u64,
+}
+
 /// The place at which a read begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
@@ -95,8 +104,8 @@ pub struct RecordPage {
     /// See [`CompactionInfo::purged_seq`](crate::CompactionInfo::purged_seq). If it has risen beyond a reader's
     /// position since its last page, that reader may have missed a tombstone.
     pub purged_seq: u64,
-    /// The log time at which the first of `records` was appended. Compaction may make it an eighth younger.
-    pub first_log_ms: Option<u64>,
+    /// When the first of `records` was appended. Compaction may make it an eighth younger.
+    pub first_appended: Option<AppendTime>,
     /// Whether `records` are for a consumer of Kafka, and their topic has `LogAppendTime`.
     pub has_append_time: bool,
     /// The size of `records` and `batches` as the limit counts it, and their memory.

@@ -12,6 +12,7 @@ use tercet_wal::EntryPlace;
 
 use super::aborts::Aborts;
 use super::last::Window;
+use super::page::AppendTime;
 use super::take::Remainder;
 use super::{
     EncodedRecords, Encoder, READ_BYTES, ReadError, RecordPage, Start, StoredBatch, Undecoded,
@@ -83,8 +84,8 @@ pub struct Reading {
     pub(super) encoded_bytes: usize,
     pub(super) has_append_time: bool,
     pub(super) records: Vec<StreamRecord>,
-    /// The log time of the batch that had the first record.
-    pub(super) first_log_ms: u64,
+    /// When the batch with the first record was appended.
+    pub(super) first_appended: AppendTime,
     pub(super) undecoded: Undecoded,
     pub(super) batches: Vec<StoredBatch>,
     /// How many of `records` and `batches` [`Self::release`] has seen.
@@ -177,7 +178,7 @@ impl Reading {
             has_append_time: false,
             released: (0, 0),
             records: Vec::new(),
-            first_log_ms: 0,
+            first_appended: AppendTime { log_ms: 0, time_of_day_ms: 0 },
             undecoded: Undecoded::Nothing,
             batches: Vec::new(),
             bytes: 0,
@@ -359,7 +360,7 @@ impl Reading {
             appended_seq: ends.next_seq(),
             aborted_seq: self.aborted_seq.max(self.gap_seq),
             resume_seq,
-            first_log_ms: self.records.first().map(|_| self.first_log_ms),
+            first_appended: self.records.first().map(|_| self.first_appended),
             records: self.records,
             batches: self.batches,
             records_left,

@@ -8,6 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use tercet_wal::{Entry, KIND_RECORDS};
 
+use super::page::AppendTime;
 use super::reading::Goal;
 use super::{ReadError, Reading, StoredBatch, Undecoded};
 use crate::format::kafka::Head;
@@ -31,7 +32,7 @@ pub(super) struct Remainder {
     records: OwnedRecords,
     /// The number of records before these, if they belong to a base.
     rank: Option<u64>,
-    log_ms: u64,
+    appended: AppendTime,
     error: RecordsError,
     /// The size of the buffer that holds the records.
     pub(super) bytes: usize,
@@ -98,7 +99,7 @@ impl Reading {
     pub(super) fn take_remainder(&mut self) -> Result<(), ReadError> {
         let Some(mut rest) = self.remainder.take() else { return Ok(()) };
         let (held, mut records) = (self.memory(), rest.records.records());
-        self.note_log_time(rest.log_ms);
+        self.note_time(rest.appended);
         let is_through =
             self.take_from(&mut records, &mut rest.rank, &rest.records.bytes).ok_or(rest.error)?;
         self.release(is_sparse(rest.bytes, self.memory() - held));
@@ -199,7 +200,10 @@ impl Reading {
         }
         let values = plain.values(usize::try_from(wanted - seqs.start).expect("it is in memory"));
         let record = |(seq, value)| RecordRef::plain(seq, plain.time_of_day_ms, value);
-        self.note_log_time(entry.header.time_ms);
+        self.note_time(AppendTime {
+            log_ms: entry.header.time_ms,
+            time_of_day_ms: plain.time_of_day_ms,
+        });
         self.take_records(seqs.end, (wanted..).zip(values).map(record), &entry.frame);
         Ok(())
     }
@@ -296,8 +300,9 @@ impl Reading {
         let unpacked = batch.unpack(&bytes).ok_or(error)?;
         let (mut records, mut rank) =
             (batch.records(&unpacked), batch.embedded().and_then(|it| it.records_before));
-        let log_ms = batch.span.log_ms;
-        self.note_log_time(log_ms);
+        let appended =
+            AppendTime { log_ms: batch.span.log_ms, time_of_day_ms: batch.time_of_day_ms };
+        self.note_time(appended);
         let is_through = self.take_from(&mut records, &mut rank, &unpacked).ok_or(error)?;
         let is_begun =
             self.next_seq > Some(batch.span.first_seq) || batch.decompressed_bytes().is_some();
@@ -307,15 +312,15 @@ impl Reading {
                 records.bytes = Bytes::copy_from_slice(&records.bytes);
             }
             self.remainder =
-                Some(Box::new(Remainder { records, rank, log_ms, error, bytes: unpacked.len() }));
+                Some(Box::new(Remainder { records, rank, appended, error, bytes: unpacked.len() }));
         }
         Ok(())
     }
 
-    /// Notes the log time of the batch that is taken next.
-    const fn note_log_time(&mut self, log_ms: u64) {
+    /// Notes the time of the batch that is taken next.
+    const fn note_time(&mut self, appended: AppendTime) {
         if self.records.is_empty() {
-            self.first_log_ms = log_ms;
+            self.first_appended = appended;
         }
     }
 

@@ -156,6 +156,7 @@ impl Draw {
             reach: Reach::Stream,
             action: action(self),
             accepts_loss: true,
+            expected: None,
         }
     }
 

@@ -145,3 +145,20 @@ fn a_plain_log_is_trimmed_when_enough_is_gained() {
         );
     }
 }
+
+#[test]
+fn a_change_fails_unless_the_limits_are_those_that_it_expects() {
+    let mut pair = Pair::new();
+    pair.decide(&[on("s", Action::Create(records(10)))]).unwrap();
+    let mut change = |limit, retention, is_compacted| {
+        let expected = Some(Box::new(ExpectedSettings { retention, is_compacted }));
+        let operation = Operation { expected, ..on("s", Action::Configure(records(limit))) };
+        pair.decide(&[operation]).is_ok()
+    };
+    assert!(!change(20, records(0), None));
+    assert!(!change(20, age(5), None));
+    assert!(!change(20, records(10), Some(true)));
+    assert!(change(0, records(10), Some(false)));
+    assert!(!change(20, records(10), None));
+    assert!(change(20, records(0), None));
+}

@@ -20,26 +20,40 @@ use crate::output::{self, read_failure};
 /// How long a node may take. One that is down must not hold up the others' answers.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What one client writes and reads.
+struct Usage {
+    /// The sum of all its topics. It has no topic itself.
+    total: v1::ClientUsage,
+    topic_count: usize,
+    /// The rows of the topics that are shown.
+    topics: Vec<v1::ClientUsage>,
+}
+
 pub(crate) async fn show(args: ClientsArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
-    let mut rows = summed(ask_all(&client, args.topic).await?);
-    rows.sort_by_key(|row| match args.sort {
-        ClientOrder::Written => Reverse((row.written_bytes_per_s, row.written_bytes)),
-        ClientOrder::Read => Reverse((row.read_bytes_per_s, row.read_bytes)),
-    });
-    let more = rows.len().saturating_sub(args.limit) as u64;
-    rows.truncate(args.limit);
+    let rows = summed(ask_all(&client, args.topic).await?);
+    let mut clients = by_client(rows, args.sort);
+    let mut more = 0;
+    let mut room = args.limit;
+    for Usage { topics, .. } in &mut clients {
+        more += topics.len().saturating_sub(room) as u64;
+        topics.truncate(room);
+        room -= topics.len();
+    }
+    clients.retain(|client| !client.topics.is_empty());
     if json {
-        output::line(json!({ "clients": rows, "more": more > 0 }).to_string())?;
+        let rows = Vec::from_iter(clients.iter().flat_map(|client| &client.topics));
+        let totals = Vec::from_iter(clients.iter().map(|client| &client.total));
+        output::line(json!({ "clients": rows, "totals": totals, "more": more > 0 }).to_string())?;
         return Ok(0);
     }
     let flow = |total, rate| match total {
         0 => "-".to_owned(),
         _ => format!("{}/s, {} in all", show_size(rate), show_size(total)),
     };
-    let row = |row: &v1::ClientUsage| {
+    let line = |topic: String, row: &v1::ClientUsage| {
         [
-            if row.topic.is_empty() { "(others)".to_owned() } else { row.topic.clone() },
+            topic,
             flow(row.written_bytes, row.written_bytes_per_s),
             flow(row.read_bytes, row.read_bytes_per_s),
             age_text(Some(row.idle_ms)),
@@ -50,7 +64,17 @@ pub(crate) async fn show(args: ClientsArgs, json: bool) -> anyhow::Result<u8> {
         ]
     };
     let header = ["topic", "written", "read", "idle", "name", "host", "protocol", "client"];
-    output::text(table(header, rows.iter().map(row)))?;
+    let mut lines = Vec::new();
+    for Usage { total, topic_count, topics } in &clients {
+        if *topic_count > 1 {
+            lines.push(line(format!("(all {topic_count})"), total));
+        }
+        for row in topics {
+            let topic = if row.topic.is_empty() { "(others)" } else { &row.topic };
+            lines.push(line(topic.to_owned(), row));
+        }
+    }
+    output::text(table(header, lines.into_iter()))?;
     if more > 0 {
         output::note(&format!("note: --limit leaves out {}", count(more, "row")));
     }
@@ -113,19 +137,41 @@ fn ids_of(members: &[(Report, Client)]) -> BTreeSet<u32> {
     ids
 }
 
+/// Groups the rows by their clients. Both the clients and the topics of each are in the given order.
+fn by_client(mut rows: Vec<v1::ClientUsage>, order: ClientOrder) -> Vec<Usage> {
+    let rank = |row: &v1::ClientUsage| match order {
+        ClientOrder::Written => Reverse((row.written_bytes_per_s, row.written_bytes)),
+        ClientOrder::Read => Reverse((row.read_bytes_per_s, row.read_bytes)),
+    };
+    let client_of = |row: &v1::ClientUsage| {
+        [&row.name, &row.host, &row.protocol, &row.client_id].map(String::clone)
+    };
+    rows.sort_by_cached_key(|row| (client_of(row), rank(row)));
+    let mut clients = Vec::new();
+    for topics in rows.chunk_by(|one, next| client_of(one) == client_of(next)) {
+        let mut total = v1::ClientUsage { topic: String::new(), ..topics[0].clone() };
+        topics[1..].iter().for_each(|row| add(&mut total, row));
+        clients.push(Usage { total, topic_count: topics.len(), topics: topics.to_vec() });
+    }
+    clients.sort_by_key(|client| rank(&client.total));
+    clients
+}
+
+fn add(sum: &mut v1::ClientUsage, row: &v1::ClientUsage) {
+    sum.written_bytes += row.written_bytes;
+    sum.written_bytes_per_s += row.written_bytes_per_s;
+    sum.read_bytes += row.read_bytes;
+    sum.read_bytes_per_s += row.read_bytes_per_s;
+    sum.idle_ms = sum.idle_ms.min(row.idle_ms);
+}
+
+/// Adds up the rows that several nodes have of one client and one topic.
 fn summed(rows: Vec<v1::ClientUsage>) -> Vec<v1::ClientUsage> {
     let mut sums = BTreeMap::<_, v1::ClientUsage>::new();
     for row in rows {
         let key =
             [&row.topic, &row.name, &row.host, &row.protocol, &row.client_id].map(String::clone);
-        let add = |sum: &mut v1::ClientUsage| {
-            sum.written_bytes += row.written_bytes;
-            sum.written_bytes_per_s += row.written_bytes_per_s;
-            sum.read_bytes += row.read_bytes;
-            sum.read_bytes_per_s += row.read_bytes_per_s;
-            sum.idle_ms = sum.idle_ms.min(row.idle_ms);
-        };
-        sums.entry(key).and_modify(add).or_insert_with(|| row.clone());
+        sums.entry(key).and_modify(|sum| add(sum, &row)).or_insert_with(|| row.clone());
     }
     sums.into_values().collect()
 }

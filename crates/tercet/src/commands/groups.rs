@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tercet_client::v1::reset_group_request::To;
-use tercet_client::{Client, Reason, StreamHandle, v1};
+use tercet_client::{ApiError, Client, Reason, StreamHandle, v1};
 use tercet_text::{shortened, show_duration, visible};
 
 use super::client::open;
@@ -23,7 +23,12 @@ pub(crate) async fn show(args: GroupsArgs, json: bool) -> anyhow::Result<u8> {
     let GroupsArgs { name, prefix, contains, sort, topic, nodes } = args;
     let client = open(&nodes)?;
     let Some(name) = name else {
-        let mut groups = list(&client, prefix, topic).await?;
+        let mut groups = list(&client, prefix.clone(), topic.clone()).await?;
+        if groups.iter().any(has_unknown_lag)
+            && let Some(leader) = client_of_leader(&client).await
+        {
+            groups = list(&leader, prefix, topic).await.unwrap_or(groups);
+        }
         groups.retain(|group| has_part(&group.name, contains.as_deref()));
         match sort {
             GroupOrder::Name => {}
@@ -37,7 +42,7 @@ pub(crate) async fn show(args: GroupsArgs, json: bool) -> anyhow::Result<u8> {
         }
         return Ok(0);
     };
-    let group = client.group(&name).await.map_err(|error| read_failure(&error))?;
+    let group = describe(&client, &name).await.map_err(|error| read_failure(&error))?;
     if json {
         output::line(serde_json::to_string(&group)?)?;
         return Ok(0);
@@ -53,6 +58,37 @@ pub(crate) async fn show(args: GroupsArgs, json: bool) -> anyhow::Result<u8> {
         output::text(format!("\n{}", offsets_table(&group)))?;
     }
     Ok(0)
+}
+
+/// Returns whether only the leader may know where a group is: Kafka's clients fetch from there.
+fn has_unknown_lag(group: &v1::GroupInfo) -> bool {
+    group.kafka && (group.offsets.is_empty() || group.offsets.iter().any(is_unknown))
+}
+
+/// Returns whether a partition has records, and nothing says how many of them its group has read.
+const fn is_unknown(offset: &v1::GroupOffset) -> bool {
+    offset.lag.is_none() && offset.end_seq > offset.first_seq
+}
+
+/// Returns a client of the leader alone, if the access may ask who that is.
+pub(super) async fn client_of_leader(client: &Client) -> Option<Client> {
+    let members = client.clients_of_members().await.ok()?;
+    let leaders = members.into_iter().filter_map(|((_, status), client)| {
+        let status = status.ok().filter(|status| status.role == "leader")?;
+        Some((status.term, client))
+    });
+    leaders.max_by_key(|(term, _)| *term).map(|(_, client)| client)
+}
+
+/// Describes a group, by the leader if another node knows too little.
+pub(super) async fn describe(client: &Client, name: &str) -> Result<v1::GroupInfo, ApiError> {
+    let group = client.group(name).await?;
+    if has_unknown_lag(&group)
+        && let Some(leader) = client_of_leader(client).await
+    {
+        return Ok(leader.group(name).await.unwrap_or(group));
+    }
+    Ok(group)
 }
 
 async fn list(
@@ -103,8 +139,7 @@ fn groups_table(groups: &[v1::GroupInfo]) -> String {
 /// Returns the lag, and says so if that leaves out partitions with records, in which there is no offset.
 fn lag_text(group: &v1::GroupInfo) -> String {
     let stored = group.offsets.iter().filter(|it| it.lag.is_some()).count();
-    let is_unread = |it: &v1::GroupOffset| it.lag.is_none() && it.end_seq > it.first_seq;
-    match (stored, group.offsets.iter().any(is_unread)) {
+    match (stored, group.offsets.iter().any(is_unknown)) {
         (0, false) => "-".to_owned(),
         // Its members may be stuck on the first record, or have begun at the end.
         (0, true) => "unknown (no offset)".to_owned(),
@@ -155,12 +190,15 @@ fn consumers_table(group: &v1::GroupInfo) -> String {
 fn offsets_table(group: &v1::GroupInfo) -> String {
     let row = |offset: &v1::GroupOffset| {
         let member = group.members.iter().position(|it| Some(&it.id) == offset.member.as_ref());
-        let is_trimmed = offset.next_seq.is_some_and(|seq| seq < offset.first_seq);
+        let remark = match (offset.next_seq, offset.began_seq) {
+            (Some(seq), _) if seq < offset.first_seq => " (trimmed)".to_owned(),
+            (None, Some(seq)) => format!(" (began at {})", seq - 1),
+            _ => String::new(),
+        };
         [
             offset.topic.clone(),
             offset.partition.to_string(),
-            or_dash(offset.next_seq.map(|seq| seq - 1))
-                + if is_trimmed { " (trimmed)" } else { "" },
+            or_dash(offset.next_seq.map(|seq| seq - 1)) + &remark,
             (offset.end_seq - 1).to_string(),
             or_dash(offset.lag),
             age_text(offset.lag_age_ms),

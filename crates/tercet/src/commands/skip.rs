@@ -1,10 +1,10 @@
 //! `tercet group skip`: lets a group go on after the record at which it is stuck.
 
 use serde_json::json;
-use tercet_client::{ApiError, Client, ReadOptions, Start, v1};
+use tercet_client::{ApiError, Client, ReadOptions, Reason, Start, v1};
 
 use super::client::open;
-use super::groups::{cell, note_restart, shell_word};
+use super::groups::{cell, client_of_leader, describe, note_restart, shell_word};
 use crate::args::SkipArgs;
 use crate::output::{self, Failure, change_failure, read_failure};
 
@@ -18,7 +18,8 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
             (topic.clone(), v1::PartitionSeq { partition, seq, stream_id: None })
         }
         _ => {
-            let group = client.group(&args.name).await.map_err(|error| read_failure(&error))?;
+            let group = describe(&client, &args.name).await;
+            let group = group.map_err(|error| read_failure(&with_way_out(error, &args)))?;
             let at = stuck_at(&group, &args)?;
             let seq = match args.offset {
                 Some(seq) => seq,
@@ -27,7 +28,8 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
             (at.topic.clone(), v1::PartitionSeq { partition: at.partition, seq, stream_id: None })
         }
     };
-    let (SkipArgs { name, dry_run, .. }, partition) = (args, place.partition);
+    let SkipArgs { ref name, dry_run, .. } = args;
+    let partition = place.partition;
     let request = v1::ResetGroupRequest {
         group: name.clone(),
         topic: Some(topic.clone()),
@@ -36,7 +38,14 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
         record: Some(place),
         skip: true,
     };
-    let offsets = client.reset_group(request).await.map_err(|error| change_failure(&error))?;
+    let mut offsets = client.reset_group(request.clone()).await;
+    // Only the leader knows where a group without an offset has begun.
+    if offsets.as_ref().is_err_and(|error| error.reason == Reason::Conflict)
+        && let Some(leader) = client_of_leader(&client).await
+    {
+        offsets = leader.reset_group(request).await;
+    }
+    let offsets = offsets.map_err(|error| change_failure(&with_way_out(error, &args)))?;
     if json {
         output::line(json!({ "group": name, "offsets": offsets, "dry_run": dry_run }).to_string())?;
         return Ok(0);
@@ -53,21 +62,43 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
         }
         output::text(format!(
             "{} {verb} offset {offset} in partition {partition} of {topic}",
-            cell(&name)
+            cell(name)
         ))?;
         output::note(&format!(
             "note: `tercet read {topic} --partition {partition} --offset {offset} --limit 1` prints that record"
         ));
     }
     if !dry_run {
-        note_restart(&client, &name).await;
+        note_restart(&client, name).await;
     }
     Ok(0)
 }
 
+/// Says what to do for a group that has never stored an offset, and so was forgotten. A skip must not create it:
+/// with a mistyped name, it would seem to work.
+fn with_way_out(mut error: ApiError, args: &SkipArgs) -> ApiError {
+    if error.reason != Reason::NotFound || !error.message.contains("there is no group") {
+        return error;
+    }
+    let place = match (&args.topic, args.partition, args.offset) {
+        // The sequence number of a record is the offset of the next one.
+        (Some(topic), Some(partition), Some(seq)) => {
+            format!("--topic {topic} --partition {partition} --offset {seq}")
+        }
+        _ => "--topic TOPIC --partition N --offset NEXT".to_owned(),
+    };
+    let word = shell_word(&args.name);
+    error.message = format!(
+        "{}. A group without offsets is forgotten ten minutes after its last member. If this is such a group, \
+         let it begin after the record: `tercet group reset {word} {place}`",
+        error.message
+    );
+    error
+}
+
 /// Returns the number of the record that a group reads next, which may follow holes. Without one, the node says why.
 async fn next_record(client: &Client, at: &v1::GroupOffset) -> Result<u64, ApiError> {
-    let (from, mut options) = (at.next_seq().max(at.first_seq), ReadOptions::default());
+    let (from, mut options) = (place_of(at).unwrap_or(0).max(at.first_seq), ReadOptions::default());
     options.limit = Some(1);
     // A follower does not wait for an open transaction before it begins.
     options.follow = true;
@@ -77,20 +108,25 @@ async fn next_record(client: &Client, at: &v1::GroupOffset) -> Result<u64, ApiEr
     Ok(page.first().map_or(from, |record| record.seq))
 }
 
-/// Returns the only partition with an offset and unread records that fits the arguments.
+/// Returns where a group is in a partition, if that is known.
+fn place_of(at: &v1::GroupOffset) -> Option<u64> {
+    at.next_seq.or(at.began_seq)
+}
+
+/// Returns the only partition with a known place and unread records that fits the arguments.
 fn stuck_at<'a>(group: &'a v1::GroupInfo, args: &SkipArgs) -> Result<&'a v1::GroupOffset, Failure> {
     let fits = |at: &&v1::GroupOffset| {
-        at.next_seq.is_some()
+        place_of(at).is_some()
             && args.topic.as_ref().is_none_or(|topic| *topic == at.topic)
             && args.partition.is_none_or(|partition| partition == at.partition)
     };
     let mut fitting = Vec::from_iter(group.offsets.iter().filter(fits));
     // With an offset, the node says why it does not fit, or that it is skipped already.
     if fitting.len() > 1 || args.offset.is_none() {
-        fitting.retain(|at| at.next_seq() < at.end_seq);
+        fitting.retain(|at| place_of(at) < Some(at.end_seq));
     }
-    if fitting.len() > 1 && fitting.iter().any(|at| at.next_seq == args.offset) {
-        fitting.retain(|at| at.next_seq == args.offset);
+    if fitting.len() > 1 && fitting.iter().any(|at| place_of(at) == args.offset) {
+        fitting.retain(|at| place_of(at) == args.offset);
     }
     let word = shell_word(&args.name);
     let why = match fitting[..] {

@@ -26,6 +26,7 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
             output::line(json!({ "topics": Vec::from_iter(topics.map(object)) }).to_string())?;
         } else {
             output::text(topics_table(topics))?;
+            note_whole_batches(&streams);
         }
         return Ok(0);
     };
@@ -43,6 +44,7 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
         };
         output::text(format!("\n{}", table(["group", "lag"], groups.iter().map(row))))?;
     }
+    note_whole_batches(&partitions);
     Ok(0)
 }
 
@@ -102,6 +104,24 @@ fn groups_of(partitions: &[v1::StreamInfo]) -> Vec<v1::ConsumerInfo> {
     lags.into_iter().map(group).collect()
 }
 
+/// Returns the limits of a topic. Those of size and of records hold for each partition.
+fn topic_policy_text(partitions: &[v1::StreamInfo]) -> String {
+    let v1::Retention { bytes, records, .. } = partitions[0].retention.unwrap_or_default();
+    let is_for_each = partitions.len() > 1 && bytes.or(records).is_some();
+    policy_text(&partitions[0]) + if is_for_each { " in each partition" } else { "" }
+}
+
+/// Explains a size that a trim has not made smaller.
+fn note_whole_batches(streams: &[v1::StreamInfo]) {
+    // One batch makes no difference to a large partition.
+    let may_matter = |it: &v1::StreamInfo| it.first_seq > 1 && (1..16 << 20).contains(&it.bytes);
+    if streams.iter().any(may_matter) {
+        output::note(
+            "note: a batch of records keeps its whole size until its last record is trimmed",
+        );
+    }
+}
+
 fn topics_table<'a>(topics: impl Iterator<Item = &'a [v1::StreamInfo]>) -> String {
     let row = |partitions: &[v1::StreamInfo]| {
         let (_, bytes) = totals(partitions);
@@ -110,7 +130,7 @@ fn topics_table<'a>(topics: impl Iterator<Item = &'a [v1::StreamInfo]>) -> Strin
             partitions.len().to_string(),
             records_text(partitions),
             show_size(bytes),
-            policy_text(&partitions[0]),
+            topic_policy_text(partitions),
             consumers_text(&groups_of(partitions)),
         ]
     };

@@ -1,14 +1,14 @@
 //! Queues as people see them. The catalog has the pending jobs; the ages, and counts among holes, take reads.
 
-use std::ops::Bound;
 use std::time::Instant;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{Catalog, JobRun, JobState, QueueInfo, StreamInfo};
 
 use super::queue_name;
+use super::ranking::Selection;
 use crate::command::steps::millis;
-use crate::command::{Claim, Reserved, Source, describe_obstacle, text_memory};
+use crate::command::{Claim, Listing, Reserved, Source, describe_obstacle, text_memory};
 use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
 use crate::service::groups::rights_of;
@@ -34,6 +34,12 @@ fn count_jobs(runs: &[JobRun], is_counted: fn(JobState) -> bool) -> u64 {
     runs.iter().filter(|run| is_counted(run.state)).map(JobRun::count).sum()
 }
 
+/// Returns how many jobs of a partition wait at most. Holes in the stream count, too.
+pub(super) fn waiting_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> u64 {
+    let partition = partition_message(queue, stream);
+    partition.waiting + stream.records_from(partition.next_seq)
+}
+
 fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePartition {
     let (own, (topic, partition)) = (queue.partition(stream.id), stream.name.split());
     let next_seq = own.cursor().max(stream.first_seq);
@@ -55,7 +61,7 @@ fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePart
 }
 
 /// A job that is read from its dead letter has the age of that.
-fn oldest_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> Option<Unread> {
+pub(super) fn oldest_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> Option<Unread> {
     let own = queue.partition(stream.id);
     let Some(run) = own.runs().first() else { return Unread::of(stream, own.cursor()) };
     let Some(letter) = run.letter else { return Unread::of(stream, run.seqs.start) };
@@ -160,24 +166,27 @@ impl Context {
     pub(crate) async fn queues(
         &self,
         request: v1::ListQueuesRequest,
+        listing: Listing,
         deadline: Instant,
     ) -> Result<Reserved<v1::ListQueuesResponse>, ApiError> {
-        let (linearizable, request) = (is_linearizable(request.consistency)?, &request);
+        let linearizable = is_linearizable(request.consistency)?;
+        let v1::ListQueuesRequest { prefix, after, limit, topic, .. } = request;
+        let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
+        let prefixes = rights_of(self.principal()?).prefixes;
+        let selection = &Selection { prefix, after, topic, prefixes, listing };
         let list = |claim: Claim, deadline| async move {
-            let v1::ListQueuesRequest { prefix, after, limit, topic, .. } = request.clone();
-            let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
-            let rights = rights_of(self.principal()?);
+            let ranking = self.rank_queues(selection, linearizable, &claim, deadline).await?;
+            let selection = selection.clone();
             let refuses_records = self.node.condition.borrow().refuses_records;
             let look = move |catalog: &Catalog, log_ms| {
-                let is_wanted = |queue: &QueueInfo<'_>| {
-                    queue.is_visible_to(&rights.prefixes)
-                        && topic.as_deref().is_none_or(|topic| queue.topics().contains(topic))
+                let queues: Box<dyn Iterator<Item = _>> = match &ranking {
+                    Some(names) => {
+                        Box::new(names.iter().filter_map(|it| catalog.queue(it.as_str())))
+                    }
+                    None => Box::new(selection.queues(catalog)),
                 };
-                let after = after.as_deref().filter(|after| **after >= *prefix);
-                let queues =
-                    catalog.queues_from(after.map_or(Bound::Included(&prefix), Bound::Excluded));
-                let queues = queues.take_while(|queue| queue.name.as_str().starts_with(&prefix));
-                QueuePage::of(queues.filter(is_wanted), limit, (log_ms, refuses_records), &claim)
+                let queues = queues.skip(selection.listing.skip);
+                QueuePage::of(queues, limit, (log_ms, refuses_records), &claim)
             };
             let page = self.node.scan_with_time(linearizable, deadline, look).await??;
             Ok(page.measure(&self.node, false).await)

@@ -11,6 +11,7 @@ mod admin;
 mod dead_letters;
 pub(crate) mod describe;
 mod dispatch;
+mod ranking;
 mod retry;
 
 use std::time::{Duration, Instant};

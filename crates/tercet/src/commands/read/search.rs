@@ -186,9 +186,17 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
     }
     let is_finished = search.last.finished;
     let hides_headers = has_headers && !json && matches!(search.request.what, Some(What::Text(_)));
+    let is_decoded =
+        [forms.key_as, forms.value_as].into_iter().flatten().any(|form| form != Form::Text);
+    let remark = match search.request.what {
+        Some(What::Text(_)) if is_decoded => {
+            ": a text is sought in the stored bytes, not in what is printed"
+        }
+        _ => "",
+    };
     let place = search.end();
     if found == 0 {
-        return Err(Failure::new(1, format!("no record of {place} matches")).into());
+        return Err(Failure::new(1, format!("no record of {place} matches{remark}")).into());
     }
     if hides_headers {
         output::note("note: the text may be in a header: --json prints those");
