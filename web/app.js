@@ -1,5 +1,4 @@
 /** The page: what it shows, and what it does when someone presses something. */
-import { hasKey } from './access.js'
 import { advice } from './barrier.js'
 import { leaders } from './cluster.js'
 import { markPlayed, menu } from './course.js'
@@ -10,12 +9,13 @@ import { EMPTY_HAND } from './hands.js'
 import { findings } from './health.js'
 import { keyAction, wordAction } from './keys.js'
 import { legend } from './legend.js'
-import { fromFragment, toFragment } from './link.js'
+import { fromFragment } from './link.js'
 import { clusterAt } from './play.js'
 import { Player, blankPlayer, waysOf } from './player.js'
-import { continued, hasFuture, prolonged, repeated, resumption, submission } from './script.js'
+import { continued, hasFuture, prolonged, resumption, submission, withTimers } from './script.js'
 import { Screen, closeDialog, element, hasDialog, showDialog } from './screen.js'
 import { sentence } from './sentence.js'
+import { linkOf, liveScriptOf, scriptOf } from './share.js'
 import { findSource, module } from './source.js'
 import { store, stored } from './storage.js'
 import { plainError } from './trace.js'
@@ -24,6 +24,7 @@ import { shortLine } from './words.js'
 /** @import { Way } from './player.js' */
 /** @import { Actions, PageState } from './screen.js' */
 /** @import { Fault } from './script.js' */
+/** @import { Copy } from './share.js' */
 /** @import { Source } from './source.js' */
 /** @import { StreamsView } from './streams/view.js' */
 /** @import { ScriptError, Trace } from './trace.js' */
@@ -159,8 +160,9 @@ function closeStreams() {
  * @param {string} chosen the name of a scenario, or of what else is played
  * @param {string} name what the user calls it
  * @param {() => Promise<{trace: Trace, script: string}>} fetchRun
+ * @param {{branch: string, moment: number}} from
  */
-async function present(chosen, name, fetchRun, moment = 0) {
+async function present(chosen, name, fetchRun, from = { branch: '', moment: 0 }) {
   const isScenario = state.scenarios.some(scenario => scenario.name === chosen)
   const refuse = (/** @type {ScriptError[]} */ errors) => {
     // A program that did not start may have been corrected since.
@@ -175,8 +177,9 @@ async function present(chosen, name, fetchRun, moment = 0) {
     // As `tercet lab show` does, a recorded run opens where it has failed.
     const failed = player.ways.findIndex(way => way.play.steps.at(-1)?.item.ok === false)
     const showsFailure = chosen === RECORDED && failed >= 0
-    if (showsFailure) player.current = failed
-    player.seek(showsFailure ? player.play.end : moment)
+    const named = player.ways.findIndex(way => way.name === from.branch)
+    player.current = showsFailure ? failed : Math.max(0, named)
+    player.seek(showsFailure ? player.play.end : from.moment)
     const { title, cite, seed, program = '' } = trace
     replace({ visit: null, player, chosen, title: title || name, cite, seed, program })
     // A phone has scrolled down to the input line, and a lesson begins with its headline.
@@ -193,12 +196,22 @@ async function present(chosen, name, fetchRun, moment = 0) {
  */
 const simulated = async (script, seed) => ({ trace: await load(script, seed), script })
 
+/**
+ * Returns whether a scenario is the user's file, which may have been edited since it was listed.
+ * @param {string} name
+ */
+const isOpenedFile = name => state.scenarios.some(one => one.name === name && one.opened)
+
 /** @param {string} name of a scenario; any other name stands for a cluster of one's own */
-function play(name) {
+async function play(name) {
+  if (isOpenedFile(name)) await findScenarios().catch(() => {})
   const scenario = state.scenarios.find(one => one.name === name)
   const label = scenario ? `“${scenario.title || name}”` : 'Your own cluster'
   return present(scenario ? name : OWN, label, () => simulated(scenario?.text ?? OWN_SCRIPT))
 }
+
+/** The file from the user's disk that was played last. @type {File | null} */
+let droppedFile = null
 
 /** @param {File} file */
 async function playFile(file) {
@@ -206,7 +219,9 @@ async function playFile(file) {
     const content = await readFile(file)
     return 'script' in content ? simulated(content.script) : { trace: content.trace, script: '' }
   })
-  if (plays) history.replaceState(null, '', location.pathname)
+  if (!plays) return
+  droppedFile = file
+  history.replaceState(null, '', location.pathname)
 }
 
 /**
@@ -233,8 +248,25 @@ async function run(lines, fault) {
   change({ errors: [], line: '', hand: EMPTY_HAND })
 }
 
-/** Runs the scripts of all ways anew, with the lines that were entered: the user's program may have changed. */
+/** Runs anew what is shown. The user may have edited the program, and the script. */
 async function runAgain() {
+  const { chosen, player } = state
+  if (isOpenedFile(chosen)) {
+    await findScenarios()
+    const { text } = state.scenarios.find(one => one.name === chosen) ?? {}
+    // The lines that were entered belong to the old text.
+    if (!player.ways.some(way => way.script === text)) return play(chosen)
+  }
+  // A browser refuses to read a file that has changed since it was chosen.
+  if (chosen === 'file' && !(await droppedFile?.arrayBuffer().catch(() => null))) {
+    const errors = [plainError('Drop it on this page again, or choose it in the menu.')]
+    return change({ problem: { heading: `${droppedFile?.name} has changed.`, errors } })
+  }
+  await runWaysAgain()
+}
+
+/** Runs the scripts of all ways anew, with the lines that were entered. */
+async function runWaysAgain() {
   const { ways: old, way: shown } = state.player
   /** @type {Way[]} */
   const ways = []
@@ -306,8 +338,8 @@ const actions = {
     enqueue(() => playFile(file))
   },
   run(lines, fault) {
-    if (state.visit) command(state.visit, lines).catch(({ message }) => fail(message))
-    else enqueue(() => run(lines, fault))
+    if (state.visit) runLive(state.visit, lines)
+    else enqueue(() => run(withTimers(state.player, lines), fault))
   },
   runAgain() {
     change({ isRunning: true })
@@ -349,7 +381,8 @@ const actions = {
     if (action) {
       change({ line: '', errors: [] })
       action()
-    } else if (line !== '') actions.run([line])
+    } else if (line !== '' && state.visit) runLive(state.visit, [line])
+    else if (line !== '') enqueue(() => run([line]))
   },
   undo() {
     const last = past.pop()
@@ -367,9 +400,9 @@ const actions = {
   explain: () => enqueue(explain),
   copyScript() {
     const { visit, player } = state
-    enqueue(() => copy(visit ? repeated(player.play) : player.way.script, 'The script is copied.'))
+    enqueue(async () => copy(visit ? await liveScriptOf(visit, source) : scriptOf(player)))
   },
-  copyLink: () => enqueue(copyLink),
+  copyLink: () => enqueue(async () => copy(await linkOf(state.player))),
   toggleHall() {
     const { fullscreenElement, documentElement } = document
     enqueue(() => (fullscreenElement ? document.exitFullscreen() : documentElement.requestFullscreen()))
@@ -407,12 +440,12 @@ const visit = async () => (module ? null : Visit.begin(observer))
  * @param {Visit} visit
  * @param {string[]} lines
  */
-async function command(visit, lines) {
+async function runLive(visit, lines) {
   visit.player.goToNow()
   screen.follow()
   change({ errors: [], line: '', hand: EMPTY_HAND })
   for (const line of lines) {
-    const errors = await visit.run(line)
+    const errors = await visit.run(line).catch(({ message }) => [plainError(message)])
     if (errors.length > 0) return change({ errors, line })
   }
 }
@@ -428,20 +461,9 @@ async function explain() {
   showDialog('Diagnosis', diagnosis(`${health ? `${health}: ` : ''}${sentence(cluster).join(' ')}`, found))
 }
 
-async function copyLink() {
-  const { way, moment } = state.player
-  const fragment = await toFragment({ script: way.script, seed: way.seed, moment })
-  // Whoever has the key can use the cluster, and a run of the simulator needs none.
-  if (hasKey())
-    await copy(`${location.origin}/#${fragment}`, 'Copied without this page’s key, for “tercet lab”.')
-  else await copy(`${location.href.replace(/#.*/, '')}#${fragment}`, 'The link is copied.')
-}
-
-/**
- * @param {string} text
- * @param {string} note
- */
-async function copy(text, note) {
+/** @param {Copy} what */
+async function copy({ text, note, caveat }) {
+  if (caveat) fail(caveat)
   try {
     await navigator.clipboard.writeText(text)
   } catch {
@@ -505,6 +527,14 @@ function dragTime() {
 }
 
 /**
+ * Ignores the second half of a double click on the board. It would repeat the gesture, or hit what lay below.
+ * @param {MouseEvent} event
+ */
+function ignoreRepeat(event) {
+  if (event.detail > 1) event.stopPropagation()
+}
+
+/**
  * Gives the keys back to the page after something was pressed with a pointer.
  * @param {MouseEvent} event
  */
@@ -551,7 +581,7 @@ async function openAddress(live) {
     if (!shared) throw new Error('It is damaged. Copy it again.')
     return simulated(shared.script, shared.seed)
   }
-  return present('shared', 'This link', fetchRun, shared?.moment)
+  return present('shared', 'This link', fetchRun, shared ?? undefined)
 }
 
 /** Goes where the address leads. Both views of a live cluster share one visit. */
@@ -587,6 +617,7 @@ async function start() {
   addEventListener('hashchange', () => enqueue(followAddress))
   addEventListener('keydown', onKey)
   addEventListener('click', releaseFocus)
+  element('board').addEventListener('click', ignoreRepeat, { capture: true })
   document.addEventListener('fullscreenchange', () => change({ isHall: document.fullscreenElement !== null }))
   dragTime()
   takeDrops()

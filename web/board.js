@@ -186,7 +186,7 @@ function row(play, moment, place, cluster, leader, member) {
   const next = showsNext ? nextX(place, leader.peers[member.id].next) : null
   return group(
     { key: member.id },
-    disc(place, member, roleOf(cluster, member), y, hasTimer(play, cluster, member)),
+    disc(place, cluster, member, y, hasTimer(play, cluster, member)),
     hasVotes(place) &&
       runs(member) &&
       member.voted !== null &&
@@ -202,15 +202,16 @@ function row(play, moment, place, cluster, leader, member) {
 
 /**
  * @param {Layout} place
+ * @param {Cluster} cluster
  * @param {Member} member
- * @param {string} role
  * @param {number} y
  * @param {boolean} isTimed
  */
-function disc(place, member, role, y, isTimed) {
+function disc(place, cluster, member, y, isTimed) {
+  const role = roleOf(cluster, member)
   const { radius, disc: x } = place
   const isNarrow = place.size === 'phone'
-  const isSilent = member.away && role !== 'removed' && role !== 'unknown'
+  const isSilent = role === 'unknown' && !cluster.barrier
   const word = role === 'pre-candidate' ? 'pre-vote' : role === 'quarantined' && isNarrow ? 'no vote' : role
   return group(
     {

@@ -5,22 +5,22 @@
  * Live nodes and the simulator differ only in where the items come from.
  */
 import { Log } from './log.js'
-/** @import { BrokenItem, Entry, EventItem, Item, LinkItem, Progress, Role, StateItem, StepItem, Table } from './trace.js' */
+/** @import { AwayItem, BrokenItem, Entry, EventItem, Item, LinkItem, Progress, Role, StateItem, Table } from './trace.js' */
 
 /**
  * A node. While it is down, its fields are those that were last known.
  * - `durable`: the last index on its disk; `commit`: the last that it knows to be committed
  * - `deadline`: when it will ask for votes; it was set at `armed`
  * - `refused`: the term in which it refused entries of the leader, until it accepts some
- * - `away`: it does not answer, so nobody knows whether it is down
+ * - `away`: it does not answer; `isSilent`: nothing shows that it is down, so it may hang or be out of reach
  * - `sync`: how long its disk takes for a sync, in microseconds, with the last ones counting most; 0 if
  *   it does not say so
  * - `health`: the diagnosis of a live node, unless it is "healthy"
  * @typedef {{
  *   id: number, up: boolean, paused: boolean, role: Role, term: number, voted: number | null,
  *   leader: number | null, commit: number, durable: number, deadline: number | null,
- *   armed: number, peers: Record<string, Progress>, log: Log, refused: number, away: boolean, sync: number,
- *   table?: Table, health?: StateItem['health'],
+ *   armed: number, peers: Record<string, Progress>, log: Log, refused: number, away: boolean,
+ *   isSilent: boolean, sync: number, table?: Table, health?: StateItem['health'],
  * }} Member
  */
 
@@ -60,6 +60,7 @@ export function newCluster(nodes) {
         log: new Log(),
         refused: 0,
         away: false,
+        isSilent: false,
         sync: 0,
       }),
   )
@@ -88,16 +89,14 @@ export function reduce(cluster, item) {
       const { barrier: _barrier, ...heard } = withMember(cluster, item.node, old => changed(old, item))
       return { ...heard, silentSince: null }
     }
-    case 'step':
-      return wiped(cluster, item)
     case 'link':
       return { ...cluster, cut: cutBy(cluster.cut, item) }
     case 'broken':
       return { ...cluster, broken: item }
     case 'away':
-      return withMember(cluster, item.node, old => ({ ...old, up: false, away: true }))
+      return withMember(cluster, item.node, old => absent(old, item))
     case 'silence': {
-      const members = cluster.members.map(old => ({ ...old, up: false, away: true }))
+      const members = cluster.members.map(unheard)
       return { ...cluster, members, silentSince: item.since, barrier: item.barrier }
     }
     case 'event': {
@@ -111,17 +110,25 @@ export function reduce(cluster, item) {
 }
 
 /**
- * A simulated node that is down cannot report that a line has deleted its log.
- * @param {Cluster} cluster
- * @param {StepItem} step
+ * Returns a live node that does not answer. Only a machine that refuses the connection shows that it is down.
+ * @param {Member} member
+ * @param {AwayItem} away
+ * @returns {Member}
  */
-function wiped(cluster, { text, ok }) {
-  const names = /^wipe((?: n\d)+)(?: log| all)?$/.exec(text.trim())?.[1]
-  if (!ok || !names) return cluster
-  const members = cluster.members.map(m =>
-    m.up || m.away || !names.includes(`n${m.id}`) ? m : { ...m, log: new Log(), commit: 0, durable: 0 },
-  )
-  return { ...cluster, members }
+function absent(member, { why }) {
+  if (/connection refused/i.test(why))
+    return { ...member, up: false, paused: false, away: true, isSilent: false }
+  return member.paused ? member : unheard(member)
+}
+
+/**
+ * Returns a live node of which nothing is heard. If it was down, it still is.
+ * @param {Member} member
+ * @returns {Member}
+ */
+function unheard(member) {
+  const isDown = !member.up && !member.isSilent && (member.away || isKnown(member))
+  return { ...member, up: false, away: true, isSilent: !isDown }
 }
 
 /**
@@ -130,6 +137,14 @@ function wiped(cluster, { text, ok }) {
  */
 const cutBy = (cut, { node, cut: now }) =>
   node === undefined ? now : [...cut.filter(([from]) => from !== node), ...now]
+
+/** What the lab reports of a node, which cannot do so itself. @type {Record<string, () => Partial<Member>>} */
+const LAB_CHANGES = {
+  crashed: () => ({ up: false, paused: false, isSilent: false }),
+  paused: () => ({ paused: true }),
+  resumed: () => ({ paused: false }),
+  wiped: () => ({ log: new Log(), commit: 0, durable: 0 }),
+}
 
 /** The roles that live nodes take. @type {Record<string, Role>} */
 const ROLE_AFTER = {
@@ -149,6 +164,7 @@ const ROLE_AFTER = {
  */
 function changeBy({ event, node, term, fields, seq }) {
   if (event === 'append_rejected') return { refused: term }
+  if (Object.hasOwn(LAB_CHANGES, event)) return LAB_CHANGES[event]()
   if (seq === undefined) return null
   const role = ROLE_AFTER[event]
   if (role) return { role, term, ...(role === 'candidate' && { voted: node }) }
@@ -178,6 +194,7 @@ function changed(old, item) {
     ...old,
     ...fields,
     away: false,
+    isSilent: false,
     health: item.health,
     sync: item.sync && old.sync ? old.sync + (item.sync - old.sync) / 4 : (item.sync ?? old.sync),
     armed: item.deadline === old.deadline ? old.armed : at,
@@ -249,9 +266,9 @@ export const majority = (cluster, counter) => Math.floor(voters(cluster, counter
  * @param {Cluster} cluster
  * @param {Member} member
  */
-export function roleOf(cluster, { id, up, paused, role, leader, table }) {
+export function roleOf(cluster, { id, up, isSilent, paused, role, leader, table }) {
   if (!up && !isMember(cluster, id)) return 'removed'
-  if (!up) return cluster.barrier ? 'unknown' : 'down'
+  if (!up) return cluster.barrier || isSilent ? 'unknown' : 'down'
   if (paused) return 'paused'
   if (role === 'leader' || role === 'candidate' || role === 'pre-candidate') return role
   // A node that does not follow the leader may have a vote of which the leader knows nothing.

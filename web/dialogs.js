@@ -24,6 +24,7 @@ const LINES = [
   ['crash n1, restart n1', 'kill a node, start it again', LAB],
   ['cut n1 | n2 n3, heal', 'cut links, heal all', LAB],
   ['add n4, remove n4', 'change the members', BOTH],
+  ['D n2, C x crash', 'an item of the lab sheet', BOTH],
   ['explain', 'say how the cluster is', ALWAYS],
 ]
 

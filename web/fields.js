@@ -35,7 +35,7 @@ const DENIALS = {
 const LOSSES = {
   cut: 'the link is cut',
   dropped: 'the network drops it',
-  down: 'the receiver is down',
+  down: 'the receiver is down, or restarts meanwhile',
   reset: 'there is no connection',
 }
 
@@ -73,12 +73,33 @@ export function meaning(flight, moment) {
     const answer = message.to === CLIENT && request.answer
     return [`The client ${answer ? answerWords(answer.item) : requestWords(request)}.`, '']
   }
-  const why = !isHeld(flight, moment) && LOSSES[message.why ?? '']
+  const why = !isHeld(flight, moment) && loss(message)
   return [`n${message.from} ${deed(message)}.`, why ? `It is lost: ${why}.` : '']
 }
 
+/**
+ * @param {MessageItem} message
+ * @returns {string | undefined}
+ */
+function loss({ why = '', held, released }) {
+  // A held message waits at its sender, and goes with it.
+  return why === 'down' && held !== undefined && released === undefined ? 'its sender crashes' : LOSSES[why]
+}
+
+/**
+ * Says why a node refuses entries or a heartbeat. A program of the user may refuse without a reason.
+ * @param {MessageItem} reply
+ */
+function refusal({ to, term, reason, prev }) {
+  if (reason === 'old-term') return `refuses: n${to}’s term is over, and it is term ${term} now`
+  if (reason === 'too-short') return `refuses: it lacks n${to}’s entry ${prev}`
+  if (reason === 'other-term') return `refuses: its entry ${prev} is of another term than n${to}’s`
+  return `refuses the request of n${to}`
+}
+
 /** @param {MessageItem} message */
-function deed({ type, to: receiver, term, ok, reason = '', prev, entries, last }) {
+function deed(message) {
+  const { type, to: receiver, term, ok, reason = '', prev, entries, last } = message
   const to = `n${receiver}`
   const why = DENIALS[reason] ? `: ${DENIALS[reason]}` : ''
   switch (type) {
@@ -97,22 +118,26 @@ function deed({ type, to: receiver, term, ok, reason = '', prev, entries, last }
     }
     case 'AppendReply':
     case 'LearnerReply':
-      if (ok === false) return `refuses: it lacks ${to}’s entry ${prev}`
+      if (ok === false) return refusal(message)
       return last ? `has ${to}’s log on disk up to entry ${last}` : `confirms that it hears ${to}`
     case 'Heartbeat':
       return `tells ${to} that it still leads, and what is committed`
     case 'HeartbeatReply':
-      return `confirms that it hears ${to}`
+      return ok === false ? refusal(message) : `confirms that it hears ${to}`
     case 'TimeoutNow':
       return `tells ${to} to start an election at once`
     case 'ReadIndex':
       return `asks ${to} for the index at which it may read`
     case 'ReadIndexReply':
-      return `tells ${to} the index at which it may read`
+      return ok === false ? `cannot confirm the read of ${to}` : `tells ${to} the index at which it may read`
     case 'Rejoin':
       return `asks ${to} to admit its disk`
     case 'Head':
       return `tells ${to} where the trimmed log begins`
+    case 'Fetch':
+      return `asks ${to} for a copy of a damaged entry`
+    case 'FetchReply':
+      return `tells ${to} what it has of the damaged entry`
     case 'Form':
       return `asks ${to} whether the cluster exists already`
     default:

@@ -94,6 +94,7 @@ const FIELDS = {
   ask: { at: isCount, question: isText, options: listOf(isText), answer: isText, because: text },
   answer: { at: isCount, text: isText, value: text },
   broken: { at: isCount, invariant: isText, text: isText, cells: listOf(listOf(isCount)) },
+  fault: { at: isCount, node: isNode, input: isText, message: count },
   end: { at: isCount },
 }
 

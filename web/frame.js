@@ -71,13 +71,21 @@ export function bar(
     visit?.isInsecure &&
       h('strong', { title: 'Anyone who reaches this node can read and change the log' }, 'insecure'),
     h('span', { class: note ? 'origin note' : 'origin', role: 'status' }, note || origin),
-    takesLines && h('button', { class: 'tool copy', onClick: actions.copyScript }, 'Copy script'),
-    takesLines && !visit && h('button', { class: 'tool copy', onClick: actions.copyLink }, 'Copy link'),
+    copyButtons({ takesLines, visit }, actions),
     visit?.hasBoard !== false &&
       h('button', { class: 'tool hall', onClick: actions.toggleHall }, 'Lecture hall'),
     h('button', { class: 'tool', onClick: actions.toggleTheme }, theme === 'dark' ? 'Light' : 'Dark'),
   ]
 }
+
+/**
+ * @param {Pick<BarState, 'takesLines' | 'visit'>} state
+ * @param {BarActions} actions
+ */
+const copyButtons = ({ takesLines, visit }, actions) => [
+  takesLines && h('button', { class: 'tool copy', onClick: actions.copyScript }, 'Copy script'),
+  takesLines && !visit && h('button', { class: 'tool copy', onClick: actions.copyLink }, 'Copy link'),
+]
 
 /**
  * @param {boolean} showsStreams
@@ -126,11 +134,13 @@ const PLAY = 'M1 0l13 8L1 16z'
 const PAUSE = 'M1 0h4v16H1zM9 0h4v16H9z'
 
 /**
- * @param {Player} player
- * @param {{undo: (() => void) | null, help(): void, legend(): void, toggleDetails(): void}} actions
+ * @param {Pick<BarState, 'takesLines' | 'visit'> & {player: Player}} state
+ * @param {BarActions & {undo: (() => void) | null, help(): void, legend(): void, toggleDetails(): void}} actions
  * @param {boolean | null} details whether the reader has switched them on; null where none are held back
  */
-export function controls(player, { undo, help, legend, toggleDetails }, details) {
+export function controls(state, actions, details) {
+  const { player } = state
+  const { undo, help, legend, toggleDetails } = actions
   const isPlaying = player.isPlaying && !player.answered()
   return [
     h(
@@ -157,7 +167,9 @@ export function controls(player, { undo, help, legend, toggleDetails }, details)
         'details',
       ),
     h('button', { class: 'legend', onClick: legend }, 'legend'),
-    h('button', { class: 'optional help', onClick: help }, 'help'),
+    h('button', { class: 'help', onClick: help }, 'help'),
+    // The bar of a phone has no room for these.
+    copyButtons(state, actions),
   ]
 }
 

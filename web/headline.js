@@ -3,17 +3,19 @@ import { HEADINGS, remedy } from './barrier.js'
 import { failure, scriptError, withCode } from './errors.js'
 import { GLOSSES, fieldsOf, meaning, messageName } from './fields.js'
 import { EMPTY_HAND } from './hands.js'
-import { findings } from './health.js'
+import { findings, waitsForTimers } from './health.js'
 import { clusterAt, isBusy, lacksStates, stepAt } from './play.js'
-import { messageGestures } from './script.js'
+import { THAW, messageGestures } from './script.js'
 import { sentence, whoLeads } from './sentence.js'
 import { nextFlight } from './stops.js'
 import { followingOf, withTitles } from './story.js'
+import { messageTitle } from './wording.js'
 import { choice, command, isBookkeeping, stepText } from './words.js'
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Hand, HandActions } from './hands.js' */
 /** @import { Flight } from './messages.js' */
+/** @import { Mistake } from './play.js' */
 /** @import { Player } from './player.js' */
 /** @import { Scenario } from './source.js' */
 /** @import { StoryState } from './story.js' */
@@ -47,6 +49,8 @@ export function headline(state, actions) {
   if (asked) return question(player, asked.item)
   if (answered) return answer(player, answered.item)
   if (failed) return stopped(state, failed, actions)
+  const mistake = player.mistake()
+  if (mistake) return beforeMistake(state, mistake, actions)
   const step = play.steps[stepAt(play, moment)]
   if (step?.say)
     return block(
@@ -63,11 +67,26 @@ export function headline(state, actions) {
   const cluster = clusterAt(play, moment)
   const [first, second] =
     leadsToQuestion(player) && !cluster.broken ? whoLeads(cluster) : sentence(cluster, isBusy(play, moment))
+  if (isStalled(player))
+    return block(
+      'stalled',
+      h('h1', null, first, ' ', h('span', null, 'The election timers are stopped, so no election begins.')),
+      button('Start the timers', () => actions.run([THAW]), 'main'),
+    )
   const [finding] = findings(cluster)
   return [
     h('h1', { class: first.length + second.length > 90 ? 'long' : '' }, first, ' ', h('span', null, second)),
     finding && finding !== second && h('p', { class: 'finding' }, finding),
   ]
+}
+
+/**
+ * Returns whether the user's last line has left a cluster in which nothing more will happen by itself.
+ * @param {Player} player
+ */
+function isStalled({ way, play, moment }) {
+  if (!way?.isOwn || stepAt(play, moment) < play.steps.length - 1) return false
+  return [moment, play.end].every(when => waitsForTimers(clusterAt(play, when)))
 }
 
 /**
@@ -190,6 +209,7 @@ function onward(state, actions) {
  * @param {HeadlineActions} actions
  */
 function stopped({ player, canUndo, isHall }, step, actions) {
+  const hasPast = player.play.mistake || player.play.moments.some(moment => moment > 0)
   const [first] = (step.found ?? '').split('\n')
   return block(
     'stopped',
@@ -198,7 +218,34 @@ function stopped({ player, canUndo, isHall }, step, actions) {
       // The lecture hall has no story, which has the other lines.
       isHall ? failure(step) : h('h1', null, '✕ ', withCode(first)),
     ],
-    [button('Step back', () => player.step(-1)), canUndo && button('Undo', actions.undo)],
+    [hasPast && button('Step back', () => player.step(-1)), canUndo && button('Undo', actions.undo)],
+  )
+}
+
+/** The inputs of a program that are no messages. @type {Record<string, string>} */
+const INPUTS = {
+  start: 'its start',
+  election_timeout: 'an election timeout',
+  heartbeat: 'a heartbeat timeout',
+  submit: 'a value from the client',
+}
+
+/**
+ * @param {HeadlineState} state
+ * @param {Mistake} mistake
+ * @param {HeadlineActions} actions
+ */
+function beforeMistake({ player, isHall }, { item, flight }, actions) {
+  const step = player.play.steps[player.play.steps.length - 1].item
+  const input = flight ? `the ${messageTitle(flight.message)}` : (INPUTS[item.input] ?? 'an input')
+  const [first] = (step.found ?? '').split('\n')
+  return block(
+    'stopped',
+    [
+      h('p', null, `This is the state before ${input}. The answer of n${item.node} will break a rule:`),
+      isHall ? failure(step) : h('h1', null, withCode(first)),
+    ],
+    flight && button('Show the message', () => actions.inspect(flight)),
   )
 }
 

@@ -24,6 +24,17 @@ export function outage(cluster) {
 }
 
 /**
+ * Returns whether enough nodes could elect a leader that can commit, but none has an election timer that runs.
+ * @param {Cluster} cluster
+ */
+export function waitsForTimers(cluster) {
+  const running = voters(cluster).filter(runs)
+  if (running.some(m => m.deadline !== null) || leaders(cluster).some(m => !shortage(cluster, m)))
+    return false
+  return running.some(m => m.role !== 'leader' && !shortage(cluster, m))
+}
+
+/**
  * Returns why too few voters can work together: with the leader if `counter` leads, else anywhere.
  * @param {Cluster} cluster
  * @param {Member | undefined} counter the node whose log says who votes
@@ -46,7 +57,8 @@ function shortage(cluster, counter) {
 function causes(members) {
   /** @type {[(m: Member) => boolean, string, string][]} */
   const kinds = [
-    [m => !m.up, 'is down', 'are down'],
+    [m => !m.up && !m.isSilent, 'is down', 'are down'],
+    [m => m.isSilent, 'does not answer', 'do not answer'],
     [m => m.up && m.paused, 'is paused', 'are paused'],
     [m => runs(m) && m.role === 'quarantined', 'has lost its state', 'have lost their state'],
   ]

@@ -3,7 +3,7 @@ import { shownIds } from './cluster.js'
 import { EMPTY_HAND } from './hands.js'
 import { clusterAt } from './play.js'
 import { LivePlayer } from './player.js'
-import { gestures, messageGestures } from './script.js'
+import { gestures, messageGestures, word as quotedWord } from './script.js'
 import { nextFlight } from './stops.js'
 /** @import { Actions, PageState } from './screen.js' */
 
@@ -81,13 +81,22 @@ function nodeKey(key, { player, hand, program }, actions) {
 const OF_THE_PROMPT = /^(watch|record|save|profile|export|fork|switch|branches|quit|exit)$/
 
 /**
+ * Returns the item of the lab sheet that a line names, with its answers: `D n2` for `tercet do "d n2"`.
+ * @param {string} line
+ */
+function sheetItem(line) {
+  const bare = line.replace(/^(tercet +)?do +/, '').replace(/^(["'])(.*)\1$/, '$2')
+  return /^[a-f]( |$)/i.test(bare) ? bare[0].toUpperCase() + bare.slice(1) : undefined
+}
+
+/**
  * Returns what a line does if it begins with a word of the prompt, which the lab's language lacks.
  * @param {string} line
  * @param {PageState} state
  * @param {Actions} actions
  * @returns {(() => unknown) | undefined}
  */
-export function wordAction(line, { player, scenarios, visit }, actions) {
+export function wordAction(line, { player, scenarios, visit, isLab }, actions) {
   const [word, name] = line.split(/\s+/)
   if (word === 'help' || word === '?') return actions.help
   if (word === 'legend') return actions.legend
@@ -97,13 +106,14 @@ export function wordAction(line, { player, scenarios, visit }, actions) {
   const opens = word === 'play' || word === 'open'
   if (opens && scenarios.some(scenario => scenario.name === name)) return () => actions.open(name)
   if (word === 'menu' || opens) return actions.menu
-  const item = /^(?:do +)?([a-f])$/i.exec(line)?.[1].toUpperCase()
+  const item = sheetItem(line)
   if (item) {
-    const lesson = scenarios.find(({ title }) => title.startsWith(`${item}. `))
+    const lesson = scenarios.find(({ title }) => title.startsWith(`${item[0]}. `))
     if (lesson && !visit) return () => actions.open(lesson.name)
+    if (visit && isLab) return () => actions.run([item])
     const simulated = lesson ? ` Here, “open ${lesson.name}” plays it in the simulator.` : ''
-    return () =>
-      actions.fail(`To run item ${item} on these nodes, enter “tercet do ${item}” in a terminal.${simulated}`)
+    const advice = `To run item ${item[0]} on these nodes, enter “tercet do ${quotedWord(item)}” in a terminal.`
+    return () => actions.fail(advice + simulated)
   }
   if (!OF_THE_PROMPT.test(word)) return undefined
   return () => actions.fail(`“${word}” works only at the prompt in a terminal. “help” lists what works here.`)

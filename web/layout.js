@@ -355,6 +355,7 @@ export function face(entry) {
   if (entry.member) return `n${entry.member[0]} ${entry.member[1]}`
   if (entry.streams) return entry.streams.map(([name, count]) => `${name} ×${count}`).join(', ')
   if (entry.readmit) return `+n${entry.readmit}`
+  if (entry.value?.trim() === '') return `“${entry.value}”`
   return entry.value ?? String(entry.term)
 }
 

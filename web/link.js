@@ -2,19 +2,21 @@
  * A run as an address: seed and script stand behind the `#`, compressed. No server sees them.
  */
 
-/** @typedef {{script: string, seed: number, moment: number}} Shared */
+/** `branch` is empty unless the script has a fork. @typedef {{script: string, seed: number, branch: string, moment: number}} Shared */
 
 /**
  * @param {Shared} shared
  * @returns {Promise<string>} what belongs behind the `#`
  */
-export async function toFragment({ script, seed, moment }) {
+export async function toFragment({ script, seed, branch, moment }) {
   const bytes = await through(new TextEncoder().encode(script), new CompressionStream('deflate-raw'))
   const text = btoa(Array.from(bytes, byte => String.fromCharCode(byte)).join(''))
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replace(/=+$/, '')
-  return new URLSearchParams({ seed: String(seed), at: moment.toFixed(2), script: text }).toString()
+  // A rounded moment could lie before the event that is shown.
+  const fields = { seed: String(seed), ...(branch && { branch }), at: String(moment), script: text }
+  return new URLSearchParams(fields).toString()
 }
 
 /**
@@ -29,7 +31,8 @@ export async function fromFragment(fragment) {
   const characters = atob(text.replaceAll('-', '+').replaceAll('_', '/'))
   const bytes = Uint8Array.from(characters, character => character.charCodeAt(0))
   const script = new TextDecoder().decode(await through(bytes, new DecompressionStream('deflate-raw')))
-  return { script, seed: Number(fields.get('seed') ?? 1), moment: Number(fields.get('at') ?? 0) }
+  const branch = fields.get('branch') ?? ''
+  return { script, seed: Number(fields.get('seed') ?? 1), branch, moment: Number(fields.get('at') ?? 0) }
 }
 
 /**

@@ -61,6 +61,8 @@ export class Live {
   #lands = []
   /** By node: when its last entries as a follower are shown. @type {number[]} */
   #logs = []
+  /** When the last event is shown. */
+  #told = 0
 
   /**
    * @param {number} nodes
@@ -80,6 +82,11 @@ export class Live {
     const play = { ...newPlay(this.#base.members.length, clock, this.#air), began: this.#began }
     put(play, { kind: 'step', at: moment * 1e6, text: '', ok: true }, moment, this.#base)
     return play
+  }
+
+  /** What is remembered: the items in the order of their times, and the cluster before them. */
+  get past() {
+    return { start: this.#base, items: this.#items.toSorted(byTime) }
   }
 
   /** Says that another node answers, and first tells what was before. */
@@ -142,6 +149,7 @@ export class Live {
     this.#shown = []
     this.#lands = []
     this.#logs = []
+    this.#told = 0
     this.#cues = []
     this.#items = items
     this.play = this.#emptyPlay(items[0].at / 1e6)
@@ -157,6 +165,8 @@ export class Live {
   #schedule(item, earliest) {
     const moment = Math.max(item.at / 1e6, earliest)
     if (item.kind === 'message') return this.#fly(item, moment)
+    // Only a copy of the script needs it.
+    if (item.kind === 'done') return
     this.#known = reduce(this.#known, item)
     if (!('node' in item) || item.node === undefined) {
       this.#cues.push({ moment: item.kind === 'step' ? moment : Math.max(moment, this.#lastShown()), item })
@@ -172,7 +182,11 @@ export class Live {
     }
     const shown = (this.#shown[node] ??= [])
     const lands = this.#lands[node] ?? 0
-    const due = Math.max(moment, lands > moment + MOST_DELAY ? 0 : lands, shown.at(-1)?.[1] ?? 0)
+    // The story tells the events of all nodes in one order, so none overtakes an earlier one.
+    const isTold = item.kind === 'event' && item.told
+    const told = isTold ? this.#told : 0
+    const due = Math.max(moment, lands > moment + MOST_DELAY ? 0 : lands, shown.at(-1)?.[1] ?? 0, told)
+    if (isTold) this.#told = due
     shown.push([item.at, due])
     if (shown.length > 64) shown.splice(0, 32)
     this.#cues.push({ moment: due, item })

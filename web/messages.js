@@ -8,10 +8,10 @@
  * A message between the moments when it leaves and when it lands, or is lost.
  * `waits` is how long it is held at its sender. `matters` is false for a heartbeat that changes nothing.
  * It is really on its way until `ends`. `step` is the number of the step of a script in which a node sent it.
- * The client's messages have their `request`.
+ * The client's messages have their `request`. `isBlamed` marks the one that a program answers wrongly.
  * @typedef {{
  *   message: MessageItem, leaves: number, lands: number, ends: number, waits: number, matters: boolean,
- *   step?: number, request?: Request,
+ *   step?: number, request?: Request, isBlamed?: boolean,
  * }} Flight
  */
 
@@ -34,7 +34,7 @@ export class Air {
     const link = `${message.from} ${message.to} ${message.type.endsWith('Reply')}`
     const least = !matters ? 0.6 : message.lost !== undefined ? 1.1 : pause
     // What a script does to a single message must be seen.
-    const isSingled = message.why === 'dropped' || flight.request !== undefined
+    const isSingled = message.why === 'dropped' || flight.request !== undefined || flight.isBlamed
     if (!isSingled && leaves < (this.#lastOnLink.get(link) ?? -1) + least) return
     this.#lastOnLink.set(link, leaves)
     for (let second = Math.floor(leaves); second <= lands; second++)

@@ -42,6 +42,9 @@ const REST_AFTER_CUT = 1
 const REST_AFTER_QUESTION = 0.5
 const REST_AT_END = 1.2
 
+/** The state before a wrong answer needs a moment of its own. */
+const REST_BEFORE_MISTAKE = 0.1
+
 export class Pace {
   clock = new Clock()
   moment = 0
@@ -118,6 +121,8 @@ export function restAfter(item, cluster) {
       return 2 * CALL
     case 'link':
       return REST_AFTER_CUT
+    case 'fault':
+      return REST_BEFORE_MISTAKE
     case 'event':
       return isLeadersCommit(item, cluster) ? 0.35 : (REST_AFTER_EVENT[item.event] ?? 0)
     default:

@@ -18,7 +18,7 @@ import { messageTitle, wording } from './wording.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { Flight } from './messages.js' */
 /** @import { Span } from './spans.js' */
-/** @import { AnswerItem, AskItem, AwayItem, Branch, EventItem, GapItem, Item, StepItem, ToldItem } from './trace.js' */
+/** @import { AnswerItem, AskItem, AwayItem, Branch, EventItem, FaultItem, GapItem, Item, StateItem, StepItem, ToldItem } from './trace.js' */
 
 /** Something that a line of the script caused. @typedef {{moment: number, item: EventItem | AnswerItem | ToldItem | AwayItem | GapItem}} Effect */
 
@@ -26,6 +26,8 @@ import { messageTitle, wording } from './wording.js'
 /** @typedef {{moment: number, item: AskItem}} Question */
 /** @typedef {{moment: number, before: Cluster['cut'], after: Cluster['cut']}} Cut */
 /** What a node says about itself. @typedef {{moment: number, long: string, short: string}} Remark */
+
+/** The moment before a program gets the input that it answers wrongly. @typedef {{moment: number, item: FaultItem, flight?: Flight}} Mistake */
 
 /** How long a sync took, in microseconds. @typedef {{moment: number, sync: number}} Sync */
 
@@ -39,7 +41,7 @@ import { messageTitle, wording } from './wording.js'
  *   name: string, nodes: number, time: number, began: number | null, items: Item[], moments: number[],
  *   states: Cluster[], end: number, clock: Clock, steps: Step[], questions: Question[], cuts: Cut[],
  *   broken: number[], remarks: Remark[][], syncs: Sync[][], gaps: number[][], spans: Span[][],
- *   flights: Flight[][], requests: Request[],
+ *   flights: Flight[][], requests: Request[], mistake?: Mistake,
  * }} Play
  */
 
@@ -78,15 +80,18 @@ export function stage(branch, { everySecond = false } = {}) {
   const play = newPlay(branch.nodes, pace.clock, air)
   const moments = withGapsFilled(shown, items, pace)
   /** @type {Flight[]} */
-  const dropped = []
+  const flights = []
+  const blamed = items.find(item => item.kind === 'fault')?.message
   items.forEach((item, i) => {
     put(play, item, moments[i], states[i])
     if (item.kind !== 'message') return
-    const flight = { ...flightOf(item, states[i], pace), step: play.steps.length - 1 }
+    const isBlamed = flights.length === blamed
+    const flight = { ...flightOf(item, states[i], pace), step: play.steps.length - 1, isBlamed }
     air.add(flight)
-    if (item.why === 'dropped') dropped.push(flight)
+    flights.push(flight)
   })
-  for (const flight of dropped) tellLoss(play, flight)
+  if (play.mistake) play.mistake.flight = flights.find(flight => flight.isBlamed)
+  for (const flight of flights) if (flight.message.why === 'dropped') tellLoss(play, flight)
   play.requests = requestsOf({ items, moments, states })
   const nextAfter = (/** @type {number} */ moment) => moments[lastUpTo(moments, moment) + 1] ?? pace.moment
   for (const request of play.requests)
@@ -210,29 +215,28 @@ export function put(play, item, moment, cluster) {
     case 'broken':
       play.broken.push(moment)
       break
+    case 'fault':
+      play.mistake = { moment, item }
+      break
     case 'state':
       if (item.sync !== undefined) play.syncs[item.node - 1].push({ moment, sync: item.sync })
-      if (before?.members[item.node - 1].away)
-        step?.effects.push({
-          moment,
-          item: { ...item, kind: 'event', event: 'back', fields: {}, text: 'answers again' },
-        })
+      if (step && before?.members[item.node - 1].away) tellReturn(step.effects, moment, item)
       break
     case 'silence': {
       const text = item.barrier ? HEADINGS[item.barrier.kind] : 'No node answers.'
-      step?.effects.push({ moment, item: { kind: 'told', at: item.at, text } })
+      if (step) tell(step.effects, moment, { kind: 'told', at: item.at, text })
       break
     }
     case 'gap':
       play.gaps[item.node - 1].push(moment)
-      step?.effects.push({ moment, item })
+      if (step) tell(step.effects, moment, item)
       break
     case 'away':
-      if (!before?.members[item.node - 1].away) step?.effects.push({ moment, item })
+      if (step && !before?.members[item.node - 1].away) tell(step.effects, moment, item)
       break
     case 'answer':
     case 'told':
-      step?.effects.push({ moment, item })
+      if (step) tell(step.effects, moment, item)
       break
     case 'event': {
       if (step && isTold(item, cluster)) tell(step.effects, moment, { ...item, text: wording(item, cluster) })
@@ -243,18 +247,35 @@ export function put(play, item, moment, cluster) {
 }
 
 /**
- * Adds an event to what a step caused. What a busy node reports late of an election stands before the
- * leader that came out of it.
+ * Adds to what a step caused. What a live node reports late stands before what happened after it.
  * @param {Effect[]} effects
  * @param {number} moment
- * @param {EventItem} event
+ * @param {Effect['item']} item
  */
-function tell(effects, moment, event) {
-  const leader = effects.findIndex(
-    ({ item }) => item.kind === 'event' && item.event === 'became_leader' && item.at > event.at,
-  )
-  if (leader < 0) effects.push({ moment, item: event })
-  else effects.splice(leader, 0, { moment: effects[leader].moment, item: event })
+function tell(effects, moment, item) {
+  const place = effects.findLastIndex(effect => effect.item.at <= item.at) + 1
+  effects.splice(place, 0, { moment: effects[place]?.moment ?? moment, item })
+}
+
+/**
+ * Tells that a live node answers again. Its first state shows that, but its first events come earlier.
+ * @param {Effect[]} effects
+ * @param {number} moment
+ * @param {StateItem} state
+ */
+function tellReturn(effects, moment, { at, node, term }) {
+  const own = effects.map(({ item }) => item).filter(item => 'node' in item && item.node === node)
+  const first = own[own.findLastIndex(item => item.kind === 'away') + 1]
+  const since = Math.min(at, first?.at ?? at) - 1
+  tell(effects, moment, {
+    kind: 'event',
+    event: 'back',
+    at: since,
+    node,
+    term,
+    fields: {},
+    text: 'answers again',
+  })
 }
 
 const MEMBER_NOTICE = /^(n\d+ (at |joins|gets the log|is a voter|is no member)|the disk of n\d+ is out)/
@@ -340,23 +361,4 @@ const REMARK = 3.4
 export function remarkAt(play, node, moment) {
   const last = play.remarks[node - 1].findLast(remark => remark.moment <= moment)
   return last && last.moment > moment - REMARK ? last : undefined
-}
-
-/**
- * Returns a moment before a node gets the input that it answers wrongly, and the flight if that is a message.
- * @param {Play} play
- * @returns {{moment: number, flight?: Flight} | undefined}
- */
-export function faultOf({ flights, steps, clock, time, moments }) {
-  const step = steps.at(-1)
-  if (!step || !/^received /m.test(step.item.found ?? '')) return undefined
-  // Several lines can run at one time of the cluster, and the failure is shown from the last item on.
-  const arrives = Math.max(clock.whenReaching(time), step.moment)
-  const latest = Math.min(arrives, moments[moments.length - 1]) - 0.02
-  const flight = flights.flat().find(({ message }) => message.arrives === time)
-  if (!flight) return { moment: latest }
-  const begins = flight.leaves + flight.waits
-  // Half of the way can be the row of a third node.
-  const part = (flight.message.from - flight.message.to) % 2 === 0 ? 0.65 : 0.5
-  return { moment: Math.min(latest, begins + (flight.lands - begins) * part), flight }
 }

@@ -1,7 +1,7 @@
 /**
  * What is played, and where: the ways that a script went, a moment, and the answers that were given.
  */
-import { faultOf, stage, stepAt } from './play.js'
+import { stage, stepAt } from './play.js'
 import { stopsOf } from './stops.js'
 /** @import { Play, Question } from './play.js' */
 /** @import { Live } from './live.js' */
@@ -120,7 +120,15 @@ export class Player {
   failure() {
     const last = this.play.steps.at(-1)?.item
     const isShown = this.play.began === null && this.moment >= (this.play.moments.at(-1) ?? 0)
-    return isShown && last?.ok === false ? last : undefined
+    // A wrong answer that changes nothing has no item after the mark of its input.
+    const isBefore = this.moment === this.play.mistake?.moment
+    return isShown && !isBefore && last?.ok === false ? last : undefined
+  }
+
+  /** Returns the mistake of a program, if the run has stopped right before it. */
+  mistake() {
+    const { mistake } = this.play
+    return !this.isPlaying && mistake?.moment === this.moment ? mistake : undefined
   }
 
   /** @param {string} choice */
@@ -152,8 +160,7 @@ export class Player {
   step(direction) {
     this.isPlaying = false
     const stops = stopsOf(this.play)
-    const fault = direction === -1 && this.failure() && faultOf(this.play)
-    if (fault) return this.seek(fault.moment)
+    if (direction === -1 && this.failure() && this.play.mistake) return this.seek(this.play.mistake.moment)
     // A failure is shown from the last item on, and a step back must leave it.
     if (direction === -1 && this.failure()) this.moment = this.play.moments.at(-1) ?? 0
     this.seek(

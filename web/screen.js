@@ -155,6 +155,7 @@ export class Screen {
       player.question() !== undefined,
       player.answered() !== undefined,
       player.pending()?.moment,
+      player.mistake() !== undefined,
       state.visit?.verdict,
       player instanceof LivePlayer && `${player.isNow} ${player.window}`,
     ].join(' ')
@@ -213,7 +214,7 @@ export class Screen {
     render(hands(cluster, place, hand, actions, offer), element('hands'))
     const undo = state.canUndo ? actions.undo : null
     const details = isFirstLesson(state) ? state.showsDetails : null
-    render(controls(player, { ...actions, undo }, details), element('controls'))
+    render(controls(state, { ...actions, undo }, details), element('controls'))
     render(story(state, actions, place.size), element('story'))
     this.#isStoryNew = true
   }

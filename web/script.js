@@ -98,36 +98,23 @@ export function hasFuture(play, moment) {
   return play.steps.slice(stepAt(play, moment) + 1).some(step => command(step.item) !== 'run')
 }
 
-/** What live nodes and the simulator can both do. */
-const REPEATABLE =
-  /^(submit|crash|restart|wipe|pause|resume|isolate|cut|heal|hold|release|transfer|elect|set|add|replace|remove) ?/
+/** The line that lets all election timers run. */
+export const THAW = 'thaw all.timers'
 
-/** What a line says about the client that submits, and its answers. */
-const ANSWERS = /( (via|as)=\w+| nowait| ->[^"]*)*$/
+/** The gestures after which the nodes may need an election. */
+const UPSETS = /^(crash|restart|pause|resume|isolate|cut|heal|remove)\b/
 
 /**
- * Returns a script that does the same to simulated nodes as was done to live ones, at the same times.
- * @param {Play} play
+ * Returns the lines of a gesture, which also start the election timers if it may need them. Most lessons stop
+ * the timers, to choose their leaders themselves.
+ * @param {{way: {head: string, play: Play}, moment: number}} player
+ * @param {string[]} lines
  */
-export function repeated({ nodes, steps, states }) {
-  const first = states.find(({ members }) => members.some(m => m.table))
-  const founders = first ? Math.max(...shownIds(first)) : nodes
-  const names = Array.from({ length: founders }, (_, i) => `n${i + 1}`)
-  let last = steps[0].item.at
-  const lines = steps
-    .filter(({ item }) => REPEATABLE.test(item.text))
-    .flatMap(({ item }) => {
-      const time = Math.round((item.at - last) / 1000)
-      last = item.at
-      const line = command(item) === 'submit' ? item.text.replace(ANSWERS, ' nowait') : item.text.trim()
-      return [`run ${Math.max(1, time)}ms`, line]
-    })
-  const head = [
-    'title "What was done to live nodes"',
-    `cluster ${names.join(' ')} timers=auto`,
-    'wait leader != none',
-  ]
-  return [...head, ...lines, `run ${FIRST_RUN}ms`, 'end as-is', ''].join('\n')
+export function withTimers({ way: { head, play }, moment }, lines) {
+  const past = play.steps.slice(0, stepAt(play, moment) + 1).map(({ item }) => item.text.trim())
+  const last = past.findLast(line => /^(freeze|thaw) /.test(line))
+  const areStopped = last ? last !== THAW : /\btimers=manual\b/.test(head)
+  return areStopped && UPSETS.test(lines[0]) ? [...lines, THAW] : lines
 }
 
 /**
@@ -148,7 +135,7 @@ export function gestures(cluster, id, isTercet = true) {
   const lead = isTercet && leader?.term >= member.term ? `transfer to=${node}` : `elect ${node}`
   const changes = isTercet && leader ? changesOf(cluster, id) : []
   if (roleOf(cluster, member) === 'removed') return [restart, ...changes]
-  if (member.away) return [restart, resume, wipe, ...changes]
+  if (member.isSilent) return [restart, resume, wipe, ...changes]
   if (!member.up) return [restart, wipe, ...changes]
   return [
     { name: 'crash', key: 'c', lines: [`crash ${node}`] },

@@ -243,8 +243,10 @@ function partition(cluster, leader) {
  */
 function missing(cluster) {
   const rest = `${voters(cluster).filter(runs).length} of ${voters(cluster).length} are enough.`
-  const down = cluster.members.filter(m => !m.up)
+  const down = cluster.members.filter(m => !m.up && !m.isSilent)
   if (down.length > 0) return `${subject(down, 'is', 'are')} down. ${rest}`
+  const silent = cluster.members.filter(m => m.isSilent)
+  if (silent.length > 0) return `${subject(silent, 'does', 'do')} not answer. ${rest}`
   const paused = cluster.members.filter(m => m.paused)
   if (paused.length > 0) return `${subject(paused, 'is', 'are')} paused. ${rest}`
   return null

@@ -1,6 +1,6 @@
 /** Where "next" and "back" stop in a play, and which messages belong to such a stop. */
 import { lastUpTo } from './clock.js'
-import { clusterAt, faultOf, stepAt } from './play.js'
+import { clusterAt, stepAt } from './play.js'
 import { command, isBookkeeping } from './words.js'
 /** @import { Flight } from './messages.js' */
 /** @import { Play } from './play.js' */
@@ -61,7 +61,7 @@ export function flying(play, moment) {
  * @param {Flight} flight
  * @param {number} moment
  */
-export const isHeld = ({ leaves, waits }, moment) => moment < leaves + waits
+export const isHeld = ({ leaves, waits }, moment) => waits > 0 && moment < leaves + waits
 
 /**
  * Returns the messages of a paused step: those that are held or really on their way. Losses and idle heartbeats
@@ -71,8 +71,7 @@ export const isHeld = ({ leaves, waits }, moment) => moment < leaves + waits
  * @param {Flight} [chosen] was caught in flight, and stays
  */
 export function ownFlights({ play, moment, isHalted }, chosen) {
-  const fault = faultOf(play)
-  if (fault?.moment === moment && fault.flight) return [fault.flight]
+  if (play.mistake?.moment === moment) return play.mistake.flight ? [play.mistake.flight] : []
   const events = eventMoments(play)
   const [event, step] = [events[lastUpTo(events, moment)], stepAt(play, moment)]
   return flying(play, moment).filter(flight => {

@@ -340,6 +340,7 @@ function steps(state, size, seek, filter, hasScript) {
           : ' current'
     const prose = passage.steps[0].say || passage.steps[0].ask ? ' prose' : ''
     const failed = current >= passage.first ? passage.steps.find(step => !step.item.ok)?.item : undefined
+    const broken = place === ' current' && player.mistake() ? player.play.steps.at(-1)?.item : failed
     return [
       h(
         'button',
@@ -356,7 +357,7 @@ function steps(state, size, seek, filter, hasScript) {
             : checks(passage, current),
       ),
       // It stands outside of the button, so that one can select its text.
-      ...(failed ? [failure(failed)] : []),
+      ...(broken ? [failure(broken)] : []),
     ]
   })
 }

@@ -62,5 +62,5 @@ function describe(member, index) {
   const entry = member.log.at(index)
   if (!entry) return ''
   const state = index <= member.commit ? 'committed' : index <= member.durable ? 'on its disk' : 'written'
-  return `${entry.noop ? 'empty' : entry.session ? 'session of a client' : face(entry).slice(0, 100)}, term ${entry.term}, ${state}`
+  return `${entry.noop ? 'no-op' : entry.session ? 'session of a client' : face(entry).slice(0, 100)}, term ${entry.term}, ${state}`
 }

@@ -55,6 +55,14 @@
  * @typedef {{kind: 'link', at: number, node?: number, cut: [number, number][]}} LinkItem
  */
 
+/**
+ * A program of the user gets the input that it answers wrongly. If that is a message, `message` says how many
+ * messages of the branch come before it.
+ * @typedef {{kind: 'fault', at: number, node: number, input: string, message?: number}} FaultItem
+ */
+
+/** A step has succeeded on live nodes. `at` is when it began. @typedef {{kind: 'done', at: number, text: string}} DoneItem */
+
 /** A live node does not answer. @typedef {{kind: 'away', at: number, node: number, why: string}} AwayItem */
 
 /** So many items of a live node were lost. @typedef {{kind: 'gap', at: number, node: number, missed: number}} GapItem */
@@ -103,7 +111,7 @@
 
 /**
  * @typedef {StateItem | MessageItem | LinkItem | StepItem | SayItem | AskItem | AnswerItem
- *   | ToldItem | BrokenItem | EventItem | AwayItem | GapItem | SilenceItem} Item
+ *   | ToldItem | BrokenItem | FaultItem | DoneItem | EventItem | AwayItem | GapItem | SilenceItem} Item
  */
 
 /**
@@ -124,7 +132,9 @@
  * }} Trace
  */
 
-const KINDS = new Set('state message link step say ask answer told broken away gap silence'.split(' '))
+const KINDS = new Set(
+  'state message link step say ask answer told broken fault done away gap silence'.split(' '),
+)
 
 /**
  * Reads a trace. What comes after the end of a script, the final check, is left out unless it fails.

@@ -1,12 +1,13 @@
 /** A visit to a live cluster: what is heard from it, and what is asked of it. */
 import { hasKey, ownPermissions, request, tokenIn, tryToken, useToken } from './access.js'
-import { shownIds, slots, tableOf } from './cluster.js'
+import { runs, shownIds, slots, tableOf } from './cluster.js'
 import { verdict } from './health.js'
 import { LIVE_MEMORY, Live } from './live.js'
 import { partName, scopeOf } from './permissions.js'
 import { LivePlayer } from './player.js'
+import { replayOf } from './replay.js'
 import { valuesOf, word } from './script.js'
-import { parseTrace } from './trace.js'
+import { parseTrace, plainError } from './trace.js'
 import { Watch, pageTime } from './watch.js'
 /** @import { Barrier } from './barrier.js' */
 /** @import { Permissions, Scope } from './permissions.js' */
@@ -58,6 +59,8 @@ export class Visit {
   #observer
   /** Why the scope is `none`. @type {Barrier | undefined} */
   #exclusion
+  /** The variant of Raft that the nodes have named last. */
+  #profile = 'modern'
 
   /**
    * @param {number} nodes
@@ -216,6 +219,17 @@ export class Visit {
     return response?.ok ? ((await response.json()).findings ?? []) : []
   }
 
+  /** Returns a script that lets the same happen to simulated nodes. */
+  async script() {
+    const { start, items } = this.#live.past
+    const running = this.cluster.members.find(runs)?.id
+    const path = this.isOfNode ? 'status' : `nodes/${running}/v1/status`
+    const signal = AbortSignal.timeout(EXPLAIN_TIMEOUT)
+    const response = running ? await this.#ask(path, { signal }).catch(() => null) : null
+    if (response?.ok) this.#profile = (await response.json()).profile
+    return replayOf(start, items, this.#profile)
+  }
+
   /** Names the cluster by its present members, or the token's part of it. */
   get title() {
     if (this.permissions && this.scope === 'part') return partName(this.permissions)
@@ -287,7 +301,8 @@ export class Visit {
    * @param {string} line
    */
   async #command(line) {
-    const response = await this.#ask('lab', { method: 'POST', body: line })
+    const response = await this.#ask('lab', { method: 'POST', body: line }).catch(() => null)
+    if (!response) return [plainError(`${this.host} does not answer. Does its program still run?`)]
     const text = await response.text()
     if (response.status === 400) return parseTrace(text).errors
     return response.ok ? [] : [mistake(line, text.trim())]
@@ -300,12 +315,14 @@ export class Visit {
    * @param {() => Promise<Response>} request
    */
   async #tell(text, value, request) {
-    this.#live.add({ kind: 'step', at: pageTime(), text, ok: true })
+    const at = pageTime()
+    this.#live.add({ kind: 'step', at, text, ok: true })
     const answer = await request().then(answerOf, () => ({
       state: /** @type {const} */ ('unknown'),
       text: `${this.host} does not answer`,
     }))
     this.#live.add({ kind: 'answer', at: pageTime(), value, ...answer })
+    if (answer.state !== 'refused') this.#live.add({ kind: 'done', at, text })
   }
 }
 
@@ -324,7 +341,7 @@ async function answerOf(response) {
   const isJson = response.headers.get('content-type')?.includes('json')
   const text = await response.text()
   if (response.ok) return { state: 'ok', text: isJson ? 'ok' : text.trim() }
-  if (!isJson) return { state: 'unknown', text }
+  if (!isJson) return { state: response.status < 500 ? 'refused' : 'unknown', text: text.trim() }
   const { outcome, detail } = JSON.parse(text)
   return { state: outcome === 'unknown' ? 'unknown' : 'refused', text: detail }
 }

@@ -40,6 +40,9 @@ const PAUSE = 500
 /** How often a page without a stream asks for the nodes, in milliseconds. */
 const LOOK_EVERY = 2000
 
+/** The kinds of items that the lab sends, and no node. */
+const OF_THE_LAB = new Set(['step', 'told', 'done', 'crashed', 'paused', 'resumed', 'wiped'])
+
 /** The clock of this page, in microseconds since 1970. It never goes back. */
 export const pageTime = () => (performance.timeOrigin + performance.now()) * 1000
 
@@ -234,7 +237,7 @@ export class Watch {
     if (this.#stop.signal.aborted) return
     if (item.kind === 'live') this.#greet(item, host)
     else if (item.kind === 'clock') this.#meet(item)
-    else if (item.kind === 'step' || item.kind === 'told') this.#passStep(item)
+    else if (OF_THE_LAB.has(item.kind)) this.#passStep(item)
     else if (item.kind !== 'gap') {
       const known = this.#nodes[(item.kind === 'message' ? item.to : item.node) ?? 0]
       if (!known || item.kind === 'away') return this.#pass(item)
@@ -269,7 +272,7 @@ export class Watch {
     const shift = this.#shift - ahead
     const times = ['at', 'deadline', 'arrives'].filter(name => typeof item[name] === 'number')
     const shifted = { ...item, ...Object.fromEntries(times.map(name => [name, item[name] + shift])) }
-    if (item.node !== undefined) shifted.at = this.#inOrder(shifted)
+    if (item.node !== undefined && !OF_THE_LAB.has(item.kind)) shifted.at = this.#inOrder(shifted)
     this.#listener.receive(asItem(shifted))
   }
 
@@ -287,9 +290,9 @@ export class Watch {
     return ordered
   }
 
-  /** @param {{at: number, text: string}} item */
+  /** @param {{kind: string, at: number, text: string}} item */
   #passStep(item) {
-    const key = `${item.at} ${item.text}`
+    const key = `${item.kind} ${item.at} ${item.text}`
     if (this.#steps.has(key)) return
     this.#steps.add(key)
     this.#pass(item)

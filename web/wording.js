@@ -115,6 +115,7 @@ const DEEDS = [
   [/^wipe (n\d) log.*/, 'The log of $1 is deleted.'],
   [/^cut (n\d) \|.*/, '$1 is cut off from the others.'],
   [/^heal.*/, 'The network works again.'],
+  [/^thaw all.*/, 'The election timers run from now on.'],
   [/^hold (n\d)->(n\d).*/, 'The network holds back the messages from $1 to $2.'],
   [/^release.*/, 'The network delivers the messages that it has held back.'],
   [/^deliver .*/, 'The network delivers one message that it has held back.'],

@@ -13,7 +13,7 @@ export const isBookkeeping = word => /^(expect!?|always|never|mark|let)$/.test(w
  */
 export const shortLine = line => line.trim().replace(/ (->|as=|nowait|via=).*/, '')
 
-/** @param {StepItem} step */
+/** @param {{text: string}} step */
 export const command = step => step.text.trim().split(' ')[0]
 
 /**

@@ -38,10 +38,11 @@ import { ofStream } from './place.js'
  */
 /** @typedef {{id: string, instance?: string | null, client_id: string, host: string, topics: string[], streams: string[], group_protocol?: string, epoch?: number | null, pattern?: string | null}} Member */
 /**
- * Where nothing is committed, `next_seq` and `lag` are absent. `lag_age_ms` is the age of the oldest unread record.
+ * Where nothing is committed, `next_seq` is absent, and so is `lag`, unless the node knows the record at which a
+ * member `began`. `lag_age_ms` is the age of the oldest unread record.
  * @typedef {{
  *   stream: string, topic: string, partition: number, next_seq?: number | null, first_seq: number, end_seq: number,
- *   lag?: number | null, lag_age_ms?: number | null, member?: string | null, note?: string,
+ *   began_seq?: number | null, lag?: number | null, lag_age_ms?: number | null, member?: string | null, note?: string,
  * }} Offset
  */
 /**
@@ -144,6 +145,12 @@ export const getTopic = async (nodes, name, signal) =>
   )
 
 /**
+ * Returns what tells a topic from an earlier one with its name, also in another cluster at this address.
+ * @param {{body: Topic, generationId?: string}} answer
+ */
+export const identityOf = ({ body, generationId }) => `${body.name} ${body.partitions[0].id} ${generationId}`
+
+/**
  * @param {Nodes} nodes
  * @param {Place} place
  * @param {AbortSignal} signal
@@ -172,8 +179,8 @@ export const getGroup = async (nodes, name, signal) =>
  * @param {AbortSignal} signal
  * @returns {Promise<Queues>}
  */
-export const listQueues = (nodes, { prefix, after, name: topic }, signal) =>
-  read(nodes, 'queues', { prefix, after, topic, limit: LISTED }, signal).catch(
+export const listQueues = (nodes, { prefix, contains, after, sort, skip, name: topic }, signal) =>
+  read(nodes, 'queues', { prefix, contains, after, sort, skip, topic, limit: LISTED }, signal).catch(
     ifOld(() => ({ queues: [], more: false })),
   )
 

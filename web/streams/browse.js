@@ -1,5 +1,5 @@
 /** A topic that is open: reads its figures and its records, all of one history. */
-import { LOCAL, endOf, getTopic, pathOf, read } from './api.js'
+import { LOCAL, endOf, getTopic, identityOf, pathOf, read } from './api.js'
 import { TopicReader, queued } from './merge.js'
 import { Failure, pause } from './nodes.js'
 import { isSearch } from './place.js'
@@ -12,6 +12,9 @@ import { Search } from './search.js'
 /** The pauses between two reads while following, and after a failure, in milliseconds. */
 const FOLLOW_EVERY = 500
 const RETRY_EVERY = 1000
+
+/** How many records tell what a topic's keys and values look like. */
+const SAMPLED = 10
 
 export class OpenTopic {
   #nodes
@@ -31,7 +34,7 @@ export class OpenTopic {
   /**
    * @param {Nodes} nodes
    * @param {string} name
-   * @param {(topic: Topic) => void} onTopic gets each description
+   * @param {(topic: Topic, identity: string) => void} onTopic gets each description
    */
   constructor(nodes, name, onTopic) {
     this.#nodes = nodes
@@ -63,7 +66,7 @@ export class OpenTopic {
     // A node that lags may not know the latest partitions.
     Object.assign(this.#partitions, body.partitions)
     Object.assign(this.#greatest, body.greatest_times_ms)
-    this.#onTopic({ ...body, partitions: [...this.#partitions] })
+    this.#onTopic({ ...body, partitions: [...this.#partitions] }, identityOf({ body, generationId }))
   }
 
   /**
@@ -132,9 +135,15 @@ export class OpenTopic {
     }
   }
 
-  /** Makes room for further matches, if the search has paused with a full page. */
-  turnSearch() {
-    this.#search?.turn()
+  /**
+   * Returns some of the latest records.
+   * @param {AbortSignal} signal
+   */
+  async sample(signal) {
+    const filled = (await this.#bounds(undefined, signal)).find(({ first, end }) => first < end)
+    if (!filled) return []
+    const from = Math.max(filled.first, filled.end - SAMPLED)
+    return (await this.#page(filled.partition, { from, limit: SAMPLED }, signal)).records
   }
 
   /**

@@ -2,7 +2,7 @@
 import { h } from '../vendor/preact.js'
 import { subject } from '../words.js'
 import { LISTED } from './api.js'
-import { duration, size } from './format.js'
+import { duration, grouped, size, sum } from './format.js'
 import { Failure, mostTelling, target } from './nodes.js'
 import { shortened, table, topicLink } from './parts.js'
 /** @import { Nodes } from './nodes.js' */
@@ -15,8 +15,12 @@ import { shortened, table, topicLink } from './parts.js'
  *   written_bytes: number, written_bytes_per_s: number, read_bytes: number, read_bytes_per_s: number,
  * }} Client
  */
+/** A client with the sums of all its `topics`. @typedef {Client & {topics: Client[]}} Total */
 /** A page of the list. The clients of the `missing` nodes are not in it. */
-/** @typedef {{clients: Client[], more: boolean, missing: {id: number, failure: Failure}[]}} Clients */
+/** @typedef {{clients: Total[], more: boolean, missing: {id: number, failure: Failure}[]}} Clients */
+
+/** How many topics the row of a client names. */
+const NAMED = 4
 
 /** How long the list waits for a node that may be down, in milliseconds. */
 const PATIENCE = 2000
@@ -37,27 +41,35 @@ const ORDERS = {
 }
 
 /** @param {Client} client */
-const namesOf = ({ name, client_id, host, protocol, topic }) => [name, client_id, host, protocol, topic]
+const namesOf = ({ name, client_id, host, protocol }) => [name, client_id, host, protocol]
+
+/** @param {Client[]} rows */
+function added(rows) {
+  const total = { ...rows[0], idle_ms: Math.min(...rows.map(row => row.idle_ms)) }
+  for (const count of COUNTS) total[count] = sum(rows, row => row[count])
+  return total
+}
 
 /**
- * Adds up what the nodes say of each client, and returns those of a place in its order.
+ * Adds up what the nodes say of each client in each topic, and returns the clients of a place in its order.
  * @param {Client[]} all
  * @param {Place} place
+ * @returns {Total[]}
  */
-export function ranked(all, { contains = '', sort = 'writes' }) {
-  /** @type {Map<string, Client>} */
-  const sums = new Map()
-  for (const client of all) {
-    const key = JSON.stringify(namesOf(client))
-    const known = sums.get(key)
-    const sum = { ...client, idle_ms: Math.min(client.idle_ms, known?.idle_ms ?? Infinity) }
-    for (const count of COUNTS) sum[count] += known?.[count] ?? 0
-    sums.set(key, sum)
-  }
+export function ranked(all, { prefix = '', contains = '', sort = 'writes' }) {
   const order = [ORDERS[sort], ...COUNTS]
-  return [...sums.values()]
-    .filter(client => namesOf(client).some(name => name.toLowerCase().includes(contains.toLowerCase())))
-    .sort((a, b) => order.map(count => b[count] - a[count]).find(Boolean) ?? 0)
+  /** @type {(a: Client, b: Client) => number} */
+  const busiestFirst = (a, b) => order.map(count => b[count] - a[count]).find(Boolean) ?? 0
+  const clients = [...Map.groupBy(all, row => JSON.stringify(namesOf(row))).values()].map(rows => {
+    const topics = [...Map.groupBy(rows, row => row.topic).values()].map(added)
+    return { ...added(topics), topics: topics.sort(busiestFirst) }
+  })
+  const isWanted = (/** @type {Total} */ client) => {
+    const names = [...namesOf(client), ...client.topics.map(row => row.topic)]
+    const hasPart = names.some(name => name.toLowerCase().includes(contains.toLowerCase()))
+    return hasPart && [client.name, client.client_id].some(name => name.startsWith(prefix))
+  }
+  return clients.filter(isWanted).sort(busiestFirst)
 }
 
 /**
@@ -91,13 +103,34 @@ export async function listClients(nodes, place, signal) {
   }
 }
 
+/**
+ * Names the busiest topics of a client. If it has several, each has its part of the figure that the list is sorted by.
+ * @param {Total} client
+ * @param {Place} place
+ */
+function topicList({ topics }, { sort = 'writes' }) {
+  const count = ORDERS[sort]
+  const part = (/** @type {Client} */ row) => ` ${size(row[count])}${count.endsWith('_per_s') ? '/s' : ''}`
+  const item = (/** @type {Client} */ row) =>
+    h(
+      'span',
+      { class: 'item' },
+      row.topic ? topicLink(row.topic) : h('i', null, 'others'),
+      topics.length > 1 && h('small', null, part(row)),
+    )
+  return [
+    topics.slice(0, NAMED).map(item),
+    topics.length > NAMED && `and ${grouped(topics.length - NAMED)} more`,
+  ]
+}
+
 /** @param {Clients | undefined} list */
 export const missingClients = list =>
   !!list?.missing.length &&
   `${subject(list.missing, 'gives', 'give')} no list, so clients and bytes may be missing here.`
 
 /**
- * @param {Client[]} clients
+ * @param {Total[]} clients
  * @param {Place} place
  */
 export const clientTable = (clients, place) =>
@@ -105,9 +138,9 @@ export const clientTable = (clients, place) =>
     'Clients',
     [
       ['Client'],
-      ['Host'],
+      ['Host', 'host'],
       ['Protocol'],
-      ['Topic'],
+      ['Topics'],
       ['Writes', 'number', 'writes'],
       ['Written', 'number', 'written'],
       ['Reads', 'number', 'reads'],
@@ -120,10 +153,10 @@ export const clientTable = (clients, place) =>
         ? [shortened(client.name), ' ', h('small', null, shortened(client.client_id))]
         : client.client_id
           ? shortened(client.client_id)
-          : h('i', null, client.topic ? 'unnamed' : 'others'),
+          : h('i', null, client.protocol ? 'unnamed' : 'others'),
       client.host || '–',
       client.protocol || '–',
-      client.topic ? topicLink(client.topic) : '–',
+      topicList(client, place),
       ...[client.written_bytes, client.read_bytes].flatMap((bytes, i) =>
         bytes > 0
           ? [`${size(i ? client.read_bytes_per_s : client.written_bytes_per_s)}/s`, size(bytes)]

@@ -1,9 +1,11 @@
 /** Keys and values as text, in the format that the reader has chosen for their topic; and keys that are typed. */
 import { store, stored } from '../storage.js'
-import { bytesOf, hex, hexDump, lengthOf, utf8 } from './format.js'
+import { base64, bytesOf, hex, hexDump, lengthOf, utf8 } from './format.js'
+import { Failure } from './nodes.js'
 import { indented, isJson } from './json.js'
 import { rawProtobuf, varint } from './protobuf.js'
 /** @import { Bytes, StreamRecord } from './api.js' */
+/** @import { Params } from './nodes.js' */
 /** @import { Place } from './place.js' */
 
 /** @typedef {keyof typeof FORMATS} Format */
@@ -22,22 +24,22 @@ const WIDTHS = [1, 2, 4, 8]
 
 /**
  * Returns the formats that were chosen for a topic in this browser.
- * @param {string} topic
+ * @param {string} identity see `identityOf`
  * @returns {Formats}
  */
-export const chosenFormats = topic =>
+export const chosenFormats = identity =>
   Object.fromEntries(
     ['key', 'value']
-      .map(part => [part, stored(`${part} format ${topic}`) ?? ''])
+      .map(part => [part, stored(`${part} format ${identity}`) ?? ''])
       .filter(([, format]) => Object.hasOwn(FORMATS, format)),
   )
 
 /**
- * @param {string} topic
+ * @param {string} identity
  * @param {keyof Formats} part
  * @param {Format} format
  */
-export const chooseFormat = (topic, part, format) => store(`${part} format ${topic}`, format)
+export const chooseFormat = (identity, part, format) => store(`${part} format ${identity}`, format)
 
 /**
  * Adds the formats that are missing, by what most of these records look like.
@@ -141,14 +143,39 @@ function indexesOf(bytes) {
 }
 
 /**
- * Returns how a typed key is meant: as the keys are shown. A number is as wide as they are.
+ * Returns how a typed key is meant: as the keys are shown.
  * @param {Format | undefined} format
- * @param {Bytes | undefined} sample a key of the topic
+ * @param {Bytes} [sample] a key of the topic
  * @returns {Place['as']}
  */
 export function keyType(format, sample) {
-  if (format !== 'number') return format === 'hex' ? 'hex' : undefined
-  return `int${8 * (WIDTHS.find(width => sample && width === lengthOf(sample)) ?? 8)}`
+  if (format === 'number') return 'number'
+  if (format === 'hex' || format === 'protobuf') return 'hex'
+  const schema = sample && schemaOf(sample)
+  return schema ? `schema${schema}` : undefined
+}
+
+/**
+ * Returns the type of a number that is as wide as a key, if there is one.
+ * @param {Bytes | undefined} key
+ * @returns {Place['as']}
+ */
+export const numberType = key =>
+  key && WIDTHS.includes(lengthOf(key)) ? `int${8 * lengthOf(key)}` : undefined
+
+/** @param {NonNullable<Place['as']>} as */
+export const keyTypeName = as => as.replace(/^schema/, 'with the schema id ').replace('number', 'a number')
+
+/**
+ * Returns the format in which keys look as one of this type is typed.
+ * @param {Place['as']} as
+ * @param {Format | undefined} format the present one, which stays if it fits
+ * @returns {Format}
+ */
+export function formatOfKey(as, format) {
+  if (as === 'hex') return format === 'protobuf' ? format : 'hex'
+  if (as === 'number' || as?.startsWith('int')) return 'number'
+  return format === 'json' ? format : 'text'
 }
 
 /**
@@ -158,26 +185,55 @@ export function keyType(format, sample) {
  * @returns {Pick<Place, 'key' | 'as'>}
  */
 export function typedKey(key, format) {
-  if (format === 'number' && WIDTHS.includes(lengthOf(key)))
-    return { key: decode(key, format).text, as: keyType(format, key) }
-  const isText = typeof key === 'string' && format !== 'hex' && !/\p{Cc}/u.test(key)
-  return isText ? { key } : { key: hex(bytesOf(key)).replaceAll(' ', ''), as: 'hex' }
+  const number = format === 'number' && numberType(key)
+  if (number) return { key: decode(key, 'number').text, as: number }
+  const text = keyType(format) === 'hex' ? null : textOf(key)
+  if (text && !/\p{Cc}/u.test(text)) return { key: text, as: keyType('text', key) }
+  return { key: hex(bytesOf(key)).replaceAll(' ', ''), as: 'hex' }
 }
 
 /**
- * Returns the bytes of a typed key, or null if it is not of its type.
+ * Returns the bytes of a typed key, or null if it is not of its type. A `number` gets 8 bytes.
  * @param {Pick<Place, 'key' | 'as'>} place
  */
 export function keyBytes({ key = '', as }) {
   if (!as) return bytesOf(key)
+  if (as.startsWith('schema')) {
+    const bytes = Uint8Array.of(0, 0, 0, 0, 0, ...bytesOf(key))
+    new DataView(bytes.buffer).setInt32(1, Number(as.slice('schema'.length)))
+    return bytes
+  }
   let digits = key.replace(/\s/g, '')
   if (as !== 'hex') {
-    const bits = Number(as.slice(3))
+    const bits = as === 'number' ? 64 : Number(as.slice(3))
     if (!/^-?\d+$/.test(digits) || BigInt.asIntN(bits, BigInt(digits)) !== BigInt(digits)) return null
     digits = BigInt.asUintN(bits, BigInt(digits))
       .toString(16)
       .padStart(bits / 4, '0')
   }
-  if (!/^([\da-f]{2})+$/i.test(digits)) return null
-  return Uint8Array.from(digits.match(/../g) ?? [], pair => parseInt(pair, 16))
+  return /^([\da-f]{2})+$/i.test(digits)
+    ? Uint8Array.from(digits.match(/../g) ?? [], pair => parseInt(pair, 16))
+    : null
+}
+
+/**
+ * Returns the bytes of a typed key, or throws why it has none.
+ * @param {Pick<Place, 'key' | 'as'>} typed
+ */
+export function checkedKey(typed) {
+  const bytes = keyBytes(typed)
+  if (bytes) return bytes
+  const { key, as = '' } = typed
+  const kind = { hex: 'hex', number: 'a whole number' }[String(as)] ?? `an ${as}`
+  throw new Failure(`The key “${key}” is not ${kind}. Enter it as the keys are shown.`, 400, 'INVALID')
+}
+
+/**
+ * Returns the parameters of a search for a typed key. For a `number`, the node tries each width.
+ * @param {Pick<Place, 'key' | 'as'>} typed
+ * @returns {Params}
+ */
+export function keyParams(typed) {
+  const bytes = checkedKey(typed)
+  return typed.as === 'number' ? { key_number: typed.key?.replace(/\s/g, '') } : { key_base64: base64(bytes) }
 }

@@ -22,10 +22,20 @@ export const rounded = number =>
  */
 export const counted = (number, noun) => `${grouped(number)} ${noun}${number === 1 ? '' : 's'}`
 
-/** @param {number} bytes */
-export function size(bytes) {
+/**
+ * Writes a limit, which is not rounded as a measure is.
+ * @param {number} number
+ */
+export const exactly = number =>
+  Number.isInteger(number) ? grouped(number) : String(Number(number.toPrecision(6)))
+
+/**
+ * @param {number} bytes
+ * @param {(number: number) => string} write
+ */
+export function size(bytes, write = rounded) {
   const power = Math.min(5, Math.floor(Math.log2(Math.max(1, bytes)) / 10))
-  return `${rounded(bytes / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'][power]}`
+  return `${write(bytes / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'][power]}`
 }
 
 /** @type {[string, number][]} */
@@ -36,10 +46,13 @@ const UNITS = [
   ['s', 1000],
 ]
 
-/** @param {number} milliseconds */
-export function duration(milliseconds) {
+/**
+ * @param {number} milliseconds
+ * @param {(number: number) => string} write
+ */
+export function duration(milliseconds, write = rounded) {
   const [unit, length] = UNITS.find(([, length]) => milliseconds >= length) ?? ['ms', 1]
-  return `${rounded(milliseconds / length)} ${unit}`
+  return `${write(milliseconds / length)} ${unit}`
 }
 
 /**
@@ -72,16 +85,25 @@ export const recordCount = streams =>
 /** @param {Stream[]} streams */
 export const totalSize = streams => size(sum(streams, stream => stream.bytes))
 
-/** @param {Stream} stream */
-export const retention = ({ retention: { age_ms, bytes, records }, compaction }) =>
-  [
+/**
+ * Returns whether a size may be far more than that of the records: a batch counts until its last record is gone.
+ * @param {Stream} stream
+ */
+export const hasTrimmedBatch = ({ first_seq, bytes }) => first_seq > 1 && bytes > 0 && bytes < 16 << 20
+
+/** @param {Stream[]} partitions */
+export function retention(partitions) {
+  const [{ retention, compaction }] = partitions
+  const { age_ms, bytes, records } = retention
+  const limits = [
     compaction?.enabled && 'compacted',
-    age_ms && duration(age_ms),
-    bytes && size(bytes),
+    age_ms && duration(age_ms, exactly),
+    bytes && size(bytes, exactly),
     records && counted(records, 'record'),
   ]
-    .filter(Boolean)
-    .join(', ') || 'unlimited'
+  const each = partitions.length > 1 && (bytes || records) ? ' in each partition' : ''
+  return (limits.filter(Boolean).join(', ') || 'unlimited') + each
+}
 
 /**
  * Returns the local day and the time of day. A writer may give a time that no calendar has.
@@ -99,6 +121,9 @@ export function bytesOf(value) {
   const binary = atob(value.base64)
   return new Uint8Array(binary.length).map((_, i) => binary.charCodeAt(i))
 }
+
+/** @param {Uint8Array} bytes */
+export const base64 = bytes => btoa(Array.from(bytes, byte => String.fromCharCode(byte)).join(''))
 
 /** @param {Bytes} value */
 export const lengthOf = value => (typeof value === 'string' ? bytesOf(value) : atob(value.base64)).length

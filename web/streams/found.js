@@ -1,8 +1,15 @@
-/** The field of a search, and what the console says about one. Only a finished search says “not found”. */
+/**
+ * The field of a search, and what the console says about one. Only a finished search says “not found”, and it says
+ * what has come since.
+ */
 import { h } from '../vendor/preact.js'
-import { counted, grouped, visible } from './format.js'
-import { button, form, select } from './parts.js'
+import { timeOfDay } from '../words.js'
+import { endOf } from './api.js'
+import { keyType, keyTypeName } from './decode.js'
+import { counted, grouped, sum, visible } from './format.js'
+import { button, form, link, select } from './parts.js'
 /** @import { FieldEvent } from './parts.js' */
+/** @import { Place } from './place.js' */
 /** @import { Progress } from './search.js' */
 /** @import { ViewActions, ViewState } from './view.js' */
 
@@ -15,7 +22,8 @@ const MODES = { text: 'Text', key: 'Key', latest: 'Latest value' }
  */
 export function searchField({ typed, mode, formats }, actions) {
   const onInput = (/** @type {FieldEvent} */ event) => actions.type(event.currentTarget.value)
-  const key = { hex: 'Key, in hex', number: 'Key, as a number' }[String(formats.key)] ?? 'The whole key'
+  const key =
+    { hex: 'Key, in hex', number: 'Key, as a number' }[String(keyType(formats.key))] ?? 'The whole key'
   const placeholder = mode === 'text' ? 'In key, value or headers' : key
   const field = { type: 'search', value: typed, onInput, placeholder, 'aria-label': 'What to search for' }
   return h(
@@ -31,45 +39,121 @@ export const whole = ({ place, topic }) =>
   place.partition === undefined || topic?.partitions.length === 1 ? 'topic' : 'partition'
 
 /**
+ * Returns how many records have come that a search has not seen. One that follows sees them in a moment.
+ * @param {Progress} search
+ * @param {ViewState} state
+ */
+function unsearched({ ends }, { place, topic, readFailure }) {
+  if (place.before || (place.follow && !readFailure)) return 0
+  const streams = topic?.partitions.map((stream, partition) => ({ stream, partition })) ?? []
+  const shown = streams.filter(({ partition }) => partition === (place.partition ?? partition))
+  return sum(shown, ({ stream, partition }) => Math.max(0, endOf(stream) - (ends.get(partition) ?? 1)))
+}
+
+/** @param {Progress} search */
+const when = ({ time }) => timeOfDay(time * 1000)
+
+/**
  * Says why a search shows no record.
  * @param {Progress} search
  * @param {ViewState} state
  */
-export function noMatch({ isFinished, earlier, heldBack }, state) {
-  const { find = '', key, as } = state.place
-  if (!isFinished) return state.isReading ? 'Searching …' : 'The search is not finished.'
-  if (earlier > 0) return 'There are no more matches.'
-  const what = key
-    ? `has the key “${visible(key, true)}”${as ? ` (${as})` : ''}`
-    : `contains “${visible(find, true)}”`
-  return `Not found: no ${heldBack > 0 ? 'readable ' : ''}record of this ${whole(state)} ${what}.`
+export function noMatch(search, state) {
+  const { find = '', key, as, letters, before } = state.place
+  if (!search.isFinished) return state.isReading ? 'Searching …' : 'The search is not finished.'
+  if (before) return 'There are no older matches.'
+  const lead = unsearched(search, state) > 0 ? `Not found at ${when(search)}` : 'Not found'
+  const none = `${lead}: no ${search.heldBack > 0 ? 'readable ' : ''}record of this ${whole(state)}`
+  if (letters) return `${none} is a dead letter of “${visible(letters, true)}”.`
+  if (key) return `${none} has the key “${visible(key, true)}”${as ? ` (${keyTypeName(as)})` : ''}.`
+  return [`${none} contains “${visible(find, true)}”.`, h('br', null), h('small', null, otherWays(state))]
 }
 
 /**
- * Says what a finished search has left out.
- * @param {Progress} search
+ * Says that what is shown of a record is not what is searched, and offers the search that was probably meant.
+ * @param {ViewState} state
  */
-export const heldBack = ({ isFinished, heldBack }) =>
-  isFinished && heldBack > 0 && `Not searched: ${counted(heldBack, 'record')} behind an open transaction.`
+function otherWays({ place: { screen, name, partition, find = '' }, formats }) {
+  const offer = (/** @type {Partial<Place>} */ query, /** @type {string} */ text) => [
+    ' ',
+    link({ screen, name, partition, ...query }, `Search for ${text}`),
+  ]
+  const compact = find.replace(/(?<=":) +|(?<=[,{[])\s+(?=")/g, '')
+  const isKey = formats.key === 'number' && /^-?\d+$/.test(find)
+  return [
+    'The stored bytes were searched, not the spaces in JSON or the numbers, hex and protobuf that are shown for them.',
+    compact !== find && offer({ find: compact }, `“${visible(compact, true)}”`),
+    isKey && offer({ key: find, as: 'number' }, `the key ${find}`),
+  ]
+}
 
 /**
- * Draws how far a search has come, with the button that stops it or lets it go on.
+ * Says what a search has left out.
+ * @param {Progress} search
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+export function omissions(search, state, actions) {
+  const { letters } = state.place
+  const count = unsearched(search, state)
+  return [
+    letters &&
+      `These are the dead letters of the queue “${visible(letters, true)}”, also those that were retried.`,
+    search.isFinished &&
+      search.heldBack > 0 &&
+      `Not searched: ${counted(search.heldBack, 'record')} behind an open transaction.`,
+    count > 0 && [
+      `${counted(count, 'record')} ${count === 1 ? 'has' : 'have'} come since the search at ${when(search)}. `,
+      button('Search again', actions.searchAgain),
+    ],
+  ]
+}
+
+/**
+ * Says what a search has come to.
+ * @param {Progress} search
+ * @param {ViewState} state
+ */
+function outcome(search, state) {
+  const { place, excerpt } = state
+  const { records = [] } = excerpt ?? {}
+  const found = `${grouped(records.length)} found.`
+  if (search.older) return `${found} ${place.before ? 'The page is full.' : 'These are the newest.'}`
+  if (!search.isFinished) return `${place.latest ? '' : found} Stopped.`
+  if (place.before) return `${found} These are the oldest.`
+  const isFresh = unsearched(search, state) === 0
+  const verdict = place.latest && records.length > 0 ? latest(records[0].value, search, isFresh) : found
+  if (search.heldBack > 0) return verdict
+  return `${verdict} The whole ${whole(state)} was searched${isFresh ? '' : ` at ${when(search)}`}.`
+}
+
+/**
+ * @param {unknown} value
+ * @param {Progress} search
+ * @param {boolean} isFresh
+ */
+function latest(value, { heldBack }, isFresh) {
+  const verb = isFresh ? 'is' : 'was'
+  if (heldBack > 0) return `This ${verb} the key’s last record before the open transaction.`
+  if (value === null) return `A tombstone ${isFresh ? 'has' : 'had'} deleted this key.`
+  return `This ${verb} the key’s latest value.`
+}
+
+/**
+ * Draws how far a search has come, with the buttons that stop it, let it go on, or turn its page.
  * @param {Progress} search
  * @param {ViewState} state
  * @param {ViewActions} actions
  * @param {string} source
  */
 export function searchFooter(search, state, actions, source) {
-  const { searched, total, earlier, isFinished, isFull } = search
-  const { place, excerpt, isReading, readFailure } = state
-  const { records = [] } = excerpt ?? {}
-  const [{ value } = { value: undefined }] = records
-  const found = `${grouped(records.length)} found${earlier > 0 ? `, after ${grouped(earlier)} on earlier pages` : ''}.`
-  const latest = value === null ? 'A tombstone has deleted this key.' : 'This is the key’s latest value.'
-  const verdict = search.heldBack > 0 ? 'This is the key’s last record before the open transaction.' : latest
-  const outcome = isFinished
-    ? `${place.latest && records.length > 0 ? verdict : found} ${search.heldBack > 0 ? '' : `The whole ${whole(state)} was searched.`}`
-    : `${place.latest ? '' : found} ${isFull ? 'The page is full.' : 'Stopped.'}`
+  const { searched, total, isFinished, older } = search
+  const { place, isReading, readFailure } = state
+  const isUnderWay = !isFinished && !older
+  const turns = [
+    button('← Older', older && actions.previous),
+    button('Newer →', place.before && actions.next),
+  ]
   return h(
     'footer',
     { class: 'tools' },
@@ -79,9 +163,9 @@ export function searchFooter(search, state, actions, source) {
       h(
         'span',
         { role: 'status', 'aria-live': place.follow ? 'off' : 'polite' },
-        isReading ? 'Searching …' : outcome,
+        isReading ? 'Searching …' : outcome(search, state),
       ),
-      !isFinished && [
+      isUnderWay && [
         h('progress', { value: searched, max: Math.max(1, total), 'aria-label': 'Searched' }),
         total > 0 && `${grouped(searched)} of ${grouped(total)} searched`,
       ],
@@ -92,7 +176,8 @@ export function searchFooter(search, state, actions, source) {
       { class: 'group' },
       isReading
         ? button('Stop', actions.stop)
-        : button('Search on', !isFinished && !readFailure?.isFinal && actions.searchOn),
+        : isUnderWay && button('Search on', !readFailure?.isFinal && actions.searchOn),
+      (older || place.before) && turns,
       button('All records', () => actions.find('')),
     ),
   )

@@ -7,6 +7,8 @@ import {
   button,
   commands,
   figures,
+  hasLag,
+  isUnknown,
   lag,
   lagAge,
   link,
@@ -21,6 +23,18 @@ import { ofStream, toAddress } from './place.js'
 /** @import { Group, Member, Offset } from './api.js' */
 /** @import { ViewActions, ViewState } from './view.js' */
 
+const MISSING =
+  'There is no such group. One that has neither offsets nor members is forgotten after ten minutes.'
+
+const NO_OFFSETS =
+  'This group has stored no offset. To skip a first record, reset it to the start of the topic, and skip there.'
+
+/**
+ * @param {ViewState['place']} place
+ * @returns {Group}
+ */
+const emptyGroup = ({ name = '' }) => ({ name, kafka: true, state: '', lag: 0, members: [], offsets: [] })
+
 /**
  * @param {ViewState} state
  * @param {ViewActions} actions
@@ -29,6 +43,7 @@ export function groupScreen(state, actions) {
   const { place, group, failure, permissions, visit } = state
   const members = group?.members.length ?? 0
   const isForeign = lacksGroup(permissions, place.name ?? '')
+  const isMissing = failure?.reason === 'NOT_FOUND'
   const isMovable = members === 0 && !isForeign
   // A `tercet page` that may not operate does not tell the groups of its token.
   const namesFlag = isForeign && (visit.isOfNode || allows(permissions, 'operate'))
@@ -47,6 +62,10 @@ export function groupScreen(state, actions) {
         h('span', null, ' / '),
         shortened(place.name ?? ''),
       ),
+      isMissing &&
+        commands(state, [
+          ['Set offsets', 'operate', isMovable && (() => actions.ask(resetGroup(emptyGroup(place))))],
+        ]),
       group &&
         commands(state, [
           ['Reset offsets', 'operate', isMovable && (() => actions.ask(resetGroup(group)))],
@@ -60,9 +79,7 @@ export function groupScreen(state, actions) {
     group &&
       figures({
         State: stateOf(group),
-        'Total lag': group.offsets.some(one => one.next_seq)
-          ? [grouped(group.lag), partly(group)]
-          : partly(group) || '–',
+        'Total lag': group.offsets.some(hasLag) ? [grouped(group.lag), partly(group)] : partly(group) || '–',
         'Oldest unread': typeof group.lag_age_ms === 'number' && lagAge(group.lag_age_ms),
         Members: group.kafka && grouped(members),
         Protocol: !!group.group_protocol && group.group_protocol,
@@ -71,7 +88,11 @@ export function groupScreen(state, actions) {
           members > 0 && grouped(group.generation ?? 0),
         'Idle for': members === 0 && !!group.idle_ms && duration(group.idle_ms),
       }),
-    notices(state, failure?.reason === 'NOT_FOUND' ? 'There is no such group.' : failure?.message),
+    notices(
+      state,
+      isMissing ? MISSING : failure?.message,
+      group?.offsets.length === 0 && members === 0 && NO_OFFSETS,
+    ),
     group &&
       [...new Set(group.offsets.map(one => one.topic))].map(topic => offsets(topic, group, state, actions)),
     group && members > 0 && h('section', null, h('h2', null, 'Members'), memberTable(group)),
@@ -87,13 +108,22 @@ export function groupScreen(state, actions) {
 function offsets(topic, group, state, actions) {
   const rows = group.offsets.filter(one => one.topic === topic)
   const owners = new Map(group.members.map(member => [member.id, member]))
-  const committed = (/** @type {Offset} */ { partition, next_seq, first_seq }) =>
+  const committed = (/** @type {Offset} */ { partition, next_seq, began_seq, first_seq }) =>
     next_seq
       ? [
           link({ screen: 'topic', name: topic, partition, from: [next_seq] }, offset(next_seq)),
           next_seq < first_seq && h('b', null, ' trimmed'),
         ]
-      : h('i', null, 'none')
+      : [
+          h('i', null, 'none'),
+          began_seq &&
+            h(
+              'small',
+              null,
+              ', began at ',
+              link({ screen: 'topic', name: topic, partition, from: [began_seq] }, offset(began_seq)),
+            ),
+        ]
   const bar = (/** @type {Offset} */ { lag, first_seq, end_seq }) =>
     h(
       'span',
@@ -118,7 +148,8 @@ function offsets(topic, group, state, actions) {
       'div',
       { class: 'tools' },
       button('Set', mayMove && (() => actions.ask(setOffset(group, one)))),
-      !!one.lag && button('Skip this record', mayMove && (() => actions.ask(skipRecord(group, one)))),
+      (!!one.lag || isUnknown(one)) &&
+        button('Skip this record', mayMove && (() => actions.ask(skipRecord(group, one)))),
     )
   return h(
     'section',
@@ -127,7 +158,7 @@ function offsets(topic, group, state, actions) {
       'h2',
       null,
       topicLink(topic),
-      rows.some(one => one.next_seq) && h('small', null, `lag ${grouped(sum(rows, one => one.lag ?? 0))}`),
+      rows.some(hasLag) && h('small', null, `lag ${grouped(sum(rows, one => one.lag ?? 0))}`),
     ),
     table(
       'Offsets',
@@ -148,7 +179,7 @@ function offsets(topic, group, state, actions) {
         moves(one),
         one.next_seq ? sequence(one.next_seq) : '–',
         offset(one.end_seq),
-        typeof one.lag === 'number' ? [lag(one.lag), bar(one)] : '–',
+        hasLag(one) ? [lag(one.lag ?? 0), bar(one)] : '–',
         lagAge(one.lag_age_ms),
         owner(owners.get(one.member ?? '')),
       ]),
@@ -180,7 +211,7 @@ function memberTable({ members, offsets }) {
       h('small', null, shortened(member.id)),
       shortened(member.host),
       member.streams.length > 0 ? assignment(member) : h('i', null, 'none'),
-      offsets.some(one => one.member === member.id && one.next_seq)
+      offsets.some(one => one.member === member.id && hasLag(one))
         ? lag(sum(offsets, one => (one.member === member.id && one.lag) || 0))
         : '–',
     ]),

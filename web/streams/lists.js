@@ -2,12 +2,13 @@
 import { h } from '../vendor/preact.js'
 import { NO_GROUPS, topicsOf } from './api.js'
 import { clientTable, missingClients } from './clients.js'
-import { counted, grouped, recordCount, retention, size, sum, totalSize, visible } from './format.js'
+import { counted, grouped, recordCount, retention, size, sum, visible } from './format.js'
 import {
   PLAIN,
   button,
   commands,
   groupLink,
+  hasLag,
   lag,
   lagAge,
   lagging,
@@ -20,6 +21,7 @@ import {
   table,
   tokenNotice,
   topicLink,
+  topicSize,
 } from './parts.js'
 import { ofStream } from './place.js'
 import { topicLinks } from './queue.js'
@@ -74,9 +76,9 @@ export function topicsScreen(state, actions) {
             list?.isOld ? link(ofStream(topic.name), topic.name) : topicLink(topic.name),
             list?.isOld ? '–' : topic.partitions.length,
             recordCount(topic.partitions),
-            totalSize(topic.partitions),
+            topicSize(topic),
             rate(topic.partitions.map(stream => rates.of(stream))),
-            retention(topic.partitions[0]),
+            retention(topic.partitions),
             lagging(topic, NAMED),
           ]),
           place,
@@ -112,12 +114,12 @@ export function queueList(state) {
   return table(
     'Queues',
     [
-      ['Name'],
+      ['Name', '', 'name'],
       ['Topic', 'words'],
-      ['Waiting', 'number'],
+      ['Waiting', 'number', 'waiting'],
       ['Held', 'number'],
-      ['Dead', 'number'],
-      ['Oldest job', 'number'],
+      ['Dead', 'number', 'dead'],
+      ['Oldest job', 'number', 'age'],
     ],
     (state.queues?.queues ?? []).map(queue => [
       queue.name,
@@ -131,6 +133,7 @@ export function queueList(state) {
       lag(queue.dead),
       lagAge(queue.oldest_age_ms),
     ]),
+    state.place,
   )
 }
 
@@ -151,7 +154,11 @@ export function clientList(state) {
   return [
     missing && h('p', { class: 'notice' }, missing),
     tokenNotice(state, list?.missing ?? []),
-    list?.clients.length === 0 ? nothing(state, 'clients') : clientTable(list?.clients ?? [], place),
+    list?.clients.length !== 0
+      ? clientTable(list?.clients ?? [], place)
+      : missing
+        ? h('p', { class: 'nothing' }, 'The other nodes have no clients to show.')
+        : nothing(state, 'clients'),
   ]
 }
 
@@ -188,7 +195,7 @@ export function groupList(state) {
       stateOf(group),
       group.kafka ? grouped(group.members.length) : '–',
       topics(group),
-      group.offsets.some(one => one.next_seq)
+      group.offsets.some(hasLag)
         ? [lag(place.name ? lagHere(group) : group.lag), partly(group, place.name)]
         : partly(group, place.name) || '–',
       lagAge(place.name ? ageHere(group) : group.lag_age_ms),
@@ -231,19 +238,18 @@ function nothing({ place: { after, skip, prefix, contains, name } }, things) {
  */
 function screen(state, actions, header, notice, list) {
   const { place, failure, topics, groups, queues, clients } = state
-  const isByPrefix = place.screen === 'queues'
   const filter = h('input', {
     ...PLAIN,
     type: 'search',
     value: place.contains ?? place.prefix ?? '',
-    placeholder: isByPrefix ? 'Name begins with …' : 'Name contains …',
+    placeholder: 'Name contains …',
     'aria-label': 'A part of the names',
     // The name of a group may have spaces.
     onInput: (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
       actions.go(
         {
           screen: place.screen,
-          [isByPrefix ? 'prefix' : 'contains']: place.screen === 'topics' ? value.trim() : value,
+          contains: place.screen === 'topics' ? value.trim() : value,
           sort: place.sort,
         },
         true,

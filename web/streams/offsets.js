@@ -1,6 +1,6 @@
 /** The dialogs that move and delete the offsets of a group. */
 import { h } from '../vendor/preact.js'
-import { pathOf, read, topicsOf } from './api.js'
+import { getTopic, identityOf, pathOf, read, topicsOf } from './api.js'
 import { chosenFormats, withGuesses } from './decode.js'
 import { counted, grouped, offset, position } from './format.js'
 import { labelled } from './form.js'
@@ -14,6 +14,9 @@ import { summary } from './record.js'
 
 /** @typedef {{stream: string, topic: string, partition: number, old_seq?: number | null, next_seq: number}} Move */
 
+/** A preview needs a leader. A node must say that it has none before the page takes it for silent. */
+const PREVIEW_TIMEOUT = '3s'
+
 /**
  * @param {Group} group
  * @returns {Task}
@@ -26,7 +29,9 @@ export const resetGroup = group => ({
     h('p', null, 'The group ', h('b', null, shortened(group.name)), ' continues at the new offsets.'),
     labelled(
       'Topic',
-      fields.select('topic', [['', 'All its topics'], ...topicsOf(group).map(name => [name, name])]),
+      topicsOf(group).length > 0
+        ? fields.select('topic', [['', 'All its topics'], ...topicsOf(group).map(name => [name, name])])
+        : fields.input('topic', { required: true }),
     ),
     labelled(
       'Reset to',
@@ -82,7 +87,9 @@ export const resetGroup = group => ({
 async function preview(group, params, nodes, signal) {
   const path = `${pathOf('groups', group.name)}/reset`
   /** @type {{offsets: Move[]}} */
-  const { offsets } = (await nodes.ask(path, { ...params, dry_run: true }, signal, 'POST')).body
+  const { offsets } = (
+    await nodes.ask(path, { ...params, dry_run: true, timeout: PREVIEW_TIMEOUT }, signal, 'POST')
+  ).body
   return { change: { method: 'POST', path, params }, offsets }
 }
 
@@ -133,12 +140,12 @@ export const setOffset = (group, { topic, partition, next_seq, first_seq, end_se
  * @param {Offset} one
  * @returns {Task}
  */
-export const skipRecord = (group, { topic, partition, next_seq, first_seq }) => ({
+export const skipRecord = (group, { topic, partition, next_seq, began_seq, first_seq }) => ({
   title: 'Skip this record',
   submit: 'Try again',
   values: {},
   async plan(_, nodes, signal) {
-    const start = { from: Math.max(next_seq ?? 0, first_seq), limit: 1 }
+    const start = { from: Math.max(next_seq ?? began_seq ?? 0, first_seq), limit: 1 }
     const path = pathOf('streams', `${topic}:${partition}`)
     /** @type {Page} */
     const { records, stream_id } = await read(nodes, `${path}/records`, start, signal)
@@ -151,6 +158,7 @@ export const skipRecord = (group, { topic, partition, next_seq, first_seq }) => 
       signal,
     )
     if (records.length === 0) throw new Failure('the record has only just arrived')
+    const formats = chosenFormats(identityOf(await getTopic(nodes, topic, signal)))
     return {
       change,
       question: [
@@ -161,7 +169,10 @@ export const skipRecord = (group, { topic, partition, next_seq, first_seq }) => 
           h('b', null, shortened(group.name)),
           ` skip the record at ${position(from)}? It stays in the topic.`,
         ),
-        summary(records[0], withGuesses(chosenFormats(topic), records)),
+        summary(records[0], withGuesses(formats, records)),
+        !next_seq &&
+          !began_seq &&
+          h('p', null, 'The group has no offset here, so this is the partition’s first record.'),
         moves(offsets),
       ],
       confirm: 'Skip',

@@ -3,10 +3,10 @@ import { barrierNotice, foremost } from '../barrier.js'
 import { allows } from '../permissions.js'
 import { h } from '../vendor/preact.js'
 import { lagsOf } from './api.js'
-import { duration, escapes, grouped, rounded } from './format.js'
+import { duration, escapes, grouped, hasTrimmedBatch, rounded, totalSize } from './format.js'
 import { SORTS, toAddress } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
-/** @import { Group, Topic } from './api.js' */
+/** @import { Group, Offset, Topic } from './api.js' */
 /** @import { Failure } from './nodes.js' */
 /** @import { Place } from './place.js' */
 /** @import { ViewState } from './view.js' */
@@ -212,17 +212,36 @@ export const rate = all =>
     ? '…'
     : `${rounded(all.reduce((/** @type {number} */ sum, one) => sum + (one ?? 0), 0))}/s`
 
+/** @param {Topic} topic */
+export const topicSize = ({ partitions }) => [
+  totalSize(partitions),
+  partitions.some(hasTrimmedBatch) &&
+    h(
+      'small',
+      { title: 'A batch keeps its whole size until its last record is trimmed' },
+      ' in whole batches',
+    ),
+]
+
+/** @param {Offset} offset */
+export const hasLag = ({ lag }) => typeof lag === 'number'
+
 /**
- * Says so if a group's lag leaves out partitions with records, in which it has no offset.
- * @param {import('./api.js').Group} group
+ * Returns whether a partition has records, and nothing says how many of them its group has read.
+ * @param {Offset} offset
+ */
+export const isUnknown = offset => !hasLag(offset) && offset.end_seq > offset.first_seq
+
+/**
+ * Says so if a group's lag leaves out partitions with records.
+ * @param {Group} group
  * @param {string} [topic] the only one that counts
  */
 export function partly({ offsets }, topic) {
   const all = offsets.filter(one => !topic || one.topic === topic)
-  const isPartial = all.some(one => !one.next_seq && one.end_seq > one.first_seq)
-  const stored = all.filter(one => one.next_seq).length
+  const stored = all.filter(hasLag).length
   const part = stored > 0 ? ` (in ${stored} of ${all.length} partitions)` : ' unknown (no offset)'
-  return isPartial && h('small', null, part)
+  return all.some(isUnknown) && h('small', null, part)
 }
 
 /**
@@ -259,10 +278,10 @@ export const lagAge = milliseconds =>
  * Kafka's state tells only of the members: a group that is stuck on a record is stable.
  * @param {Group} group
  */
-export function stateOf({ kafka, state, lag, lag_age_ms }) {
+export function stateOf({ kafka, state, lag, lag_age_ms, offsets }) {
   const name = kafka ? state : 'Offsets only'
   if ((lag_age_ms ?? 0) > BEHIND) return h('span', { class: 'state behind' }, `${name}, behind`)
   // A busy node may leave out the age.
-  const isKnown = lag === 0 || typeof lag_age_ms === 'number'
+  const isKnown = (lag === 0 || typeof lag_age_ms === 'number') && !offsets.some(isUnknown)
   return h('span', { class: `state ${kafka && isKnown ? state : ''}` }, name)
 }

@@ -6,34 +6,37 @@
  * Its page comes `after` a name, or in the order `sort` after `skip` rows.
  * A topic shows a `tab`, or else the records of one `partition` or of all. Their page begins at `from` or ends at
  * `before`, which have a sequence number for each partition that is shown; with neither it is the latest.
- * A search is for the text `find`, or for a `key`, which is text unless it is meant `as` hex or as a number,
- * and perhaps only for its `latest` value. `record` is the one that is open, and `follow` adds new ones.
+ * A search is for the text `find`, for the dead `letters` of a queue, or for a `key`, which is text unless it is
+ * meant `as` something else, and perhaps only for its `latest` value. `record` is the one that is open, and `follow` adds new ones.
  * @typedef {{
  *   screen: 'topics' | 'groups' | 'queues' | 'clients' | 'nodes' | 'topic' | 'group' | 'queue', name?: string,
  *   prefix?: string, contains?: string, after?: string, sort?: string, skip?: number,
  *   tab?: (typeof TABS)[number], partition?: number, from?: number[], before?: number[],
- *   find?: string, key?: string, as?: 'hex' | `int${number}`, latest?: boolean,
+ *   find?: string, letters?: string, key?: string, latest?: boolean,
+ *   as?: 'hex' | 'number' | `int${number}` | `schema${number}`,
  *   record?: [partition: number, seq: number], follow?: boolean,
  * }} Place
  */
 
+const LISTS = /** @type {const} */ (['groups', 'queues', 'clients'])
 const TABS = /** @type {const} */ (['partitions', 'groups', 'queues', 'clients'])
 
 /** The orders of the lists. The first needs no name in an address. @type {Record<string, string[]>} */
 export const SORTS = {
   topics: ['name', 'records', 'bytes'],
   groups: ['name', 'lag', 'age'],
+  queues: ['name', 'waiting', 'dead', 'age'],
   clients: ['writes', 'written', 'reads', 'read'],
 }
 
 /** @param {Place} place */
-export const isSearch = ({ find, key }) => !!(find || key)
+export const isSearch = ({ find, letters, key }) => !!(find || letters || key)
 
 /**
  * Returns what a place searches for.
  * @param {Place} place
  */
-export const queryOf = ({ find, key, as, latest }) => ({ find, key, as, latest })
+export const queryOf = ({ find, letters, key, as, latest }) => ({ find, letters, key, as, latest })
 
 /**
  * Returns the address of a place, with its `#`. One partition is named by its stream: `#stream=orders:3`.
@@ -82,22 +85,30 @@ export function fromAddress(address) {
   }
   if (group) return { screen: 'group', name: group }
   if (text('queue')) return { screen: 'queue', name: text('queue') }
-  if (fields.has('queues')) return { screen: 'queues', prefix: text('prefix'), after }
   if (fields.has('nodes')) return { screen: 'nodes' }
   if (!stream && !topic) {
-    const screen = fields.has('groups') ? 'groups' : fields.has('clients') ? 'clients' : 'topics'
+    const screen = LISTS.find(list => fields.has(list)) ?? 'topics'
     return { screen, prefix: text('prefix'), contains: text('contains'), ...paged(screen) }
   }
   const tab = TABS.find(tab => tab === text('tab'))
   if (topic && tab)
-    return { screen: 'topic', name: topic, tab, ...(tab === 'clients' ? paged(tab) : { after }) }
-  const as = /** @type {Place['as']} */ (/^(hex|int(8|16|32|64))$/.exec(text('as') ?? '')?.[0])
-  const query = key ? { key, as, latest: fields.has('latest') || undefined } : { find: text('find') }
+    return {
+      screen: 'topic',
+      name: topic,
+      tab,
+      ...(tab === 'clients' || tab === 'queues' ? paged(tab) : { after }),
+    }
+  const as = /** @type {Place['as']} */ (
+    /^(hex|number|int(8|16|32|64)|schema[1-9]\d{0,9})$/.exec(text('as') ?? '')?.[0]
+  )
+  const other = text('letters') ? { letters: text('letters') } : { find: text('find') }
+  const query = key ? { key, as, latest: fields.has('latest') || undefined } : other
   /** @type {Place} */
   const place = { screen: 'topic', name: topic, ...(stream && ofStream(stream)), ...query }
   if (fields.has('follow')) return { ...place, follow: true }
-  // A search covers all records.
-  const [from, before] = isSearch(place) ? [] : [numbers('from'), numbers('before')]
+  // A search goes backwards, and a latest value is that of all records.
+  const from = isSearch(place) ? undefined : numbers('from')
+  const before = place.latest ? undefined : numbers('before')
   const [partition, seq] = stream
     ? [place.partition, numbers('record')?.[0]]
     : (numbers('record', /^\d{1,3}\.[1-9]\d{0,14}$/) ?? [])

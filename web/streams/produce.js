@@ -1,24 +1,34 @@
 /** The dialog that produces a record. */
 import { h } from '../vendor/preact.js'
-import { bytesOf, position } from './format.js'
+import { checkedKey, keyType, keyTypeName, numberType } from './decode.js'
+import { base64, position, visible } from './format.js'
 import { labelled } from './form.js'
+import { Failure } from './nodes.js'
 import { button, link } from './parts.js'
 import { ofStream } from './place.js'
 /** @import { Topic } from './api.js' */
 /** @import { Fields, Task, Values } from './form.js' */
 /** @import { Place } from './place.js' */
+/** @import { ViewState } from './view.js' */
+
+/** How a key can be meant. */
+const KEY_TYPES = [
+  ['', 'Text'],
+  ['hex', 'Hex'],
+  ...[1, 2, 4, 8].map(bytes => [`int${8 * bytes}`, `Number, ${bytes} B`]),
+]
 
 /**
  * @param {Topic} topic
- * @param {Place} place where the user is
+ * @param {ViewState} state
  * @returns {Task}
  */
-export const produce = ({ name, partitions }, { partition: shown, follow }) => ({
+export const produce = ({ name, partitions }, { place: { partition: shown, follow }, formats, someKey }) => ({
   title: `Produce to ${name}`,
   submit: 'Produce',
-  values: { partition: String(shown ?? ''), headers: '0' },
+  values: { partition: String(shown ?? ''), headers: '0', as: shownType(formats, someKey) },
   fields: fields => [
-    labelled('Key', fields.input('key', { placeholder: 'none' })),
+    keyFields(fields, shownType(formats, someKey)),
     labelled(
       'Value',
       fields.input('value', { rows: 6, autofocus: true, disabled: !!fields.values.isNull }, 'textarea'),
@@ -36,7 +46,10 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
   ],
   plan(values) {
     const { key, value = '', isNull } = values
-    const hash = key ? murmur2(bytesOf(key)) & 0x7fffffff : Math.floor(Math.random() * partitions.length)
+    const as = /** @type {Place['as']} */ (values.as || undefined)
+    if (key && as === 'number') throw new Failure('choose how many bytes the key has')
+    const bytes = key && checkedKey({ key, as })
+    const hash = bytes ? murmur2(bytes) & 0x7fffffff : Math.floor(Math.random() * partitions.length)
     const chosen = Number(values.partition || hash) % partitions.length
     // The node finds the partitions that have the key, which another hash may have chosen.
     const deletesKey = isNull && key && !values.partition && partitions.length > 1
@@ -47,7 +60,7 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
       .filter(header => header.name || header.value)
     const record = {
       value: isNull ? null : value,
-      ...(key && { key }),
+      ...(bytes && { key: { base64: base64(bytes) } }),
       ...(headers.length > 0 && { headers }),
     }
     return {
@@ -63,7 +76,7 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
         h(
           'p',
           null,
-          `This topic is compacted, so a tombstone deletes the records with its key${values.partition ? ' in that partition' : ''}.`,
+          `This topic is compacted, so a tombstone deletes the records with the key “${visible(key, true)}”${as ? ` (${keyTypeName(as)})` : ''}${values.partition ? ' in that partition' : ''}.`,
         ),
       confirm: 'Produce the tombstone',
       result({ appends: [{ stream, first_seq: seq }] }) {
@@ -80,6 +93,28 @@ export const produce = ({ name, partitions }, { partition: shown, follow }) => (
     }
   },
 })
+
+/**
+ * Returns how the topic's keys are shown. Without a sample, the width of a `number` is not known.
+ * @param {ViewState['formats']} formats
+ * @param {ViewState['someKey']} sample
+ */
+const shownType = ({ key: format }, sample) =>
+  (format === 'number' && numberType(sample)) || (keyType(format, sample) ?? '')
+
+/**
+ * @param {Fields} fields
+ * @param {NonNullable<Place['as']> | ''} shown
+ */
+function keyFields(fields, shown) {
+  const own = shown && !KEY_TYPES.some(([as]) => as === shown) ? [[shown, keyTypeName(shown)]] : []
+  return h(
+    'div',
+    { class: 'group' },
+    labelled('Key', fields.input('key', { placeholder: 'none' })),
+    fields.select('as', [...own, ...KEY_TYPES], { 'aria-label': 'Encoding' }),
+  )
+}
 
 /** @param {Values} values */
 const headerNumbers = ({ headers }) => Array.from({ length: Number(headers) }, (_, i) => i + 1)

@@ -43,13 +43,15 @@ export function queueScreen(state) {
 }
 
 /** @param {Queue} queue */
-const settings = ({ settings }) =>
+const settings = ({ name, settings }) =>
   figures({
     Lease: duration(settings.lease_ms),
     'Max deliveries': grouped(settings.max_deliveries),
     'Retry delay': duration(settings.retry_delay_ms),
     'Max pending': grouped(settings.max_pending),
-    'Dead letters': settings.dead_letters ? topicLink(settings.dead_letters) : h('i', null, 'none'),
+    'Dead letters': settings.dead_letters
+      ? link({ screen: 'topic', name: settings.dead_letters, letters: name }, settings.dead_letters)
+      : h('i', null, 'none'),
   })
 
 /** @param {Queue} queue */

@@ -2,7 +2,8 @@
 import { h } from '../vendor/preact.js'
 import { endOf } from './api.js'
 import { counted, grouped, localTime, offset, position, sequence, sum } from './format.js'
-import { heldBack, noMatch, searchField, searchFooter, whole } from './found.js'
+import { noMatch, omissions, searchField, searchFooter, whole } from './found.js'
+import { causeOf } from './letters.js'
 import { button, form } from './parts.js'
 import { dayOf, isSearch, queryOf } from './place.js'
 import { detail, formatChoice, short } from './record.js'
@@ -127,10 +128,12 @@ function tools(state, actions) {
 /**
  * Says why records are missing that the user may expect.
  * @param {ViewState} state
+ * @param {ViewActions} actions
  */
-export function recordNotices({ place, topic, excerpt, remark, isReading }) {
+export function recordNotices(state, actions) {
+  const { place, topic, excerpt, remark, isReading } = state
   if (!topic || !excerpt || isReading) return [remark]
-  if (excerpt.search) return [remark, heldBack(excerpt.search)]
+  if (excerpt.search) return [remark, ...omissions(excerpt.search, state, actions)]
   const trimmed = excerpt.ranges.filter(
     ({ partition, from, isOvertaken }, i) =>
       isOvertaken || Math.min(from, place.from?.[i] ?? from) < topic.partitions[partition].first_seq,
@@ -186,6 +189,8 @@ function nothing({ ranges, search }, state) {
   if (search) return noMatch(search, state)
   const { topic } = state
   const isWaiting = ranges.some(({ partition }) => topic?.partitions[partition].stable_seq)
+  if (ranges.every(({ from, to }) => from >= to) && beyond(state).newer)
+    return 'Records have come since this page was read: “Latest” shows them.'
   if (ranges.every(({ from, to }) => from >= to))
     return `This ${whole(state)} has no ${isWaiting ? 'committed ' : ''}records.`
   return `There are no records at ${ranges.length > 1 ? 'these offsets' : scope(ranges, state)}.`
@@ -256,7 +261,7 @@ function rows({ records }, open, state, actions) {
   const hasPartitions = place.partition === undefined && topic?.partitions.length !== 1
   const today = dayOf(new Date())
   const hasKeys = records.some(({ key }) => key !== undefined)
-  const hasHeaders = records.some(({ headers }) => headers)
+  const hasHeaders = !place.letters && records.some(({ headers }) => headers)
   const row = (/** @type {TopicRecord} */ record) => {
     const { partition, seq, time_ms, key, value, headers = [] } = record
     const [day, time] = localTime(time_ms)
@@ -282,6 +287,7 @@ function rows({ records }, open, state, actions) {
       hasKeys && h('td', { class: 'key' }, key !== undefined && short(key, formats.key, find)),
       h('td', { class: 'value' }, short(value, formats.value, find)),
       hasHeaders && h('td', { class: 'headers' }, pairs),
+      place.letters && h('td', { class: 'cause' }, causeOf(record)),
     )
   }
   const heading = (/** @type {string} */ name, kind = '', title = '') =>
@@ -296,6 +302,7 @@ function rows({ records }, open, state, actions) {
     hasKeys && formatted('key', 'Key'),
     formatted('value', 'Value'),
     hasHeaders && heading('Headers'),
+    place.letters && heading('Cause'),
   ]
   return h('table', null, h('thead', null, h('tr', null, headings)), h('tbody', null, records.map(row)))
 }

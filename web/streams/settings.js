@@ -1,7 +1,7 @@
 /** The dialogs that create, configure and delete a topic. */
 import { h } from '../vendor/preact.js'
 import { getTopic, lagsOf, pathOf } from './api.js'
-import { counted, duration, grouped, recordCount, size } from './format.js'
+import { counted, duration, exactly, grouped, recordCount, size } from './format.js'
 import { labelled } from './form.js'
 import { Failure } from './nodes.js'
 /** @import { Retention, Topic } from './api.js' */
@@ -24,7 +24,7 @@ const LIMITS = [
     param: 'retention_age',
     suffix: 'ms',
     label: 'Retention time',
-    write: duration,
+    write: limit => duration(limit, exactly),
     units: [
       [86_400_000, 'days'],
       [3_600_000, 'hours'],
@@ -38,7 +38,7 @@ const LIMITS = [
     param: 'retention_size',
     suffix: 'B',
     label: 'Size of each partition',
-    write: size,
+    write: limit => size(limit, exactly),
     units: [
       [2 ** 30, 'GiB'],
       [2 ** 20, 'MiB'],
@@ -154,6 +154,19 @@ export function difference(old, values) {
   return { params, warnings }
 }
 
+/**
+ * Returns the parameters with which a change fails unless the topic is still as the dialog has shown it.
+ * @param {Topic} topic
+ * @returns {Params}
+ */
+function expectations({ partitions: [{ id, retention, compaction }] }) {
+  const limits = LIMITS.map(({ field, param, suffix }) => [
+    `expect_${param}`,
+    retention[field] ? `${retention[field]}${suffix}` : 'none',
+  ])
+  return { stream_id: id, expect_compact: !!compaction?.enabled, ...Object.fromEntries(limits) }
+}
+
 /** @returns {Task} */
 export const createTopic = () => ({
   title: 'Create a topic',
@@ -200,7 +213,7 @@ export const configureTopic = topic => ({
       change: {
         method: 'PATCH',
         path: pathOf('streams', topic.name),
-        params: { ...params, stream_id: topic.partitions[0].id },
+        params: { ...params, ...expectations(topic) },
       },
       question: warnings.length > 0 && warnings.map(warning => h('p', null, warning)),
       confirm: 'Apply',

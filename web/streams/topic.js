@@ -1,9 +1,9 @@
 /** One topic: its figures, and a tab each for its records, partitions, groups, queues and clients. */
 import { h } from '../vendor/preact.js'
 import { endOf } from './api.js'
-import { offset, recordCount, retention, sequence, size, totalSize } from './format.js'
+import { offset, recordCount, retention, sequence, size } from './format.js'
 import { clientList, groupList, pager, queueList } from './lists.js'
-import { button, commands, figures, lagging, link, notices, rate, table } from './parts.js'
+import { button, commands, figures, lagging, link, notices, rate, table, topicSize } from './parts.js'
 import { toAddress } from './place.js'
 import { produce } from './produce.js'
 import { openRecord, recordNotices, recordsTab } from './records.js'
@@ -44,9 +44,9 @@ export function topicScreen(state, actions) {
       figures({
         Partitions: topic.partitions.length,
         Records: recordCount(topic.partitions),
-        Size: totalSize(topic.partitions),
+        Size: topicSize(topic),
         Rate: rate(topic.partitions.map(stream => rates.of(stream))),
-        Retention: retention(topic.partitions[0]),
+        Retention: retention(topic.partitions),
         Groups: topic.partitions.some(stream => stream.consumers.length > 0) && lagging(topic, 2),
       }),
     h(
@@ -58,7 +58,7 @@ export function topicScreen(state, actions) {
       tab('Queues', 'queues'),
       tab('Clients', 'clients'),
     ),
-    notices(state, ...(failureOf(state, actions) ?? (place.tab ? [] : recordNotices(state)))),
+    notices(state, ...(failureOf(state, actions) ?? (place.tab ? [] : recordNotices(state, actions)))),
     !place.tab && recordsTab(state, actions, open),
     topic && place.tab === 'partitions' && partitions(topic, state),
     topic && place.tab === 'groups' && groupList(state),
@@ -76,7 +76,7 @@ export function topicScreen(state, actions) {
 function topicCommands(topic, state, actions) {
   /** @type {Parameters<typeof commands>[1]} */
   const all = [
-    ['Produce', 'append', () => actions.ask(produce(topic, state.place)), 'main'],
+    ['Produce', 'append', () => actions.ask(produce(topic, state)), 'main'],
     ['Configure', 'operate', () => actions.ask(configureTopic(topic))],
     ['Delete', 'operate', () => actions.ask(deleteTopic(topic))],
   ]
@@ -88,10 +88,12 @@ function topicCommands(topic, state, actions) {
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function failureOf({ excerpt, failure, readFailure }, actions) {
+function failureOf({ place, excerpt, failure, readFailure }, actions) {
   const { reason = '', message = '' } = failure ?? readFailure ?? {}
   const kept = excerpt?.records.length ? ' These records were read before.' : ''
   const again = button('Read it anew', actions.reload)
+  if (reason === 'NOT_FOUND' && place.letters && !excerpt)
+    return ['This topic does not exist. The queue creates it when its next job dies.']
   if (reason === 'NOT_FOUND')
     return [excerpt ? `This topic has been deleted.${kept}` : 'There is no such topic.']
   if (reason === 'RECREATED') return [[`This topic has been deleted, and created again.${kept} `, again]]

@@ -5,7 +5,7 @@ import { h, render } from '../vendor/preact.js'
 import { LISTED, getGroup, getPermissions, getQueue, listGroups, listQueues, listTopics } from './api.js'
 import { OpenTopic } from './browse.js'
 import { listClients } from './clients.js'
-import { chooseFormat, chosenFormats, keyType, withGuesses } from './decode.js'
+import { chooseFormat, chosenFormats, formatOfKey, keyType, withGuesses } from './decode.js'
 import { Form } from './form.js'
 import { bytesOf } from './format.js'
 import { destination } from './jump.js'
@@ -19,7 +19,7 @@ import { Survey } from './survey.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Permissions } from '../permissions.js' */
 /** @import { Visit } from '../visit.js' */
-/** @import { Bytes, Group, Groups, Queue, Queues, Topic, Topics } from './api.js' */
+/** @import { Bytes, Group, Groups, Queue, Queues, StreamRecord, Topic, Topics } from './api.js' */
 /** @import { Clients } from './clients.js' */
 /** @import { Format, Formats } from './decode.js' */
 /** @import { Result, Task } from './form.js' */
@@ -35,7 +35,7 @@ import { Survey } from './survey.js'
  * - Of the place: `topics`, `groups`, `queues`, `clients`, `topic`, `group` or `queue`,
  *   and why they could not be read, `failure`.
  * - Of its records: `excerpt`, `readFailure` and their `formats`. `remark` answers what was typed.
- *   `typed` and `mode` are the next search, and `someKey` tells how wide a number in it is.
+ *   `typed` and `mode` are the next search, and `someKey` is a sample of the topic's keys.
  * @typedef {Surveyed & {
  *   place: Place, lists: Record<string, Place>, done?: ComponentChildren, source: number, isLeaderless: boolean,
  *   explained?: {level: number, summary: string, findings: string[]} | Failure, permissions?: Permissions, visit: Visit,
@@ -50,7 +50,7 @@ import { Survey } from './survey.js'
  * @typedef {{
  *   go(place: Place, replaces?: boolean): void, previous(): void, next(): void, select(record: Place['record']): void,
  *   focusSearch(): void, type(text: string): void, setMode(mode: Mode): void, find(text: string): void,
- *   stop(): void, searchOn(): void, jump(text: string): void, toggleFollow(): void, reload(): void,
+ *   stop(): void, searchOn(): void, searchAgain(): void, jump(text: string): void, toggleFollow(): void, reload(): void,
  *   setFormat(part: keyof Formats, format: Format): void, download(): void, saveValue(): void,
  *   ask(task: Task): void,
  * }} ViewActions
@@ -73,7 +73,7 @@ const UNDESCRIBED = {
 }
 
 /** The fields of a place that say which records it shows, on any page. @type {(keyof Place)[]} */
-const WHICH = ['tab', 'partition', 'find', 'key', 'as', 'latest']
+const WHICH = ['tab', 'partition', 'find', 'letters', 'key', 'as', 'latest']
 
 /** The stylesheet. It loads while the page still waits for the nodes. */
 const style = new Promise(resolve => {
@@ -96,7 +96,9 @@ export class StreamsView {
   #isShown = false
   /** @type {OpenTopic | undefined} */
   #topic
-  /** By the address of a page of a list: the page before it. @type {Map<string, Place>} */
+  /** What the formats of the open topic are stored under, once it is described. */
+  #identity = ''
+  /** By the address of a page of a list or of a search: the page from which it was reached. @type {Map<string, Place>} */
   #trail = new Map()
 
   /** @type {ViewState} */
@@ -149,7 +151,7 @@ export class StreamsView {
     const { signal } = (this.#shown = new AbortController())
     addEventListener('keydown', event => this.#onKey(event), { signal })
     this.#state.explained = undefined
-    const entered = this.#enter(place, true)
+    const entered = this.#enter(place, 'all')
     repeat(signal, () => this.#explain(signal))
     if (this.#visit.scope === 'part') return
     const survey = new Survey(this.#nodes, signal)
@@ -197,17 +199,18 @@ export class StreamsView {
   /**
    * Shows a place, and returns when it is described and its records are read.
    * @param {Place} place
-   * @param {boolean} isAnew whether nothing that was read before counts
+   * @param {'all' | 'records'} [anew] what is read anew even if the place is the same
    */
-  #enter(place, isAnew = false) {
+  #enter(place, anew) {
     const { place: old, excerpt, lists, isReading } = this.#state
-    const isElsewhere = isAnew || old.screen !== place.screen || old.name !== place.name
+    const isElsewhere = anew === 'all' || old.screen !== place.screen || old.name !== place.name
     const differs = (/** @type {(keyof Place)[]} */ ...names) =>
       isElsewhere || names.some(name => JSON.stringify(old[name]) !== JSON.stringify(place[name]))
     if (isElsewhere) {
       this.#topic = place.screen === 'topic' ? this.#open(place.name ?? '') : undefined
       this.#change({ ...UNDESCRIBED, place, excerpt: undefined, failure: undefined, readFailure: undefined })
-      this.#change({ formats: chosenFormats(place.name ?? ''), someKey: undefined, mode: 'text' })
+      this.#identity = ''
+      this.#change({ formats: {}, someKey: undefined, mode: 'text' })
       element('streams').scrollTop = 0
       element('streams').focus()
     }
@@ -217,6 +220,7 @@ export class StreamsView {
       remark: '',
       ...(place.screen in lists && { lists: { ...lists, [place.screen]: place } }),
       ...(differs('find', 'key') && { typed: place.key ?? place.find ?? '' }),
+      ...(differs('key', 'as') && { formats: withKeyOf(place, this.#state.formats) }),
       ...(differs(...WHICH) &&
         isSearch(place) && { mode: place.latest ? 'latest' : place.key ? 'key' : 'text' }),
       ...(differs(...WHICH) && {
@@ -234,20 +238,39 @@ export class StreamsView {
       !old.before &&
       place.before &&
       `${place.before}` === `${edges(excerpt, 'to')}`
-    const isOpening = differs('record') && !differs('from', 'before', 'follow')
     const isOther = differs(...WHICH)
-    if (isOther || !isOpening) this.#read.abort()
+    const isOpening = !anew && !isOther && differs('record') && !differs('from', 'before', 'follow')
+    const reads = !place.tab && !isOpening && (isOther || anew || !isPinned)
+    const resumes = !isOther && differs('follow') && !(isSearch(place) && differs('before'))
+    if (!isOpening) this.#read.abort()
+    // The result of the last search must not pass for that of this one.
+    if (reads && isSearch(place) && !resumes) this.#change({ excerpt: undefined })
     return Promise.all([
-      !place.tab && (isOther || !(isOpening || isPinned)) && this.#readRecords(!isOther && differs('follow')),
+      reads && this.#readRecords(resumes),
       differs('tab', 'prefix', 'contains', 'after', 'sort', 'skip') && this.#refresh(),
     ])
   }
 
   /** @param {string} name */
   #open(name) {
-    return new OpenTopic(this.#nodes, name, topic => {
-      this.#state.rates.note(topic.partitions, performance.now())
-      this.#change({ topic, failure: undefined })
+    return new OpenTopic(this.#nodes, name, (topic, identity) => {
+      const { place, rates, formats } = this.#state
+      rates.note(topic.partitions, performance.now())
+      const chosen = this.#identity ? formats : withKeyOf(place, chosenFormats(identity))
+      this.#identity ||= identity
+      this.#change({ topic, formats: chosen, failure: undefined })
+    })
+  }
+
+  /**
+   * Learns from records what the keys and values of their topic look like.
+   * @param {StreamRecord[]} records
+   */
+  #learnFrom(records) {
+    const { formats, someKey } = this.#state
+    this.#change({
+      formats: withGuesses(formats, records),
+      someKey: someKey ?? records.find(({ key }) => key)?.key,
     })
   }
 
@@ -307,7 +330,14 @@ export class StreamsView {
     const { place } = this.#state
     let isFirst = true
     this.#change({ isReading: true, readFailure: undefined })
-    for await (const read of this.#topic.read(place, signal, resumes)) {
+    const topic = this.#topic
+    // A search may find nothing, and the next key must still be typed as the keys are shown.
+    if (isSearch(place) && !this.#state.someKey) {
+      const sample = await topic.sample(signal).catch(() => [])
+      if (signal.aborted) return
+      this.#learnFrom(sample)
+    }
+    for await (const read of topic.read(place, signal, resumes)) {
       if (read instanceof Failure) {
         this.#change({ isReading: false, readFailure: read })
         continue
@@ -315,12 +345,11 @@ export class StreamsView {
       const box = document.querySelector('#streams .rows')
       const isAtEnd = box !== null && box.scrollHeight - box.scrollTop - box.clientHeight < 40
       const { records, search } = read
+      this.#learnFrom(records)
       this.#change({
         excerpt: read,
-        isReading: !!search && !search.isFinished && !search.isFull,
+        isReading: !!search && !search.isFinished && !search.older,
         readFailure: undefined,
-        formats: withGuesses(this.#state.formats, records),
-        someKey: this.#state.someKey ?? records.find(({ key }) => key)?.key,
       })
       if (box && (isFirst || isAtEnd)) box.scrollTop = place.from ? 0 : box.scrollHeight
       if (isFirst) revealOpen()
@@ -339,26 +368,33 @@ export class StreamsView {
   }
 
   /**
-   * Goes to other records of the same topic or partition.
+   * Reads other records of the same topic or partition, or the same ones again.
    * @param {Partial<Place>} page
    */
   #turn(page) {
     const { screen, name, partition } = this.#state.place
-    this.#actions.go({ screen, name, partition, ...page })
+    this.#enter(navigate({ screen, name, partition, ...page }), 'records')
+  }
+
+  /**
+   * Goes to the next page of a list or a search, whose address does not tell the way back.
+   * @param {Place} next
+   */
+  #goOn(next) {
+    this.#trail.set(toAddress(next), this.#state.place)
+    this.#actions.go(next)
   }
 
   /** @type {ViewActions} */
   #actions = {
-    go: (place, replaces) => {
-      const address = toAddress(place)
-      history[replaces || address === location.hash ? 'replaceState' : 'pushState'](null, '', address)
-      this.#enter(fromAddress(address))
-    },
+    go: (place, replaces) => void this.#enter(navigate(place, replaces)),
     previous: () => {
       const { place, excerpt } = this.#state
       if (place.skip) this.#actions.go({ ...place, skip: Math.max(0, place.skip - LISTED) })
       else if (place.after)
         this.#actions.go(this.#trail.get(toAddress(place)) ?? { ...place, after: undefined })
+      else if (excerpt?.search?.older)
+        this.#goOn(fromAddress(toAddress({ ...firstPage(place), before: excerpt.search.older })))
       else if (beyond(this.#state).older) this.#turn({ before: edges(excerpt, 'from') })
     },
     next: () => {
@@ -369,10 +405,10 @@ export class StreamsView {
       const after = rows?.at(-1)?.name
       if (rows?.length && (place.sort || clients))
         this.#actions.go({ ...place, skip: (place.skip ?? 0) + rows.length })
-      else if (after && after !== place.after) {
-        this.#trail.set(toAddress({ ...place, after }), place)
-        this.#actions.go({ ...place, after })
-      } else if (beyond(this.#state).newer) this.#turn({ from: edges(excerpt, 'to') })
+      else if (after && after !== place.after) this.#goOn({ ...place, after })
+      else if (isSearch(place) && place.before)
+        this.#actions.go(this.#trail.get(toAddress({ ...place, record: undefined })) ?? firstPage(place))
+      else if (beyond(this.#state).newer) this.#turn({ from: edges(excerpt, 'to') })
     },
     select: record => {
       const { record: old } = this.#state.place
@@ -391,7 +427,7 @@ export class StreamsView {
     },
     find: text => {
       const { place, mode, formats, someKey } = this.#state
-      const as = (!someKey && place.as) || keyType(formats.key, someKey)
+      const as = keyType(formats.key, someKey)
       const query = mode === 'text' ? { find: text } : { key: text, as, latest: mode === 'latest' }
       this.#turn({ ...(text && query), follow: place.follow })
     },
@@ -401,9 +437,9 @@ export class StreamsView {
     },
     searchOn: () => {
       this.#read.abort()
-      this.#topic?.turnSearch()
       this.#readRecords(true)
     },
+    searchAgain: () => this.#turn(queryOf(this.#state.place)),
     jump: text => this.#jump(text),
     toggleFollow: () => {
       const { place } = this.#state
@@ -413,7 +449,7 @@ export class StreamsView {
     reload: () => {
       const place = { screen: this.#state.place.screen, name: this.#state.place.name }
       history.replaceState(null, '', toAddress(place))
-      this.#enter(place, true)
+      this.#enter(place, 'all')
     },
     download: () => {
       const { place, excerpt } = this.#state
@@ -428,7 +464,7 @@ export class StreamsView {
       save(name, [bytesOf(value ?? '')])
     },
     setFormat: (part, format) => {
-      chooseFormat(this.#state.place.name ?? '', part, format)
+      chooseFormat(this.#identity, part, format)
       this.#change({ formats: { ...this.#state.formats, [part]: format } })
     },
     ask: task => {
@@ -474,6 +510,31 @@ export class StreamsView {
  * @param {'from' | 'to'} side
  */
 const edges = (excerpt, side) => excerpt?.ranges.map(range => range[side])
+
+/**
+ * Gives the page the address of a place, and returns the place as that address has it.
+ * @param {Place} place
+ */
+function navigate(place, replaces = false) {
+  const address = toAddress(place)
+  history[replaces || address === location.hash ? 'replaceState' : 'pushState'](null, '', address)
+  return fromAddress(address)
+}
+
+/**
+ * @param {Place} search
+ * @returns {Place}
+ */
+const firstPage = search => ({ ...search, before: undefined, record: undefined, follow: undefined })
+
+/**
+ * Shows keys as the key of a search is written, so that the next one is typed in the same way.
+ * @param {Place} place
+ * @param {Formats} formats
+ * @returns {Formats}
+ */
+const withKeyOf = ({ key, as }, formats) =>
+  key ? { ...formats, key: formatOfKey(as, formats.key) } : formats
 
 /** @param {unknown} error */
 const asFailure = error => (error instanceof Failure ? error : undefined)

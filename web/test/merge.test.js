@@ -125,17 +125,36 @@ test('pages cross holes of any length in both directions, with few requests', as
   assert.ok(topic.requests < 200, `${topic.requests} requests`)
 })
 
+async function* pagesOf(topic, find) {
+  for (let before, isLast = false; !isLast; isLast = !before) {
+    const search = new Search({ find, before }, topic.bounds)
+    while (search.goesOn) await search.step(topic.search)
+    yield search.excerpt.records
+    before = search.excerpt.search.older
+  }
+}
+
+test('the pages of a search go back in time over all partitions', async () => {
+  const below = random(8)
+  for (let i = 0; i < 30; i++) {
+    const partitions = range(0, 1 + below(6)).map(partition => {
+      const [start, pace] = [below(1000), 1 + below(9)]
+      return recordsOf(1, 1 + below(400), seq => 10 * (start + pace * seq) + partition)
+    })
+    const topic = new Served(partitions, { most: [70, 1000][below(2)] })
+    const pages = await Array.fromAsync(pagesOf(topic, 'Value'))
+    assert.deepEqual(names(pages.reverse().flat()), names(topic.all.sort((a, b) => a.time_ms - b.time_ms)))
+  }
+})
+
 test('a search gives each match once, in pages that keep the order of each partition', async () => {
   const below = random(7)
   for (let i = 0; i < 30; i++) {
     const partitions = range(0, 1 + below(4)).map(() => recordsOf(1, 1 + below(300), () => below(20)))
     const topic = new Served(partitions, { most: [70, 1000][below(2)] })
     const find = ['Value', '7;', 'absent'][below(3)]
-    const search = new Search({ find }, topic.bounds)
     const found = []
-    for (; search.goesOn; search.turn()) {
-      while (search.goesOn) await search.step(topic.search)
-      const { records } = search.excerpt
+    for await (const records of pagesOf(topic, find)) {
       const own = records.toSorted((a, b) => a.partition - b.partition)
       assert.deepEqual(
         own,
@@ -164,7 +183,7 @@ test('a search that follows adds each new match once, and drops the oldest', asy
 })
 
 test('a latest value is shown only when the search is finished', async () => {
-  const search = new Search({ key: 'k', latest: true }, [])
+  const search = new Search({ key: 'k', latest: true }, [{ partition: 0, first: 1, end: 10 }])
   for (const [partition, finished, shown] of [
     [3, false, []],
     [1, true, ['1.9']],

@@ -2,10 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromFragment, toFragment } from '../link.js'
 import { stage } from '../play.js'
-import { continued, gestures, hasFuture, prolonged, repeated, submission, valuesOf } from '../script.js'
-import { simulator } from '../simulator.js'
+import { continued, gestures, hasFuture, prolonged, submission, valuesOf } from '../script.js'
 import { branch, cluster, state, step } from './items.js'
-import { simulatorBytes } from './module.js'
 /** @import { Item } from '../trace.js' */
 
 const head = 'title "T"\ncluster n1 n2'
@@ -73,20 +71,16 @@ test('what one can do depends on the node', () => {
 })
 
 test('a link holds the whole script', async () => {
-  const shared = { script: 'title "„Ünï“"\n' + 'submit x\n'.repeat(50_000), seed: 7, moment: 12.5 }
+  const shared = {
+    script: 'title "„Ünï“"\n' + 'submit x\n'.repeat(50_000),
+    seed: 7,
+    branch: 'a b',
+    moment: 1 / 3,
+  }
   const fragment = await toFragment(shared)
   assert.ok(fragment.length < 4000)
   assert.deepEqual(await fromFragment(fragment), shared)
   assert.equal(await fromFragment('scenario=election'), null)
-})
-
-test('what was done to live nodes can be repeated in the simulator', async () => {
-  const lines = ['', 'submit "a b"', 'status', 'crash n1', 'submit c via=n2 -> ok', 'restart n1']
-  const script = repeated(stage(branch(3, ...lines.map((line, i) => step(line, i * 1e6)))))
-  assert.match(script, /run 1000ms\nsubmit "a b" nowait\nrun 2000ms\ncrash n1\nrun 1000ms\nsubmit c nowait\n/)
-  const { branches, errors } = await (await simulator(await simulatorBytes())).load(script)
-  assert.deepEqual(errors, [])
-  assert.ok(branches[0].items.every(item => item.kind !== 'step' || item.ok))
 })
 
 test('the values of a submit are read as at the prompt', () => {

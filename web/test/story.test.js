@@ -4,7 +4,6 @@ import { test } from 'node:test'
 import { withCode } from '../errors.js'
 import { linked } from '../headline.js'
 import { wordAction } from '../keys.js'
-import { clusterAt } from '../play.js'
 import { Player, waysOf } from '../player.js'
 import { simulator } from '../simulator.js'
 import { folded, unquoted } from '../story.js'
@@ -54,23 +53,6 @@ test('the story leaves out what the failure quotes', () => {
   const found = 'n1 ended\nstderr   TypeError\nstderr     at f'
   assert.deepEqual(unquoted({ item: { found }, effects }), effects.slice(0, 2))
   assert.equal(withCode('the submit of `b`')[1].type, 'code')
-})
-
-test('a step back from a broken rule stops while the message is on its way', () => {
-  const state = (at, voted) => ({ kind: 'state', at, node: 1, up: true, term: 1, voted })
-  const items = [
-    state(0, 1),
-    { kind: 'message', at: 0, from: 2, to: 1, term: 1, type: 'Vote', arrives: 219 },
-    { kind: 'step', at: 0, text: 'settle', ok: false, found: 'n1 voted twice.\nreceived {}' },
-    state(219, 2),
-    { ...event('vote_granted', 'votes for n2').item, at: 219, told: true },
-  ]
-  const player = new Player(waysOf({ branches: [{ name: '', nodes: 2, time: 219, items }] }, '', false))
-  player.seek(player.play.end)
-  player.step(-1)
-  const [{ leaves, lands }] = player.play.flights[0]
-  assert.ok(leaves < player.moment && player.moment < lands)
-  assert.equal(clusterAt(player.play, player.moment).members[0].voted, 1)
 })
 
 test('a branch is offered until it was played to its end', async () => {

@@ -108,9 +108,14 @@ test('a number in a field is read exactly, or refused', () => {
 })
 
 test('sizes, limits, times and bytes are written for people', () => {
-  assert.deepEqual([0, 310, 1536, 10 * 2 ** 30].map(size), ['0 B', '310 B', '1.5 KiB', '10 GiB'])
-  assert.equal(retention({ retention: { age_ms: 7 * 86_400_000, bytes: null, records: 1 } }), '7 d, 1 record')
-  assert.equal(retention({ retention: { age_ms: null, bytes: null, records: null } }), 'unlimited')
+  assert.deepEqual(
+    [0, 310, 1536, 10 * 2 ** 30].map(bytes => size(bytes)),
+    ['0 B', '310 B', '1.5 KiB', '10 GiB'],
+  )
+  const limited = { retention: { age_ms: 14.4 * 86_400_000, bytes: null, records: 1 } }
+  assert.equal(retention([limited]), '14.4 d, 1 record')
+  assert.equal(retention([limited, limited]), '14.4 d, 1 record in each partition')
+  assert.equal(retention([{ retention: { age_ms: null, bytes: null, records: null } }]), 'unlimited')
   assert.deepEqual(localTime(new Date(2026, 0, 2, 3, 4, 5, 6).getTime()), ['2026-01-02', '03:04:05.006'])
   assert.deepEqual(localTime(9e15), ['', '9000000000000000 ms'])
   assert.equal(hexDump(Uint8Array.of(255, 65)), `0000  ff 41${' '.repeat(18)}  .A`)
@@ -127,6 +132,8 @@ test('a place survives its address, and nonsense in an address is left out', () 
       { screen: 'topics', prefix: text, after: text },
       { screen: 'groups', prefix: text },
       { screen: 'queues', prefix: text, after: text },
+      { screen: 'queues', contains: text, sort: 'dead', skip: 50 },
+      { screen: 'topic', name: 'a', letters: text, before: [3, 1] },
       { screen: 'queue', name: text },
       { screen: 'groups', contains: text, sort: 'age', skip: 50 },
       { screen: 'clients', contains: text, sort: 'read' },
@@ -154,7 +161,7 @@ test('a place survives its address, and nonsense in an address is left out', () 
     ['#stream=a:3&find=refund&follow', { ...a, partition: 3, find: 'refund', follow: true }],
     ['#topic=a&record=2.7', { ...a, partition: 2, from: [7], record: [2, 7] }],
     ['#stream=a&from=-1&before=1e9&record=0&x=%', { ...a, partition: 0 }],
-    ['#stream=a:999&find=x&before=9&record=7', { ...a, partition: 999, find: 'x', record: [999, 7] }],
+    ['#stream=a:999&find=x&from=9&record=7', { ...a, partition: 999, find: 'x', record: [999, 7] }],
     ['#topic=a&key=k&as=int7', { ...a, key: 'k' }],
     ['#topics&sort=lag&skip=50&after=a', { screen: 'topics', after: 'a' }],
     ['#topic=a&from=1..2&record=7&tab=x', a],
@@ -331,7 +338,12 @@ test('a change goes from node to node with one key, and an outcome that was unkn
 })
 
 test('a lag says so if it leaves out a partition with records', () => {
-  const offset = (topic, next_seq, end_seq) => ({ topic, next_seq, first_seq: 1, end_seq })
+  const offset = (topic, next_seq, end_seq) => ({
+    topic,
+    lag: next_seq && end_seq - next_seq,
+    first_seq: 1,
+    end_seq,
+  })
   const group = {
     offsets: [offset('a', 5, 5), offset('a', null, 1), offset('b', 2, 2), offset('b', null, 9)],
   }
@@ -340,9 +352,11 @@ test('a lag says so if it leaves out a partition with records', () => {
 })
 
 test('a stable group looks fine only if its lag is known to be young', () => {
-  const shown = (lag, lag_age_ms) => stateOf({ kafka: true, state: 'Stable', lag, lag_age_ms }).props
+  const shown = (lag, lag_age_ms, offsets = []) =>
+    stateOf({ kafka: true, state: 'Stable', lag, lag_age_ms, offsets }).props
   assert.deepEqual(shown(0), { class: 'state Stable', children: 'Stable' })
   assert.deepEqual(shown(9000, 2000), { class: 'state Stable', children: 'Stable' })
   assert.deepEqual(shown(1, 1_800_000), { class: 'state behind', children: 'Stable, behind' })
+  assert.equal(shown(0, null, [{ first_seq: 1, end_seq: 4 }]).class, 'state ')
   assert.deepEqual(shown(1, null), { class: 'state ', children: 'Stable' })
 })

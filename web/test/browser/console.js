@@ -48,6 +48,13 @@ export async function jump(page, text) {
   await page.keyboard.press('Enter')
 }
 
+export async function search(page, kind, text) {
+  await page.getByLabel('What to search for').fill('')
+  await page.getByLabel('Kind of search').selectOption(kind)
+  await page.getByLabel('What to search for').fill(text)
+  await page.keyboard.press('Enter')
+}
+
 export async function download(page, button) {
   const [file] = await Promise.all([page.waitForEvent('download'), press(page, button)])
   return readFile(await file.path())

@@ -78,12 +78,13 @@ export async function kcatOf(nodes) {
         .filter(Boolean)
         .map(line => JSON.parse(line)),
     /** Starts a member of a group, and returns a function that makes it leave. */
-    join(context, group, topic, clientId) {
+    join(context, group, topic, clientId, more = []) {
       const settings = [
         `client.id=${clientId}`,
         'auto.offset.reset=earliest',
         'auto.commit.interval.ms=100',
         'heartbeat.interval.ms=200',
+        ...more,
       ]
       const member = spawn(
         'kcat',

@@ -78,7 +78,7 @@ export const startPage = async (context, ...command) => (await runPage(context, 
  * @returns {Promise<{address: string, stop(): Promise<unknown>}>}
  */
 export function runPage(context, command, variables) {
-  const program = spawn(TERCET, [...command, '--port', '0'], { env: { ...process.env, ...variables } })
+  const program = spawn(TERCET, withFreePort(command), { env: { ...process.env, ...variables } })
   const ended = new Promise(resolve => program.once('exit', resolve))
   const stop = () => {
     program.kill()
@@ -90,6 +90,10 @@ export function runPage(context, command, variables) {
     ended.then(() => reject(new Error(`tercet ${command[0]} has ended`)))
   })
 }
+
+/** @param {string[]} command may end with `--` and a student's program */
+const withFreePort = command =>
+  command.toSpliced(command.includes('--') ? command.indexOf('--') : command.length, 0, '--port', '0')
 
 /** @param {number} port */
 function accepts(port) {

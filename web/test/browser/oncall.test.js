@@ -3,20 +3,25 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { range } from '../random.js'
 import { open } from './browser.js'
-import { PHONE, REFUSALS, append, column, fill, follow, has, isAccessible, press, send } from './console.js'
+import {
+  PHONE,
+  REFUSALS,
+  append,
+  column,
+  fill,
+  follow,
+  has,
+  isAccessible,
+  press,
+  search,
+  send,
+} from './console.js'
 import { transact } from './kafka.js'
 import { startNodes } from './nodes.js'
 
 const AXE = { ...REFUSALS, bypassCSP: true }
 
 const binary = digits => ({ base64: Buffer.from(digits, 'hex').toString('base64') })
-
-async function search(page, kind, text) {
-  await page.getByLabel('What to search for').fill('')
-  await page.getByLabel('Kind of search').selectOption(kind)
-  await page.getByLabel('What to search for').fill(text)
-  await page.keyboard.press('Enter')
-}
 
 test('on call', async context => {
   const cluster = await startNodes(context)
@@ -63,14 +68,14 @@ test('on call', async context => {
   await context.test('many matches come in pages, and new ones are followed', async () => {
     await send(node, 'PUT', 'streams/wide?partitions=1000')
     await fill(node, 'wide:999', 1, 251)
-    const { page, close } = await open(`${node}#topic=wide&find=VALUE&before=9.9&record=999.3`)
-    await has(page, 'footer', '200 found. The page is full.')
+    const { page, close } = await open(`${node}#topic=wide&find=VALUE&record=999.3`)
+    await has(page, 'footer', '200 found. These are the newest.')
     await has(page, '.detail', /wide:999.*value 3;/)
-    await press(page, 'Search on')
-    await has(page, 'footer', '50 found, after 200 on earlier pages. The whole topic was searched.')
+    await press(page, '← Older')
+    await has(page, 'footer', '50 found. These are the oldest.')
     await press(page, 'Follow')
     await append(node, [{ stream: 'wide:500', records: [{ value: 'other' }, { value: 'a new value' }] }])
-    await has(page, 'footer', '51 found')
+    await has(page, 'footer', /200 found.*following/)
     await page.click('.rows >> text=a new')
     await follow(page, 'Show in its partition')
     await has(page, 'footer', '1 record at offsets 1 to 1.')
@@ -122,7 +127,7 @@ test('on call', async context => {
     await isAccessible(page, 'formats')
     await search(page, 'Latest value', '4711')
     await has(page, '.detail pre', /^1: 1$/)
-    assert.match(page.url(), /key=4711&as=int32&latest/)
+    assert.match(page.url(), /key=4711&as=number&latest/)
     await close()
   })
 

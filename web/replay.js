@@ -1,0 +1,150 @@
+/**
+ * What happened to live nodes, as a script for simulated ones.
+ *
+ * Timers would elect other leaders in the simulator, so they are stopped, and the script elects those that were
+ * seen. Crashes and restarts are those that were seen, too: not all of them come from a line.
+ */
+import { leaders, reduce, shownIds } from './cluster.js'
+import { command } from './words.js'
+/** @import { Cluster } from './cluster.js' */
+/** @import { DoneItem, Item } from './trace.js' */
+
+/** The steps that are repeated as they were entered. */
+const REPEATED =
+  /^(let|submit|wipe|tear|pause|resume|isolate|cut|heal|hold|release|delay|drop|dup|transfer|elect|set|add|replace|remove)$/
+
+/** What a line says about the answers to its client. */
+const EXPECTATIONS = /( as=\w+| ->[^"]*)*$/
+
+/** The longest pause between two lines, in milliseconds. Simulated nodes have come to rest by then. */
+const LONGEST_PAUSE = 1000
+
+/**
+ * @param {Cluster} start the cluster before the first item
+ * @param {Item[]} items in the order of their times
+ * @param {string} profile
+ */
+export function replayOf(start, items, profile) {
+  const replay = new Replay(start)
+  for (const item of items) replay.add(item)
+  const names = Array.from({ length: replay.founders }, (_, i) => `n${i + 1}`)
+  return [
+    'title "What happened to live nodes"',
+    `cluster ${names.join(' ')} profile=${profile} timers=manual`,
+    ...replay.lines,
+    `run ${LONGEST_PAUSE}ms`,
+    'end as-is',
+    '',
+  ].join('\n')
+}
+
+class Replay {
+  /** @type {string[]} */
+  lines = []
+  #cluster
+  /** The number of nodes at the beginning, once a node has named the members. @type {number | undefined} */
+  #founders
+  /** The time of the last line. @type {number | undefined} */
+  #time
+  /** The last term that had a leader. */
+  #term = 0
+  /** The nodes that the script has crashed. @type {Set<number>} */
+  #crashed = new Set()
+  /** The nodes whose processes a change of members starts or ends. @type {Map<number, string>} */
+  #changes = new Map()
+
+  /** @param {Cluster} start */
+  constructor(start) {
+    this.#cluster = start
+    const [leader] = leaders(start)
+    if (leader) this.#noteLeader(leader.id, leader.term, undefined)
+    for (const { id, away, paused } of start.members) {
+      if (away) this.#noteCrash(id, undefined)
+      if (paused) this.lines.push(`pause n${id}`)
+    }
+    for (const [from, to] of start.cut) this.lines.push(`cut n${from} -> n${to}`)
+  }
+
+  get founders() {
+    return this.#founders ?? this.#cluster.members.length
+  }
+
+  /** @param {Item} item */
+  add(item) {
+    this.#cluster = reduce(this.#cluster, item)
+    if (item.kind === 'done') this.#noteStep(item)
+    if (item.kind === 'away' || (item.kind === 'event' && item.event === 'crashed'))
+      this.#noteCrash(item.node, item.at)
+    if (item.kind === 'state') {
+      if (item.table) this.#founders ??= Math.max(...shownIds(this.#cluster))
+      this.#noteReport(item.node, item.at)
+      if (item.leader) this.#noteLeader(item.leader, item.term, item.at)
+    }
+    // The lab's own events have no number.
+    if (item.kind === 'event' && item.seq !== undefined) {
+      this.#noteReport(item.node, item.at)
+      if (item.event === 'became_leader') this.#noteLeader(item.node, item.term, item.at)
+    }
+  }
+
+  /** @param {DoneItem} step */
+  #noteStep(step) {
+    const verb = command(step)
+    if (!REPEATED.test(verb)) return
+    const line = step.text.trim().replace(EXPECTATIONS, '')
+    const member = /^(?:add|replace|remove) n(\d)/.exec(line)?.[1]
+    if (member) this.#changes.set(Number(member), verb)
+    if (verb === 'replace') this.#crashed.delete(Number(member))
+    // A client that waits for a leader must not hold up the line that elects one.
+    const waits = verb === 'submit' && !/ nowait\b[^"]*$/.test(line)
+    this.#write(waits ? `background ${line}` : line, step.at)
+  }
+
+  /**
+   * @param {number} node
+   * @param {number | undefined} at
+   */
+  #noteCrash(node, at) {
+    const isPaused = this.#cluster.members[node - 1].paused
+    if (isPaused || this.#crashed.has(node) || this.#changes.has(node)) return
+    this.#crashed.add(node)
+    this.#write(`crash n${node}`, at)
+  }
+
+  /**
+   * @param {number} node
+   * @param {number} at
+   */
+  #noteReport(node, at) {
+    if (this.#changes.get(node) !== 'remove') this.#changes.delete(node)
+    if (this.#crashed.delete(node)) this.#write(`restart n${node}`, at)
+  }
+
+  /**
+   * @param {number} node
+   * @param {number} term
+   * @param {number | undefined} at
+   */
+  #noteLeader(node, term, at) {
+    if (term <= this.#term) return
+    this.#term = term
+    const last = this.lines.at(-1) ?? ''
+    if (last === 'transfer' || last === `transfer to=n${node}`)
+      this.lines.splice(-1, 1, `transfer to=n${node}`, `wait leader = n${node}`)
+    else if (last === `elect n${node}`) this.lines.splice(-1, 1, `elect n${node} win`)
+    else if (last !== `elect n${node} win`) this.#write(`elect n${node} win`, at)
+  }
+
+  /**
+   * @param {string} line
+   * @param {number | undefined} at undefined for what was before the first item
+   */
+  #write(line, at) {
+    if (at !== undefined && this.lines.length > 0) {
+      const pause = Math.ceil((at - (this.#time ?? -Infinity)) / 1000)
+      this.lines.push(`run ${Math.max(1, Math.min(pause, LONGEST_PAUSE))}ms`)
+    }
+    this.#time = at
+    this.lines.push(line)
+  }
+}
