@@ -116,7 +116,7 @@ function topicList({ topics }, { sort = 'writes' }) {
       'span',
       { class: 'item' },
       row.topic ? topicLink(row.topic) : h('i', null, 'others'),
-      topics.length > 1 && h('small', null, part(row)),
+      topics.length > 1 && row[count] > 0 && h('small', null, part(row)),
     )
   return [
     topics.slice(0, NAMED).map(item),
