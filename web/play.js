@@ -265,7 +265,9 @@ function tell(effects, moment, item) {
  */
 function tellReturn(effects, moment, { at, node, term }) {
   const own = effects.map(({ item }) => item).filter(item => 'node' in item && item.node === node)
-  const first = own[own.findLastIndex(item => item.kind === 'away') + 1]
+  const first = own
+    .slice(own.findLastIndex(item => item.kind === 'away') + 1)
+    .find(item => item.at > at - SECOND)
   const since = Math.min(at, first?.at ?? at) - 1
   tell(effects, moment, {
     kind: 'event',

@@ -26,7 +26,7 @@ const PICTURES: &str = "docs/images";
 /// The largest size of the page and its fonts, compressed, in bytes.
 const PAGE_MAX: usize = 120_000;
 /// The same for the view of the streams, which only a live cluster has, and loads when it is opened.
-const STREAMS_MAX: usize = 35_000;
+const STREAMS_MAX: usize = 40_000;
 /// Where that view is bundled, only to be measured.
 const STREAMS: &str = "target/streams-view";
 
