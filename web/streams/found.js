@@ -50,6 +50,13 @@ function unsearched({ ends }, { place, topic, readFailure }) {
   return sum(shown, ({ stream, partition }) => Math.max(0, endOf(stream) - (ends.get(partition) ?? 1)))
 }
 
+/**
+ * Returns whether the result of a search is known to hold now.
+ * @param {Progress} search
+ * @param {ViewState} state
+ */
+const isFresh = (search, state) => !state.failure && !state.isLeaderless && unsearched(search, state) === 0
+
 /** @param {Progress} search */
 const when = ({ time }) => timeOfDay(time * 1000)
 
@@ -62,7 +69,7 @@ export function noMatch(search, state) {
   const { find = '', key, as, letters, before } = state.place
   if (!search.isFinished) return state.isReading ? 'Searching …' : 'The search is not finished.'
   if (before) return 'There are no older matches.'
-  const lead = unsearched(search, state) > 0 ? `Not found at ${when(search)}` : 'Not found'
+  const lead = isFresh(search, state) ? 'Not found' : `Not found at ${when(search)}`
   const none = `${lead}: no ${search.heldBack > 0 ? 'readable ' : ''}record of this ${whole(state)}`
   if (letters) return `${none} is a dead letter of “${visible(letters, true)}”.`
   if (key) return `${none} has the key “${visible(key, true)}”${as ? ` (${keyTypeName(as)})` : ''}.`
@@ -121,22 +128,22 @@ function outcome(search, state) {
   if (search.older) return `${found} ${place.before ? 'The page is full.' : 'These are the newest.'}`
   if (!search.isFinished) return `${place.latest ? '' : found} Stopped.`
   if (place.before) return `${found} These are the oldest.`
-  const isFresh = unsearched(search, state) === 0
-  const verdict = place.latest && records.length > 0 ? latest(records[0].value, search, isFresh) : found
+  const verdict = place.latest && records.length > 0 ? latest(records[0].value, search, state) : found
   if (search.heldBack > 0) return verdict
-  return `${verdict} The whole ${whole(state)} was searched${isFresh ? '' : ` at ${when(search)}`}.`
+  return `${verdict} The whole ${whole(state)} was searched${isFresh(search, state) ? '' : ` at ${when(search)}`}.`
 }
 
 /**
  * @param {unknown} value
  * @param {Progress} search
- * @param {boolean} isFresh
+ * @param {ViewState} state
  */
-function latest(value, { heldBack }, isFresh) {
-  const verb = isFresh ? 'is' : 'was'
-  if (heldBack > 0) return `This ${verb} the key’s last record before the open transaction.`
-  if (value === null) return `A tombstone ${isFresh ? 'has' : 'had'} deleted this key.`
-  return `This ${verb} the key’s latest value.`
+function latest(value, search, state) {
+  const [is, has] = isFresh(search, state) ? ['is', 'has'] : ['was', 'had']
+  const where = whole(state) === 'partition' ? ' in this partition' : ''
+  if (search.heldBack > 0) return `This ${is} the key’s last record${where} before the open transaction.`
+  if (value === null) return `A tombstone ${has} deleted this key${where}.`
+  return `This ${is} the key’s latest value${where}.`
 }
 
 /**

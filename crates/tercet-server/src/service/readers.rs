@@ -1,4 +1,4 @@
-//! Who has read for a group in the partitions where it has no offset. With [the places at which they
+//! The clients that have read for a group in partitions where it has no offset. With [the places at which they
 //! began](super::fetch_starts), that tells where such a group is stuck.
 //!
 //! It outlasts the members, because they must stop before anyone can skip the record. It is only a hint for people,

@@ -36,7 +36,7 @@ pub struct Operation {
     pub expected: Option<Box<ExpectedSettings>>,
 }
 
-/// The settings that a client has seen before it decided on a change. What is `None` is not checked.
+/// The settings that a client has seen before it decided on a change. A `None` is not checked.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ExpectedSettings {
     /// The limits, with 0 for one that is not set.

@@ -10,7 +10,7 @@ use crate::{Ends, Isolation, StreamRecord};
 /// When a batch was appended, by two clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendTime {
-    /// The log time, which stands still during an outage.
+    /// The log time, which is paused during an outage.
     pub log_ms: u64,
     /// The leader's time of day, in milliseconds since 1970.
     pub time_of_day_ms: u64,

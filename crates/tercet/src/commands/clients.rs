@@ -20,7 +20,7 @@ use crate::output::{self, read_failure};
 /// How long a node may take. One that is down must not hold up the others' answers.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What one client writes and reads.
+/// The traffic of one client.
 struct Usage {
     /// The sum of all its topics. It has no topic itself.
     total: v1::ClientUsage,

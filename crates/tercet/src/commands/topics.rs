@@ -104,7 +104,7 @@ fn groups_of(partitions: &[v1::StreamInfo]) -> Vec<v1::ConsumerInfo> {
     lags.into_iter().map(group).collect()
 }
 
-/// Returns the limits of a topic. Those of size and of records hold for each partition.
+/// Returns the limits of a topic. A limit of size or of records holds for each partition.
 fn topic_policy_text(partitions: &[v1::StreamInfo]) -> String {
     let v1::Retention { bytes, records, .. } = partitions[0].retention.unwrap_or_default();
     let is_for_each = partitions.len() > 1 && bytes.or(records).is_some();

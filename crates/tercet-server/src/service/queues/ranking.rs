@@ -45,7 +45,7 @@ impl Selection {
     }
 }
 
-/// What a queue is ordered by.
+/// The figures by which a queue is ordered.
 struct Figures {
     name: ConsumerName,
     waiting: u64,
