@@ -160,7 +160,7 @@ function closeStreams() {
  * @param {string} chosen the name of a scenario, or of what else is played
  * @param {string} name what the user calls it
  * @param {() => Promise<{trace: Trace, script: string}>} fetchRun
- * @param {{branch: string, moment: number}} from
+ * @param {{branch: string, moment: number, isPaused?: boolean}} from
  */
 async function present(chosen, name, fetchRun, from = { branch: '', moment: 0 }) {
   const isScenario = state.scenarios.some(scenario => scenario.name === chosen)
@@ -180,6 +180,7 @@ async function present(chosen, name, fetchRun, from = { branch: '', moment: 0 })
     const named = player.ways.findIndex(way => way.name === from.branch)
     player.current = showsFailure ? failed : Math.max(0, named)
     player.seek(showsFailure ? player.play.end : from.moment)
+    if (from.isPaused) player.pause()
     const { title, cite, seed, program = '' } = trace
     replace({ visit: null, player, chosen, title: title || name, cite, seed, program })
     // A phone has scrolled down to the input line, and a lesson begins with its headline.
@@ -354,6 +355,8 @@ const actions = {
   hold: hand => change({ hand }),
   inspect(flight) {
     state.player.pause()
+    // The message is shown in the headline, which a phone may have scrolled away.
+    element('now').scrollIntoView({ block: 'nearest' })
     change({ hand: { ...EMPTY_HAND, flight, moment: state.player.moment } })
   },
   write(node) {

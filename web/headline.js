@@ -75,8 +75,14 @@ export function headline(state, actions) {
     )
   const [finding] = findings(cluster)
   return [
-    h('h1', { class: first.length + second.length > 90 ? 'long' : '' }, first, ' ', h('span', null, second)),
-    finding && finding !== second && h('p', { class: 'finding' }, finding),
+    h(
+      'h1',
+      { class: first.length + second.length > 90 ? 'long' : '' },
+      first,
+      ' ',
+      h('span', null, withCode(second)),
+    ),
+    finding && finding !== second && h('p', { class: 'finding' }, withCode(finding)),
   ]
 }
 
@@ -242,7 +248,7 @@ function beforeMistake({ player, isHall }, { item, flight }, actions) {
   return block(
     'stopped',
     [
-      h('p', null, `This is the state before ${input}. The answer of n${item.node} will break a rule:`),
+      h('p', null, `This is the state before ${input}. The answer of n${item.node} leads to a broken rule:`),
       isHall ? failure(step) : h('h1', null, withCode(first)),
     ],
     flight && button('Show the message', () => actions.inspect(flight)),

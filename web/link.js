@@ -2,20 +2,26 @@
  * A run as an address: seed and script stand behind the `#`, compressed. No server sees them.
  */
 
-/** `branch` is empty unless the script has a fork. @typedef {{script: string, seed: number, branch: string, moment: number}} Shared */
+/** `branch` is empty unless the script has a fork. @typedef {{script: string, seed: number, branch: string, moment: number, isPaused: boolean}} Shared */
 
 /**
  * @param {Shared} shared
  * @returns {Promise<string>} what belongs behind the `#`
  */
-export async function toFragment({ script, seed, branch, moment }) {
+export async function toFragment({ script, seed, branch, moment, isPaused }) {
   const bytes = await through(new TextEncoder().encode(script), new CompressionStream('deflate-raw'))
   const text = btoa(Array.from(bytes, byte => String.fromCharCode(byte)).join(''))
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replace(/=+$/, '')
   // A rounded moment could lie before the event that is shown.
-  const fields = { seed: String(seed), ...(branch && { branch }), at: String(moment), script: text }
+  const fields = {
+    seed: String(seed),
+    ...(branch && { branch }),
+    at: String(moment),
+    ...(isPaused && { paused: '1' }),
+    script: text,
+  }
   return new URLSearchParams(fields).toString()
 }
 
@@ -32,7 +38,8 @@ export async function fromFragment(fragment) {
   const bytes = Uint8Array.from(characters, character => character.charCodeAt(0))
   const script = new TextDecoder().decode(await through(bytes, new DecompressionStream('deflate-raw')))
   const branch = fields.get('branch') ?? ''
-  return { script, seed: Number(fields.get('seed') ?? 1), branch, moment: Number(fields.get('at') ?? 0) }
+  const moment = Number(fields.get('at') ?? 0)
+  return { script, seed: Number(fields.get('seed') ?? 1), branch, moment, isPaused: fields.has('paused') }
 }
 
 /**

@@ -5,7 +5,7 @@
  * seen. Crashes and restarts are those that were seen, too: not all of them come from a line.
  */
 import { leaders, reduce, shownIds } from './cluster.js'
-import { command } from './words.js'
+import { command, withoutAnswers } from './words.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { DoneItem, Item } from './trace.js' */
 
@@ -13,8 +13,8 @@ import { command } from './words.js'
 const REPEATED =
   /^(let|submit|wipe|tear|pause|resume|isolate|cut|heal|hold|release|delay|drop|dup|transfer|elect|set|add|replace|remove)$/
 
-/** What a line says about the answers to its client. */
-const EXPECTATIONS = /( as=\w+| ->[^"]*)*$/
+/** How long after the election that it has caused a node may be found to hang, in microseconds. */
+const NOTICED_WITHIN = 5e6
 
 /** The longest pause between two lines, in milliseconds. Simulated nodes have come to rest by then. */
 const LONGEST_PAUSE = 1000
@@ -48,6 +48,10 @@ class Replay {
   #time
   /** The last term that had a leader. */
   #term = 0
+  /** Its leader. */
+  #leader = 0
+  /** The leader before, and where and when it was replaced. @type {{node: number, line: number, at: number} | undefined} */
+  #ousted
   /** The nodes that the script has crashed. @type {Set<number>} */
   #crashed = new Set()
   /** The nodes whose processes a change of members starts or ends. @type {Map<number, string>} */
@@ -80,8 +84,8 @@ class Replay {
       this.#noteReport(item.node, item.at)
       if (item.leader) this.#noteLeader(item.leader, item.term, item.at)
     }
-    // The lab's own events have no number.
-    if (item.kind === 'event' && item.seq !== undefined) {
+    // The lab's own events have no number. It tells of a start even if the node's own reports are gone.
+    if (item.kind === 'event' && (item.seq !== undefined || item.event === 'started')) {
       this.#noteReport(item.node, item.at)
       if (item.event === 'became_leader') this.#noteLeader(item.node, item.term, item.at)
     }
@@ -91,7 +95,7 @@ class Replay {
   #noteStep(step) {
     const verb = command(step)
     if (!REPEATED.test(verb)) return
-    const line = step.text.trim().replace(EXPECTATIONS, '')
+    const line = withoutAnswers(step.text)
     const member = /^(?:add|replace|remove) n(\d)/.exec(line)?.[1]
     if (member) this.#changes.set(Number(member), verb)
     if (verb === 'replace') this.#crashed.delete(Number(member))
@@ -108,7 +112,12 @@ class Replay {
     const isPaused = this.#cluster.members[node - 1].paused
     if (isPaused || this.#crashed.has(node) || this.#changes.has(node)) return
     this.#crashed.add(node)
-    this.#write(`crash n${node}`, at)
+    const ousted = this.#ousted
+    const { isSilent, term } = this.#cluster.members[node - 1]
+    const hasHung = ousted?.node === node && isSilent && term < this.#term && this.#cluster.cut.length === 0
+    if (hasHung && Number(at) - ousted.at < NOTICED_WITHIN)
+      this.lines.splice(ousted.line, 0, `crash n${node}`)
+    else this.#write(`crash n${node}`, at)
   }
 
   /**
@@ -128,6 +137,8 @@ class Replay {
   #noteLeader(node, term, at) {
     if (term <= this.#term) return
     this.#term = term
+    this.#ousted = at === undefined ? undefined : { node: this.#leader, line: this.lines.length, at }
+    this.#leader = node
     const last = this.lines.at(-1) ?? ''
     if (last === 'transfer' || last === `transfer to=n${node}`)
       this.lines.splice(-1, 1, `transfer to=n${node}`, `wait leader = n${node}`)

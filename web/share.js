@@ -36,9 +36,15 @@ export async function liveScriptOf(visit, simulator) {
  * @param {Player} player
  * @returns {Promise<Copy>}
  */
-export async function linkOf({ way, moment }) {
+export async function linkOf({ way, moment, isPlaying }) {
   const branch = way.isOwn ? '' : way.name
-  const fragment = await toFragment({ script: way.script, seed: way.seed, branch, moment })
+  const fragment = await toFragment({
+    script: way.script,
+    seed: way.seed,
+    branch,
+    moment,
+    isPaused: !isPlaying,
+  })
   // Whoever has the key can use the cluster, and a run of the simulator needs none.
   if (hasKey())
     return {

@@ -41,7 +41,7 @@ const PAUSE = 500
 const LOOK_EVERY = 2000
 
 /** The kinds of items that the lab sends, and no node. */
-const OF_THE_LAB = new Set(['step', 'told', 'done', 'crashed', 'paused', 'resumed', 'wiped'])
+const OF_THE_LAB = new Set(['step', 'told', 'done', 'started', 'crashed', 'paused', 'resumed', 'wiped'])
 
 /** The clock of this page, in microseconds since 1970. It never goes back. */
 export const pageTime = () => (performance.timeOrigin + performance.now()) * 1000

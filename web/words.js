@@ -11,7 +11,23 @@ export const isBookkeeping = word => /^(expect!?|always|never|mark|let)$/.test(w
  * Returns a line of a script without what it says about clients.
  * @param {string} line
  */
-export const shortLine = line => line.trim().replace(/ (->|as=|nowait|via=).*/, '')
+export const shortLine = line => withoutAnswers(line).replace(/( via=\S+| nowait)+$/, '')
+
+/**
+ * Returns a line without the answers that it expects or names. In other lines, an arrow is a link.
+ * @param {string} line
+ */
+export function withoutAnswers(line) {
+  const hasAnswers = /^\s*(first \S+ of |background )*(submit|retry|read|trim|add|replace|remove)\b/.test(
+    line,
+  )
+  return hasAnswers
+    ? line
+        .trim()
+        .replace(/ ->[^"']*$/, '')
+        .replace(/ as=\w+(?=[^"']*$)/, '')
+    : line.trim()
+}
 
 /** @param {{text: string}} step */
 export const command = step => step.text.trim().split(' ')[0]

@@ -120,7 +120,7 @@ function topicList({ topics }, { sort = 'writes' }) {
     )
   return [
     topics.slice(0, NAMED).map(item),
-    topics.length > NAMED && `and ${grouped(topics.length - NAMED)} more`,
+    topics.length > NAMED && ` and ${grouped(topics.length - NAMED)} more`,
   ]
 }
 

@@ -1,6 +1,6 @@
 /** Keys and values as text, in the format that the reader has chosen for their topic; and keys that are typed. */
 import { store, stored } from '../storage.js'
-import { base64, bytesOf, hex, hexDump, lengthOf, utf8 } from './format.js'
+import { base64, bytesOf, hex, hexDump, lengthOf, utf8, visible } from './format.js'
 import { Failure } from './nodes.js'
 import { indented, isJson } from './json.js'
 import { rawProtobuf, varint } from './protobuf.js'
@@ -165,6 +165,9 @@ export const numberType = key =>
 
 /** @param {NonNullable<Place['as']>} as */
 export const keyTypeName = as => as.replace(/^schema/, 'with the schema id ').replace('number', 'a number')
+
+/** @param {Pick<Place, 'key' | 'as'>} typed */
+export const shownKey = ({ key = '', as }) => `“${visible(key, true)}”${as ? ` (${keyTypeName(as)})` : ''}`
 
 /**
  * Returns the format in which keys look as one of this type is typed.

@@ -5,8 +5,8 @@
 import { h } from '../vendor/preact.js'
 import { timeOfDay } from '../words.js'
 import { endOf } from './api.js'
-import { keyType, keyTypeName } from './decode.js'
-import { counted, grouped, sum, visible } from './format.js'
+import { keyBytes, keyType, shownKey } from './decode.js'
+import { counted, grouped, hex, sum, unescaped, visible } from './format.js'
 import { button, form, link, select } from './parts.js'
 /** @import { FieldEvent } from './parts.js' */
 /** @import { Place } from './place.js' */
@@ -72,25 +72,50 @@ export function noMatch(search, state) {
   const lead = isFresh(search, state) ? 'Not found' : `Not found at ${when(search)}`
   const none = `${lead}: no ${search.heldBack > 0 ? 'readable ' : ''}record of this ${whole(state)}`
   if (letters) return `${none} is a dead letter of “${visible(letters, true)}”.`
-  if (key) return `${none} has the key “${visible(key, true)}”${as ? ` (${keyTypeName(as)})` : ''}.`
-  return [`${none} contains “${visible(find, true)}”.`, h('br', null), h('small', null, otherWays(state))]
+  const what = key ? `has the key ${shownKey({ key, as })}` : `contains “${visible(find, true)}”`
+  const hint = key ? otherKeys(state) : otherTexts(state)
+  return [`${none} ${what}.`, hint && [h('br', null), h('small', null, hint)]]
+}
+
+/**
+ * Draws the link to another search of the same records.
+ * @param {Place} place
+ * @param {Partial<Place>} query
+ * @param {string} text
+ */
+const offer = ({ screen, name, partition }, query, text) => [
+  ' ',
+  link({ screen, name, partition, ...query }, `Search for ${text}`),
+]
+
+/**
+ * Offers the searches that find a key which only looks like the typed text.
+ * @param {ViewState} state
+ */
+function otherKeys({ place }) {
+  const { key = '', as, latest } = place
+  if (as && !as.startsWith('schema')) return null
+  const resolved = unescaped(key)
+  const digits = hex(keyBytes({ key: resolved, as }) ?? new Uint8Array()).replaceAll(' ', '')
+  return [
+    'A key with an escape or another schema id can look the same.',
+    resolved !== key && offer(place, { key: digits, as: 'hex', latest }, 'the key with those escapes'),
+    offer(place, { find: resolved }, 'it as a text'),
+  ]
 }
 
 /**
  * Says that what is shown of a record is not what is searched, and offers the search that was probably meant.
  * @param {ViewState} state
  */
-function otherWays({ place: { screen, name, partition, find = '' }, formats }) {
-  const offer = (/** @type {Partial<Place>} */ query, /** @type {string} */ text) => [
-    ' ',
-    link({ screen, name, partition, ...query }, `Search for ${text}`),
-  ]
+function otherTexts({ place, formats }) {
+  const { find = '' } = place
   const compact = find.replace(/(?<=":) +|(?<=[,{[])\s+(?=")/g, '')
   const isKey = formats.key === 'number' && /^-?\d+$/.test(find)
   return [
     'The stored bytes were searched, not the spaces in JSON or the numbers, hex and protobuf that are shown for them.',
-    compact !== find && offer({ find: compact }, `“${visible(compact, true)}”`),
-    isKey && offer({ key: find, as: 'number' }, `the key ${find}`),
+    compact !== find && offer(place, { find: compact }, `“${visible(compact, true)}”`),
+    isKey && offer(place, { key: find, as: 'number' }, `the key ${find}`),
   ]
 }
 
@@ -103,14 +128,16 @@ function otherWays({ place: { screen, name, partition, find = '' }, formats }) {
 export function omissions(search, state, actions) {
   const { letters } = state.place
   const count = unsearched(search, state)
+  const isBound = state.topic?.partitions.some(stream => stream.aborted_seq)
   return [
     letters &&
       `These are the dead letters of the queue “${visible(letters, true)}”, also those that were retried.`,
     search.isFinished &&
       search.heldBack > 0 &&
+      count === 0 &&
       `Not searched: ${counted(search.heldBack, 'record')} behind an open transaction.`,
     count > 0 && [
-      `${counted(count, 'record')} ${count === 1 ? 'has' : 'have'} come since the search at ${when(search)}. `,
+      `${isBound ? 'Up to ' : ''}${counted(count, 'record')} ${count === 1 ? 'has' : 'have'} come since the search at ${when(search)}. `,
       button('Search again', actions.searchAgain),
     ],
   ]
@@ -159,7 +186,7 @@ export function searchFooter(search, state, actions, source) {
   const isUnderWay = !isFinished && !older
   const turns = [
     button('← Older', older && actions.previous),
-    button('Newer →', place.before && actions.next),
+    button(state.newerPage ? 'Newer →' : 'Newest →', place.before && actions.next),
   ]
   return h(
     'footer',

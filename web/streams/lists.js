@@ -242,7 +242,7 @@ function screen(state, actions, header, notice, list) {
     ...PLAIN,
     type: 'search',
     value: place.contains ?? place.prefix ?? '',
-    placeholder: 'Name contains …',
+    placeholder: place.screen === 'clients' ? 'Name, host or topic contains …' : 'Name contains …',
     'aria-label': 'A part of the names',
     // The name of a group may have spaces.
     onInput: (/** @type {FieldEvent} */ { currentTarget: { value } }) =>

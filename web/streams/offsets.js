@@ -173,6 +173,12 @@ export const skipRecord = (group, { topic, partition, next_seq, began_seq, first
         !next_seq &&
           !began_seq &&
           h('p', null, 'The group has no offset here, so this is the partition’s first record.'),
+        (began_seq ?? 0) > first_seq &&
+          h(
+            'p',
+            null,
+            'The group has no offset here, and began at this record. All earlier ones are passed over, too.',
+          ),
         moves(offsets),
       ],
       confirm: 'Skip',

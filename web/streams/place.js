@@ -61,7 +61,7 @@ const encode = value => new URLSearchParams({ v: [value].flat().join('.') }).toS
  * @returns {Place & {partition: number}}
  */
 export function ofStream(stream) {
-  const [, name = stream, partition = 0] = /^(.+):([1-9]\d{0,2})$/.exec(stream) ?? []
+  const [, name = stream, partition = 0] = /^(.+):(0|[1-9]\d{0,2})$/.exec(stream) ?? []
   return { screen: 'topic', name, partition: Number(partition) }
 }
 

@@ -1,15 +1,20 @@
 /** The dialog that produces a record. */
 import { h } from '../vendor/preact.js'
-import { checkedKey, keyType, keyTypeName, numberType } from './decode.js'
-import { base64, position, visible } from './format.js'
+import { pathOf, read } from './api.js'
+import { checkedKey, keyType, keyTypeName, numberType, shownKey } from './decode.js'
+import { base64, position } from './format.js'
 import { labelled } from './form.js'
 import { Failure } from './nodes.js'
 import { button, link } from './parts.js'
 import { ofStream } from './place.js'
 /** @import { Topic } from './api.js' */
 /** @import { Fields, Task, Values } from './form.js' */
+/** @import { Nodes, Params } from './nodes.js' */
 /** @import { Place } from './place.js' */
 /** @import { ViewState } from './view.js' */
+
+/** How many steps the search for a tombstone's key may take. Each takes about 0.1 s. */
+const STEPS_MAX = 30
 
 /** How a key can be meant. */
 const KEY_TYPES = [
@@ -44,7 +49,7 @@ export const produce = ({ name, partitions }, { place: { partition: shown, follo
         ]),
       ),
   ],
-  plan(values) {
+  async plan(values, nodes, signal) {
     const { key, value = '', isNull } = values
     const as = /** @type {Place['as']} */ (values.as || undefined)
     if (key && as === 'number') throw new Failure('choose how many bytes the key has')
@@ -63,21 +68,26 @@ export const produce = ({ name, partitions }, { place: { partition: shown, follo
       ...(bytes && { key: { base64: base64(bytes) } }),
       ...(headers.length > 0 && { headers }),
     }
+    const warnings = []
+    if (isNull && bytes) {
+      const where = values.partition ? ' in that partition' : ''
+      const query = { key_base64: base64(bytes), partition: values.partition || undefined }
+      if (await isAbsent(nodes, name, query, signal))
+        warnings.push(
+          `No record${where} has the key ${shownKey({ key, as })}, so this deletes nothing. Check its encoding.`,
+        )
+      else if (partitions[0].compaction?.enabled)
+        warnings.push(
+          `This topic is compacted, so a tombstone deletes the records with the key ${shownKey({ key, as })}${where}.`,
+        )
+    }
     return {
       change: {
         method: 'POST',
         path: 'append',
         body: { appends: [{ ...target, records: [record] }] },
       },
-      question:
-        isNull &&
-        key &&
-        partitions[0].compaction?.enabled &&
-        h(
-          'p',
-          null,
-          `This topic is compacted, so a tombstone deletes the records with the key “${visible(key, true)}”${as ? ` (${keyTypeName(as)})` : ''}${values.partition ? ' in that partition' : ''}.`,
-        ),
+      question: warnings.length > 0 && warnings.map(warning => h('p', null, warning)),
       confirm: 'Produce the tombstone',
       result({ appends: [{ stream, first_seq: seq }] }) {
         const { partition } = ofStream(stream)
@@ -93,6 +103,24 @@ export const produce = ({ name, partitions }, { place: { partition: shown, follo
     }
   },
 })
+
+/**
+ * Returns whether a short search shows that no record has a key.
+ * @param {Nodes} nodes
+ * @param {string} topic
+ * @param {Params} query
+ * @param {AbortSignal} signal
+ */
+async function isAbsent(nodes, topic, query, signal) {
+  const path = `${pathOf('topics', topic)}/search`
+  for (let steps = 0, cursor; steps < STEPS_MAX; steps++) {
+    const step = await read(nodes, path, { ...query, cursor, limit: 1 }, signal)
+    if (step.matches.length > 0 || step.held_back > 0) return false
+    if (step.finished) return true
+    cursor = step.cursor
+  }
+  return false
+}
 
 /**
  * Returns how the topic's keys are shown. Without a sample, the width of a `number` is not known.

@@ -36,13 +36,14 @@ import { Survey } from './survey.js'
  *   and why they could not be read, `failure`.
  * - Of its records: `excerpt`, `readFailure` and their `formats`. `remark` answers what was typed.
  *   `typed` and `mode` are the next search, and `someKey` is a sample of the topic's keys.
+ *   `newerPage` is the page of a search that has led to this one.
  * @typedef {Surveyed & {
  *   place: Place, lists: Record<string, Place>, done?: ComponentChildren, source: number, isLeaderless: boolean,
  *   explained?: {level: number, summary: string, findings: string[]} | Failure, permissions?: Permissions, visit: Visit,
  *   topics?: Topics, groups?: Groups, clients?: Clients, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
  *   queues?: Queues, queue?: Queue,
  *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, formats: Formats, remark: string,
- *   typed: string, mode: Mode, someKey?: Bytes,
+ *   typed: string, mode: Mode, someKey?: Bytes, newerPage?: Place,
  * }} ViewState
  */
 
@@ -217,6 +218,7 @@ export class StreamsView {
     this.#change({
       place,
       done: undefined,
+      newerPage: this.#trail.get(toAddress({ ...place, record: undefined })),
       remark: '',
       ...(place.screen in lists && { lists: { ...lists, [place.screen]: place } }),
       ...(differs('find', 'key') && { typed: place.key ?? place.find ?? '' }),
@@ -406,8 +408,7 @@ export class StreamsView {
       if (rows?.length && (place.sort || clients))
         this.#actions.go({ ...place, skip: (place.skip ?? 0) + rows.length })
       else if (after && after !== place.after) this.#goOn({ ...place, after })
-      else if (isSearch(place) && place.before)
-        this.#actions.go(this.#trail.get(toAddress({ ...place, record: undefined })) ?? firstPage(place))
+      else if (isSearch(place) && place.before) this.#actions.go(this.#state.newerPage ?? firstPage(place))
       else if (beyond(this.#state).newer) this.#turn({ from: edges(excerpt, 'to') })
     },
     select: record => {

@@ -65,6 +65,30 @@ test('a transfer goes to the node that it went to, and a value to the node that 
   assert.deepEqual(values, ['', '', 'x'])
 })
 
+test('an arrow stays if it is a link, or in a value', async () => {
+  const items = [leads(1, 1), done('cut n1 -> n2'), done('submit "a -> b" as=W -> ok')]
+  assert.deepEqual((await replayed(items)).values, ['a -> b', '', 'a -> b'])
+})
+
+test('a leader that is found to hang has stopped before the election', async () => {
+  const hangs = { kind: 'away', node: 1, why: 'timed out' }
+  const { leaders, values } = await replayed([leads(1, 1), leads(2, 2), hangs, done('submit a')])
+  assert.deepEqual(leaders, [1, 2])
+  assert.deepEqual(values, ['', 'a', 'a'])
+})
+
+test('the lab tells of a restart whose node has crashed again, and lost its reports', async () => {
+  const lab = event => ({ kind: 'event', event, node: 3, fields: {} })
+  const { values, up } = await replayed([
+    leads(1, 1),
+    lab('crashed'),
+    lab('started'),
+    done('submit a'),
+    lab('crashed'),
+  ])
+  assert.deepEqual([values[2], up[2]], ['a', false])
+})
+
 test('what is too old to be remembered is set up first', async () => {
   const start = cluster(3, state(2, { role: 'leader', term: 4 }), state(3), away(1))
   const { leaders, values } = await replayed([done('submit a')], { start })

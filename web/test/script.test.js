@@ -76,6 +76,7 @@ test('a link holds the whole script', async () => {
     seed: 7,
     branch: 'a b',
     moment: 1 / 3,
+    isPaused: true,
   }
   const fragment = await toFragment(shared)
   assert.ok(fragment.length < 4000)

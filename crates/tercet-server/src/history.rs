@@ -47,7 +47,7 @@ pub(crate) enum Report {
 pub(crate) fn is_kind(kind: &str) -> bool {
     // `none` asks only for the items about the stream.
     let of_stream = ["none", "live", "clock", "gap", "away"];
-    let of_lab = ["step", "told", "done", "crashed", "paused", "resumed", "wiped"];
+    let of_lab = ["step", "told", "done", "started", "crashed", "paused", "resumed", "wiped"];
     let of_node = ["state", "message", "notice", "warning", "audit"];
     let all = [&of_stream[..], &of_lab, &of_node, tercet_raft::Event::KINDS];
     all.iter().any(|kinds| kinds.contains(&kind))

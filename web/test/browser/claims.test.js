@@ -78,14 +78,30 @@ test('claims of the console', async context => {
     await has(page, 'footer', '1 found')
 
     await press(page, 'Produce')
+    assert.equal(await page.getByLabel('Encoding').inputValue(), 'int32')
     await page.getByRole('dialog').getByLabel('Key', { exact: true }).fill('4711')
     await page.getByLabel('No value').check()
+    await page.getByLabel('Encoding').selectOption('int64')
+    await page.getByRole('dialog').getByRole('button', { name: 'Produce' }).click()
+    await has(page, '.question', 'No record has the key “4711” (int64), so this deletes nothing.')
+    await press(page, 'Back')
+    await page.getByLabel('Encoding').selectOption('int32')
     await page.getByRole('dialog').getByRole('button', { name: 'Produce' }).click()
     await has(page, '.question', 'the key “4711” (int32)')
     await press(page, 'Produce the tombstone')
     await has(page, '.notice', 'Produced to partition 2')
     await search(page, 'Latest value', '4711')
     await has(page, 'footer', 'A tombstone has deleted this key.')
+    await close()
+  })
+
+  await context.test('a key that is shown with an escape can be found', async () => {
+    await append(node, [{ stream: 'tabs', records: [{ key: 'a\tb', value: 'found' }] }])
+    const { page, close } = await visit('stream=tabs:0')
+    await has(page, '.rows td.key', String.raw`a\tb`)
+    await search(page, 'Latest value', String.raw`a\tb`)
+    await follow(page, 'Search for the key with those escapes')
+    await has(page, '.detail pre', 'found')
     await close()
   })
 
@@ -126,6 +142,9 @@ test('claims of the console', async context => {
     await shows('These are the oldest.', 0, 100)
     await press(page, 'Newer →')
     await shows('The page is full.', 100, 300)
+    await page.reload()
+    await press(page, 'Newest →')
+    await shows('These are the newest.', 300, 500)
     await close()
   })
 
@@ -183,6 +202,28 @@ test('claims of the console', async context => {
     await press(page, 'Reset')
     await has(page, '.figures', 'Total lag3')
     await close()
+  })
+
+  await context.test('a new leader does not take a fetch ahead for the place of a stuck group', async () => {
+    await fill(node, 'moved', 1, 4)
+    const kcat = await kcatOf(cluster.nodes)
+    const stop = kcat.join(context, 'moving', 'moved', 'moving', ['enable.auto.offset.store=false'])
+    const offsetAt = async address => {
+      const response = await fetch(`${address}v1/groups/moving`)
+      return (await response.json()).offsets?.[0]
+    }
+    while (!/began at 0/.test(await tercet('groups', 'moving').catch(() => '')));
+    await tercet('transfer')
+    await fill(node, 'moved', 4, 5)
+    const { leader_address: leader } = await send(node, 'GET', 'status')
+    const hasFetched = async () =>
+      (await send(`http://${leader}/`, 'GET', 'clients?topic=moved')).clients.some(one => one.read_bytes > 0)
+    while (!(await hasFetched()));
+    for (const address of cluster.nodes)
+      assert.ok([null, undefined, 1].includes((await offsetAt(address)).began_seq))
+    await stop()
+    const said = await tercet('group', 'skip', 'moving', '--dry-run').catch(error => error.message)
+    assert.match(said, /would skip offset 0|name that with --topic/)
   })
 
   await context.test('clients are ranked by the sum of their topics', async () => {

@@ -122,7 +122,9 @@ test('live nodes', async context => {
 
   await context.test('a double click crashes once, and the script replays that', async () => {
     await enter(page, `restart ${follower}`)
-    await page.waitForSelector('.line .error')
+    await page.waitForSelector('.steps >> text=This has failed')
+    await enter(page, 'remove n4')
+    await page.waitForSelector('.steps >> text=remove n4: refused')
     await gesture(page, first, 'crash', { clickCount: 2 })
     await says(page, `${first} is down. 2 of 3 are enough.`)
     assert.equal(await page.locator('.steps code', { hasText: `crash ${first}` }).count(), 1)
@@ -148,6 +150,7 @@ test('live nodes', async context => {
     await page.waitForSelector('.steps >> text=n2 holds everything again')
     await enter(page, 'C x crash')
     await page.waitForSelector('.steps >> text=to see what becomes of x')
+    await page.locator('#table tbody tr', { hasText: /down.*x, term/ }).waitFor({ state: 'attached' })
   })
 
   await context.test('a line stays when the program has ended', async () => {

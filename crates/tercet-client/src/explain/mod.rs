@@ -279,7 +279,7 @@ impl<'a> Cluster<'a> {
                 // Its own problem says what to do.
             } else if !peer.reachable {
                 let lacks = match peer.lag {
-                    Some(0) => "it lacks no entry so far".to_owned(),
+                    Some(0) => "no entry was written since it left".to_owned(),
                     Some(1) => "it lacks 1 entry, and gets it when it is back".to_owned(),
                     Some(lag) => format!("it lacks {lag} entries, and gets them when it is back"),
                     // It has not answered since this leader was elected.

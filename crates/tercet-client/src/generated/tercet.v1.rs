@@ -807,8 +807,8 @@ pub struct GroupOffset {
     /// or if the node had no time to read it.
     #[prost(uint64, optional, tag = "10")]
     pub lag_age_ms: ::core::option::Option<u64>,
-    /// Without `next_seq`: the record at which a member has begun to read. Only the leader knows it, and only for
-    /// an hour after that member was last seen.
+    /// Without `next_seq`: the record at which a member has begun to read. Only the leader knows it, and only if
+    /// the member began in its term.
     #[prost(uint64, optional, tag = "11")]
     pub began_seq: ::core::option::Option<u64>,
 }

@@ -39,6 +39,8 @@ pub(crate) struct Condition {
     pub(crate) cluster_id: Option<u128>,
     /// The version of the cluster.
     pub(crate) version: u32,
+    /// The node's term, if it leads.
+    pub(crate) led_term: Option<u64>,
     /// Why the node serves nothing.
     pub(crate) fenced: Option<String>,
     /// Whether its disk is full or takes no writes.
@@ -60,6 +62,7 @@ impl Condition {
             generation: 0,
             cluster_id: None,
             version: tercet_replica::VERSION_MIN,
+            led_term: None,
             fenced: None,
             has_disk_trouble: false,
             refuses_records: false,

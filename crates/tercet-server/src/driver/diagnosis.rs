@@ -127,6 +127,7 @@ impl Driver<'_> {
             generation: raft.map_or(0, |_| generation),
             cluster_id: raft.and(self.replica.identity().cluster_id),
             version: self.replica.versions().cluster,
+            led_term: raft.filter(|_| self.leads()).map(|raft| raft.term().0),
             fenced: self.replica.fenced().map(str::to_owned),
             has_disk_trouble: is_stalled || self.replica.alarms().disk_full,
             refuses_records: refuses_records

@@ -16,9 +16,9 @@ use tercet_replica::{ClientName, Name, NewRecord, Operation};
 use tercet_text::visible;
 
 use super::fetch_starts::FetchStarts;
+use super::first_reads::FirstReads;
 use super::groups::rights_of;
 use super::operations::LIST_MAX;
-use super::readers::Readers;
 use super::{Context, NodeHandle};
 use crate::command::steps::{millis, name_of};
 use crate::command::{Claim, Reserved, text_memory};
@@ -195,7 +195,7 @@ pub(crate) struct Clients {
     started: Instant,
     table: Mutex<Table>,
     pub(super) fetch_starts: FetchStarts,
-    pub(super) readers: Readers,
+    pub(super) first_reads: FirstReads,
 }
 
 impl Default for Clients {
@@ -204,7 +204,7 @@ impl Default for Clients {
             started: Instant::now(),
             table: Mutex::default(),
             fetch_starts: FetchStarts::default(),
-            readers: Readers::default(),
+            first_reads: FirstReads::default(),
         }
     }
 }

@@ -93,6 +93,7 @@ impl FetchedStreams {
         {
             let place = Place { seq, connection: Arc::downgrade(&self.connection) };
             node.clients.fetch_starts.note((stream_id, Arc::clone(caller)), place);
+            node.note_first_fetch(stream_id, seq);
         }
     }
 }

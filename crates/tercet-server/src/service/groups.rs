@@ -467,21 +467,18 @@ impl Context {
     }
 
     async fn add_first_reads(&self, group: &mut Group, claim: &Claim) -> Result<(), ApiError> {
-        if group.stored.is_none() || group.is_queue() || self.node.clients.fetch_starts.is_empty() {
+        if group.stored.is_none() || group.is_queue() || !self.node.knows_first_reads() {
             return Ok(());
         }
         let view = self.node.view(false, self.deadline(None)).await?;
         let Some(consumer) = view.catalog.consumer(group.name.as_str()) else { return Ok(()) };
-        if let Some(members) = &group.members {
-            self.node.note_members(&view.catalog, consumer, members);
-        }
         let rights = rights_of(self.principal()?);
-        for (id, (stream, seq)) in self.node.first_reads(&view.catalog, consumer) {
+        for (stream, seq) in self.node.first_reads(&view.catalog, consumer) {
             let (topic, _) = stream.name.split();
             // Members that have moved on to other topics are not stuck in this one.
             if rights.may_read(topic) && (!group.has_members() || group.reads(topic)) {
                 claim.add(ELEMENT_MEMORY + text_memory(topic))?;
-                group.first_reads.insert(id, seq);
+                group.first_reads.insert(stream.id, seq);
                 group.topics.insert(topic.to_owned());
             }
         }

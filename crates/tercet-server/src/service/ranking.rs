@@ -76,7 +76,7 @@ impl Context {
                         unread.extend(Unread::of(&stream, at.next_seq).map(Some));
                     }
                 }
-                for (stream, seq) in node.first_reads(catalog, consumer).into_values() {
+                for (stream, seq) in node.first_reads(catalog, consumer) {
                     if rights.may_read(stream.name.split().0) {
                         claim.add(RANKED_MEMORY)?;
                         lag += stream.records_from(seq);

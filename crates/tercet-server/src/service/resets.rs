@@ -102,7 +102,7 @@ impl Context {
             let old_seq = group.offsets.get(&stream.id).map(|(seq, _)| *seq);
             let next_seq = match start {
                 Start::Seq(seq) if skips => {
-                    // A member may have begun behind the first record, or someone else's fetch may be taken for its.
+                    // Whatever the node has seen, the first record of the partition can be skipped.
                     let began = group.first_reads.get(&stream.id).filter(|began| **began <= seq);
                     self.seq_after_skip(stream, seq, old_seq, began.copied(), deadline).await?
                 }

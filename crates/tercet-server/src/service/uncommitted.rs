@@ -1,8 +1,6 @@
-//! Finds the partitions that a member of a group has read, and in which the group has never stored an offset. A group
+//! Finds the partitions that a member of a group reads, and in which the group has never stored an offset. A group
 //! that is stuck on its first record has only such partitions, so the catalog shows no lag for it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
@@ -32,9 +30,6 @@ pub(crate) struct Uncommitted {
     /// The record with which its member has begun.
     pub(crate) seq: u64,
 }
-
-/// By the id of each such partition: its description, and the record with which a member has begun.
-pub(super) type FirstReads = BTreeMap<u64, (StreamInfo, u64)>;
 
 /// A group of consumers that has members.
 struct Active {
@@ -91,76 +86,38 @@ impl NodeHandle {
             let node =
                 Self { budget: Budget::new(Default::default(), claim.bytes()), ..self.clone() };
             let record = node.read_members(group.members).await.ok().flatten();
-            let Some(consumer) = catalog.consumer(group.name.as_str()) else { continue };
             if let Some(members) = record.and_then(|record| Snapshot::decode(&record)) {
-                self.note_members(catalog, consumer, &members.with_assignments());
-            }
-            for (stream, seq) in self.first_reads(catalog, consumer).into_values() {
-                if found.len() < FOUND_MAX {
-                    found.push(Uncommitted { group: group.name.clone(), stream, seq });
-                }
+                self.add_uncommitted(catalog, &group.name, members.with_assignments(), &mut found);
             }
             claim.set(claimed_before + FOUND_MEMORY * found.len())?;
         }
         Ok(found)
     }
 
-    /// Returns where a group has begun to read the partitions in which it has no offset, as far as this node knows.
-    pub(super) fn first_reads(&self, catalog: &Catalog, group: ConsumerInfo<'_>) -> FirstReads {
-        let is_over =
-            |id| catalog.name_of(id).is_none_or(|name| group.position(name.as_str()).is_some());
-        let first_read = |(id, caller)| {
-            let seq = self.clients.fetch_starts.get(id, &caller)?;
-            let stream = catalog.list(catalog.name_of(id)?.as_str()).next()?;
-            Some((id, (StreamInfo { consumers: Vec::new(), ..stream }, seq)))
-        };
-        let readers = self.clients.readers.of(group.name, Instant::now(), is_over);
-        readers.into_iter().filter_map(first_read).collect()
-    }
-
-    /// Notes who reads the partitions of a group, by its assignments.
-    pub(super) fn note_members(
+    fn add_uncommitted(
         &self,
         catalog: &Catalog,
-        group: ConsumerInfo<'_>,
-        members: &Snapshot,
+        group: &ConsumerName,
+        members: Snapshot,
+        found: &mut Vec<Uncommitted>,
     ) {
-        for (_, profile, assignment) in &members.members {
+        let Some(consumer) = catalog.consumer(group.as_str()) else { return };
+        for (_, profile, assignment) in members.members {
             let Ok(host) = profile.host.trim_start_matches('/').parse() else { continue };
             let caller = Caller::new(&profile.client_id, host, "kafka");
-            let streams = assigned(assignment.clone()).into_iter().flat_map(partitions_in);
-            streams.for_each(|stream| self.note_reader(catalog, group, &stream, &caller));
+            for name in assigned(assignment).into_iter().flat_map(partitions_in) {
+                if found.len() < FOUND_MAX
+                    && consumer.position(name.as_str()).is_none()
+                    && let Some(id) = catalog.id_of(name.as_str())
+                    && let Some(seq) = self.clients.fetch_starts.get(id, &caller)
+                    && !found.iter().any(|known| known.stream.id == id && known.group == *group)
+                    && let Some(stream) = catalog.list(name.as_str()).next()
+                {
+                    let stream = StreamInfo { consumers: Vec::new(), ..stream };
+                    found.push(Uncommitted { group: group.clone(), stream, seq });
+                }
+            }
         }
-    }
-
-    /// Notes that this handle's client has asked for a group's offset in a partition. A member does that before it
-    /// reads, and one that fails at once may be gone before anyone looks at its assignment.
-    pub(crate) fn note_offset_request(&self, catalog: &Catalog, group: &str, stream: &Name) {
-        let has_members = |it: &ConsumerInfo<'_>| it.group().is_some_and(|it| it.members.is_some());
-        if let Some(group) = catalog.consumer(group).filter(has_members)
-            && let Some(caller) = self.caller.as_ref().filter(|caller| !caller.is_tool())
-        {
-            self.note_reader(catalog, group, stream, caller);
-        }
-    }
-
-    fn note_reader(
-        &self,
-        catalog: &Catalog,
-        group: ConsumerInfo<'_>,
-        stream: &Name,
-        caller: &Arc<Caller>,
-    ) {
-        if group.position(stream.as_str()).is_none()
-            && let Some(id) = catalog.id_of(stream.as_str())
-        {
-            self.clients.readers.note((group.name.clone(), id), caller, Instant::now());
-        }
-    }
-
-    /// Forgets where a group that was deleted has begun.
-    pub(crate) fn forget_first_reads(&self, group: &ConsumerName) {
-        self.clients.readers.forget(group);
     }
 }
 

@@ -23,6 +23,9 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
             let at = stuck_at(&group, &args)?;
             let seq = match args.offset {
                 Some(seq) => seq,
+                None if at.began_seq > Some(at.first_seq) => {
+                    return Err(passes_over(at, &args).into());
+                }
                 None => next_record(&client, at).await.map_err(|error| read_failure(&error))?,
             };
             (at.topic.clone(), v1::PartitionSeq { partition: at.partition, seq, stream_id: None })
@@ -72,6 +75,19 @@ pub(super) async fn run(args: SkipArgs, json: bool) -> anyhow::Result<u8> {
         note_restart(&client, name).await;
     }
     Ok(0)
+}
+
+/// Refuses to store a group's first offset behind records that it may not have read, unless that is spelled out.
+fn passes_over(at: &v1::GroupOffset, args: &SkipArgs) -> Failure {
+    let offset = at.began_seq() - 1;
+    let why = format!(
+        "{} has no offset in partition {} of {}, and its member began at offset {offset}. A skip there passes over \
+         all earlier records, too: if that is right, add --offset {offset}",
+        cell(&args.name),
+        at.partition,
+        at.topic
+    );
+    Failure::new(1, why)
 }
 
 /// Says what to do for a group that has never stored an offset, and so was forgotten. A skip must not create it:

@@ -154,11 +154,17 @@ pub(super) fn policy_text(info: &v1::StreamInfo) -> String {
     retention_text(info.retention.unwrap_or_default(), is_compacted)
 }
 
+/// Writes a limit of size without rounding it.
+fn limit_text(bytes: u64) -> String {
+    let shown = show_size(bytes);
+    if tercet_text::parse_size(&shown) == Ok(bytes) { shown } else { format!("{bytes} B") }
+}
+
 fn retention_text(retention: v1::Retention, is_compacted: bool) -> String {
     let limits = [
         is_compacted.then(|| "latest of each key".to_owned()),
         retention.age_ms.map(|age| show_duration(Duration::from_millis(age))),
-        retention.bytes.map(show_size),
+        retention.bytes.map(limit_text),
         retention.records.map(|count| format!("{count} records")),
     ];
     let limits: Vec<String> = limits.into_iter().flatten().collect();

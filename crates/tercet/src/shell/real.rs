@@ -112,11 +112,16 @@ impl World for Real {
             self.data.extend(running.map(|status| (status.node, status.data)));
         }
         let began = watch::now();
+        let refusals = self.voice.refusals();
         let done = self.runner.run_line(step);
-        // `watch` lets time pass in many short steps, which no page needs.
-        let is_news = done.is_ok() && !matches!(step.kind, StepKind::Run(_));
-        if let Some(page) = self.page.as_ref().filter(|_| is_news) {
-            page.story.done(began, &step.text);
+        if let Some(PageLink { story, .. }) = &self.page {
+            let is_refused = self.voice.refusals() > refusals;
+            match &done {
+                Err(why) => story.tell(&format!("This has failed: {why}")),
+                // `watch` lets time pass in many short steps, which no page needs.
+                Ok(()) if is_refused || matches!(step.kind, StepKind::Run(_)) => {}
+                Ok(()) => story.done(began, &step.text),
+            }
         }
         self.follow_members()?;
         done.map_err(|why| {

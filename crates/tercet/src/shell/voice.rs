@@ -41,6 +41,8 @@ struct Heard {
     /// Whether events are printed in the sentences of a lab class.
     classic: bool,
     said: Said,
+    /// The number of requests that were refused so far.
+    refusals: u64,
     trace: Trace,
     /// The last event that was printed.
     event: String,
@@ -59,6 +61,7 @@ impl Voice {
             json,
             classic: false,
             said: Said::default(),
+            refusals: 0,
             trace: Trace::default(),
             event: String::new(),
             page: None,
@@ -157,10 +160,12 @@ impl Voice {
                 text.clone()
             }
             Progress::Answered { value, text, state } => {
+                self.0.borrow_mut().refusals += u64::from(*state == ClientState::Refused);
                 let known = &mut self.0.borrow_mut().said.answer;
                 if known.is_none_or(|known| rank(*state) > rank(known)) {
                     *known = Some(*state);
                 }
+                let value = if value.is_empty() { "\"\"" } else { value };
                 format!("{value}: {text}")
             }
         };
@@ -181,6 +186,11 @@ impl Voice {
         act();
         self.0.borrow_mut().mode = before;
         self.take().sentences
+    }
+
+    /// Returns the number of requests that were refused so far.
+    pub(crate) fn refusals(&self) -> u64 {
+        self.0.borrow().refusals
     }
 
     /// Returns the output since the last call.

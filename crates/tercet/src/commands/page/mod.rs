@@ -130,9 +130,9 @@ impl PageStory {
         self.push(Item::Done { at, text: text.to_owned() });
     }
 
-    /// Passes an event on if only the lab can know it. The nodes report all others themselves.
+    /// Passes an event on if it is about a process, which the lab starts and ends. The nodes report all others themselves.
     pub(crate) fn note(&self, event: &LabEvent) {
-        if matches!(&*event.kind, "crashed" | "paused" | "resumed" | LabEvent::WIPED) {
+        if matches!(&*event.kind, "started" | "crashed" | "paused" | "resumed" | LabEvent::WIPED) {
             self.push(Item::Event(Event { at: watch::now(), ..event.into() }));
         }
     }

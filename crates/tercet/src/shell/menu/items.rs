@@ -9,6 +9,7 @@ use super::Item;
 use super::needs::Goal;
 use crate::config::parse_node;
 use crate::output::Failure;
+use crate::shell::words::Kind;
 
 fn no_value(example: &str) -> String {
     format!("no value was given, so nothing is done: try `{example}`, or tercet do \"{example}\"")
@@ -78,7 +79,13 @@ impl Item<'_, '_> {
                 self.end("heal")?;
                 return self.come_to_rest();
             }
-            "crash" => self.crash("$L", leader)?,
+            "crash" => {
+                // A page must see the value first, and a node reports only ten states a second.
+                if self.shell.world.kind() == Kind::Real {
+                    self.shell.step("run 250ms")?;
+                }
+                self.crash("$L", leader)?;
+            }
             "elect" => self.show(&format!("elect {}", followers[0]))?,
             _ => {}
         }
