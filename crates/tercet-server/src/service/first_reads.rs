@@ -76,7 +76,7 @@ impl Table {
             if *reader.caller != *caller || now - reader.asked > FETCH_WITHIN {
                 continue;
             }
-            // A fetch names no group. Of several that fit, the earliest place passes over no record.
+            // A fetch names no group. If several fit, the earliest counts: it passes over no record.
             let other = reader.began.filter(|_| reader.has_fetched);
             reader.began = Some(other.map_or(seq, |other| other.min(seq)));
             reader.has_fetched = true;
@@ -171,7 +171,7 @@ impl NodeHandle {
     ) -> Vec<(StreamInfo, u64)> {
         let Some(mut table) = self.first_reads_table() else { return Vec::new() };
         let is_over =
-            |id| catalog.name_of(id).is_some_and(|it| group.position(it.as_str()).is_some());
+            |id| catalog.name_of(id).is_none_or(|it| group.position(it.as_str()).is_some());
         let places = table.places(group.name, has_members(group), Instant::now(), is_over);
         drop(table);
         let described = |(id, seq)| {

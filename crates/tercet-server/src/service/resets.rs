@@ -102,7 +102,7 @@ impl Context {
             let old_seq = group.offsets.get(&stream.id).map(|(seq, _)| *seq);
             let next_seq = match start {
                 Start::Seq(seq) if skips => {
-                    // Whatever the node has seen, the first record of the partition can be skipped.
+                    // The first record of the partition can be skipped even if a member began later.
                     let began = group.first_reads.get(&stream.id).filter(|began| **began <= seq);
                     self.seq_after_skip(stream, seq, old_seq, began.copied(), deadline).await?
                 }
