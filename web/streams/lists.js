@@ -69,7 +69,7 @@ export function topicsScreen(state, actions) {
             ['Size', 'number', 'bytes'],
             ['Rate', 'number'],
             ['Retention', 'words'],
-            ['Groups'],
+            ['Groups with offsets'],
           ],
           (list?.topics ?? []).map(topic => [
             topic.name,

@@ -47,7 +47,8 @@ export function topicScreen(state, actions) {
         Size: topicSize(topic),
         Rate: rate(topic.partitions.map(stream => rates.of(stream))),
         Retention: retention(topic.partitions),
-        Groups: topic.partitions.some(stream => stream.consumers.length > 0) && lagging(topic, 2),
+        'Groups with offsets':
+          topic.partitions.some(stream => stream.consumers.length > 0) && lagging(topic, 2),
       }),
     h(
       'nav',

@@ -1,7 +1,7 @@
 /** The page of a cluster with a secret: what each token gets, and what a refused one is told. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { choose, open, says } from './browser.js'
+import { choose, enter, open, says } from './browser.js'
 import { PHONE, REFUSALS, follow, has, isAccessible, press } from './console.js'
 import { runPage, startSecureNodes } from './nodes.js'
 
@@ -195,6 +195,18 @@ test('a revoked token is no outage, on the page of a node or of tercet page', as
   await enterToken(own.page, grant('successor', 'read'))
   await barSays(own.page, 'healthy')
   for (const { close } of [own, relayed, ownTenant, relayedTenant, late]) await close()
+})
+
+test('a submit on a page that only reads is refused, and its outcome is not unknown', async context => {
+  const { grant, run } = await startShop(context)
+  const { address } = await relay(context, grant('admin', 'operate,append'))
+  const { page, close } = await open(address, undefined, REFUSALS)
+  await says(page, 'leads term')
+  await enter(page, 'submit pear')
+  await page.waitForSelector('.steps >> text=pear: refused')
+  assert.doesNotMatch(await page.innerText('.steps'), /unknown/)
+  assert.doesNotMatch(run('read'), /pear/)
+  await close()
 })
 
 test('a token that expires is no outage either', async context => {
