@@ -4,7 +4,7 @@
  * Timers would elect other leaders in the simulator, so they are stopped, and the script elects those that were
  * seen. Crashes and restarts are those that were seen, too: not all of them come from a line.
  */
-import { leaders, reduce, shownIds } from './cluster.js'
+import { isCut, leaders, majority, reduce, runs, shownIds, voters } from './cluster.js'
 import { command, withoutAnswers } from './words.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { DoneItem, Item } from './trace.js' */
@@ -18,6 +18,9 @@ const NOTICED_WITHIN = 5e6
 
 /** The longest pause between two lines, in milliseconds. Simulated nodes have come to rest by then. */
 const LONGEST_PAUSE = 1000
+
+/** The same while a leader without a majority still leads. The simulated one must not step down before it. */
+const PAUSE_OF_LONE_LEADER = 20
 
 /**
  * @param {Cluster} start the cluster before the first item
@@ -38,6 +41,19 @@ export function replayOf(start, items, profile) {
   ].join('\n')
 }
 
+/**
+ * Returns whether the leader cannot reach a majority, and has not noticed that yet.
+ * @param {Cluster} cluster
+ */
+function hasLoneLeader(cluster) {
+  const [leader] = leaders(cluster)
+  if (!leader) return false
+  const isLinked = (/** @type {number} */ id) =>
+    !isCut(cluster.cut, leader.id, id) && !isCut(cluster.cut, id, leader.id)
+  const reached = voters(cluster).filter(member => runs(member) && isLinked(member.id))
+  return reached.length < majority(cluster)
+}
+
 class Replay {
   /** @type {string[]} */
   lines = []
@@ -46,6 +62,8 @@ class Replay {
   #founders
   /** The time of the last line. @type {number | undefined} */
   #time
+  /** The longest pause before a line for the current item. */
+  #longestPause = LONGEST_PAUSE
   /** The last term that had a leader. */
   #term = 0
   /** Its leader. */
@@ -75,6 +93,7 @@ class Replay {
 
   /** @param {Item} item */
   add(item) {
+    this.#longestPause = hasLoneLeader(this.#cluster) ? PAUSE_OF_LONE_LEADER : LONGEST_PAUSE
     this.#cluster = reduce(this.#cluster, item)
     if (item.kind === 'done') this.#noteStep(item)
     if (item.kind === 'away' || (item.kind === 'event' && item.event === 'crashed'))
@@ -153,7 +172,7 @@ class Replay {
   #write(line, at) {
     if (at !== undefined && this.lines.length > 0) {
       const pause = Math.ceil((at - (this.#time ?? -Infinity)) / 1000)
-      this.lines.push(`run ${Math.max(1, Math.min(pause, LONGEST_PAUSE))}ms`)
+      this.lines.push(`run ${Math.max(1, Math.min(pause, this.#longestPause))}ms`)
     }
     this.#time = at
     this.lines.push(line)

@@ -65,6 +65,34 @@ test('a transfer goes to the node that it went to, and a value to the node that 
   assert.deepEqual(values, ['', '', 'x'])
 })
 
+for (const submit of ['submit x', 'submit x nowait'])
+  test(`“${submit}” goes to a leader that is cut off, as long as that was seen to lead`, async () => {
+    const leader = (node, term) => ({ ...leads(node, term), role: 'leader' })
+    const isolated = {
+      kind: 'link',
+      cut: [
+        [1, 2],
+        [2, 1],
+        [1, 3],
+        [3, 1],
+      ],
+    }
+    const halfSecond = Array(5).fill(state(2, { leader: 1 }))
+    const items = [
+      leader(1, 1),
+      state(3),
+      done('isolate n1'),
+      isolated,
+      ...halfSecond,
+      done(submit),
+      state(1),
+      leader(2, 2),
+    ]
+    const { leaders, values, script } = await replayed(items)
+    assert.deepEqual(leaders, [1, 2])
+    assert.deepEqual(values, ['x', '', ''], script)
+  })
+
 test('an arrow stays if it is a link, or in a value', async () => {
   const items = [leads(1, 1), done('cut n1 -> n2'), done('submit "a -> b" as=W -> ok')]
   assert.deepEqual((await replayed(items)).values, ['a -> b', '', 'a -> b'])
