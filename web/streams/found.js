@@ -131,7 +131,7 @@ export function omissions(search, state, actions) {
   const isBound = state.topic?.partitions.some(stream => stream.aborted_seq)
   return [
     letters &&
-      `These are the dead letters of the queue “${visible(letters, true)}”, also those that were retried.`,
+      `These are the dead letters of the queue “${visible(letters, true)}”. They include those that were retried, and those of an earlier queue with this name.`,
     search.isFinished &&
       search.heldBack > 0 &&
       count === 0 &&

@@ -27,7 +27,7 @@ const MISSING =
   'There is no such group. One that has neither offsets nor members is forgotten after ten minutes.'
 
 const NO_OFFSETS =
-  'This group has stored no offset. To skip a first record, reset it to the start of the topic, and skip there.'
+  'This group has stored no offset, and it is not known what it has read. To let it go on after a record, reset its offsets in that topic, and then set the one of that partition.'
 
 /**
  * @param {ViewState['place']} place

@@ -172,7 +172,11 @@ export const skipRecord = (group, { topic, partition, next_seq, began_seq, first
         summary(records[0], withGuesses(formats, records)),
         !next_seq &&
           !began_seq &&
-          h('p', null, 'The group has no offset here, so this is the partition’s first record.'),
+          h(
+            'p',
+            null,
+            'It is not known where the group began, so this is the partition’s first record. If it fails at a later one, use “Set” instead.',
+          ),
         (began_seq ?? 0) > first_seq &&
           h(
             'p',

@@ -63,6 +63,10 @@ const REFRESH = 2000
 /** How long the survey lets the first screen go ahead, in milliseconds. */
 const HEAD_START = 1000
 
+/** How long a request for groups waits until the leader is known, and how often it looks, in milliseconds. */
+const LEADER_WAIT = 500
+const LEADER_LOOK = 20
+
 const UNDESCRIBED = {
   topics: undefined,
   groups: undefined,
@@ -306,6 +310,7 @@ export class StreamsView {
       await this.#topic?.describe(signal)
       const topics = screen === 'topics' ? await listTopics(nodes, place, signal) : undefined
       const hasGroups = screen === 'groups' || tab === 'groups'
+      if (hasGroups || screen === 'group') await this.#awaitLeader(signal)
       const groups = hasGroups ? await listGroups(nodes, place, signal) : undefined
       const clients = (tab ?? screen) === 'clients' ? await listClients(nodes, place, signal) : undefined
       const queues = (tab ?? screen) === 'queues' ? await listQueues(nodes, place, signal) : undefined
@@ -323,6 +328,17 @@ export class StreamsView {
       if (!(error instanceof Failure)) throw error
       this.#change({ failure: error, ...(error.isFinal && UNDESCRIBED) })
     }
+  }
+
+  /**
+   * Waits a moment for the events that name the leader. Only it knows where a group without an offset has begun.
+   * @param {AbortSignal} signal
+   */
+  async #awaitLeader(signal) {
+    const visit = this.#visit
+    const deadline = performance.now() + LEADER_WAIT
+    const isAwaited = () => visit.hasBoard && leaders(visit.cluster).length === 0
+    while (isAwaited() && performance.now() < deadline && !signal.aborted) await pause(LEADER_LOOK, signal)
   }
 
   /** @param {boolean} resumes whether the last search goes on */

@@ -224,6 +224,11 @@ test('claims of the console', async context => {
     await stop()
     const said = await tercet('group', 'skip', 'moving', '--dry-run').catch(error => error.message)
     assert.match(said, /would skip offset 0|name that with --topic/)
+    const later = ['--topic', 'orders', '--partition', '0', '--offset', '1']
+    await assert.rejects(
+      tercet('group', 'skip', 'moving', ...later),
+      /not known where it began.*reset the group to offset 2/,
+    )
   })
 
   await context.test('clients are ranked by the sum of their topics', async () => {

@@ -83,14 +83,15 @@ impl Table {
         }
     }
 
-    /// Returns a group's places by the ids of their streams. It forgets those for which `is_over` holds.
+    /// Returns the ids of the streams in which a group has asked for an offset, each with its place if that is known.
+    /// It forgets those for which `is_over` holds.
     fn places(
         &mut self,
         group: &ConsumerName,
         has_members: bool,
         now: Instant,
         is_over: impl Fn(u64) -> bool,
-    ) -> Vec<(u64, u64)> {
+    ) -> Vec<(u64, Option<u64>)> {
         let mut places = Vec::new();
         let mut over = Vec::new();
         let own = (group.clone(), 0)..=(group.clone(), u64::MAX);
@@ -100,8 +101,8 @@ impl Table {
             }
             if is_over(*id) || now - reader.seen >= KEPT_FOR {
                 over.push(key.clone());
-            } else if let Some(began) = reader.began {
-                places.push((*id, began));
+            } else {
+                places.push((*id, reader.began));
             }
         }
         over.iter().for_each(|key| self.remove(key));
@@ -116,6 +117,13 @@ impl Table {
             self.groups.remove(stream_id);
         }
     }
+}
+
+/// A partition that a group reads without an offset.
+pub(super) struct FirstRead {
+    pub(super) stream: StreamInfo,
+    /// The record at which it has begun. It is unknown if the member was already fetching when it asked.
+    pub(super) began: Option<u64>,
 }
 
 /// The table of a node.
@@ -163,20 +171,16 @@ impl NodeHandle {
         self.first_reads_table().is_some_and(|table| !table.readers.is_empty())
     }
 
-    /// Returns the partitions in which a group has no offset, each with the record at which it has begun.
-    pub(super) fn first_reads(
-        &self,
-        catalog: &Catalog,
-        group: ConsumerInfo<'_>,
-    ) -> Vec<(StreamInfo, u64)> {
+    /// Returns the partitions in which a group has asked for an offset, and still has none.
+    pub(super) fn first_reads(&self, catalog: &Catalog, group: ConsumerInfo<'_>) -> Vec<FirstRead> {
         let Some(mut table) = self.first_reads_table() else { return Vec::new() };
         let is_over =
             |id| catalog.name_of(id).is_none_or(|it| group.position(it.as_str()).is_some());
         let places = table.places(group.name, has_members(group), Instant::now(), is_over);
         drop(table);
-        let described = |(id, seq)| {
+        let described = |(id, began)| {
             let stream = catalog.list(catalog.name_of(id)?.as_str()).next()?;
-            Some((StreamInfo { consumers: Vec::new(), ..stream }, seq))
+            Some(FirstRead { stream: StreamInfo { consumers: Vec::new(), ..stream }, began })
         };
         places.into_iter().filter_map(described).collect()
     }
@@ -211,16 +215,20 @@ mod tests {
         table.note_fetch(1, 50, &member, at(0));
         table.note_request((group.clone(), 1), &member, at(1));
         table.note_fetch(1, 2, &caller("other"), at(2));
-        assert_eq!(began(&mut table), []);
+        assert_eq!(began(&mut table), [(1, None)]);
         table.note_fetch(1, 7, &member, at(2));
         table.note_fetch(1, 9, &member, at(3));
-        assert_eq!(began(&mut table), [(1, 7)]);
+        assert_eq!(began(&mut table), [(1, Some(7))]);
         table.note_fetch(1, 50, &member, at(60));
-        assert_eq!(began(&mut table), [(1, 7)], "a new connection goes on where the old one was");
+        assert_eq!(
+            began(&mut table),
+            [(1, Some(7))],
+            "a new connection goes on where the old one was"
+        );
 
         table.note_request((group.clone(), 1), &member, at(70));
         table.note_fetch(1, 60, &member, at(71));
-        assert_eq!(began(&mut table), [(1, 60)], "the next member begins anew");
+        assert_eq!(began(&mut table), [(1, Some(60))], "the next member begins anew");
     }
 
     #[test]
@@ -238,7 +246,7 @@ mod tests {
         let later = start + KEPT_FOR;
         table.note_request((billing.clone(), 7), &member, later);
         table.note_fetch(7, 1, &member, later);
-        assert_eq!(table.places(&billing, false, later, |_| false), [(7, 1)]);
+        assert_eq!(table.places(&billing, false, later, |_| false), [(7, Some(1))]);
         assert_eq!(table.places(&billing, false, later + KEPT_FOR, |_| false), []);
         assert!(table.readers.is_empty() && table.groups.is_empty());
     }

@@ -24,6 +24,7 @@ use tercet_replica::{
 
 use super::ages::{Ages, Unread};
 use super::counts::Counter;
+use super::first_reads::FirstRead;
 use super::intake::is_linearizable;
 use super::operations::LIST_MAX;
 use super::ranking::Selection;
@@ -473,12 +474,12 @@ impl Context {
         let view = self.node.view(false, self.deadline(None)).await?;
         let Some(consumer) = view.catalog.consumer(group.name.as_str()) else { return Ok(()) };
         let rights = rights_of(self.principal()?);
-        for (stream, seq) in self.node.first_reads(&view.catalog, consumer) {
+        for FirstRead { stream, began } in self.node.first_reads(&view.catalog, consumer) {
             let (topic, _) = stream.name.split();
             // Members that have moved on to other topics are not stuck in this one.
             if rights.may_read(topic) && (!group.has_members() || group.reads(topic)) {
                 claim.add(ELEMENT_MEMORY + text_memory(topic))?;
-                group.first_reads.insert(stream.id, seq);
+                group.first_reads.extend(began.map(|seq| (stream.id, seq)));
                 group.topics.insert(topic.to_owned());
             }
         }

@@ -10,6 +10,7 @@ use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, offset_of_seq};
 
 use super::Context;
 use super::ages::{Ages, Unread};
+use super::first_reads::FirstRead;
 use super::groups::rights_of;
 use crate::command::{Claim, Listing, Order};
 
@@ -76,8 +77,10 @@ impl Context {
                         unread.extend(Unread::of(&stream, at.next_seq).map(Some));
                     }
                 }
-                for (stream, seq) in node.first_reads(catalog, consumer) {
-                    if rights.may_read(stream.name.split().0) {
+                for FirstRead { stream, began } in node.first_reads(catalog, consumer) {
+                    if let Some(seq) = began
+                        && rights.may_read(stream.name.split().0)
+                    {
                         claim.add(RANKED_MEMORY)?;
                         lag += stream.records_from(seq);
                         unread.extend(Unread::of(&stream, seq).map(Some));

@@ -155,6 +155,13 @@ impl Context {
         }
         let why = match next {
             Some(next) if next == seq => return Ok(seq + 1),
+            Some(next) if stored.or(began).is_none() => format!(
+                "the group has no offset here, and it is not known where it began. So only the first record can be \
+                 skipped, at {}. To go on after the record at {}, reset the group to {}",
+                both_numbers(next),
+                both_numbers(seq),
+                both_numbers(seq.saturating_add(1))
+            ),
             Some(next) => format!(
                 "the group's next record is at {}, and not at {}: skip that one, or reset the group to \
                  any offset",

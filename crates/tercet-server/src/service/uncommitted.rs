@@ -1,6 +1,10 @@
-//! Finds the partitions that a member of a group reads, and in which the group has never stored an offset. A group
-//! that is stuck on its first record has only such partitions, so the catalog shows no lag for it.
+//! Finds the partitions that a group reads, and in which it has never stored an offset. A group that is stuck on its
+//! first record has only such partitions, so the catalog shows no lag for it.
+//!
+//! A member that fails there often ends, and is started again. So [its first read](super::first_reads) counts even
+//! while it is gone. Where that is not known, the first fetch of a running member stands in.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
@@ -11,6 +15,7 @@ use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, GroupKind, Name, Strea
 
 use super::NodeHandle;
 use super::clients::Caller;
+use super::first_reads::FirstRead;
 use crate::budget::Budget;
 use crate::command::Claim;
 
@@ -31,39 +36,6 @@ pub(crate) struct Uncommitted {
     pub(crate) seq: u64,
 }
 
-/// A group of consumers that has members.
-struct Active {
-    name: ConsumerName,
-    /// The internal stream with the members, and its size.
-    members: Name,
-    members_bytes: usize,
-    has_offsets: bool,
-}
-
-impl Active {
-    fn of(consumer: ConsumerInfo<'_>) -> Option<Self> {
-        let group = consumer.group()?;
-        let members = group.members?;
-        let is_of_consumers = group.kind != GroupKind::Share && group.protocol_type == CONSUMER;
-        is_of_consumers.then(|| Self {
-            name: consumer.name.clone(),
-            members,
-            members_bytes: consumer
-                .members_bytes()
-                .try_into()
-                .expect("the size of a group is limited"),
-            has_offsets: consumer.positions().len() > 0,
-        })
-    }
-}
-
-/// Returns the groups to look at. A group without any offset comes first, because nothing else reports its lag.
-fn active_groups(catalog: &Catalog) -> Vec<Active> {
-    let all = || catalog.consumers().filter_map(Active::of);
-    let without_offsets = all().filter(|group| !group.has_offsets);
-    without_offsets.chain(all().filter(|group| group.has_offsets)).take(FOUND_MAX).collect()
-}
-
 impl NodeHandle {
     /// Returns such partitions, as far as their members have fetched from this node.
     pub(crate) async fn uncommitted(
@@ -77,31 +49,78 @@ impl NodeHandle {
         }
         let deadline = Instant::now() + TIMEOUT;
         let claimed_before = claim.bytes();
-        for group in active_groups(catalog) {
+        for group in self.reading_groups(catalog) {
             if Instant::now() >= deadline {
                 break;
             }
-            claim.add(MEMBERS_WEIGHT * group.members_bytes)?;
-            // The claim covers this read. In the node's budget, it could wait for the memory of its own request.
-            let node =
-                Self { budget: Budget::new(Default::default(), claim.bytes()), ..self.clone() };
-            let record = node.read_members(group.members).await.ok().flatten();
-            if let Some(members) = record.and_then(|record| Snapshot::decode(&record)) {
-                self.add_uncommitted(catalog, &group.name, members.with_assignments(), &mut found);
+            let members = self.members_of(group, claim).await?;
+            self.add_first_reads(catalog, group, members.as_ref(), &mut found);
+            if let Some(members) = members {
+                self.add_first_fetches(catalog, group, members, &mut found);
             }
             claim.set(claimed_before + FOUND_MEMORY * found.len())?;
         }
         Ok(found)
     }
 
-    fn add_uncommitted(
+    /// Returns the groups to look at. A group without any offset comes first, because nothing else reports its lag.
+    fn reading_groups<'a>(&self, catalog: &'a Catalog) -> Vec<ConsumerInfo<'a>> {
+        let is_reading = |consumer: &ConsumerInfo<'_>| {
+            let Some(group) = consumer.group() else { return false };
+            let is_of_consumers = group.kind != GroupKind::Share && group.protocol_type == CONSUMER;
+            is_of_consumers
+                && (group.members.is_some() || !self.first_reads(catalog, *consumer).is_empty())
+        };
+        let without_offsets = catalog.consumers().filter(|group| group.positions().len() == 0);
+        let with_offsets = catalog.consumers().filter(|group| group.positions().len() > 0);
+        without_offsets.chain(with_offsets).filter(is_reading).take(FOUND_MAX).collect()
+    }
+
+    /// Returns `None` if the group has no members, or if they cannot be read.
+    async fn members_of(
+        &self,
+        group: ConsumerInfo<'_>,
+        claim: &Claim,
+    ) -> Result<Option<Snapshot>, ApiError> {
+        let Some(stream) = group.group().and_then(|group| group.members) else { return Ok(None) };
+        let bytes = usize::try_from(group.members_bytes()).expect("the size of a group is limited");
+        claim.add(MEMBERS_WEIGHT * bytes)?;
+        // The claim covers this read. In the node's budget, it could wait for the memory of its own request.
+        let node = Self { budget: Budget::new(Default::default(), claim.bytes()), ..self.clone() };
+        let record = node.read_members(stream).await.ok().flatten();
+        Ok(record.and_then(|record| Snapshot::decode(&record)).map(Snapshot::with_assignments))
+    }
+
+    fn add_first_reads(
         &self,
         catalog: &Catalog,
-        group: &ConsumerName,
+        group: ConsumerInfo<'_>,
+        members: Option<&Snapshot>,
+        found: &mut Vec<Uncommitted>,
+    ) {
+        let topics: Option<BTreeSet<&str>> = members.map(|members| members.topics().collect());
+        for FirstRead { stream, began } in self.first_reads(catalog, group) {
+            let (topic, _) = stream.name.split();
+            // Members that have moved on to other topics are not stuck in this one.
+            let is_read = topics.as_ref().is_none_or(|topics| topics.contains(topic));
+            if found.len() < FOUND_MAX
+                && is_read
+                && let Some(seq) = began
+            {
+                found.push(Uncommitted { group: group.name.clone(), stream, seq });
+            }
+        }
+    }
+
+    /// Adds the assigned partitions that are not found yet.
+    fn add_first_fetches(
+        &self,
+        catalog: &Catalog,
+        consumer: ConsumerInfo<'_>,
         members: Snapshot,
         found: &mut Vec<Uncommitted>,
     ) {
-        let Some(consumer) = catalog.consumer(group.as_str()) else { return };
+        let group = consumer.name;
         for (_, profile, assignment) in members.members {
             let Ok(host) = profile.host.trim_start_matches('/').parse() else { continue };
             let caller = Caller::new(&profile.client_id, host, "kafka");

@@ -181,6 +181,18 @@ fn a_group_that_is_stuck_on_its_first_record_has_a_lag() {
                 ensure!(text.contains(series), "the metrics lack {series}");
             }
             Ok(())
-        })
+        })?;
+
+        // With `-c`, it leaves its group after one record, as a program that fails there.
+        let brokers = addresses.join(",");
+        let failing = format!(
+            "kcat -b {brokers} -q -c 1 -G failed -X auto.offset.reset=earliest \
+             -X enable.auto.offset.store=false t"
+        );
+        expect_of(cluster, &[(failing.as_str(), "a\n")])?;
+        soon(|| expect_of(cluster, &[("tercet groups failed", "[...]\n[..]Empty[..]\n[...]")]))?;
+        let series = "tercet_consumer_lag{stream=\"t\",consumer=\"failed\"} 3\n";
+        ensure!(metrics(cluster, leader)?.contains(series), "the metrics lack {series}");
+        Ok(())
     });
 }
