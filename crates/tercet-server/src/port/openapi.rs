@@ -136,7 +136,7 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
             (of_operation(&[R::Conflict, R::Exists, R::TooMany, R::TooLarge]), &[])
         }
         "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
-        "configureStream" => (of_operation(&[R::TooMany, R::StillNeeded]), &[]),
+        "configureStream" => (of_operation(&[R::Conflict, R::TooMany, R::StillNeeded]), &[]),
         "compactStream" => (of_operation(&[R::TooMany]), &[]),
         "deleteStream" => (of_operation(&[]), &[]),
         "storePosition" => {
