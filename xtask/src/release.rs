@@ -8,30 +8,12 @@ use crate::{cargo, output, skipped, step, target};
 
 /// The last release, 0.4.0.
 pub(crate) const RELEASE: &str = "434eb9f9";
-/// The releases from which a cluster is upgraded one node at a time, oldest first, each with the tests that
-/// do not apply to it. 0.2.0 brought named streams and Kafka's groups, 0.3.0 compaction, and 0.4.0 queues.
-const ROLLING: [(&str, &[&str]); 4] = [
-    (
-        "7b2ceea",
-        &[
-            "rolling_group",
-            "rolling_holes",
-            "rolling_compaction",
-            "rolling_topics",
-            "rolling_queues",
-        ],
-    ),
-    ("75e7340", &["rolling_compaction", "rolling_topics", "rolling_queues"]),
-    ("3bf37908", &["rolling_holes", "rolling_topics", "rolling_queues"]),
-    (RELEASE, &["rolling_holes"]),
-];
 
-/// Returns why the releases cannot be had here, if there is a reason.
+/// Returns why the release cannot be had here, if there is a reason.
 pub(crate) fn obstacle() -> Option<String> {
     let mut find = Command::new("git");
-    let (oldest, _) = ROLLING[0];
-    find.args(["cat-file", "-e", oldest]);
-    output(find).err().map(|_| format!("it needs git, and a clone with the revision {oldest}"))
+    find.args(["cat-file", "-e", RELEASE]);
+    output(find).err().map(|_| format!("it needs git, and a clone with the revision {RELEASE}"))
 }
 
 /// Unpacks the source of a release, and returns its directory.
@@ -52,20 +34,14 @@ pub(crate) fn program(release: &str) -> anyhow::Result<PathBuf> {
     Ok(source.join("target/release/tercet"))
 }
 
-/// Upgrades a cluster from each release and back, under load.
+/// Upgrades a cluster from the release and back, under load.
 pub(crate) fn rolling() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the rolling upgrade", &why);
     }
-    ROLLING.into_iter().try_for_each(|(release, left_out)| {
-        let mut test =
-            cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
-        test.arg("--test-threads=1").args(left_out.iter().map(|name| format!("--skip={name}")));
-        step(
-            &format!("the rolling upgrade from {release}"),
-            test.env("TERCET_RELEASE", program(release)?),
-        )
-    })
+    let mut test = cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
+    test.arg("--test-threads=1").env("TERCET_RELEASE", program(RELEASE)?);
+    step("the rolling upgrade", &mut test)
 }
 
 /// Runs the loads of `bench/compare` on this program and on the release, in turn.

@@ -53,7 +53,7 @@ fn message(message: Message, entries: Vec<tercet_wal::Entry>) -> PeerMessage {
     PeerMessage::Raft {
         cluster_id: 7 << 100,
         is_full: false,
-        versions: tercet_replica::Versions::FIRST,
+        versions: tercet_replica::Versions { cluster: 6, program: 6 },
         envelope,
         entries,
     }

@@ -8,7 +8,7 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tercet_client::v1;
-use tercet_replica::{VERSION_MAX, VERSION_MIN};
+use tercet_replica::{VERSION_FIRST, VERSION_MAX};
 use tercet_wal::Entry;
 
 const MAGIC: &[u8; 8] = b"TCTBACK\n";
@@ -145,7 +145,7 @@ impl BackupFile {
         let (number, previous) = (rest.try_get_u64_le().ok()?, rest.try_get_u32_le().ok()?);
         let (origin, cluster_id) = (rest.try_get_u128_le().ok()?, rest.try_get_u128_le().ok()?);
         let generation = rest.try_get_u64_le().ok().filter(|number| *number < u64::MAX)?;
-        let version = rest.try_get_u32_le().ok().filter(|version| *version >= VERSION_MIN)?;
+        let version = rest.try_get_u32_le().ok().filter(|version| *version >= VERSION_FIRST)?;
         let length = usize::from(rest.try_get_u8().ok()?);
         let name = std::str::from_utf8(rest.get(..length)?).ok()?.to_owned();
         rest.advance(length);

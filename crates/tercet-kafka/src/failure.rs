@@ -59,7 +59,6 @@ impl Failure {
             | SubmitError::NoReserve { .. }
             | SubmitError::Repairing => Code::KafkaStorageError,
             SubmitError::Revoked => Code::TopicAuthorizationFailed,
-            SubmitError::UpgradeNeeded => Code::PolicyViolation,
             // Only the requests of other protocols have conditions and keys, or change members.
             SubmitError::Conflict { .. }
             | SubmitError::KeyReused

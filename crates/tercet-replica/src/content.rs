@@ -228,13 +228,6 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
     }
 }
 
-/// Returns whether an uncommitted entry is one that a leader of release 0.3.0 would apply only in part. A single
-/// node may have committed one, and its new members must then take it.
-pub(crate) fn must_not_commit(envelope: &Envelope, entry: &Entry) -> bool {
-    matches!(envelope.message, Message::Append { commit, .. } if commit.0 < entry.header.index)
-        && format::has_invalid_producer(entry)
-}
-
 pub(crate) fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.time_ms > LogClock::MS_MAX {
         return false;

@@ -147,8 +147,6 @@ pub enum SubmitError {
     Member(MemberError),
     /// A stream refuses an operation. Nothing was appended.
     Stream(StreamError),
-    /// The version of the cluster has no streams. Nothing was appended.
-    UpgradeNeeded,
     /// The first request for streams needs this much free space for cleaning. Nothing was appended.
     NoReserve {
         /// The space in bytes, in addition to the reserve of the configuration.

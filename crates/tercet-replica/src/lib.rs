@@ -38,8 +38,6 @@ mod message_kind;
 mod migrate;
 mod record;
 mod recover;
-#[cfg(test)]
-mod released_items;
 mod replay;
 mod replica;
 pub mod report;
@@ -78,8 +76,8 @@ pub use replica::{
     PendingRead, Replica, Route, Routes, UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
-    ADDRESS_BYTES_MAX, Command, Fence, KEY_BYTES_MAX, MemberRequest, Numbered, Order, Request,
-    RequestId, RequestName, Submit, Unlisted, session_id,
+    ADDRESS_BYTES_MAX, Command, KEY_BYTES_MAX, MemberRequest, Numbered, Order, Request, RequestId,
+    RequestName, Unlisted, session_id,
 };
 pub use restore::{
     LogEnd, RESTORED_FILE, RestoreError, RestoreState, Restored, Restoring, revoked_in,
@@ -100,10 +98,10 @@ pub use tercet_streams::{
     EncodedRecords, Encoder, Ends, EntryEffects, ExpectedSettings, FoundRecords,
     GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo, GroupKind, Header, Headers, InconsistentEntry,
     Isolation, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, Needs, NewRecord, OPERATIONS_MAX, Obstacle,
-    OffsetInfo, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, PartitionInfo, PassReport,
-    PendingOffset, PendingOffsets, PendingRecords, Position, ProducerEpoch, ReadError, ReadPlan,
-    Reading, RecordBatch, RecordPage, RecordsError, Retention, Room, Sequence, SettingChanges,
-    Start, StoredBatch, StreamError, StreamInfo, StreamLoss, StreamRecord, StreamRefusal,
+    OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo, PassReport, PendingOffset,
+    PendingOffsets, PendingRecords, Position, ProducerEpoch, ReadError, ReadPlan, Reading,
+    RecordBatch, RecordPage, RecordsError, Retention, Room, Sequence, SettingChanges, Start,
+    StoredBatch, StreamError, StreamInfo, StreamLoss, StreamRecord, StreamRefusal,
     TRANSACTION_TIMEOUT_MAX, Table, TopicInfo, Touched, TransactionInfo, TransactionPhase,
     TransactionRefusal, TransactionRequest, TransactionStep, TrimTo, Undecoded, Unsupported,
     batches_of, copied_values, offset_of_seq, remove_files as remove_stream_caches, seq_of_offset,
@@ -114,7 +112,4 @@ pub use tercet_streams::{
 };
 pub use tercet_streams::{LiveKey, PartitionRefusal, Placed, Reach, partition_of};
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
-pub use version::{
-    Upgrade, UpgradeError, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_MAX, VERSION_MIN,
-    VERSION_STREAMS, Versions,
-};
+pub use version::{Upgrade, UpgradeError, VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions};

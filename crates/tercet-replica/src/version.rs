@@ -4,6 +4,9 @@
 //! be rolled back until an operator raises the version. A leader raises it when all members have
 //! announced the higher one.
 //!
+//! A program runs two versions: that of the last release, and its own. A directory of an earlier one rises to the
+//! first of these when it opens. Its log is not rewritten, so the readers of old entries stay.
+//!
 //! The version is no entry of the log. It is in the identity, never falls within a generation, and travels with every
 //! message of Raft. A node stores it before it handles the message. So no directory holds an entry of
 //! a version that its identity lacks, and an older program refuses the directory as a whole.
@@ -13,14 +16,10 @@ use std::time::Duration;
 
 use tercet_raft::{NodeId, NodeSet, Time};
 
-/// The version of the clusters of release 0.1.1, which names none.
-pub const VERSION_MIN: u32 = 1;
-/// The first version whose logs may have named streams.
-pub const VERSION_STREAMS: u32 = 3;
-/// The first version that stores the groups of Kafka's clients, and the settings of their topics.
-pub const VERSION_GROUPS: u32 = 4;
-/// The first version with the consumer groups and the transactions of Kafka 4, and with 1,000 partitions.
-pub const VERSION_KAFKA_4: u32 = 5;
+/// The version of the stored data that names none.
+pub const VERSION_FIRST: u32 = 1;
+/// The oldest version that this program runs: that of release 0.4.0.
+pub const VERSION_MIN: u32 = 5;
 /// The newest version that this program speaks. docs/operate/upgrading.md lists what each one adds.
 pub const VERSION_MAX: u32 = 6;
 
@@ -34,11 +33,6 @@ pub struct Versions {
     pub cluster: u32,
     /// The newest version that the node's program speaks.
     pub program: u32,
-}
-
-impl Versions {
-    /// The versions of a node of release 0.1.1.
-    pub const FIRST: Self = Self { cluster: VERSION_MIN, program: VERSION_MIN };
 }
 
 /// The state of an upgrade that has begun.

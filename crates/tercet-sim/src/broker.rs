@@ -17,7 +17,6 @@ use tercet_kafka::host::{BARRIER_TIMEOUT, Client, Event, Host, InFlight, Node, U
 use tercet_raft::{NodeId, RoleKind, Violation};
 use tercet_replica::{
     Catalog, ClientName, Name, Reading, Replica, Request, Start, SubmitError, Submitted,
-    VERSION_GROUPS,
 };
 use tercet_wal::MemDisk;
 
@@ -184,7 +183,6 @@ pub(crate) fn leadership(replica: &Replica<MemDisk>) -> Option<Leadership> {
     Some(Leadership {
         term: raft.term().0,
         cluster_generation: replica.identity().generation.number,
-        stores_groups: replica.versions().cluster >= VERSION_GROUPS,
     })
 }
 

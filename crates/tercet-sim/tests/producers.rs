@@ -7,9 +7,8 @@ use bytes::Bytes;
 use tercet_raft::{NodeId, Random, RoleKind};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Action, Fence, Name, NewRecord, Operation, Reading, RecordBatch, RequestId, Retention,
-    Sequence, Start, StreamError, StreamRefusal, Submit, SubmitError, Unlisted, VERSION_KAFKA_4,
-    VERSION_MAX,
+    Action, Name, NewRecord, Operation, Order, Reading, RecordBatch, Request, RequestId, Retention,
+    Sequence, Start, StreamError, StreamRefusal, SubmitError, Unlisted, VERSION_MAX, VERSION_MIN,
 };
 use tercet_sim::{Answer, OpId, World, WorldConfig};
 use tercet_wal::CrashSurvival;
@@ -34,22 +33,30 @@ fn partition(number: u32) -> Name {
     name("t").partition(number).unwrap()
 }
 
-fn unlisted(request: Unlisted, operations: Vec<Operation>) -> Submit {
-    Submit { operations, ..World::request(RequestId::Unlisted(request), Vec::new()) }
+fn unlisted(request: Unlisted, operations: Vec<Operation>) -> Request {
+    Request::with_label(RequestId::Unlisted(request), operations)
 }
 
 /// Has a healthy cluster carry out a request.
-fn carry_out(world: &mut World, submit: Submit) {
+fn carry_out(world: &mut World, request: Request) {
     let at = await_leader(world);
-    let op = world.submit_all(at, vec![submit])[0];
+    let op = world.submit_all(at, vec![request])[0];
     let answer = await_answer(world, op);
     assert!(matches!(answer, Answer::Submitted(_)), "{answer:?}");
+}
+
+#[derive(Clone, Copy)]
+struct Connection {
+    node: NodeId,
+    id: u64,
+    /// The number of its next request. It begins anew when all earlier ones have succeeded.
+    next_number: u64,
 }
 
 #[derive(Default)]
 struct Producer {
     id: u64,
-    connection: Option<(NodeId, Fence)>,
+    connection: Option<Connection>,
     in_flight: VecDeque<OpId>,
     /// The steps since the last answer.
     waited: u32,
@@ -64,13 +71,13 @@ impl Producer {
         (0..RECORDS).map(move |record| format!("{} {batch} {record}", self.id).into())
     }
 
-    fn batch(&self, number: u32, fence: &Fence) -> Submit {
+    fn batch(&self, number: u32, order: Order) -> Request {
         let records = self.values(number).map(Into::into).collect();
         let append = Action::Append { records, expect_next: None };
         let sequence =
             Sequence { producer: self.id, epoch: 0, first: number / PARTITIONS * RECORDS };
         let operations = vec![Operation::new(partition(number % PARTITIONS), append)];
-        Submit { fence: Some(fence.clone()), ..unlisted(Unlisted::Batch(sequence), operations) }
+        Request { order, ..unlisted(Unlisted::Batch(sequence), operations) }
     }
 
     /// Takes the answers in order. Returns whether the connection is still of use.
@@ -99,18 +106,25 @@ impl Producer {
         let any = any_node(random);
         let leads = world.status(any).is_some_and(|status| status.role == RoleKind::Leader);
         if self.connection.is_none() && leads {
-            self.connection = Some((any, Fence::default()));
+            self.connection =
+                Some(Connection { node: any, id: random.below(u64::MAX), next_number: 0 });
         }
-        let Some((at, fence)) = &self.connection else { return };
+        let Some(mut connection) = self.connection else { return };
         if self.in_flight.is_empty() {
-            fence.renew();
+            connection.next_number = 0;
         }
         let next = u32::try_from(self.told.len() + self.in_flight.len()).unwrap();
         let room = random.below((IN_FLIGHT - self.in_flight.len() + 1) as u64);
         let end = next + u32::try_from(room).unwrap();
         self.made = self.made.max(if makes_more { end } else { 0 });
-        let batches = (next..end.min(self.made)).map(|number| self.batch(number, fence)).collect();
-        self.in_flight.extend(world.submit_all(*at, batches));
+        let mut batches = Vec::new();
+        for number in next..end.min(self.made) {
+            let place = Some((connection.id, connection.next_number));
+            batches.push(self.batch(number, Order { term: None, place }));
+            connection.next_number += 1;
+        }
+        self.in_flight.extend(world.submit_all(connection.node, batches));
+        self.connection = Some(connection);
     }
 }
 
@@ -226,7 +240,7 @@ fn producers_lose_double_and_reorder_nothing() {
 #[test]
 fn a_retry_must_have_the_records_of_its_first_attempt() {
     // The one version compares with the log, and the other with a checksum.
-    for version in [VERSION_KAFKA_4, VERSION_MAX] {
+    for version in [VERSION_MIN, VERSION_MAX] {
         let mut world = World::new(WorldConfig::new(3, 1));
         for id in world.node_ids() {
             world.set_program(id, version);

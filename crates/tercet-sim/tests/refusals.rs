@@ -3,26 +3,27 @@
 use tercet_raft::{NodeId, Profile};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Action, MemberRequest, Operation, RequestId, Retention, Sequence, Submit, SubmitError, Unlisted,
+    Action, Command, MemberRequest, Operation, Request, RequestName, Retention, Sequence,
+    SubmitError,
 };
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::CrashSurvival;
 
-use crate::support::{await_answer, await_leader, formed, node, run_ms, value};
+use crate::support::{await_answer, await_leader, formed, node, run_ms, trim_request, value};
 
-fn on(id: u128, stream: &str, action: Action) -> Submit {
+fn on(id: u128, stream: &str, action: Action) -> Request {
     let operations = vec![Operation::new(stream.parse().unwrap(), action)];
-    Submit { operations, ..World::request(id.into(), Vec::new()) }
+    Request::with_label(id.into(), operations)
 }
 
-fn plain(id: u128, next_seq: u64) -> Submit {
-    Submit { expect_next: Some(next_seq), ..World::request(id.into(), vec![value("v")]) }
+fn plain(id: u128, next_seq: u64) -> Request {
+    Request::with_label(id.into(), vec![Operation::of_values(vec![value("v")], Some(next_seq))])
 }
 
-fn batch(first: u32) -> Submit {
+fn batch(first: u32) -> Request {
     let append = Action::Append { records: vec![value("v").into()], expect_next: None };
-    let request = RequestId::Unlisted(Unlisted::Batch(Sequence { producer: 1, epoch: 0, first }));
-    Submit { request, ..on(0, "topic", append) }
+    let name = RequestName::Producer(Sequence { producer: 1, epoch: 0, first });
+    Request { name, ..on(0, "topic", append) }
 }
 
 fn create(records: u64) -> Action {
@@ -30,7 +31,7 @@ fn create(records: u64) -> Action {
 }
 
 /// Sends requests together, and returns the refusal of each that has one.
-fn refusals(world: &mut World, at: NodeId, submits: Vec<Submit>) -> Vec<Option<SubmitError>> {
+fn refusals(world: &mut World, at: NodeId, submits: Vec<Request>) -> Vec<Option<SubmitError>> {
     let ops = world.submit_all(at, submits);
     let refusal = |op| match await_answer(world, op) {
         Answer::Refused { why, .. } => Some(why),
@@ -41,7 +42,7 @@ fn refusals(world: &mut World, at: NodeId, submits: Vec<Submit>) -> Vec<Option<S
 }
 
 /// Has the leader carry out requests, and returns it.
-fn commit(world: &mut World, submits: &[Submit]) -> NodeId {
+fn commit(world: &mut World, submits: &[Request]) -> NodeId {
     let at = await_leader(world);
     for submit in submits {
         run_ms(world, 100);
@@ -67,8 +68,8 @@ fn a_leader_without_a_majority_refuses_nothing_finally() {
         on(3, "a", create(2)),
         on(4, "b", Action::Delete),
         batch(2),
-        World::request(RequestId::Trim { before: 3 }, Vec::new()),
-        World::request(RequestId::Member(MemberRequest::Remove { node: node(4) }), Vec::new()),
+        trim_request(3),
+        Request::new(Command::Member(MemberRequest::Remove { node: node(4) })),
     ];
     let last = world.status(leader).unwrap().last;
     for why in refusals(&mut world, leader, wrong.clone()) {

@@ -33,6 +33,9 @@ fn backup() -> Vec<Entry> {
     entries
 }
 
+/// The first start raises it.
+const VERSION_OF_BACKUP: u32 = 3;
+
 fn restore(disk: &MemDisk, entries: &[Entry]) -> Result<(), RestoreError> {
     restore_as(disk, entries, 2)
 }
@@ -40,7 +43,7 @@ fn restore(disk: &MemDisk, entries: &[Entry]) -> Result<(), RestoreError> {
 fn restore_as(disk: &MemDisk, entries: &[Entry], generation: u64) -> Result<(), RestoreError> {
     let mut log = Restoring::begin(disk.clone(), WorldConfig::new(3, 1).wal())?;
     entries.iter().try_for_each(|entry| log.append(entry.clone()))?;
-    log.finish(7, generation, VERSION_MIN).map(drop)
+    log.finish(7, generation, VERSION_OF_BACKUP).map(drop)
 }
 
 fn check_goes_on(world: &mut World, last: u128) {

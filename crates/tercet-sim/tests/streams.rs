@@ -22,9 +22,9 @@ use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, Random};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Action, CleaningStatus, Fence, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, ReadError,
-    Reading, Replica, RequestId, Retention, Sequence, Start, StreamError, StreamRefusal, Submit,
-    SubmitError, TrimTo, Unlisted, VERSION_GROUPS, VERSION_STREAMS, recover, survey,
+    Action, CleaningStatus, Command, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Order,
+    ReadError, Reading, Replica, Request, RequestId, RequestName, Retention, Sequence, Start,
+    StreamError, StreamRefusal, SubmitError, TrimTo, Unlisted, VERSION_MIN, recover, survey,
 };
 use tercet_sim::swarm::{self, Limits, Met, Options, sometimes};
 use tercet_sim::{Answer, Link, World, WorldConfig};
@@ -32,7 +32,7 @@ use tercet_wal::{CrashSurvival, Disk as _};
 
 use crate::support::{
     Wipe, await_answer, await_leader, converged, formed, lines, node, restart_wiped, run_ms,
-    run_until, share, start, submit_anywhere, values, wipe,
+    run_until, share, start, submit_anywhere, trim_request, values, values_request, wipe,
 };
 
 const SEGMENT_BYTES: u64 = 160 << 10;
@@ -68,8 +68,8 @@ fn refusal(stream: &str, why: StreamRefusal) -> SubmitError {
     SubmitError::Stream(StreamError { stream: name(stream), why })
 }
 
-fn request(key: u128, operations: Vec<Operation>) -> Submit {
-    Submit { operations, ..World::request(key.into(), Vec::new()) }
+fn request(key: u128, operations: Vec<Operation>) -> Request {
+    Request::with_label(key.into(), operations)
 }
 
 /// A world, and all values that each of its streams has got.
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// Repeats a request until a leader decides it.
-    fn send(&mut self, submit: &Submit) -> Result<Vec<u64>, SubmitError> {
+    fn send(&mut self, submit: &Request) -> Result<Vec<u64>, SubmitError> {
         for _ in 0..100 {
             let leader = await_leader(&mut self.world);
             let op = self.world.submit_all(leader, vec![submit.clone()])[0];
@@ -100,7 +100,7 @@ impl Cluster {
                 Answer::Refused { why, .. } => return Err(why),
             }
         }
-        panic!("{:?} is not decided", submit.request);
+        panic!("{:?} is not decided", submit.name);
     }
 
     fn ask(&mut self, operations: Vec<Operation>) -> Result<Vec<u64>, SubmitError> {
@@ -114,7 +114,7 @@ impl Cluster {
         let value = Bytes::from(format!("{stream} {} {}", self.keys, "x".repeat(bytes)));
         let next = self.written.get(stream).map_or(0, Vec::len) as u64 + 1;
         let submit = match stream {
-            "default" => World::request(self.keys.into(), vec![value.clone()]),
+            "default" => values_request(self.keys, vec![value.clone()]),
             _ => request(self.keys, vec![append(stream, value.clone(), Some(next))]),
         };
         self.send(&submit)?;
@@ -247,8 +247,7 @@ fn quiet_streams_are_kept_beside_a_busy_one() {
         ["once", "quiet", "default"].iter().for_each(|stream| cluster.check(stream, 1));
         cluster.check("busy", 596);
         assert_eq!(cluster.send(&first), Ok(vec![1]), "a retry gets its first answer");
-        let other =
-            Submit { operations: vec![append("two", "only".into(), None)], ..first.clone() };
+        let other = request(1 << 64, vec![append("two", "only".into(), None)]);
         assert_eq!(cluster.send(&other), Err(SubmitError::KeyReused));
         cluster.lose_derived_files();
     }
@@ -556,19 +555,9 @@ fn a_recovery_keeps_what_an_incomplete_survivor_has() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn streams_and_positions_are_limited() {
-    assert_eq!(fill_the_catalog(VERSION_GROUPS), (15_791, 9_873), "5 MiB each");
-}
-
-#[test]
-fn version_3_keeps_its_limits() {
-    assert_eq!(fill_the_catalog(VERSION_STREAMS), (12_557, 4_080), "4 MiB and 2 MiB");
-}
-
-/// Checks a full catalog in a cluster of this version. Returns how many streams and positions it has taken.
-fn fill_the_catalog(version: u32) -> (usize, usize) {
     let mut cluster = Cluster { world: World::new(config(8)), written: BTreeMap::new(), keys: 0 };
     for id in cluster.world.node_ids() {
-        cluster.world.set_program(id, version);
+        cluster.world.set_program(id, VERSION_MIN);
         start(&mut cluster.world, id);
     }
     let long = |number: usize| format!("{number:0249}");
@@ -605,7 +594,7 @@ fn fill_the_catalog(version: u32) -> (usize, usize) {
     let too_many = (0..=OPERATIONS_MAX).map(|_| position(1, Some(1))).collect();
     let refused = cluster.ask(too_many).unwrap_err();
     assert!(format!("{refused:?}").contains("too many parts"), "{refused:?}");
-    (streams, positions)
+    assert_eq!((streams, positions), (15_791, 9_873), "5 MiB each");
 }
 
 #[test]
@@ -635,31 +624,6 @@ fn drafts_that_the_core_refuses_leave_no_trace() {
     cluster.written.get_mut("a").unwrap().extend([large.clone(), large, "small".into()]);
     cluster.settle();
     cluster.check("a", 1);
-}
-
-#[test]
-fn streams_wait_for_the_upgrade() {
-    let mut cluster = Cluster { world: World::new(config(10)), written: BTreeMap::new(), keys: 0 };
-    for id in cluster.world.node_ids() {
-        cluster.world.set_program(id, VERSION_STREAMS - 1);
-        start(&mut cluster.world, id);
-    }
-    cluster.write("default", 3, 10);
-    for id in cluster.world.node_ids() {
-        assert_eq!(cluster.try_write("new", 10), Err(SubmitError::UpgradeNeeded));
-        cluster.world.crash(id, CrashSurvival::None);
-        cluster.world.set_program(id, VERSION_STREAMS);
-        start(&mut cluster.world, id);
-        cluster.settle();
-    }
-    assert_eq!(cluster.try_write("new", 10), Err(SubmitError::UpgradeNeeded));
-    cluster.check("default", 1);
-    let leader = await_leader(&mut cluster.world);
-    assert!(!cluster.world.replica(leader).unwrap().uses_streams());
-    assert!(cluster.world.upgrade(leader).unwrap().is_raised);
-    cluster.write("new", 1, 10);
-    cluster.settle();
-    ["default", "new"].iter().for_each(|stream| cluster.check(stream, 1));
 }
 
 #[test]
@@ -710,43 +674,39 @@ fn a_leader_that_cannot_write_refuses_a_deletion() {
 }
 
 #[test]
-fn a_fence_admits_nothing_after_a_refusal_or_in_another_term() {
+fn a_connection_appends_nothing_after_a_refusal_or_in_another_term() {
     let mut cluster = Cluster::new(config(1));
     cluster.write("a", 1, 0);
-    let behind = |fence: &Fence, expect_next| Submit {
-        operations: vec![append("a", Bytes::new(), expect_next)],
-        fence: Some(fence.clone()),
-        ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
+    let over = |connection, number, expect_next| Request {
+        order: Order { term: None, place: Some((connection, number)) },
+        ..Request::of([append("a", Bytes::new(), expect_next)])
     };
-    let (fence, leader) = (Fence::default(), await_leader(&mut cluster.world));
-    let submits = [None, Some(9), None].map(|expect_next| behind(&fence, expect_next));
-    let ops = cluster.world.submit_all(leader, submits.into());
+    let leader = await_leader(&mut cluster.world);
+    let requests = vec![over(1, 0, None), over(1, 1, Some(9)), over(1, 2, None)];
+    let ops = cluster.world.submit_all(leader, requests);
     let answers: Vec<_> = ops.into_iter().map(|op| await_answer(&mut cluster.world, op)).collect();
     assert!(matches!(answers[0], Answer::Submitted(_)), "{answers:?}");
     assert!(matches!(answers[2], Answer::Refused { why: SubmitError::Fenced, .. }), "{answers:?}");
-    fence.renew();
-    assert_eq!(cluster.send(&behind(&fence, None)), Err(SubmitError::Fenced));
 
-    let (busy, idle) = (Fence::default(), Fence::default());
-    assert_eq!(cluster.send(&behind(&busy, None)), Ok(vec![3]));
-    assert_eq!(cluster.send(&behind(&idle, None)), Ok(vec![4]));
+    let busy = 2;
+    let idle = 3;
+    assert_eq!(cluster.send(&over(busy, 0, None)), Ok(vec![3]));
+    assert_eq!(cluster.send(&over(idle, 0, None)), Ok(vec![4]));
     cluster.world.crash(leader, CrashSurvival::None);
     run_ms(&mut cluster.world, 2_000);
-    idle.renew();
-    assert_eq!(cluster.send(&behind(&busy, None)), Err(SubmitError::Fenced));
-    assert_eq!(cluster.send(&behind(&idle, None)), Ok(vec![5]));
+    assert_eq!(cluster.send(&over(busy, 1, None)), Err(SubmitError::Fenced));
+    assert_eq!(cluster.send(&over(idle, 0, None)), Ok(vec![5]));
 }
 
 /// After the wipes, each node knows the producer only from a head.
 #[test]
 fn a_repeated_batch_is_recognised_after_its_entry_was_cleaned() {
     let mut cluster = Cluster::new(config(2));
-    let unlisted = |request| World::request(RequestId::Unlisted(request), Vec::new());
-    let batch = |first| Submit {
-        operations: vec![append("a", Bytes::new(), None)],
-        ..unlisted(Unlisted::Batch(Sequence { producer: 7, epoch: 0, first }))
+    let batch = |first| Request {
+        name: RequestName::Producer(Sequence { producer: 7, epoch: 0, first }),
+        ..Request::of([append("a", Bytes::new(), None)])
     };
-    cluster.send(&unlisted(Unlisted::Register(7))).unwrap();
+    cluster.send(&Request::new(Command::Register { producer: 7 })).unwrap();
     assert_eq!(cluster.send(&batch(0)), Ok(vec![1]));
     cluster.churn(10, &[]);
     cluster.settle();

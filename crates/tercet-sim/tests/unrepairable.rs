@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
 use tercet_replica::{
-    Action, IdentityState, Operation, Reading, Retention, Start, Submit, recover, survey,
+    Action, IdentityState, Operation, Reading, Request, Retention, Start, recover, survey,
 };
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk, DiskFile, MemDisk};
@@ -12,7 +12,7 @@ use crate::recover::{check_goes_on, crash_all, make_survivor, start_all};
 use crate::scrub::place;
 use crate::support::{
     await_answer, await_leader, converged, for_seeds, formed, identity, node, read, run_ms,
-    run_until, submit_anywhere, value,
+    run_until, submit_anywhere, value, values_request,
 };
 
 fn record(number: usize) -> Bytes {
@@ -75,7 +75,7 @@ fn a_single_node_goes_on_after_each_power_cut() {
     for seed in 0..400 {
         let (mut world, records) = filled(1, seed, 1 + usize::try_from(seed % 11).unwrap());
         world.crash_in_write(node(1), 2, CrashSurvival::Random(seed));
-        let request = |id: u128| World::request(id.into(), vec![value("x".repeat(300))]);
+        let request = |id: u128| values_request(id, vec![value("x".repeat(300))]);
         let ops = world.submit_all(node(1), (100..103).map(request).collect());
         run_ms(&mut world, 100);
         assert_eq!(world.answer(ops[0]), Some(&Answer::Unknown), "seed {seed}");
@@ -213,9 +213,9 @@ fn streams_go_on_after_a_cut_anywhere_in_a_cleaned_log() {
     let (id, mut keys, mut cuts) = (node(1), 0_u128.., 0);
     let mut ask = |world: &mut World, stream: &str, action| {
         let operations = vec![Operation::new(stream.parse().unwrap(), action)];
-        let request = World::request(keys.next().unwrap().into(), Vec::new());
+        let request = Request::with_label(keys.next().unwrap().into(), operations);
         run_ms(world, 30);
-        let op = world.submit_all(id, vec![Submit { operations, ..request }])[0];
+        let op = world.submit_all(id, vec![request])[0];
         let answer = await_answer(world, op);
         assert!(matches!(answer, Answer::Submitted(_)), "{answer:?}");
     };

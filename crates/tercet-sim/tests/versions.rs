@@ -2,8 +2,8 @@
 
 use tercet_raft::{Envelope, Index, Message, NodeId, NodeSet, Time};
 use tercet_replica::{
-    Fatal, MemberRequest, OpenError, PeerMessage, Replica, ReplicaConfig, Unsupported,
-    UpgradeError, VERSION_MAX, VERSION_MIN, Versions, meta_of,
+    Fatal, Identity, MemberRequest, OpenError, PeerMessage, Replica, ReplicaConfig, Unsupported,
+    UpgradeError, VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions, meta_of,
 };
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::{Batch, CrashSurvival, Entry, EntryHeader, MemDisk, Wal};
@@ -68,6 +68,39 @@ fn a_new_cluster_whose_maker_is_wiped_at_once_needs_an_upgrade() {
     assert_eq!(versions(&mut world), [VERSION_MIN; 3]);
     assert_eq!([upgrade(&mut world), upgrade(&mut world)], [Ok(true), Ok(false)]);
     assert_eq!(versions(&mut world), [VERSION_MAX; 3]);
+}
+
+#[test]
+fn a_directory_of_an_earlier_version_rises_whenever_the_power_fails() {
+    let mut world = formed(WorldConfig::new(3, 1));
+    submit_anywhere(&mut world, 1, &[value("first")]);
+    assert!(run_until(&mut world, 5_000, converged));
+    let mut config = ReplicaConfig::new(node(1), world.node_ids(), "lab".to_owned());
+    config.wal = world.config().wal();
+    let last = world.status(node(1)).unwrap().last;
+    let open =
+        |disk: &MemDisk| Replica::open(disk.clone(), config.clone(), None, &mut || 9, Time(0));
+
+    for version in VERSION_FIRST..VERSION_MIN {
+        let mut old = world.disk(node(1)).after_crash(CrashSurvival::All);
+        let (current, count) = Identity::load(&mut old).unwrap().unwrap();
+        Identity { version, ..current.clone() }.store(&mut old, count + 1).unwrap();
+        let raised = Identity { version: VERSION_MIN, ..current };
+        for steps in 0.. {
+            let disk = old.after_crash(CrashSurvival::All);
+            disk.crash_after(Some(steps));
+            let is_done = open(&disk).is_ok();
+            for seed in 0..8 {
+                let replica = open(&disk.after_crash(CrashSurvival::Random(seed))).unwrap();
+                assert_eq!(replica.identity(), &raised, "from {version}, after {steps} steps");
+                assert_eq!(replica.raft().unwrap().last(), last);
+            }
+            if is_done {
+                assert!(steps >= 4, "both copies are written and synced");
+                break;
+            }
+        }
+    }
 }
 
 #[test]

@@ -26,10 +26,7 @@ fn run(input: &[u8]) {
     assert_eq!(Snapshot::decode(&snapshot.encode()).as_ref(), Some(&snapshot));
     let (mut coordinator, cluster_generation) =
         (Coordinator::<()>::new(TICK), snapshot.cluster_generation);
-    coordinator.lead(
-        Duration::ZERO,
-        Some(Leadership { term: 1, cluster_generation, stores_groups: true }),
-    );
+    coordinator.lead(Duration::ZERO, Some(Leadership { term: 1, cluster_generation }));
     for now in (0..10).map(|step| step * TICK) {
         coordinator.tick(now, |()| false);
         while let Some(output) = coordinator.poll() {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{NodeId, Time};
 use tercet_replica::{
-    Acquisition, Action, ClientName, Header, Holder, Name, NewRecord, Operation, QueueAction,
-    Reading, RecordBatch, RecordPage, Replica, ReplicaConfig, RestoreError, Restoring, Retention,
-    Start, Submit, TrimTo, VERSION_MAX, Verdict, first_seq_after,
+    Acquisition, Action, Header, Holder, Name, NewRecord, Operation, QueueAction, Reading,
+    RecordBatch, RecordPage, Replica, ReplicaConfig, Request, RestoreError, Restoring, Retention,
+    Start, TrimTo, VERSION_MAX, Verdict, first_seq_after,
 };
 use tercet_wal::{Entry, MemDisk, Wal, WalOptions};
 
@@ -63,25 +63,15 @@ impl Node {
         while self.replica.poll_effect().is_some() {}
     }
 
-    fn submit(&mut self, records: Vec<Bytes>, operations: Vec<Operation>) {
+    fn submit(&mut self, operation: Operation) {
         self.requests += 1;
-        let (client, request) = (ClientName::ANONYMOUS, self.requests.into());
-        let submit = Submit {
-            tag: 1,
-            records,
-            operations,
-            client,
-            request,
-            expect_next: None,
-            wait_all: false,
-            fence: None,
-        };
-        self.replica.submit(self.now, 1000, vec![submit]).expect("the disk is well");
+        let request = Request::with_label(self.requests.into(), vec![operation]);
+        self.replica.request(self.now, 1000, vec![(1, request)]).expect("the disk is well");
         self.settle();
     }
 
     fn change(&mut self, stream: &str, action: Action) {
-        self.submit(Vec::new(), vec![Operation::new(stream.parse().expect("a name"), action)]);
+        self.submit(Operation::new(stream.parse().expect("a name"), action));
     }
 
     /// Fills the stream `b` until the log is cleaned, and deletes it.
@@ -157,7 +147,7 @@ fn seeds() -> Vec<Vec<u8>> {
         Header { name: "h".to_owned(), value: bytes("v") },
         Header { name: "h".to_owned(), value: None },
     ];
-    node.submit(vec!["plain".into()], Vec::new());
+    node.submit(Operation::of_values(vec!["plain".into()], None));
     node.change(
         "a",
         append(NewRecord {
@@ -167,7 +157,7 @@ fn seeds() -> Vec<Vec<u8>> {
             time_ms: Some(7),
         }),
     );
-    node.submit(vec!["default".into()], Vec::new());
+    node.submit(Operation::of_values(vec!["default".into()], None));
     node.change("b", Action::Create(Retention { records: Some(1), ..Retention::default() }));
     let consumer = "c".parse().expect("a name");
     node.change(

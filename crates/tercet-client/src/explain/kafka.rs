@@ -6,9 +6,6 @@ use std::net::SocketAddr;
 use super::Cluster;
 use crate::v1::StatusResponse;
 
-/// The version of a cluster from which it has streams.
-const VERSION_STREAMS: u32 = 3;
-
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
@@ -144,13 +141,6 @@ impl Cluster<'_> {
 
     pub(super) fn kafka_cautions(&self) -> Vec<String> {
         let mut cautions = Vec::new();
-        // A node without a log does not know the cluster's version, so only the leader's counts.
-        let is_old = self.leads() && self.view.cluster_version < VERSION_STREAMS;
-        if is_old && self.brokers().next().is_some() {
-            cautions.push(
-                "Kafka's clients need a newer version of the cluster: tercet upgrade.".to_owned(),
-            );
-        }
         let could_lead = |slot| self.votes(slot) && !(self.leads() && slot == self.view.node);
         for status in self.known.iter().filter(|status| could_lead(status.node)) {
             cautions.extend(self.fault(status).map(|Fault { what, whom, flag }| {

@@ -278,7 +278,7 @@ impl<W> Durable<W> {
     }
 
     /// Notes that the log does not have this group as it is, although nothing has changed in it.
-    pub(super) fn store_again(&mut self) {
+    fn store_again(&mut self) {
         if let Some(group) = &mut self.group {
             group.revision += 1;
             self.fence.1 = group.revision;
@@ -348,30 +348,25 @@ impl<W> Durable<W> {
             assert!(revision > self.committed, "a new generation is a change that is stored");
             self.fence = (group.fence(), revision);
         }
-        if revision > self.committed {
-            if !step.lead.stores_groups {
-                group.check_invariants();
-                (self.committed, self.sent) = (revision, revision);
-            } else if now + PACE_BURST >= self.paced_until
-                && let Some(ticket) = self.attempts.begin(step.shared)
-            {
-                group.check_invariants();
-                (self.sent, self.sent_fence) = (revision, self.fence.0);
-                let stored = group.stored(step.lead.cluster_generation);
-                if let (State::Consumer, Some(members)) = (group.state, &stored.members) {
-                    let bytes =
-                        u32::try_from(members.len()).expect("the size of a group is limited");
-                    self.paced_until = self.paced_until.max(now) + PACE_PER_BYTE * bytes;
-                }
-                step.shared.outputs.push_back(Output::Store {
-                    ticket,
-                    term: step.lead.term,
-                    group: name(),
-                    owner: group.owner.clone(),
-                    stored,
-                    failures: self.attempts.failures,
-                });
+        if revision > self.committed
+            && now + PACE_BURST >= self.paced_until
+            && let Some(ticket) = self.attempts.begin(step.shared)
+        {
+            group.check_invariants();
+            (self.sent, self.sent_fence) = (revision, self.fence.0);
+            let stored = group.stored(step.lead.cluster_generation);
+            if let (State::Consumer, Some(members)) = (group.state, &stored.members) {
+                let bytes = u32::try_from(members.len()).expect("the size of a group is limited");
+                self.paced_until = self.paced_until.max(now) + PACE_PER_BYTE * bytes;
             }
+            step.shared.outputs.push_back(Output::Store {
+                ticket,
+                term: step.lead.term,
+                group: name(),
+                owner: group.owner.clone(),
+                stored,
+                failures: self.attempts.failures,
+            });
         }
         assert!(self.committed <= self.sent && self.sent <= revision);
         let deadline = now + WAIT_MAX;

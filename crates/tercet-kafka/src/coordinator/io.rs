@@ -19,8 +19,6 @@ pub struct Leadership {
     pub term: u64,
     /// The generation of the cluster, which a restore or a recovery raises.
     pub cluster_generation: u64,
-    /// Whether the cluster's version can store groups.
-    pub stores_groups: bool,
 }
 
 /// The name of a client, and the topics that it may read.

@@ -89,8 +89,7 @@ impl<W> Coordinator<W> {
     /// Says whether this node leads. Call it when that changes, or before each other input.
     pub fn lead(&mut self, now: Duration, lead: Option<Leadership>) {
         self.pass_time(now);
-        let identity = |lead: Leadership| (lead.term, lead.cluster_generation);
-        let ended = self.term.take_if(|term| Some(identity(term.lead)) != lead.map(identity));
+        let ended = self.term.take_if(|term| Some(term.lead) != lead);
         self.shared.topics.take_if(|_| ended.is_some());
         let groups = ended.into_iter().flat_map(|term| term.groups.into_values());
         let refuse = |waiter| Output::Respond(waiter, Answer::Refused(Code::NotCoordinator));
@@ -102,9 +101,6 @@ impl<W> Coordinator<W> {
             discovery: Some(Attempts::default()),
             unloaded: BTreeSet::new(),
         });
-        if lead.stores_groups {
-            term.begin_storing(&mut self.shared);
-        }
         term.discover(&mut self.shared);
     }
 
@@ -167,10 +163,6 @@ impl<W> Coordinator<W> {
     pub fn loaded(&mut self, now: Duration, ticket: Ticket, name: &str, loaded: Loaded) {
         self.pass_time(now);
         let Some(term) = &mut self.term else { return };
-        // The caller may learn of an upgrade later than this read has.
-        if matches!(loaded, Loaded::Found(_) | Loaded::Unreadable(_)) {
-            term.begin_storing(&mut self.shared);
-        }
         let Some(durable) = term.groups.get_mut(name) else { return };
         durable.loaded(
             &mut Step { name, lead: term.lead, shared: &mut self.shared },
@@ -276,18 +268,5 @@ impl<W> Term<W> {
     fn discover(&mut self, shared: &mut Shared<W>) {
         let ticket = self.discovery.as_mut().and_then(|attempts| attempts.begin(shared));
         shared.outputs.extend(ticket.map(Output::Discover));
-    }
-
-    /// Stores the running groups when the cluster's version has come to allow that.
-    fn begin_storing(&mut self, shared: &mut Shared<W>) {
-        if std::mem::replace(&mut self.lead.stores_groups, true) {
-            return;
-        }
-        for (name, durable) in &mut self.groups {
-            if durable.group.as_ref().is_some_and(|group| group.generation > 0) {
-                durable.store_again();
-                durable.settle(&mut Step { name, lead: self.lead, shared });
-            }
-        }
     }
 }

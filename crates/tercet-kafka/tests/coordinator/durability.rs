@@ -224,33 +224,6 @@ fn a_group_whose_members_are_lost_keeps_its_generation() {
 }
 
 #[test]
-fn running_groups_are_stored_when_the_version_allows_it() {
-    let mut world = World::of_version(false).stable(&two());
-    assert_eq!((world.commit("a", 1), world.stores), (Code::None, 0));
-    (world.lead.stores_groups, world.is_slow) = (true, true);
-    world.announce();
-    let commit = world.begin_commit(named("a"), 1);
-    assert!(world.waits(commit), "the log would refuse its generation");
-    world.catch_up();
-    assert_eq!(world.code(commit), Code::None);
-    world.change_leader();
-    assert_eq!(world.heartbeat(named("b"), 1), Code::None);
-
-    // A stored group proves the version.
-    world.lead.stores_groups = false;
-    world.change_leader();
-    world.leave(named("b"));
-    assert_eq!(world.stores, 2);
-}
-
-#[test]
-fn an_older_version_forgets_its_members_with_the_leader() {
-    let mut world = World::of_version(false).stable(&two());
-    world.change_leader();
-    assert_eq!((world.heartbeat(named("a"), 1), world.stores), (Code::UnknownMemberId, 0));
-}
-
-#[test]
 fn a_group_without_members_stays_in_memory_only_between_frequent_commits() {
     let mut world = World::new();
     world.commit("", -1);

@@ -98,14 +98,10 @@ fn ids(joined: &Joined) -> Vec<&str> {
 
 impl World {
     fn new() -> Self {
-        Self::of_version(true)
-    }
-
-    fn of_version(stores_groups: bool) -> Self {
         let mut world = Self {
             coordinator: Coordinator::new(DELAY),
             now: Duration::ZERO,
-            lead: Leadership { term: 0, cluster_generation: 1, stores_groups },
+            lead: Leadership { term: 0, cluster_generation: 1 },
             log: BTreeMap::new(),
             queued: VecDeque::new(),
             is_slow: false,
@@ -164,9 +160,7 @@ impl World {
                 }
                 Some(Output::Write(waiter, permit)) => {
                     let stored = self.log.get(&self.group).filter(|it| it.members.is_some());
-                    if self.lead.stores_groups {
-                        assert_eq!(permit.generation, stored.map(|it| it.generation));
-                    }
+                    assert_eq!(permit.generation, stored.map(|it| it.generation));
                     assert_eq!(permit.term, self.lead.term);
                     assert_eq!(self.results.insert(waiter, Ok(permit)), None, "a second answer");
                 }

@@ -23,7 +23,7 @@ use tercet_raft::{Incarnation, LogPos, NodeId, NodeSet};
 use tercet_streams::format::{get_text, put_text};
 use tercet_wal::{Disk, DiskFile};
 
-use crate::version::{VERSION_MAX, VERSION_MIN};
+use crate::version::{VERSION_FIRST, VERSION_MAX, VERSION_MIN};
 
 /// The offset of the second copy, and the space for each copy, in bytes.
 const COPY_BYTES: usize = 4096;
@@ -31,7 +31,7 @@ const HEAD_BYTES: usize = 24;
 const MAGIC: &[u8; 5] = b"TCTID";
 /// The format of release 0.1.0. It also read format 1, which ends before the generation.
 const FORMAT_EARLIEST: u8 = 2;
-/// The format of release 0.1.1, and of every cluster of [`VERSION_MIN`].
+/// The format of release 0.1.1, and of every cluster of [`VERSION_FIRST`].
 const FORMAT_UNVERSIONED: u8 = 4;
 /// The format whose body begins with 0, which is no slot, the format, and the cluster's version.
 const FORMAT: u8 = 5;
@@ -239,7 +239,7 @@ impl Identity {
     pub const fn format(&self) -> u8 {
         match (self.migration, self.version) {
             (Migration::Due, _) => FORMAT_EARLIEST,
-            (Migration::Done, VERSION_MIN) => FORMAT_UNVERSIONED,
+            (Migration::Done, VERSION_FIRST) => FORMAT_UNVERSIONED,
             (Migration::Done | Migration::Committed, _) => FORMAT,
         }
     }
@@ -314,7 +314,7 @@ impl Identity {
             }
             [0, found, ..] => return Err(IdentityError::OtherFormat { found: *found }),
             _ if matches!(format, 1 | FORMAT_EARLIEST | FORMAT_UNVERSIONED) => {
-                (format, VERSION_MIN)
+                (format, VERSION_FIRST)
             }
             _ => return Err(IdentityError::OtherFormat { found: format }),
         };
@@ -326,7 +326,7 @@ impl Identity {
             _ if format <= FORMAT_EARLIEST => Migration::Due,
             _ => Migration::Done,
         };
-        let version = version.max(VERSION_MIN);
+        let version = version.max(VERSION_FIRST);
         Ok(Self::decode_fields(body, format).map(|it| Self { version, migration, ..it }))
     }
 

@@ -359,7 +359,7 @@ mod tests {
         PeerMessage::Raft {
             cluster_id: 7,
             is_full: false,
-            versions: crate::Versions::FIRST,
+            versions: crate::Versions { cluster: crate::VERSION_MAX, program: crate::VERSION_MAX },
             envelope,
             entries: Vec::new(),
         }

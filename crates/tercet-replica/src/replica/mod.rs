@@ -71,7 +71,6 @@ use self::waiters::Waiters;
 use crate::config::ReplicaConfig;
 use crate::content::{
     LoggedContent, LoggedEntry, can_be_applied, check_known, logged_entry, metas_match,
-    must_not_commit,
 };
 use crate::error::{Fatal, fatal};
 use crate::forming::{FormMessage, Forming};
@@ -421,17 +420,16 @@ impl<D: Disk> Replica<D> {
                     return Ok(());
                 }
                 entries.iter().try_for_each(check_known).map_err(Fatal::Unsupported)?;
-                let matches = metas_match(&envelope, &entries);
-                let is_refused = |entry: &&Entry| {
-                    !matches && !can_be_applied(entry) || must_not_commit(&envelope, entry)
-                };
-                if let Some(entry) = entries.iter().find(is_refused) {
-                    log.rejections.note_dropped(now, from, entry.header.index, &mut self.effects);
-                    return Ok(());
-                } else if !matches {
-                    let text =
-                        format!("dropped a message of {from}: its entries are not what it says");
-                    self.effects.push_back(Effect::warning(text));
+                if !metas_match(&envelope, &entries) {
+                    if let Some(entry) = entries.iter().find(|entry| !can_be_applied(entry)) {
+                        let index = entry.header.index;
+                        log.rejections.note_dropped(now, from, index, &mut self.effects);
+                    } else {
+                        let text = format!(
+                            "dropped a message of {from}: its entries are not what it says"
+                        );
+                        self.effects.push_back(Effect::warning(text));
+                    }
                     return Ok(());
                 }
                 // A delayed message of an earlier term tells how the disk once was.

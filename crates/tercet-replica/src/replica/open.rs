@@ -41,7 +41,7 @@ use crate::migrate;
 use crate::restore::{RESTORED_FILE, RestoreState};
 use crate::revocations::Revocations;
 use crate::values::{FILE, LogStart};
-use crate::version::PeerVersions;
+use crate::version::{PeerVersions, VERSION_MIN};
 
 /// The size of the entries that are read at a time, in bytes.
 const READ_BYTES: u64 = 4 << 20;
@@ -93,6 +93,9 @@ impl<D: Disk> Replica<D> {
                 }
                 if identity.state == IdentityState::Removed {
                     return Err(OpenError::Removed { node: identity.node.slot() });
+                }
+                if identity.version < VERSION_MIN {
+                    effects.push_back(raise_version(&mut disk, &mut identity, &mut count)?);
                 }
                 (identity, count)
             }
@@ -612,6 +615,23 @@ fn adopt_restored<D: Disk>(
     identity.store(disk, 1)?;
     let removed = disk.sync_dir("").and_then(|()| disk.remove(RESTORED_FILE));
     removed.and_then(|()| disk.sync_dir("")).map_err(io("remove the file restored"))
+}
+
+/// Gives a directory of an earlier release the oldest version that this program runs. Returns a line for the log.
+///
+/// Only the identity changes. The catalog rises with the leader's next entry, so at the same index on all nodes.
+fn raise_version<D: Disk>(
+    disk: &mut D,
+    identity: &mut Identity,
+    count: &mut u64,
+) -> Result<Effect, OpenError> {
+    let old = std::mem::replace(&mut identity.version, VERSION_MIN);
+    *count += 1;
+    identity.store(disk, *count)?;
+    Ok(Effect::info(format!(
+        "the directory rose from cluster version {old} to {VERSION_MIN}: programs before 0.4.0 cannot open it, \
+         and are refused as peers"
+    )))
 }
 
 fn check_identity(identity: &Identity, config: &ReplicaConfig) -> Result<(), OpenError> {

@@ -35,8 +35,7 @@ pub(super) const fn is_read(request: &Request, answer: &Answer) -> bool {
         | SubmitError::KeyReused
         | SubmitError::Deleted(_)
         | SubmitError::KeyExpired
-        | SubmitError::Member(_)
-        | SubmitError::UpgradeNeeded => true,
+        | SubmitError::Member(_) => true,
         // A revocation counts before its commit (`revocations.rs`). After the others, a client retries.
         SubmitError::Revoked
         | SubmitError::NotLeader

@@ -22,13 +22,10 @@ use super::{Host, Log, Phase, Replica};
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
-use crate::{Command, NewRecord, Operation, Request};
+use crate::{NewRecord, Operation, Request};
 
 /// The time between two attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
-/// When small entries are refused, one more session is opened for so many bytes of a segment. Clients of release
-/// 0.3.0 need one for a deletion. Later ones take a key instead.
-const SEGMENT_BYTES_PER_SESSION: u64 = 16 << 10;
 
 /// Returns whether an entry may hold records, which a node with a full disk is spared.
 pub(super) const fn may_have_records(header: &EntryHeader) -> bool {
@@ -49,8 +46,6 @@ pub(super) struct Space {
     /// Whether the profile is the modern one. A leader of the paper does not hand over.
     is_modern: bool,
     transfer_at: Time,
-    /// The sessions that were opened since a small entry was last taken.
-    late_sessions: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -222,13 +217,7 @@ impl<D: Disk> Log<D> {
             return false;
         }
         if self.streams.takes_small_entries(&self.wal, request_bytes) {
-            self.space.late_sessions = 0;
             return true;
-        }
-        if matches!(request.command, Command::OpenSession { .. }) {
-            self.space.late_sessions += 1;
-            return self.space.late_sessions
-                <= self.wal.segment_bytes() / SEGMENT_BYTES_PER_SESSION;
         }
         request.write().is_some_and(|write| write.may_free_space())
     }

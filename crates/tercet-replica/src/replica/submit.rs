@@ -23,10 +23,9 @@ use crate::dedup::{LookupResult, RequestRecord};
 use crate::error::Fatal;
 use crate::io::{Effect, SubmitError};
 use crate::log_head::LogHead;
-use crate::version::VERSION_STREAMS;
 use crate::{
     Action, ClientName, Command, MemberRequest, Operation, Request, RequestId, StreamError,
-    StreamRefusal, Submit,
+    StreamRefusal,
 };
 
 const CATALOG_BEGINS: &str = "the log now has a catalog of streams and positions: retention.size counts \
@@ -98,23 +97,6 @@ impl<D: Disk> Replica<D> {
             log.handle(&mut host, Caller::of(tag, &request), &request, &mut group)?;
         }
         log.propose(&mut host, &mut group)
-    }
-
-    /// Does the same as [`Self::request`], for the types of release 0.2.0.
-    ///
-    /// # Errors
-    /// Returns [`Fatal`] if the replica must stop.
-    pub fn submit(
-        &mut self,
-        now: Time,
-        time_of_day_ms: u64,
-        submits: Vec<Submit>,
-    ) -> Result<(), Fatal> {
-        self.request(
-            now,
-            time_of_day_ms,
-            submits.into_iter().map(|it| (it.tag, it.into())).collect(),
-        )
     }
 }
 
@@ -286,14 +268,9 @@ impl<D: Disk> Log<D> {
 
     /// Lets the streams decide on a new request.
     fn decide(&mut self, origin: Origin<'_>, write: &Write<'_>) -> Result<Decision, SubmitError> {
-        if self.streams.begins_catalog(write) {
-            if self.versions.cluster < VERSION_STREAMS {
-                return Err(SubmitError::UpgradeNeeded);
-            }
-            // A trim without a catalog would remove records that the catalog names.
-            if !self.derived.trims.is_empty() {
-                return Err(SubmitError::CatchingUp);
-            }
+        // A trim without a catalog would remove records that the catalog names.
+        if self.streams.begins_catalog(write) && !self.derived.trims.is_empty() {
+            return Err(SubmitError::CatchingUp);
         }
         let request_bytes = self.derived.requests.table().bytes();
         let reserve = self.streams.new_reserve_bytes(&self.wal, request_bytes, write);

@@ -9,7 +9,6 @@
 
 mod label;
 mod member;
-mod released;
 
 use std::sync::Arc;
 
@@ -21,7 +20,6 @@ use tercet_streams::{
 
 pub use self::label::{KEY_BYTES_MAX, RequestId, Unlisted};
 pub use self::member::{ADDRESS_BYTES_MAX, MemberRequest};
-pub use self::released::{Fence, Submit};
 
 /// A request of a client. It is cheap to clone, so that it can be sent again.
 #[derive(Clone, Debug)]

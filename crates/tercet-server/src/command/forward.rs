@@ -11,9 +11,8 @@ use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail, v1};
 use tercet_raft::NodeId;
 use tercet_replica::{
-    Action, Catalog, ClientName, ExpectedSettings, LiveKey, Operation, PARTITIONS_MAX,
-    PARTITIONS_MAX_V4, Reach, Request, RequestId, StreamError, StreamRefusal, Submitted,
-    VERSION_GROUPS, VERSION_KAFKA_4, plain,
+    Catalog, ClientName, ExpectedSettings, LiveKey, Operation, Reach, Request, RequestId,
+    Submitted, plain,
 };
 
 use super::limits::check_parts;
@@ -133,37 +132,6 @@ pub(crate) struct ForwardReply {
     pub(crate) result: Result<Submitted, ApiError>,
 }
 
-impl WireSubmit {
-    /// Returns whether only a cluster with streams understands this.
-    pub(crate) fn needs_streams(&self) -> bool {
-        !self.operations.is_empty()
-            || matches!(RequestId::from_bytes(&self.request), Some(RequestId::Unlisted(_)))
-    }
-}
-
-/// Returns the refusal of a request that the leader of a cluster with this version may not understand.
-pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError> {
-    let is_new = |it: &&Operation| {
-        matches!(&it.action, Action::Position { consumer, .. } if !consumer.is_simple() || consumer.as_str().contains(':'))
-            || matches!(
-                it.action,
-                Action::Settings(_)
-                    | Action::CreateWith(..)
-                    | Action::Compact
-                    | Action::RequireIdle { .. }
-            )
-    };
-    let is_newer = |it: &Operation| {
-        matches!(it.action, Action::GroupSettings(..) | Action::Queue(..))
-            || matches!(it.action, Action::Partition { count, .. } if (PARTITIONS_MAX_V4 + 1..=PARTITIONS_MAX).contains(&count))
-    };
-    let is_beyond = |it: &&Operation| {
-        version < VERSION_GROUPS && is_new(it) || version < VERSION_KAFKA_4 && is_newer(it)
-    };
-    let stream = request.operations().iter().find(is_beyond)?.stream.clone();
-    Some(super::stream_error(&StreamError { stream, why: StreamRefusal::UpgradeNeeded }))
-}
-
 /// The first version whose programs know that a bare name means the whole topic.
 pub(crate) const VERSION_WHOLE_TOPICS: u32 = 6;
 
@@ -182,7 +150,7 @@ pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Op
     Some(super::of_stream(topic, ApiError::new(Reason::UpgradeNeeded, why)))
 }
 
-/// Plain values and trims of `default` go in the form that leaders of all releases understand.
+/// Plain values and trims of `default` go in a short form of their own.
 pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> WireSubmit {
     let (label, plain) = (request.label(), plain::as_append(request.operations()));
     let is_plain = plain.is_some() || matches!(label, RequestId::Trim { .. });
@@ -335,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_comes_back_and_only_a_plain_one_suits_an_older_program() {
+    fn a_request_comes_back() {
         let (key, values) = (RequestId::from(77), vec![Bytes::from_static(b"a"), Bytes::new()]);
         let for_topic = |reach| Operation {
             stream: "users".parse().unwrap(),
@@ -344,19 +312,18 @@ mod tests {
         };
         let live_keys = vec![LiveKey { record: 1, partition: 3 }];
         let reaches = [Reach::Topic, Reach::Searched(Vec::new()), Reach::Searched(live_keys)];
-        for (label, operations, needs_streams) in [
-            (key.clone(), reaches.map(for_topic).into(), true),
-            (key.clone(), crate::command::steps::of_each_kind(), true),
-            (key.clone(), vec![Operation::of_values(values, Some(3))], false),
-            (key, Vec::new(), false),
-            (RequestId::Trim { before: 9 }, Vec::new(), false),
-            (RequestId::Unlisted(tercet_replica::Unlisted::Register(4)), Vec::new(), true),
+        for (label, operations) in [
+            (key.clone(), reaches.map(for_topic).into()),
+            (key.clone(), crate::command::steps::of_each_kind()),
+            (key.clone(), vec![Operation::of_values(values, Some(3))]),
+            (key, Vec::new()),
+            (RequestId::Trim { before: 9 }, Vec::new()),
+            (RequestId::Unlisted(tercet_replica::Unlisted::Register(4)), Vec::new()),
         ] {
             let client = "billing".parse().unwrap();
             let request =
                 Request { client, wait_all: true, ..Request::with_label(label, operations) };
             let wire = encode_submit(8, &request, Instant::now());
-            assert_eq!(wire.needs_streams(), needs_streams);
             let (id, back) = decode_submit(wire.encode_to_vec().into());
             let back = back.unwrap();
             assert_eq!((id, back.client, back.wait_all), (8, request.client, true));

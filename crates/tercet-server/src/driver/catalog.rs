@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_raft::RoleKind;
-use tercet_replica::{Catalog, Ends, Isolation, Name, ReadError, Touched, VERSION_STREAMS};
+use tercet_replica::{Catalog, Ends, Isolation, Name, ReadError, Touched};
 use tokio::sync::{Notify, watch};
 
 use super::Driver;
-use super::errors::upgrade_needed;
 use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
 use crate::command::{Bounds, View, lost_state, read_error};
@@ -85,16 +84,11 @@ impl CatalogWaiters {
 }
 
 impl Driver<'_> {
-    pub(super) fn has_streams(&self) -> bool {
-        self.replica.versions().cluster >= VERSION_STREAMS
-    }
-
     /// Checks that this node can know of streams other than `default`.
     pub(super) fn check_streams(&self) -> Result<(), ApiError> {
         match self.replica.raft() {
             None => Err(self.no_leader()),
-            Some(_) if self.has_streams() => Ok(()),
-            Some(_) => Err(upgrade_needed()),
+            Some(_) => Ok(()),
         }
     }
 
@@ -106,7 +100,7 @@ impl Driver<'_> {
     /// Serves a request whose barrier is confirmed, as soon as the catalog shows all that is applied now.
     pub(super) fn await_catalog(&mut self, waiter: BarrierWaiter) {
         let applied = self.replica.applied_index();
-        if !self.has_streams() || self.replica.catalog_index() >= applied {
+        if self.replica.catalog_index() >= applied {
             self.serve_waiter(waiter);
         } else {
             self.catalog.requests.push_back((applied, Instant::now() + CATALOG_TIMEOUT, waiter));

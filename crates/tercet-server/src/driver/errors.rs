@@ -202,7 +202,6 @@ impl Driver<'_> {
                  whether it was appended, and open another session",
             ),
             SubmitError::Stream(error) => stream_error(&error),
-            SubmitError::UpgradeNeeded => upgrade_needed(),
             SubmitError::NoReserve { bytes } => {
                 let why = format!(
                     "streams need {} MiB of free space above storage.disk_reserve on the leader, to \
@@ -311,10 +310,4 @@ MemberError::NoQuorumAfter { missing } => {
         }
     };
     ApiError::new(reason, why)
-}
-
-pub(super) fn upgrade_needed() -> ApiError {
-    let why = "the version of this cluster has no streams: install this program on all nodes, and run \
-               tercet upgrade";
-    ApiError::new(Reason::UpgradeNeeded, why)
 }

@@ -7,7 +7,6 @@ use tercet_raft::{NodeId, Profile};
 use tercet_replica::{Fatal, Request, Submitted};
 use tokio::sync::oneshot;
 
-use super::errors::upgrade_needed;
 use super::view::profile_name;
 use super::{Driver, ReplyTo};
 use crate::command::Answered;
@@ -34,9 +33,7 @@ pub(super) struct PeerLink {
     pub(super) kafka: KafkaAddresses,
     /// Why a link failed last; empty if all links are up.
     pub(super) error: String,
-    /// The version of the protocol on the last link that came up.
-    pub(super) protocol: u32,
-    /// When that link came up.
+    /// When the last link came up.
     pub(super) since: Option<Instant>,
     /// The variant of Raft that the peer named on that link.
     pub(super) profile: Option<Profile>,
@@ -138,15 +135,6 @@ impl Driver<'_> {
         }
         let id = self.tag();
         let message = forward::encode_submit(id, request, deadline);
-        // The leader may run a program that knows no operations.
-        if !self.has_streams() && message.needs_streams() {
-            let _ = reply.send(Err(upgrade_needed()).into());
-            return;
-        }
-        if let Some(error) = forward::beyond_version(request, self.replica.versions().cluster) {
-            let _ = reply.send(Err(error).into());
-            return;
-        }
         let program = self.replica.program_version_of(peer, self.now());
         if program.is_some_and(|version| version < forward::VERSION_WHOLE_TOPICS)
             && let Ok(Some(error)) =
@@ -221,7 +209,7 @@ impl Driver<'_> {
                 link.up += 1;
                 link.client_address = remote.client_address;
                 link.kafka = remote.kafka;
-                (link.protocol, link.since) = (remote.protocol, Some(Instant::now()));
+                link.since = Some(Instant::now());
                 link.profile = remote.profile;
                 if link.is_up() {
                     link.error.clear();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tercet_client::v1;
 use tercet_replica::{
     Catalog, Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, Table,
-    TransactionRefusal, VERSION_GROUPS,
+    TransactionRefusal,
 };
 use tercet_text::show_size;
 
@@ -40,9 +40,8 @@ pub(super) struct RoomRefusals {
 }
 
 /// Says how full a table is, who fills it, and what frees it.
-fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String {
+fn describe(Room { table, used, limit, largest }: &Room) -> String {
     let remedy = match table {
-        _ if version < VERSION_GROUPS => "tercet upgrade makes more room",
         Table::Streams => "delete those that are not needed (tercet stream delete)",
         Table::Offsets => {
             "delete those of consumers that are gone (tercet groups, then tercet consumer prune --idle 7d --name-prefix TEXT)"
@@ -160,7 +159,7 @@ impl Driver<'_> {
                 "the writers of {stream}{others} are slowed until indexing, compaction and cleaning catch up"
             )
         });
-        full.map(|room| describe(&room, self.replica.versions().cluster))
+        full.map(|room| describe(&room))
             .chain(obstacle)
             .chain(outrun.map(|(stream, _)| describe_outrun(stream)))
             .chain(slowed)
@@ -234,7 +233,7 @@ impl Driver<'_> {
         }
         *logged = Some(Instant::now());
         let room = self.rooms().find(|room| room.table == table);
-        if let Some(text) = room.map(|room| describe(&room, self.replica.versions().cluster)) {
+        if let Some(text) = room.map(|room| describe(&room)) {
             self.warn(format!("a request is refused, because {text}"));
         }
     }
@@ -248,11 +247,11 @@ mod tests {
     fn the_sentence_names_the_cause_and_a_remedy_that_works() {
         let largest = |bytes| Some(("shop".parse().unwrap(), bytes));
         let room = Room { table: Table::Offsets, used: 900, limit: 1000, largest: largest(451) };
-        let text = describe(&room, VERSION_GROUPS);
+        let text = describe(&room);
         assert!(
             text.contains("90 % used, most of it by the client shop") && text.contains("prune")
         );
-        let text = describe(&Room { largest: largest(450), ..room }, VERSION_GROUPS - 1);
-        assert!(text.ends_with("90 % used: tercet upgrade makes more room"), "{text}");
+        let text = describe(&Room { largest: largest(450), ..room });
+        assert!(text.contains("90 % used: delete"), "{text}");
     }
 }

@@ -10,7 +10,6 @@ use tokio::sync::oneshot;
 use super::Driver;
 use crate::command::forward::{unreadable, unreadable_answer};
 use crate::peer::frame::Kind;
-use crate::peer::hello::FORWARDS_TRANSFERS;
 
 /// The receiver of the result of a transfer.
 #[derive(Debug)]
@@ -46,10 +45,10 @@ impl Driver<'_> {
         to: Option<u8>,
         reply: oneshot::Sender<Result<u8, ApiError>>,
     ) -> Result<(), Fatal> {
-        let understands = |leader: &NodeId| {
-            self.peers.get(leader).is_some_and(|link| link.protocol >= FORWARDS_TRANSFERS)
-        };
-        let leader = self.leader().filter(understands).filter(|peer| !self.desk.lab.is_cut(*peer));
+        let leader = self
+            .leader()
+            .filter(|leader| self.peers.contains_key(leader))
+            .filter(|peer| !self.desk.lab.is_cut(*peer));
         if let Some(leader) = leader.filter(|_| to != Some(0)) {
             let (id, client) = (self.tag(), client.to_string());
             let request = WireTransfer { id, leader: to.map_or(0, u32::from), client, error: None };

@@ -7,9 +7,7 @@ use tercet_client::Reason;
 use tercet_kafka::admin::{Changes, Created, Deletion, NewPartitions, NewTopic};
 use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal, TopicId, Topics};
-use tercet_replica::{
-    Action, Name, Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, Request, TopicInfo, TrimTo,
-};
+use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo};
 
 use super::assignments::Assignments;
 use super::configs::RESOURCES_MAX;
@@ -132,18 +130,7 @@ impl Client {
         Facts {
             voters: nodes.replicas.len(),
             record_bytes_max: self.context.intake.limits.value_bytes_max,
-            stores: self.is_upgraded(),
         }
-    }
-
-    fn check_version_for(&self, partitions: u32) -> Result<(), Refusal> {
-        if partitions > PARTITIONS_MAX_V4 && !self.has_kafka_4() {
-            let why = format!(
-                "a topic has at most {PARTITIONS_MAX_V4} partitions until you run tercet upgrade"
-            );
-            return Err(Code::InvalidPartitions.because(why));
-        }
-        Ok(())
     }
 
     pub(super) fn warn_of(&self, topic: &Name, facts: Facts, plan: &Plan) {
@@ -190,7 +177,6 @@ impl Client {
         let facts = self.facts(&nodes);
         let plan = facts.plan(&topic.configs, Default::default(), &Stored::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
-        self.check_version_for(count)?;
         self.warn_of(&name, facts, &plan);
         let assigned = BTreeMap::from_iter(topic.assignments.clone());
         let assign =
@@ -198,8 +184,7 @@ impl Client {
         let mut id = TopicId::NONE;
         if !validate_only {
             let mut operations = creation(&name, count, &plan);
-            operations
-                .extend(assign.filter(|_| facts.stores).map(|it| Operation::new(name.clone(), it)));
+            operations.extend(assign.map(|it| Operation::new(name.clone(), it)));
             let created = self.change(operations, deadline).await;
             // Another client may have created it since the look-up.
             let stream_id = created
@@ -239,7 +224,6 @@ impl Client {
         let found = found.ok_or_else(no_such_partition)?;
         let present = found.partitions.len();
         let count = check_count(topic.partitions)?;
-        self.check_version_for(count)?;
         let added = (count as usize).saturating_sub(present);
         if added == 0 {
             let why = format!("the topic {name} has {present} partitions, and none can be removed");
@@ -252,8 +236,7 @@ impl Client {
         }
         let assign = Assignments::of(&found.settings).add(present, assignments, &nodes)?;
         if !validate_only {
-            let actions = std::iter::once(Action::Partition { count, create: None })
-                .chain(assign.filter(|_| self.is_upgraded()));
+            let actions = std::iter::once(Action::Partition { count, create: None }).chain(assign);
             self.change(actions.map(|it| Operation::new(name.clone(), it)).collect(), deadline)
                 .await?;
         }

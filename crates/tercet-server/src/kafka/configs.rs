@@ -198,8 +198,7 @@ impl Client {
             Resource::BROKER => {
                 self.allow(Right::Operate, Scope::Cluster)?;
                 let (broker, name) = (self.broker_of(resource)?, Name::default_stream());
-                let facts = self.facts(&self.look_up(&name, deadline).await?.1);
-                (name, [facts.plan_of_broker(broker, edits, !is_incremental)?, None])
+                (name, [Facts::plan_of_broker(broker, edits, !is_incremental)?, None])
             }
             Resource::GROUP => {
                 let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;

@@ -43,14 +43,7 @@ impl Client {
         rights::allow(self.node(), &self.principal, Right::Read, Scope::Any, what)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
         let refuse = |why: String| self.logged(Code::InvalidGroupId.because(why)).code;
-        let group: ConsumerName = name.parse().map_err(refuse)?;
-        if !group.is_simple() && !self.is_upgraded() {
-            return Err(refuse(format!(
-                "the group {:?} needs a name like that of a stream until you run tercet upgrade",
-                shortened(name)
-            )));
-        }
-        Ok(group)
+        name.parse().map_err(refuse)
     }
 
     fn operations_on_group(&self, name: &str) -> Operations {
@@ -103,16 +96,6 @@ impl Client {
         mut request: ConsumerHeartbeat,
     ) -> Result<Assigned, Refusal> {
         let group = self.own_group(&request.of.group)?;
-        if !self.has_kafka_4() {
-            let what =
-                if kind == GroupKind::Share { "a share group" } else { "group.protocol=consumer" };
-            let why = format!("{what} needs cluster version 5: run tercet upgrade");
-            return Err(if self.leads() {
-                self.logged(Code::UnsupportedVersion.because(why))
-            } else {
-                Code::NotCoordinator.because("")
-            });
-        }
         if header.version == 0
             && request.of.generation == ConsumerHeartbeat::JOINS
             && request.of.member.id.is_empty()

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tercet_kafka::coordinator::{Leadership, Rights};
 use tercet_kafka::host::{self, BARRIER_TIMEOUT, InFlight, Unavailable};
-use tercet_replica::{Catalog, ClientName, Name, Request, VERSION_GROUPS};
+use tercet_replica::{Catalog, ClientName, Name, Request};
 
 use super::Client;
 use crate::service::groups::rights_of;
@@ -47,11 +47,8 @@ impl host::Node for ServerNode {
     fn leadership(&self) -> Option<Leadership> {
         let progress = *self.node.progress.borrow();
         let condition = self.node.condition.borrow();
-        (progress.leader == Some(self.node.id())).then(|| Leadership {
-            term: progress.term,
-            cluster_generation: condition.generation,
-            stores_groups: condition.version >= VERSION_GROUPS,
-        })
+        (progress.leader == Some(self.node.id()))
+            .then(|| Leadership { term: progress.term, cluster_generation: condition.generation })
     }
 
     fn is_revoked(&self, client: &ClientName) -> bool {

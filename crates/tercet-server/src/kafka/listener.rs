@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_all;
-use tercet_replica::VERSION_KAFKA_4;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
@@ -41,27 +40,18 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Completes when the client of a new connection should make another. Clients keep the versions of each
-    /// connection, so that is due at an upgrade. Behind a shared address, it is the only way to the leader.
+    /// Completes when the client of a new connection should make another. Behind a shared address, that is its only
+    /// way to the leader.
     pub(super) async fn outdated(&self) {
+        if !self.port.options.is_shared(self.listener.as_deref()) {
+            return std::future::pending().await;
+        }
         let node = &self.port.context.node;
-        let mut condition = node.condition.clone();
-        let is_old = condition.borrow().version < VERSION_KAFKA_4;
-        let upgraded = async {
-            is_old && condition.wait_for(|it| it.version >= VERSION_KAFKA_4).await.is_ok()
-        };
-        let follows = async {
-            loop {
-                tokio::time::sleep(FOLLOWER_GRACE).await;
-                if node.progress.borrow().leader != Some(node.id()) {
-                    break;
-                }
+        loop {
+            tokio::time::sleep(FOLLOWER_GRACE).await;
+            if node.progress.borrow().leader != Some(node.id()) {
+                break;
             }
-        };
-        tokio::select! {
-            true = upgraded => {}
-            () = follows, if self.port.options.is_shared(self.listener.as_deref()) => {}
-            else => std::future::pending().await,
         }
     }
 }

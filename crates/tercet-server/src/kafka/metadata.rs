@@ -213,7 +213,7 @@ impl Client {
             return Err(Code::LeaderNotAvailable);
         }
         let partitions = self.port.options.partitions;
-        let plan = Plan::of_limits(self.port.options.retention, self.is_upgraded());
+        let plan = Plan::of_limits(self.port.options.retention);
         let submission = Submission::new(Request::of(creation(&name, partitions, &plan)), deadline);
         match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
             Ok(done) => Ok(Found {

@@ -48,7 +48,7 @@ use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
 use tercet_kafka::pipeline::Gaps;
 use tercet_kafka::shares::ShareSessions;
 use tercet_kafka::{Code, Refusal, Response, Topics};
-use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS, VERSION_KAFKA_4};
+use tercet_replica::{Catalog, Connection, Name};
 use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;
@@ -178,15 +178,6 @@ impl Client {
 
     fn leads(&self) -> bool {
         self.node().progress.borrow().leader == Some(self.node().id())
-    }
-
-    /// Returns whether the cluster's version stores groups and settings.
-    fn is_upgraded(&self) -> bool {
-        self.node().condition.borrow().version >= VERSION_GROUPS
-    }
-
-    fn has_kafka_4(&self) -> bool {
-        self.node().condition.borrow().version >= VERSION_KAFKA_4
     }
 
     /// Returns the stream of a partition for which the client has a right.

@@ -9,9 +9,7 @@ use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, Purpose};
 use tercet_kafka::requests::offset_fetch::Wanted;
 use tercet_kafka::transactions::Transactor;
 use tercet_kafka::{Code, Refusal, Topic, Topics};
-use tercet_replica::{
-    Catalog, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq,
-};
+use tercet_replica::{Catalog, GROUP_NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq};
 
 use super::topic_ids::Names;
 use super::{Client, distinct, map_partitions, partitions};
@@ -89,7 +87,7 @@ impl Client {
         let mut left = BTreeMap::new();
         let streams = map_partitions(offsets, |topic, number, committed| {
             let stream = self.readable(topic, number)?;
-            self.check_note(&committed.note)?;
+            Self::check_note(&committed.note)?;
             if committed.offset == Some(i64::MIN) {
                 let why = "the offset -2^63 cannot be stored: commit a higher one";
                 return Err(self.logged(Code::InvalidCommitOffsetSize.because(why)).code);
@@ -121,15 +119,9 @@ impl Client {
         result
     }
 
-    fn check_note(&self, note: &str) -> Result<(), Code> {
+    const fn check_note(note: &str) -> Result<(), Code> {
         if note.len() > GROUP_NOTE_BYTES_MAX {
             return Err(Code::OffsetMetadataTooLarge);
-        }
-        if note.len() > NOTE_BYTES_MAX && !self.is_upgraded() {
-            let why = format!(
-                "the metadata of an offset has at most {NOTE_BYTES_MAX} bytes until you run tercet upgrade"
-            );
-            return Err(self.logged(Code::OffsetMetadataTooLarge.because(why)).code);
         }
         Ok(())
     }

@@ -165,7 +165,7 @@ impl Producer {
         }
         let before = taken.bytes();
         taken.make_room(before + raw.memory_max()).await;
-        let may_stay_compressed = client.is_upgraded() && !stream.is_default();
+        let may_stay_compressed = !stream.is_default();
         let input_bytes = if is_compressed { bytes.len() } else { 0 };
         let batch =
             run_decompression(client.node(), input_bytes, move || raw.check(may_stay_compressed))

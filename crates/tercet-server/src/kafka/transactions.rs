@@ -111,16 +111,9 @@ pub(super) fn producers_memory(catalog: &Catalog) -> usize {
 impl Client {
     /// Checks that the client may use transactions. After this code, all clients give up at once.
     pub(super) fn allow_transactions(&self) -> Result<(), Refusal> {
-        let refuse = |why: String| Code::TransactionalIdAuthorizationFailed.because(why);
         let what = format_args!("a request for a transaction");
         rights::allow(self.node(), &self.principal, Right::Append, Scope::Any, what)
-            .map_err(|error| refuse(error.message))?;
-        // A node that starts does not know the version yet.
-        if self.is_upgraded() || self.node().progress.borrow().leader.is_none() {
-            return Ok(());
-        }
-        let why = "transactions need cluster version 4: install this program on all nodes, and run tercet upgrade";
-        Err(self.logged(refuse(why.to_owned())))
+            .map_err(|error| Code::TransactionalIdAuthorizationFailed.because(error.message))
     }
 
     /// Returns the instance that has sent a request, if the client may use transactions.

@@ -8,20 +8,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, NodeSet, Profile};
-use tercet_replica::{Introduction, VERSION_MAX, VERSION_MIN};
+use tercet_replica::{Introduction, VERSION_MAX};
 
 use super::wire::{id_bytes, id_of};
 use crate::config::KafkaAddresses;
 use crate::security::Guard;
 
-/// The oldest version of the peer protocol that this program speaks.
-pub(crate) const PROTOCOL_MIN: u32 = 4;
-/// The newest version of the peer protocol that this program speaks.
-pub(crate) const PROTOCOL_MAX: u32 = 5;
-/// The first version in which a follower may forward a transfer of leadership.
-pub(crate) const FORWARDS_TRANSFERS: u32 = 5;
-/// The first version whose nodes name the version of their cluster.
-const NAMES_VERSIONS: u32 = 5;
+/// The version of the peer protocol. A HELLO names a range, so that a later program can speak two.
+const PROTOCOL: u32 = 5;
 /// The longest HELLO, in bytes. It holds a few names and addresses. Frames on a control link have
 /// the same limit.
 pub(crate) const HELLO_BYTES_MAX: usize = 16 << 10;
@@ -86,13 +80,13 @@ pub(crate) struct Hello {
     /// Whether the dialler's configuration has the cluster's id, so that it never forms a cluster.
     #[prost(bool, tag = "14")]
     has_cluster_id: bool,
-    /// The newest version of a cluster that the dialler speaks; 0 for the first one.
+    /// The newest version of a cluster that the dialler speaks.
     #[prost(uint32, tag = "15")]
     version_max: u32,
     /// The address at which the dialler serves Kafka's clients; empty if it does not.
     #[prost(string, tag = "16")]
     kafka_address: String,
-    /// The addresses of its further listeners for these clients, by name. Release 0.2.0 has none.
+    /// The addresses of its further listeners for these clients, by name.
     #[prost(btree_map = "string, string", tag = "17")]
     kafka_listeners: BTreeMap<String, String>,
 }
@@ -115,7 +109,7 @@ pub(crate) struct HelloReply {
     /// As in [`Hello`].
     #[prost(uint32, tag = "6")]
     version_max: u32,
-    /// Whether this side runs the Raft of the paper. Release 0.1.1 does not say.
+    /// Whether this side runs the Raft of the paper.
     #[prost(bool, optional, tag = "7")]
     is_paper: Option<bool>,
     /// As in [`Hello`].
@@ -136,8 +130,6 @@ pub(crate) struct Remote {
     pub(crate) kafka: KafkaAddresses,
     /// The peer address at which it lives.
     pub(crate) home: String,
-    /// The version of the protocol on this link.
-    pub(crate) protocol: u32,
     /// The newest version of a cluster that it speaks.
     pub(crate) version_max: u32,
     /// The variant of Raft that it runs. Only a node that was dialled says that.
@@ -203,13 +195,8 @@ impl Local {
     /// Returns the HELLO for a link to this peer.
     pub(crate) fn hello(&self, to: NodeId, channel: Channel) -> Hello {
         Hello {
-            // Release 0.1.1 then refuses the link, and says so in its own log.
-            protocol_min: if self.version.get() > VERSION_MIN {
-                NAMES_VERSIONS
-            } else {
-                PROTOCOL_MIN
-            },
-            protocol_max: PROTOCOL_MAX,
+            protocol_min: PROTOCOL,
+            protocol_max: PROTOCOL,
             cluster_name: self.cluster_name.clone(),
             members: self.member_lines(),
             node: u32::from(self.node.slot()),
@@ -238,7 +225,7 @@ impl Local {
         let remote = self.identify(hello, certified).and_then(|remote| self.check(hello, remote));
         let refused = remote.as_ref().err().cloned().unwrap_or_default();
         let reply = HelloReply {
-            protocol: if refused.is_empty() { PROTOCOL_MAX.min(hello.protocol_max) } else { 0 },
+            protocol: if refused.is_empty() { PROTOCOL } else { 0 },
             refused,
             incarnation: id_bytes(self.incarnation.0),
             origin: self.origin_bytes(),
@@ -309,10 +296,10 @@ impl Local {
                 certified.slot()
             ));
         }
-        if hello.protocol_max < PROTOCOL_MIN || hello.protocol_min > PROTOCOL_MAX {
+        if !(hello.protocol_min..=hello.protocol_max).contains(&PROTOCOL) {
             return Err(format!(
-                "node {} speaks peer protocol {} to {}, node {} speaks {PROTOCOL_MIN} to \
-                 {PROTOCOL_MAX}: run versions of the program that overlap",
+                "node {} speaks peer protocol {} to {}, node {} speaks {PROTOCOL}: \
+                 run versions of the program that overlap",
                 hello.node,
                 hello.protocol_min,
                 hello.protocol_max,
@@ -361,8 +348,7 @@ impl Local {
                 shared: Vec::new(),
             },
             home: hello.home.clone(),
-            protocol: PROTOCOL_MAX.min(hello.protocol_max),
-            version_max: hello.version_max.max(VERSION_MIN),
+            version_max: hello.version_max,
             profile: None,
         })
     }
@@ -392,7 +378,7 @@ impl Local {
         if !reply.refused.is_empty() {
             return Err(reply.refused.clone());
         }
-        if reply.protocol < PROTOCOL_MIN || reply.protocol > PROTOCOL_MAX {
+        if reply.protocol != PROTOCOL {
             return Err(format!("node {} answers in protocol {}", node.slot(), reply.protocol));
         }
         self.check_cluster(node, &reply.origin)?;
@@ -408,8 +394,7 @@ impl Local {
                 shared: Vec::new(),
             },
             home: address.to_owned(),
-            protocol: reply.protocol,
-            version_max: reply.version_max.max(VERSION_MIN),
+            version_max: reply.version_max,
             profile: reply.is_paper.map(|is| if is { Profile::Paper } else { Profile::Modern }),
         })
     }
@@ -417,6 +402,8 @@ impl Local {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use tercet_replica::VERSION_MIN;
+
     use super::*;
 
     pub(in crate::peer) fn local(slot: u8) -> Local {
@@ -440,19 +427,25 @@ pub(super) mod tests {
         }
     }
 
-    /// Release 0.1.1 names no version.
     #[test]
-    fn an_older_program_is_a_peer_until_the_version_is_raised() {
-        let (node, older) = (local(2), NodeId::new(1).unwrap());
-        let hello = Hello { version_max: 0, ..local(1).hello(node.node, Channel::Bulk) };
-        let (reply, _) = local(1).answer(&node.hello(older, Channel::Bulk), None);
-        let reply = HelloReply { version_max: 0, ..reply };
-        let both_ways =
-            || [node.answer(&hello, None).1, node.accept(older, Channel::Bulk, "h1:7", &reply)];
-        assert!(both_ways().iter().all(Result::is_ok));
+    fn a_program_is_a_peer_while_it_speaks_the_version_of_the_cluster() {
+        let node = local(2);
+        let older = local(1);
+        let refusals_of = |version_max| {
+            let hello = Hello { version_max, ..older.hello(node.node, Channel::Bulk) };
+            let (reply, _) = older.answer(&node.hello(older.node, Channel::Bulk), None);
+            let reply = HelloReply { version_max, ..reply };
+            let as_caller = node.answer(&hello, None).1;
+            let as_called = node.accept(older.node, Channel::Bulk, "h1:7", &reply);
+            [as_caller.err(), as_called.err()]
+        };
+        assert_eq!(refusals_of(VERSION_MIN), [None, None]);
+        for refusal in refusals_of(VERSION_MIN - 1) {
+            assert!(refusal.unwrap().contains("node 1 speaks only up to 4"));
+        }
         node.version.set(VERSION_MAX);
-        for refusal in both_ways() {
-            assert!(refusal.unwrap_err().contains("node 1 speaks only up to 1"));
+        for refusal in refusals_of(VERSION_MIN) {
+            assert!(refusal.unwrap().contains("node 1 speaks only up to 5"));
         }
     }
 
@@ -462,8 +455,6 @@ pub(super) mod tests {
         let (reply, _) = two.answer(&one.hello(two.node, Channel::Bulk), None);
         let profile = |reply| one.accept(two.node, Channel::Bulk, "h2:7", reply).unwrap().profile;
         assert_eq!(profile(&reply), Some(Profile::Paper));
-        let older = HelloReply { is_paper: None, ..reply.clone() };
-        assert_eq!(profile(&older), None);
     }
 
     fn refusal(hello: &Hello) -> String {
@@ -498,17 +489,12 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_earlier_release_gets_its_own_protocol() {
-        let hello = Hello { protocol_max: 4, ..local(1).hello(local(2).node, Channel::Bulk) };
-        let (reply, remote) = local(2).answer(&hello, None);
-        assert_eq!((reply.protocol, remote.unwrap().protocol), (4, 4));
-    }
-
-    #[test]
     fn what_does_not_fit_is_refused_in_words() {
         let hello = local(1).hello(NodeId::new(2).unwrap(), Channel::Control);
         let newer = Hello { protocol_min: 7, protocol_max: 9, ..hello.clone() };
         assert!(refusal(&newer).contains("protocol 7 to 9"));
+        let older = Hello { protocol_min: 4, protocol_max: 4, ..hello.clone() };
+        assert!(refusal(&older).contains("protocol 4 to 4"));
         let other = Hello { cluster_name: "prod".to_owned(), ..hello.clone() };
         assert!(refusal(&other).contains("\"prod\""));
         let list = Hello { members: vec!["1=h1:7".to_owned()], ..hello.clone() };

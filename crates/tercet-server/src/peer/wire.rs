@@ -11,8 +11,7 @@ use tercet_raft::{
     LogPos, Message, NodeId, NodeSet, Term,
 };
 use tercet_replica::{
-    Consent, FormMessage, Generation, PeerMessage, Recovery, Standing, UnconfirmedGenesis,
-    VERSION_MIN, Versions,
+    Consent, FormMessage, Generation, PeerMessage, Recovery, Standing, UnconfirmedGenesis, Versions,
 };
 use tercet_wal::{Entry, FreeSpace};
 
@@ -100,7 +99,7 @@ struct WireRaft {
     /// Whether the sender's disk is full. Earlier programs neither set nor read it.
     #[prost(bool, tag = "18")]
     is_full: bool,
-    /// The version of the sender's cluster, and the newest one that it speaks; 0 for the first one.
+    /// The version of the sender's cluster, and the newest one that it speaks.
     #[prost(uint32, tag = "19")]
     version: u32,
     #[prost(uint32, tag = "20")]
@@ -552,10 +551,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
             members: members_of(&wire.members)?,
             left_out: NodeSet::from_bits(wire.slots),
         },
-        5 => FormMessage::GenesisAck {
-            cluster_id: cluster_id()?,
-            version_max: wire.version_max.max(VERSION_MIN),
-        },
+        5 => FormMessage::GenesisAck { cluster_id: cluster_id()?, version_max: wire.version_max },
         6 => FormMessage::Start { cluster_id: cluster_id()? },
         7 => FormMessage::Agreed { round, generation: generation()? },
         8 => FormMessage::Out {
@@ -608,10 +604,7 @@ pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<FreeSpace>), W
             let message = PeerMessage::Raft {
                 cluster_id,
                 is_full: wire.is_full,
-                versions: Versions {
-                    cluster: wire.version.max(VERSION_MIN),
-                    program: wire.version_max.max(VERSION_MIN),
-                },
+                versions: Versions { cluster: wire.version, program: wire.version_max },
                 envelope: raft_of(&wire, &entries)?,
                 entries,
             };

@@ -564,16 +564,9 @@ async fn fetch(
     mode: Mode,
     bytes_min: usize,
 ) -> Result<Page, ApiError> {
-    // Released clients read `default`, and retry only for the reasons that they know.
-    let as_released = |mut error: ApiError| {
-        if error.reason == Reason::Repairing && range.source.name.is_default() {
-            error.reason = Reason::Overloaded;
-        }
-        error
-    };
     let command =
         |reply| Command::Read { range: range.clone(), linearizable: mode.is_linearizable, reply };
-    let (mut pages, taken) = ask(node, mode, bytes_min, command).await.map_err(as_released)?;
+    let (mut pages, taken) = ask(node, mode, bytes_min, command).await?;
     let generation_id = node.condition.borrow().cluster_id;
     Ok(Page { taken: Some(taken), generation_id, ..pages.pop().expect("a read has a page")? })
 }

@@ -19,7 +19,7 @@ use tercet_kafka::groups::CONSUMER;
 use tercet_kafka::host::in_log;
 use tercet_replica::{
     CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name,
-    SettingsReach, Start, StreamInfo, VERSION_GROUPS, offset_of_seq,
+    SettingsReach, Start, StreamInfo, offset_of_seq,
 };
 
 use super::ages::{Ages, Unread};
@@ -171,10 +171,10 @@ impl Group {
         self.stored.as_ref().is_some_and(|stored| stored.members.is_some())
     }
 
-    fn state(&self, version: u32) -> &'static str {
+    fn state(&self) -> &'static str {
         match self.members.as_ref().map(|members| members.phase) {
             Some(phase) => phase.name(),
-            None if self.has_members() || version < VERSION_GROUPS => "Unknown",
+            None if self.has_members() => "Unknown",
             None => "Empty",
         }
     }
@@ -540,7 +540,7 @@ impl Context {
         Ok(v1::GroupInfo {
             name: group.name.to_string(),
             kafka: group.stored.is_some(),
-            state: group.state(self.node.condition.borrow().version).to_owned(),
+            state: group.state().to_owned(),
             generation: epoch
                 .or(group.stored.as_ref().map(|stored| stored.generation))
                 .unwrap_or(0),

@@ -9,7 +9,7 @@ use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_replica::{
     Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, QueueRefusal, RequestName,
-    Start, StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
+    Start, StreamError, StreamInfo, StreamRefusal,
 };
 use tercet_text::show_time;
 
@@ -78,7 +78,7 @@ impl Context {
             }
             found => found?,
         };
-        self.check_empty(&group)?;
+        Self::check_empty(&group)?;
         let topics =
             topic.as_ref().map_or_else(|| group.topics.clone(), |it| [it.to_string()].into());
         let mut partitions = self.partitions(topics, deadline).await?;
@@ -203,7 +203,7 @@ impl Context {
         deadline: Instant,
     ) -> Result<v1::DeleteGroupResponse, ApiError> {
         let group = self.find_group(name, true, deadline).await?;
-        self.check_empty(&group)?;
+        Self::check_empty(&group)?;
         if group.idle.is_some_and(|so_far| so_far < idle) {
             return Err(stream_error(&StreamError::without_stream(StreamRefusal::NotIdle)));
         }
@@ -258,12 +258,7 @@ impl Context {
     }
 
     /// Refuses at once what the log would refuse, so that a dry run says it, too.
-    fn check_empty(&self, group: &Group) -> Result<(), ApiError> {
-        if self.node.condition.borrow().version < VERSION_GROUPS {
-            let why = "this cluster does not store the members of groups: install this program on all \
-                       nodes, and run tercet upgrade. Until then, use tercet consumer set or delete";
-            return Err(ApiError::new(Reason::UpgradeNeeded, why));
-        }
+    fn check_empty(group: &Group) -> Result<(), ApiError> {
         let why = match (group.is_queue(), group.has_members()) {
             (true, _) => QueueRefusal::IsQueue.into(),
             (false, true) => StreamRefusal::HasMembers,

@@ -228,7 +228,6 @@ async fn repeat(
     let mut handed_over = begun;
     let mut waits_for: Option<watch::Receiver<Progress>> = None;
     let deadline = submit.deadline;
-    let mut may_miss_upgrade = true;
     loop {
         // Subscribe to changes only after a failed attempt. Most submits succeed at the first one.
         let leader = match &mut waits_for {
@@ -258,13 +257,6 @@ async fn repeat(
         };
         // An attempt that fails with `KEY_EXPIRED` appended nothing. Only an earlier one may have.
         *maybe_appended |= error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
-        // A follower learns of an upgrade later than the operator who made it.
-        if error.reason == Reason::UpgradeNeeded
-            && std::mem::take(&mut may_miss_upgrade)
-            && Box::pin(node.read_barrier(deadline)).await.is_ok()
-        {
-            continue;
-        }
         let waits = matches!(error.reason, Reason::NoLeader | Reason::Quarantined);
         // A caller that declines forwarding looks for the next leader itself.
         let moved = matches!(error.reason, Reason::LeadershipLost | Reason::NotLeader);

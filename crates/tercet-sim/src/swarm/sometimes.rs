@@ -86,8 +86,7 @@ pub const RARE_IN_SHORT_LIVES: &[&str] =
 pub const RARE_WITH_STREAMS: &[&str] = &[
     "a long outage of the majority",
     "a catalog begun",
-    "streams refused before the upgrade",
-    "an upgrade to streams",
+    "an upgrade",
     "a refusal by a stream",
     "a draft taken back",
     "a read of a stream",
@@ -116,11 +115,8 @@ pub const RARE_WITH_STREAMS: &[&str] = &[
     "a commit of another term refused",
 ];
 
-/// The states of cluster version 4 and of groups. A few hundred runs with streams reach them.
+/// The states of Kafka's topics and groups. A few hundred runs with streams reach them.
 pub const RARE_WITH_GROUPS: &[&str] = &[
-    "an upgrade to groups",
-    "a setting or a name refused before the upgrade",
-    "a running group stored at an upgrade",
     "a batch with the leader's time",
     "a batch refused for its size",
     "a commit of another generation refused",

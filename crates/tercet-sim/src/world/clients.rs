@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::{
     ClientName, Command, LoggedContent, LoggedEntry, MemberError, MemberRequest, Operation,
-    ReadError, Replica, Request, RequestId, Submit, SubmitError, Submitted,
+    ReadError, Replica, Request, RequestId, SubmitError, Submitted,
 };
 
 use super::{Due, World};
@@ -82,24 +82,10 @@ impl World {
         id
     }
 
-    /// Returns a plain request of an anonymous client, in the type of release 0.2.0.
-    pub const fn request(request: RequestId, records: Vec<Bytes>) -> Submit {
-        Submit {
-            tag: 0,
-            records,
-            operations: Vec::new(),
-            client: ClientName::ANONYMOUS,
-            request,
-            expect_next: None,
-            wait_all: false,
-            fence: None,
-        }
-    }
-
     /// Gives a node requests in one batch, as a busy server does.
-    pub fn submit_all(&mut self, at: NodeId, requests: Vec<impl Into<Request>>) -> Vec<OpId> {
+    pub fn submit_all(&mut self, at: NodeId, requests: Vec<Request>) -> Vec<OpId> {
         let tagged: Vec<_> =
-            requests.into_iter().map(|request| (self.new_op(at, None).1, request.into())).collect();
+            requests.into_iter().map(|request| (self.new_op(at, None).1, request)).collect();
         let ops = tagged.iter().map(|(tag, _)| OpId(*tag)).collect();
         self.happen(at, Due::Submit(tagged));
         ops

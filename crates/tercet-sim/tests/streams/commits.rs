@@ -3,7 +3,6 @@
 use tercet_kafka::Code;
 use tercet_kafka::groups::{Committed, MemberId, Membership};
 use tercet_kafka::host::{OffsetChange, Purpose};
-use tercet_replica::VERSION_KAFKA_4;
 use tercet_sim::broker::{Anonymous, Broker, Step};
 
 use super::*;
@@ -26,10 +25,9 @@ fn offsets(count: u32, offset: i64) -> BTreeMap<Name, Committed> {
 }
 
 impl Cluster {
-    /// Starts one node of a version, with the topic `t`.
-    fn with_topic(version: u32, count: u32) -> Self {
+    /// Starts one node with the topic `t`.
+    fn with_topic(count: u32) -> Self {
         let mut world = World::new(WorldConfig::new(1, 1));
-        world.set_program(node(1), version);
         start(&mut world, node(1));
         let mut cluster = Self { world, written: BTreeMap::new(), keys: 0 };
         let create = Action::Partition { count, create: Some(Retention::default()) };
@@ -97,7 +95,7 @@ impl Cluster {
 
 #[test]
 fn a_full_table_refuses_the_new_offsets_at_once_and_moves_the_others() {
-    let mut cluster = Cluster::with_topic(VERSION_KAFKA_4, 1000);
+    let mut cluster = Cluster::with_topic(1000);
     let first = cluster.commit_offsets("old", offsets(200, 1));
     assert_eq!((first.failed.len(), first.operations), (0, 200));
     cluster.fill_offsets();
@@ -110,20 +108,4 @@ fn a_full_table_refuses_the_new_offsets_at_once_and_moves_the_others() {
         assert!((0..stored).all(|number| !outcome.failed.contains_key(&partition(number))));
         cluster.check_stored(group, 1000, 2, &outcome);
     }
-}
-
-#[test]
-fn version_3_refuses_all_offsets_that_it_cannot_store_at_once() {
-    let mut cluster = Cluster::with_topic(VERSION_STREAMS, 100);
-
-    let mut mostly_beyond_the_end = offsets(100, 7);
-    mostly_beyond_the_end.extend(offsets(10, 0));
-    let outcome = cluster.commit_offsets("g", mostly_beyond_the_end);
-    assert_eq!((outcome.failed.len(), outcome.operations), (90, 110));
-    assert!(outcome.failed.values().all(|code| *code == Code::OffsetOutOfRange));
-    cluster.check_stored("g", 100, 0, &outcome);
-
-    let outcome = cluster.commit_offsets("a name with spaces", offsets(100, 0));
-    assert_eq!(outcome.failed.len(), 100);
-    assert!(outcome.operations <= 100, "{} operations", outcome.operations);
 }

@@ -19,11 +19,7 @@ impl Cluster {
     }
 
     pub(super) fn ask_unnamed(&mut self, operations: Vec<Operation>) -> Result<(), SubmitError> {
-        self.send(&Submit {
-            operations,
-            ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
-        })
-        .map(drop)
+        self.send(&Request::of(operations)).map(drop)
     }
 
     /// Stores offsets so many times. Returns the first refusal, with the number of commits before it.
@@ -49,10 +45,7 @@ impl Cluster {
     /// Makes 100 batches with each request. These have no keys, which would enlarge the reserve.
     fn write_small(&mut self, requests: usize, bytes: usize) {
         let value = Bytes::from("s".repeat(bytes));
-        let submit = Submit {
-            operations: vec![append("small", value.clone(), None); 100],
-            ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
-        };
+        let submit = Request::of(vec![append("small", value.clone(), None); 100]);
         for _ in 0..requests {
             self.send(&submit).unwrap();
         }
@@ -88,16 +81,14 @@ fn a_burst_leaves_space_for_the_trim() {
         cluster.limit_disks(spare_kib << 10);
         let value = Bytes::from("x".repeat(4 * LARGE));
         for key in 0..200_u128 {
-            let submit = World::request(((1 << 64) + key).into(), vec![value.clone()]);
+            let submit = values_request((1 << 64) + key, vec![value.clone()]);
             cluster.world.submit_all(node(1), vec![submit]);
             run_ms(&mut cluster.world, u64::from(key % 4 == 0));
         }
         run_ms(&mut cluster.world, 1_000);
         let replica = cluster.world.replica(node(1)).unwrap();
         assert!(!replica.status().is_unwritable, "{spare_kib} KiB");
-        cluster
-            .send(&World::request(RequestId::Trim { before: replica.next_seq() }, Vec::new()))
-            .unwrap();
+        cluster.send(&trim_request(replica.next_seq())).unwrap();
         cluster.settle();
         cluster.write("default", 1, LARGE);
     }
@@ -110,7 +101,7 @@ fn values_log_makes_room_for_the_entry_that_trims() {
         let mut cluster = Cluster::new(WorldConfig { nodes, ..config(26) });
         cluster.write("default", 40, LARGE);
         let leader = await_leader(&mut cluster.world);
-        let small = |key: u128| World::request(((1 << 64) + key).into(), vec![Bytes::from("s")]);
+        let small = |key: u128| values_request((1 << 64) + key, vec![Bytes::from("s")]);
         cluster.world.submit_all(leader, (0..4_000).map(small).collect());
         cluster.written.get_mut("default").unwrap().extend(vec![Bytes::from("s"); 4_000]);
         cluster.settle();
@@ -119,7 +110,7 @@ fn values_log_makes_room_for_the_entry_that_trims() {
             cluster.world.disk(id).limit_free_bytes(0);
         }
         run_ms(&mut cluster.world, 200);
-        cluster.send(&World::request(RequestId::Trim { before: 4_031 }, Vec::new())).unwrap();
+        cluster.send(&trim_request(4_031)).unwrap();
         cluster.settle();
         cluster.check("default", 4_031);
     }
@@ -133,7 +124,7 @@ fn values_log_makes_room_for_a_trim_while_its_last_write_fails() {
     cluster.settle();
     cluster.world.disk(node(1)).limit_free_bytes(0);
     cluster.write("default", 1, 10);
-    cluster.send(&World::request(RequestId::Trim { before: 40 }, Vec::new())).unwrap();
+    cluster.send(&trim_request(40)).unwrap();
     cluster.settle();
     cluster.check("default", 40);
 }
@@ -326,10 +317,7 @@ fn a_deletion_works_after_bursts_and_commits_on_unequal_disks() {
         let follower = cluster.follower();
         cluster.world.disk(follower).limit_free_bytes((22 + seed % 7) << 20);
         cluster.settle();
-        let submit = Submit {
-            operations: vec![append("large", "x".repeat(bytes).into(), None)],
-            ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
-        };
+        let submit = Request::of(vec![append("large", "x".repeat(bytes).into(), None)]);
         let burst = [40_000_000, 3_000_000][usize::from(seed % 4 > 1)];
         for _ in 0..3 {
             for _ in 0..40_000_000 / burst {

@@ -60,7 +60,7 @@ fn a_writer_that_outruns_the_catalog_is_slowed() {
     let (leader, value) = (await_leader(&mut cluster.world), Bytes::from(vec![b'x'; 512 << 10]));
     let mut lags = Vec::new();
     for _ in 0..50 {
-        let heavy = || tercet_replica::Request::of([append("heavy", value.clone(), None)]);
+        let heavy = || Request::of([append("heavy", value.clone(), None)]);
         cluster.run_all([heavy(), heavy()]);
         let begun = cluster.world.now();
         cluster.write("small", 1, 10);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::prepare::prepare;
-use tercet_replica::{Identity, IdentityState, Submitted};
+use tercet_replica::{Identity, IdentityState, Operation, Request, Submitted};
 use tercet_sim::{Answer, OpId, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk, HardState};
 
@@ -219,4 +219,14 @@ pub(crate) fn converged(world: &World) -> bool {
     };
     let ends: Vec<_> = world.node_ids().into_iter().map(end).collect();
     leader(world).is_some() && ends[0].is_some() && ends.iter().all(|end| *end == ends[0])
+}
+
+/// Returns a request with an idempotency key that appends values to `default`.
+pub(crate) fn values_request(key: u128, values: Vec<Bytes>) -> Request {
+    Request::with_label(key.into(), vec![Operation::of_values(values, None)])
+}
+
+/// Returns a request that trims `default`.
+pub(crate) fn trim_request(before: u64) -> Request {
+    Request::of([Operation::trim_default(before)])
 }

@@ -89,7 +89,7 @@ impl CatalogTable for CreationTable {
 
     fn check(&self, catalog: &Catalog) -> Checked {
         for (_, index) in rows(catalog) {
-            catalog.version().check(Feature::Creations)?;
+            catalog.version().check(Feature::Creations.since())?;
             require(index <= catalog.index, "a stream is created after a later entry")?;
         }
         Ok(())

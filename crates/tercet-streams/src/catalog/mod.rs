@@ -353,7 +353,7 @@ impl Catalog {
             require(is_open, "its transaction is not open")?;
         }
         let Some(embedded) = embedded else { return Ok(()) };
-        self.version().check(Feature::KafkaBatches)?;
+        self.version().check(Version::Four)?;
         let is_internal = stream.is_some_and(|it| it.name.is_internal());
         require(
             embedded.records_before.is_some() == is_internal,

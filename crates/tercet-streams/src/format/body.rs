@@ -323,23 +323,6 @@ impl<'a> Body<'a> {
     }
 }
 
-/// Returns whether an entry has the producer id 2⁶³ − 1, which release 0.3.0 stored and could not decode.
-pub fn has_invalid_producer(entry: &Entry) -> bool {
-    Body::of(entry).filter(|body| body.batches.is_empty()).is_some_and(|body| {
-        // Decoding replaces that id, so the change is encoded in another way.
-        let mut rest = body.changes;
-        std::iter::from_fn(|| Some((rest, Change::decode(&mut rest)?))).any(
-            |(stored, (id, change))| {
-                let mut again = Vec::new();
-                if let Change::Transaction(_, TransactionChange::State(_)) = change {
-                    change.encode(id, &mut again);
-                }
-                !stored.starts_with(&again)
-            },
-        )
-    })
-}
-
 /// Returns the body of a valid Append without its trims and compactions, for a restore that undoes them. The jobs
 /// that they have deleted return, too.
 pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {

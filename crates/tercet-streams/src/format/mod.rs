@@ -29,7 +29,7 @@ use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
 
 pub(crate) use self::batch::{BATCH_BYTES_MIN, Batch, Content, OVERHEAD_BYTES, Span, Survivors};
 pub(crate) use self::body::{Beginning, Body, Change};
-pub use self::body::{begins_at, has_invalid_producer, without_limits, without_trims};
+pub use self::body::{begins_at, without_limits, without_trims};
 pub(crate) use self::fields::{
     get_client, get_list, get_long_text, get_name, get_number, get_position, get_range,
     get_retention, get_settings, get_small_varint, get_utf8, get_varint, millis, put_count,

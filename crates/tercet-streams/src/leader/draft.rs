@@ -28,7 +28,7 @@ use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
     Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Name,
-    Operation, PARTITIONS_MAX, PARTITIONS_MAX_V4, QueueRefusal, Retention, StreamRefusal, TrimTo,
+    Operation, PARTITIONS_MAX, QueueRefusal, Retention, StreamRefusal, TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
@@ -115,6 +115,10 @@ impl<'a> Draft<'a> {
         while let Some(change) = draft.catalog().upgrade(lead) {
             draft.change(DEFAULT_ID, change);
         }
+        assert!(
+            draft.catalog().is_plain() || draft.version() >= Version::Five,
+            "no decision is made in a catalog of an earlier version"
+        );
         draft
     }
 
@@ -383,9 +387,6 @@ impl<'a> Draft<'a> {
     }
 
     fn partition(&mut self, stream: &Name, id: u64, count: u32) -> Result<u64, StreamRefusal> {
-        if count > PARTITIONS_MAX_V4 {
-            self.version().require(Feature::ManyPartitions)?;
-        }
         let (present, retention) =
             (self.catalog().partitions(stream).len(), self.catalog().extent(id).retention);
         for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
@@ -400,7 +401,7 @@ impl<'a> Draft<'a> {
 
     fn create(&mut self, name: &Name, retention: Retention) -> Result<u64, StreamRefusal> {
         let id = self.change(self.catalog().next_id, Change::Create(name.clone(), retention));
-        if self.version().has(Feature::Owners) && !self.receipt.client.is_anonymous() {
+        if !self.receipt.client.is_anonymous() {
             self.change(id, Change::Owner(self.receipt.client.clone()));
         }
         if self.version().has(Feature::Creations) && name.split().1 == 0 {
@@ -454,7 +455,6 @@ impl<'a> Draft<'a> {
         if new == *old {
             return Ok(id);
         }
-        self.version().require(Feature::Settings)?;
         if Compaction::of(old).is_none() && Compaction::of(&new).is_some() {
             self.check_no_letters_in(id)?;
         }

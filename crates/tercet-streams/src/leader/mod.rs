@@ -53,7 +53,7 @@ pub use self::throttle::Hold;
 use self::throttle::{Arrears, Throttle};
 pub use self::view::NodeView;
 use self::view::View;
-use crate::catalog::{Catalog, Cut, Feature};
+use crate::catalog::{Catalog, Cut};
 use crate::cuts::Unknown;
 use crate::format::{Beginning, KIND_CATALOG, Receipt, digest_of};
 use crate::jobs::SLICE;
@@ -334,8 +334,8 @@ impl<F: DiskFile> Streams<F> {
         leader.backlogs.plan(&node, tip, waiting, sizes);
         let awaits_cleaning =
             sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
-        let may_await_pass = catalog.version().has(Feature::Compaction)
-            && index.is_some_and(|index| leader.compactor.plan(&view, index, awaits_cleaning));
+        let may_await_pass =
+            index.is_some_and(|index| leader.compactor.plan(&view, index, awaits_cleaning));
         leader.throttle.plan(
             sizes,
             Arrears { cleaning: awaits_cleaning, unread_bytes, passes: may_await_pass },

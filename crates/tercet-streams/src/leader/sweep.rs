@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::NodeView;
 use super::draft::Draft;
-use crate::catalog::{Feature, TABLES};
+use crate::catalog::TABLES;
 
 /// The time between two sweeps.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,8 +28,8 @@ pub(crate) struct Sweep<'a> {
 impl Sweep<'_> {
     /// Adds what is due to a draft.
     pub(crate) fn add_to(&self, draft: &mut Draft<'_>) {
-        if draft.version().has(Feature::Sweeps) {
-            TABLES.iter().for_each(|table| table.sweep(draft, self));
+        for table in TABLES {
+            table.sweep(draft, self);
         }
     }
 }

@@ -7,7 +7,7 @@ pub const IMPORTED_PART_SEQS_MAX: u64 = 1 << 37;
 /// The maximum length of the name of a source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 255;
 
-/// A step of an import. Each needs cluster version 5.
+/// A step of an import.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ImportAction {
     /// Reserves a topic that never had records for an import from the source with this name. It succeeds if that

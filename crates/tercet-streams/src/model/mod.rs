@@ -34,7 +34,8 @@ pub use self::import::{
     CaughtUp, IMPORTED_PART_SEQS_MAX, ImportAction, ImportInfo, ImportedPart, SOURCE_BYTES_MAX,
 };
 pub(crate) use self::name::DEFAULT_NAME;
-pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX, PARTITIONS_MAX_V4};
+pub(crate) use self::name::PARTITIONS_MAX_V4;
+pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{
     Action, ExpectedSettings, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation,
     Position, Retention, Sequence, SettingChanges, StreamInfo, TrimTo,

@@ -10,7 +10,7 @@ pub const NAME_BYTES_MAX: usize = 249;
 /// The maximum number of partitions of a stream.
 pub const PARTITIONS_MAX: u32 = 1000;
 /// The same up to cluster version 4, whose nodes cannot decode a name with a higher number.
-pub const PARTITIONS_MAX_V4: u32 = 100;
+pub(crate) const PARTITIONS_MAX_V4: u32 = 100;
 /// The name of the stream that a request without a name is for.
 pub const DEFAULT_STREAM: &str = "default";
 

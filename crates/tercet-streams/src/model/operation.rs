@@ -58,13 +58,12 @@ pub enum Action {
     /// Appends a batch of a Kafka client to a stream that exists, under the settings of its topic. The result is
     /// an [`Appended`](super::Appended).
     Produce {
-        /// The records. From cluster version 4 on, they are stored as they came, except in `default`.
+        /// The records. They are stored as they came, except in `default`.
         batch: Box<RecordBatch>,
         /// The size of the batch as the client has sent it.
         sent_bytes: usize,
     },
     /// Stores or deletes the offset of a group, which may be beyond the end. The result is the id of the stream.
-    /// Before cluster version 4, this is a [`Self::Position`] without a condition.
     Commit {
         /// The group.
         group: ConsumerName,
@@ -74,7 +73,7 @@ pub enum Action {
         next_seq: Option<u64>,
         /// A text of at most [`GROUP_NOTE_BYTES_MAX`] bytes.
         note: String,
-        /// A number of the client that is only stored, from cluster version 4 on.
+        /// A number of the client that is only stored.
         leader_epoch: Option<u32>,
     },
     /// Stores or deletes the position of a consumer. The result is the id of the stream.
@@ -92,7 +91,7 @@ pub enum Action {
         purged_seq: Option<u64>,
     },
     /// Fails if a group or a consumer is in use, so that an operator's request moves nobody's offsets while
-    /// they read. Its stream is `default`, whose id is the result. It needs cluster version 4.
+    /// they read. Its stream is `default`, whose id is the result.
     RequireIdle {
         /// The group.
         group: ConsumerName,
@@ -118,13 +117,11 @@ pub enum Action {
     /// Changes the limits that are set here, and removes those that are 0, for all partitions. The result is
     /// the id.
     Configure(Retention),
-    /// Stores settings of a topic. `default` holds those of Kafka's brokers. They
-    /// need cluster version 4. The result is the id.
+    /// Stores settings of a topic. `default` holds those of Kafka's brokers. The result is the id.
     Settings(SettingChanges),
-    /// Stores settings of a group, which exists from then on. Its stream is `default`, whose id is the result. It
-    /// needs cluster version 5.
+    /// Stores settings of a group, which exists from then on. Its stream is `default`, whose id is the result.
     GroupSettings(ConsumerName, SettingChanges),
-    /// A step of the queue with this name. It needs cluster version 5.
+    /// A step of the queue with this name.
     Queue(ConsumerName, Box<QueueAction>),
     /// A step of the topic's import.
     Import(Box<ImportAction>),

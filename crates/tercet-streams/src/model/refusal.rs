@@ -166,9 +166,7 @@ pub enum StreamRefusal {
     NotIdle,
     /// The request needs a later cluster version.
     #[error(
-        "the version of this cluster cannot store such a name, note or setting, nor compact a stream, \
-         nor run such a transaction, group or queue, nor have over 100 partitions: \
-         install this program on all nodes, and run tercet upgrade"
+        "the version of this cluster cannot store this: install this program on all nodes, and run tercet upgrade"
     )]
     UpgradeNeeded,
     /// A producer's batch is neither its next one nor one of its last five.

@@ -192,7 +192,7 @@ fn a_deletion_during_a_round_on_a_full_disk_earns_one_more() {
     };
     at.node.refuses_records = true;
     assert!(is_in_round(&at));
-    at.catalog.change(at.catalog.id_of("B").unwrap(), format::Change::Delete).unwrap();
+    at.catalog.change(at.catalog.id_of("B").unwrap(), Change::Delete).unwrap();
     at.first_index = at.catalog.index + 1;
     assert_eq!([is_in_round(&at), is_in_round(&at)], [true, false]);
 }

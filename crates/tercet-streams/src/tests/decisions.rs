@@ -80,7 +80,7 @@ proptest! {
     fn a_follower_has_the_catalog_of_the_leader(requests in prop::collection::vec(operations(), 1..20), upgrade_at in 0..30_usize) {
         let mut pair = Pair::new();
         for (at, operations) in requests.into_iter().enumerate() {
-            pair.version = 3 + u32::from(at >= upgrade_at / 2) + u32::from(at >= upgrade_at);
+            pair.version = 5 + u32::from(at >= upgrade_at);
             pair.client = ClientName::new(&"c".repeat(at % 3)).unwrap_or_default();
             let _ = pair.decide( &operations);
             pair.check();
@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8, version in 3..=5_u32) {
+    fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8, version in 5..=6_u32) {
         let Ok(whole) = Pair { version, ..Pair::new() }.decide( &operations) else { return Ok(()) };
         let mut body = whole.body().to_vec();
         let at = at.index(body.len());
@@ -184,7 +184,7 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
         next_seq: 1,
         log_ms: 1,
         time_of_day_ms: 5,
-        cluster_version: 3,
+        cluster_version: 5,
         generation: 1,
     };
     for catalog in [Catalog::plain(1, 1), begun()] {

@@ -319,7 +319,7 @@ fn extreme_requests_make_entries_that_every_node_applies() {
         let open = step(TransactionStep::Add(HOLDER, over, vec!["s".parse().unwrap()]));
         let mut pair = Pair::new();
         for (at, request) in [create, init(None), open].into_iter().chain(requests).enumerate() {
-            pair.version = 3 + u32::from(at >= upgrade_at) + u32::from(at >= 2 * upgrade_at);
+            pair.version = 5 + u32::from(at >= upgrade_at);
             assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
             pair.check();
         }
@@ -409,8 +409,7 @@ fn an_entry_of_release_0_3_0_with_the_greatest_producer_id_is_applied() {
     let at = body.windows(8).position(|bytes| bytes == NAMED.to_le_bytes()).unwrap();
     body[at..at + 8].copy_from_slice(&i64::MAX.to_le_bytes());
     let mut node = Pair::extended();
-    let old = node.commit(&NewEntry::new(made.header.kind, body));
-    assert_eq!([&old, &made].map(format::has_invalid_producer), [true, false]);
+    node.commit(&NewEntry::new(made.header.kind, body));
     assert_eq!(node.follower.transactions().next().unwrap().holder, HOLDER);
 }
 

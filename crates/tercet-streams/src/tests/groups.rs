@@ -189,26 +189,17 @@ fn the_members_are_the_one_record_of_a_stream_that_no_client_sees() {
 }
 
 #[test]
-fn version_3_stores_only_what_it_always_did() {
-    let (mut pair, long) = (Pair::new(), "n".repeat(256));
-    pair.run("a", topic(1)).unwrap();
-    pair.run("a", commit("g", Some(7), 1, "note")).unwrap();
-    let beyond = commit("g", None, 1 << 63, "");
-    assert_eq!(pair.run("a", beyond.clone()).err(), Some(StreamRefusal::Future { next_seq: 1 }));
-    let new =
-        [commit("g/h", None, 1, ""), commit("g", None, 1, &long), position(&long), set("a", "b")];
-    for action in &new {
-        assert_eq!(pair.run("a", action.clone()).err(), Some(StreamRefusal::UpgradeNeeded));
-    }
-    assert_eq!(pair.store("g", 1, b"m").err(), Some(StreamRefusal::UpgradeNeeded));
-    pair.check();
-    (pair.version, pair.log_ms) = (4, DAY_MS);
-    assert!(pair.sweep(None) && !pair.sweep(None));
+fn the_offsets_of_version_3_become_those_of_groups_that_are_idle_from_then_on() {
+    let mut pair = Pair::of_version_3([
+        (1, Change::Create("a".parse().unwrap(), Retention::default())),
+        (1, Change::Offset("g".parse().unwrap(), Some(Offset::new(1, "note", None, true)))),
+    ]);
+    pair.log_ms = DAY_MS;
+    assert!(pair.sweep(None), "the sweep raises the catalog");
+    assert!(!pair.sweep(None));
     let consumer = pair.follower.consumer("g").unwrap();
     assert_eq!(consumer.idle_at(DAY_MS + 5), Some(Duration::from_millis(5)));
     assert!(consumer.positions().map(|it| (it.note, it.is_of_group)).eq([("note", true)]));
-    new.into_iter().chain([beyond]).for_each(|action| drop(pair.run("a", action).unwrap()));
-    assert!(!pair.follower.consumer(&long).unwrap().position("a").unwrap().is_of_group);
     pair.check();
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::transactions::OVER;
 use super::*;
 use crate::ImportAction::{Append, Begin, Finish};
-use crate::StreamRefusal::{Conflict, Importing, Invalid, NotFound, UpgradeNeeded};
+use crate::StreamRefusal::{Conflict, Importing, Invalid, NotFound};
 use crate::format::Body;
 use crate::format::kafka::{BatchWriter, IMPORTED_SEQS_MAX};
 
@@ -85,13 +85,9 @@ impl Pair {
 }
 
 #[test]
-fn only_an_unused_topic_of_version_5_begins_an_import() {
-    let mut pair = Pair { version: 4, ..Pair::new() };
+fn only_an_unused_topic_begins_an_import() {
+    let mut pair = Pair::new();
     pair.accepts(&[create("t", 2), create("used", 2), create("added", 1)]);
-    for action in [Begin("source".into()), part(1..2, &[]), Finish(vec![1, 1])] {
-        pair.refuses(&[step("t", action)], &UpgradeNeeded);
-    }
-    pair.version = 5;
     pair.accepts(&[on("used:1", append(1, 1))]);
     let by = pair.init("id").unwrap();
     pair.transact("id", TransactionStep::Add(by, OVER, vec!["added".parse().unwrap()])).unwrap();

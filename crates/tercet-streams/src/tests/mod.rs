@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tercet_wal::{Entry, EntryHeader};
 
 use crate::catalog::{Catalog, TABLES, Version};
-use crate::format::{Beginning, KIND_CATALOG, is_valid};
+use crate::format::{Beginning, Change, KIND_CATALOG, is_valid};
 use crate::leader::draft::Tip;
 use crate::*;
 
@@ -74,14 +74,30 @@ struct Pair {
 }
 
 impl Pair {
+    /// Returns a pair of the oldest cluster version that runs.
     fn new() -> Self {
         let (tip, client) = (Tip::new(begun()), ClientName::ANONYMOUS);
-        Self { tip, follower: begun(), client, log_ms: 1, version: 3, generation: 1 }
+        Self { tip, follower: begun(), client, log_ms: 1, version: 5, generation: 1 }
     }
 
     /// Returns a pair of the newest cluster version.
     fn extended() -> Self {
         Self { version: 6, ..Self::new() }
+    }
+
+    /// Returns a pair whose catalog has these changes, as release 0.2.0 has left it.
+    fn of_version_3(changes: impl IntoIterator<Item = (u64, Change)>) -> Self {
+        let mut catalog = begun();
+        for (id, change) in changes {
+            catalog.change(id, change).unwrap();
+        }
+        Self::with_catalog(catalog)
+    }
+
+    fn with_catalog(catalog: Catalog) -> Self {
+        let pair = Self { tip: Tip::new(catalog.clone()), follower: catalog, ..Self::new() };
+        pair.check();
+        pair
     }
 
     fn lead(&self) -> Lead {

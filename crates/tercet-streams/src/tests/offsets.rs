@@ -131,11 +131,14 @@ fn a_negative_offset_is_no_position() {
 
 #[test]
 fn an_idle_group_leaves_the_consumer_of_the_same_name() {
-    for (is_swept, is_upgraded) in [(true, false), (false, false), (true, true)] {
-        let mut pair = Pair { version: if is_upgraded { 3 } else { 4 }, ..Pair::new() };
-        pair.decide(&[on("a", append(1, 0)), on("b", append(1, 0)), on("b", position("g"))])
-            .unwrap();
-        pair.version = 4;
+    for (is_swept, is_of_version_3) in [(true, false), (false, false), (true, true)] {
+        let create = |stream: &str| Change::Create(stream.parse().unwrap(), Retention::default());
+        let offset = Change::Offset("g".parse().unwrap(), Some(Offset::new(1, "", None, true)));
+        let mut pair = match is_of_version_3 {
+            true => Pair::of_version_3([(1, create("a")), (2, create("b")), (2, offset)]),
+            false => Pair::new(),
+        };
+        pair.decide(&[on("a", append(1, 0)), on("b", append(1, 0))]).unwrap();
         pair.run("b", position("g")).unwrap();
         pair.run("a", commit("g", None, 2, "")).unwrap();
         pair.log_ms += 2000;

@@ -1,7 +1,8 @@
 //! Tests of a leader's decisions on the batches of idempotent producers.
 
 use super::*;
-use crate::format::Receipt;
+use crate::catalog::{Extent, ProducerChange, Written};
+use crate::format::{Receipt, Span};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -26,6 +27,30 @@ impl Pair {
         let operations: Vec<_> = steps.iter().map(|(name, it)| on(name, it.clone())).collect();
         self.decide(&operations).map(drop)
     }
+}
+
+/// Returns a catalog of version 3. To each stream, the producer 7 has written batches of two records in the epoch 3,
+/// which begin with these numbers.
+fn catalog_of_version_3(streams: &[&str], firsts: &[u32]) -> Catalog {
+    let mut catalog = begun();
+    let of_producer = |change| Change::Producer((ClientName::ANONYMOUS, 7), change);
+    let added = ProducerChange::Add { log_ms: 1, is_registered: true };
+    catalog.change(DEFAULT_ID, of_producer(added)).unwrap();
+    for stream in streams {
+        let stream: Name = stream.parse().unwrap();
+        let id = catalog.next_id;
+        catalog.change(id, Change::Create(stream.clone(), Retention::default())).unwrap();
+        for &first in firsts {
+            let Extent { next_seq: first_seq, total_bytes: bytes_before, .. } = catalog.extent(id);
+            let batch = Written { first, count: 2, first_seq, checksum: None };
+            let write =
+                ProducerChange::Write { log_ms: 1, stream: stream.clone(), epoch: 3, batch };
+            catalog.change(DEFAULT_ID, of_producer(write)).unwrap();
+            let span = Span { stream: id, first_seq, count: 2, log_ms: 1, bytes_before };
+            catalog.append(&span, 100, 1).unwrap();
+        }
+    }
+    catalog
 }
 
 #[test]
@@ -106,30 +131,26 @@ fn a_stream_that_is_created_again_takes_any_first_sequence() {
 
 #[test]
 fn an_old_catalog_loses_the_batches_of_deleted_streams() {
-    let mut pair = Pair::new();
-    pair.register(7).unwrap();
-    for stream in ["gone", "again", "kept"] {
-        pair.write(stream, (7, 0, 0)).unwrap();
-    }
-    let mut stale = Vec::new();
-    pair.follower.encode(&mut stale);
-    let stale = stale.split_off(stale.len() - 8 - pair.follower.producers.usage.bytes());
-    pair.change(&[("gone", Action::Delete), ("again", Action::Delete)]).unwrap();
-    pair.change(&[("again", Action::Create(Retention::default()))]).unwrap();
-    let mut bytes = Vec::new();
-    pair.follower.encode(&mut bytes);
-    bytes.splice(bytes.len() - 8 - pair.follower.producers.usage.bytes().., stale);
-    assert!(Catalog::decode(&mut &bytes[..]) == Some(pair.follower));
+    let mut catalog = catalog_of_version_3(&["gone", "again", "kept"], &[0]);
+    let encode = |catalog: &Catalog| {
+        let mut streams = Vec::new();
+        catalog.encode(&mut streams);
+        let producers = streams.split_off(streams.len() - 8 - catalog.producers.usage.bytes());
+        (streams, producers)
+    };
+    let (_, stale_producers) = encode(&catalog);
+    catalog.change(1, Change::Delete).unwrap();
+    catalog.change(2, Change::Delete).unwrap();
+    catalog.change(4, Change::Create("again".parse().unwrap(), Retention::default())).unwrap();
+    let (streams, _) = encode(&catalog);
+    let bytes = [streams, stale_producers].concat();
+    assert!(Catalog::decode(&mut &bytes[..]) == Some(catalog));
 }
 
 #[test]
 fn an_upgrade_keeps_the_windows() {
-    let mut pair = Pair::new();
-    for first in [u32::MAX / 2 - 2, u32::MAX / 2, 1] {
-        pair.write("a", (7, 3, first)).unwrap();
-    }
-    pair.check();
-    pair.version = 4;
+    let firsts = [u32::MAX / 2 - 2, u32::MAX / 2, 1];
+    let mut pair = Pair::with_catalog(catalog_of_version_3(&["a"], &firsts));
     assert_eq!(pair.write("a", (7, 3, 9)), Err(StreamRefusal::OutOfOrder { expected: 3 }));
     pair.check();
     assert_eq!(pair.write("a", (7, 3, u32::MAX / 2)), Ok(3));

@@ -500,11 +500,3 @@ fn a_recovery_forgets_the_jobs_whose_numbers_are_used_again() {
     let pair = Pair { tip: Tip::new(follower.clone()), follower, ..Pair::extended() };
     assert_eq!(pair.jobs(), "2..4 X 1, 4");
 }
-
-#[test]
-fn a_queue_needs_cluster_version_5() {
-    for version in [3, 4] {
-        let refused = Pair { version, ..Pair::new() }.decide(&[step("default", create(&[]))]);
-        assert_eq!(refused.err(), Some(StreamRefusal::UpgradeNeeded));
-    }
-}

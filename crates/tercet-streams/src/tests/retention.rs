@@ -93,7 +93,6 @@ fn a_size_that_a_kafka_client_has_set_keeps_the_newest_batch() {
         let (mut pair, mut at, index) = with_stream("a", bytes(2 * SEGMENT));
         let changes = vec![("retention.bytes".to_owned(), is_of_kafka.then(|| "1".to_owned()))];
         let settings = Action::Settings(changes);
-        pair.version = 4;
         pair.decide(&[on("a", Action::Configure(limits)), on("a", settings)]).unwrap();
         (at.catalog, at.node.log_ms) = (pair.follower.clone(), 30);
         expire(&mut Expiry::new(), &mut pair, &at, &index);

@@ -33,7 +33,7 @@ impl Pair {
 
 #[test]
 fn each_of_five_batches_keeps_its_checksum_from_version_6_on() {
-    let mut pair = Pair { version: 5, ..Pair::new() };
+    let mut pair = Pair::new();
     pair.carry_out("a", Action::Create(Retention::default()));
     assert_eq!(pair.send_numbered("a", 0, "old"), Ok(1));
     assert_eq!(pair.follower.version(), Version::Five);
@@ -69,7 +69,7 @@ fn a_table_that_is_nearly_full_has_checksums_only_for_compacted_topics() {
 
 #[test]
 fn a_topic_is_told_from_the_one_that_had_its_name() {
-    let mut pair = Pair { version: 5, ..Pair::new() };
+    let mut pair = Pair::new();
     let create = Action::Partition { count: 2, create: Some(Retention::default()) };
     let check = |pair: &Pair, index| {
         pair.check();

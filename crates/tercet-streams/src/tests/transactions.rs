@@ -62,8 +62,7 @@ impl Pair {
 }
 
 #[test]
-fn transactions_need_the_upgrade_and_a_timeout_within_the_limit() {
-    assert_eq!(Pair::new().init("a"), Err(StreamRefusal::UpgradeNeeded));
+fn transactions_need_a_timeout_within_the_limit() {
     let mut pair = Pair::extended();
     for timeout in [Duration::ZERO, Duration::from_millis(1 << 32)] {
         assert_eq!(pair.init_with("a", timeout, None), Err(Timeout.into()));
@@ -201,24 +200,6 @@ fn ids_that_are_used_once_displace_neither_a_neighbour_nor_the_last_ones_of_a_st
     assert_eq!(commits, [Err(UnknownOutcome.into()), Ok(())]);
     pair.open("shop-1", idle).unwrap();
     pair.check();
-}
-
-#[test]
-fn version_4_stores_nothing_of_version_5() {
-    let mut pair = Pair { version: 4, ..Pair::new() };
-    let by = pair.init("a").unwrap();
-    pair.open("a", by).unwrap();
-    let settings =
-        Action::GroupSettings("g".parse().unwrap(), vec![("k".into(), Some("v".into()))]);
-    let operations =
-        [on("s", Action::Partition { count: 101, create: None }), on("default", settings)];
-    assert!(!"s:100".parse::<ConsumerName>().unwrap().is_simple());
-    for (version, refusal) in [(4, Some(StreamRefusal::UpgradeNeeded)), (5, None)] {
-        pair.version = version;
-        assert_eq!(pair.end_epoch("a", by, true).err(), refusal);
-        assert!(operations.chunks(1).all(|one| pair.decide(one).err() == refusal));
-        pair.check();
-    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_client::explain::Report;
 use tercet_client::{Client, Outcome, Reason, v1};
-use tercet_replica::{VERSION_MAX, VERSION_MIN};
+use tercet_replica::VERSION_MAX;
 
 use super::client::open;
 use super::status::leader_of;
@@ -69,9 +69,8 @@ pub(super) fn describe<'a>(
     statuses: impl Iterator<Item = &'a v1::StatusResponse> + Clone,
     is_all: bool,
 ) -> Option<String> {
-    let version = statuses.clone().map(|status| status.cluster_version.max(VERSION_MIN)).max()?;
-    let spoken =
-        statuses.clone().map(|status| status.cluster_version_max.max(VERSION_MIN)).min()?;
+    let version = statuses.clone().map(|status| status.cluster_version).max()?;
+    let spoken = statuses.clone().map(|status| status.cluster_version_max).min()?;
     let is_formed =
         statuses.clone().any(|status| !status.cluster_id.is_empty() && status.role != "forming");
     let mut programs: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -109,18 +108,18 @@ mod tests {
         };
         let said = |nodes: &[v1::StatusResponse]| describe(nodes.iter(), true).unwrap();
         assert_eq!(
-            said(&[node(1, "0.2.0", 1, 2), node(2, "0.1.0", 0, 0), node(3, "0.2.0", 1, 2)]),
-            "program 0.1.0 on n2 and 0.2.0 on n1, n3; cluster version 1"
+            said(&[node(1, "0.5.0", 5, 6), node(2, "0.4.0", 5, 5), node(3, "0.5.0", 5, 6)]),
+            "program 0.4.0 on n2 and 0.5.0 on n1, n3; cluster version 5"
         );
         assert_eq!(
-            said(&[node(1, "0.2.0", 1, 2)]),
-            "program 0.2.0; cluster version 1, which `tercet upgrade` raises to 2"
+            said(&[node(1, "0.5.0", 5, 6)]),
+            "program 0.5.0; cluster version 5, which `tercet upgrade` raises to 6"
         );
-        assert_eq!(said(&[node(1, "0.2.0", 2, 2)]), "program 0.2.0; cluster version 2");
-        let mixed = [node(1, "0.3.0", 2, 3), node(2, "0.2.0", 2, 2)];
-        assert_eq!(held_back_by(mixed.iter(), 2).as_deref(), Some("n2"));
-        assert_eq!(held_back_by(mixed[1..].iter(), 2).as_deref(), Some("n2"));
-        let newest = [node(1, "0.2.0", VERSION_MAX, VERSION_MAX)];
+        assert_eq!(said(&[node(1, "0.5.0", 6, 6)]), "program 0.5.0; cluster version 6");
+        let mixed = [node(1, "0.5.0", 5, 6), node(2, "0.4.0", 5, 5)];
+        assert_eq!(held_back_by(mixed.iter(), 5).as_deref(), Some("n2"));
+        assert_eq!(held_back_by(mixed[1..].iter(), 5).as_deref(), Some("n2"));
+        let newest = [node(1, "0.5.0", VERSION_MAX, VERSION_MAX)];
         assert_eq!(held_back_by(newest.iter(), VERSION_MAX), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Queues on the command line and over HTTP, with tokens, and across restarts, restores and an upgrade.
+//! Queues on the command line and over HTTP, with tokens, and across restarts and restores.
 
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use crate::backups::restore;
 use crate::cleaning::on_small_disks;
 use crate::foreign::{appended, expect_of};
 use crate::operator::{at, says, soon};
-use crate::releases::install;
 use crate::secrets::init;
 use crate::streams_http::{Port, with_curl};
 use crate::{PATIENCE, on_three, on_three_with};
@@ -313,20 +312,11 @@ fn a_queue_is_for_those_who_may_read_its_topic() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
-fn a_queue_waits_for_the_upgrade_and_survives_a_rolling_restart() {
-    on_three("a_queue_waits_for_the_upgrade_and_survives_a_rolling_restart", 1, |cluster, _| {
-        install(cluster, "3bf37908")?;
+fn a_queue_survives_a_rolling_restart() {
+    on_three("a_queue_survives_a_rolling_restart", 1, |cluster, _| {
         cluster.start_all()?;
         cluster.await_healed()?;
         let all = at(cluster, &[1, 2, 3]);
-        for id in 1..=3 {
-            says(
-                &format!("queue create q --topic jobs {}", at(cluster, &[id])),
-                1,
-                "tercet upgrade",
-            )?;
-        }
-        soon(|| says(&format!("upgrade {all}"), 0, "version 6"))?;
         says(&format!("submit --stream jobs a b c {all}"), 0, "ok")?;
         says(&format!("queue create q --topic jobs {all}"), 0, "3 waiting jobs")?;
         let queue = cluster.client().queue("q");

@@ -1,6 +1,7 @@
 //! The data directories of earlier releases (`../directories/`) open, whole, and their backups and
 //! scripts work.
 
+mod raise;
 mod version_4;
 mod version_5;
 
@@ -19,6 +20,10 @@ const UUID: &str = "3f2b8c1e-5d4a-4e6f-9b1c-2f6e8a0d4b77";
 const REVOKED: (&str, &str) = ("tercet --json status", "[..]\"revoked\":[\"leaked\"][..]\n");
 const TRIMMED: (&str, &str) =
     ("tercet read --from 1", "error: record 1 was trimmed: the log begins with 2\n[exit 1]");
+
+const UPGRADE: (&str, &str) = ("tercet upgrade", "the cluster has version 6: [..]\n");
+const RAISED: (&str, &str) =
+    ("tercet status", "[...]cluster version 5, which `tercet upgrade` raises to 6\n[...]");
 
 /// Checks the directories of three nodes that do not run. `each` is the summary of one.
 fn verify(cluster: &Cluster, each: &str) -> anyhow::Result<()> {
@@ -50,6 +55,16 @@ pub(crate) fn install(cluster: &Cluster, release: &str) -> anyhow::Result<()> {
     (1..=3).try_for_each(|id| unpack(&from.join(format!("n{id}")), &cluster.data(id)))
 }
 
+/// Starts all nodes again, n2 with an empty disk. So the others read their checkpoints, and n2 gets their head.
+fn restart_with_a_new_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.stop_all()?;
+    ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
+    cluster.wipe(2)?;
+    cluster.start_all()?;
+    cluster.await_healed()?;
+    Ok(())
+}
+
 /// Checks what the clusters of all releases have in common, and that theirs goes on.
 fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.start_all()?;
@@ -68,12 +83,9 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
             ),
             (&format!("tercet submit --key {UUID} shipped"), &repeated(7)),
             ("tercet submit next", &appended(9)),
-            (
-                "tercet submit --stream orders early",
-                "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]",
-            ),
             ("tercet streams", "stream [..]\ndefault [..]\n"),
-            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 6\n[...]"),
+            ("tercet submit --stream orders placed", &appended(1)),
+            RAISED,
         ],
     )?;
     cluster.kill(2)?;
@@ -92,14 +104,14 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     expect_of(
         cluster,
         &[
-            ("tercet submit --stream orders placed", &appended(1)),
+            ("tercet read --stream orders", "placed\n"),
             ("tercet submit --key order-4711 paid", &repeated(5)),
             ("tercet read --stream default --last 2", "müller\nnext\n"),
         ],
     )?;
     cluster.stop_all()?;
     for id in 1..=3 {
-        // The released programs refuse this format, and leave the directory alone.
+        // The releases before 0.2.0 refuse this format, and leave the directory alone.
         ensure!(fs::read(cluster.data(id).join("identity"))?[5] == 5);
     }
     verify(cluster, "[..] values, 1 named stream with 1 record")?;
@@ -178,22 +190,20 @@ fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Resul
     // The first batch is a repetition.
     produce(cluster, 1, 3)?;
     produce(cluster, 2, 4)?;
-    let (set, prune) =
-        ("tercet consumer set 'my group' 2 --stream orders", "tercet consumer prune --idle 1ms");
     expect_of(
         cluster,
         &[
-            (set, "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]"),
-            (prune, "error: [..]run tercet upgrade\n[exit 1]"),
-            ("tercet upgrade", "the cluster has version 6: [..]\n"),
-            (set, "note: [..]\nmy group goes on with record 2 of orders\n"),
+            RAISED,
+            (
+                "tercet consumer set 'my group' 2 --stream orders",
+                "note: [..]\nmy group goes on with record 2 of orders\n",
+            ),
         ],
     )?;
     // The checkpoint has the new encoding.
-    cluster.stop_all()?;
-    cluster.start_all()?;
-    cluster.await_healed()?;
+    restart_with_a_new_disk(cluster)?;
     produce(cluster, 2, 4)?;
+    expect_of(cluster, &[UPGRADE])?;
     expect_of(
         cluster,
         &[

@@ -11,7 +11,7 @@ use tercet_client::v1::streams_client::StreamsClient;
 use tercet_client::{Reason, from_status, v1};
 use tercet_testkit::Cluster;
 
-use crate::operator::{Running, says, soon};
+use crate::operator::Running;
 use crate::{PATIENCE, has, metric, not_run, on_three};
 
 /// The client port of a node, for curl.
@@ -253,53 +253,6 @@ fn streams_and_positions_are_managed_over_http() {
         port.text(&format!("DELETE {position}?expect_seq=1"), &[], 412)?;
         port.text(&format!("DELETE {position}"), &[], 200)?;
         port.json("GET /v1/streams/in", &[], 200, json!({"consumers": []})).map(drop)
-    });
-}
-
-#[test]
-#[ignore = "run by cargo xtask test"]
-fn only_default_is_served_before_an_upgrade() {
-    let name = "only_default_is_served_before_an_upgrade";
-    if !has("curl") {
-        return not_run(name, "it needs the command curl");
-    }
-    on_three(name, 1, |cluster, _| {
-        crate::releases::install(cluster, "7b2ceea")?;
-        cluster.start_all()?;
-        cluster.await_healed()?;
-        let leader = cluster.await_leader()?;
-        for port in [leader, leader % 3 + 1].map(|id| Port::of(cluster, id)) {
-            for (request, options) in [
-                ("POST /v1/streams/a/records", &["-d", "x"][..]),
-                ("POST /v1/streams/default/records?record_key=k", &["-d", "x"]),
-                ("GET /v1/streams/a/records", &[]),
-                ("GET /v1/streams/a", &[]),
-            ] {
-                let answer =
-                    port.json(request, options, 409, json!({"reason": "UPGRADE_NEEDED"}))?;
-                ensure!(answer["detail"].to_string().contains("tercet upgrade"), "{answer}");
-            }
-            let repeated = ["-d", "paid", "-H", "Idempotency-Key: order-4711"];
-            port.json(
-                "POST /v1/streams/default/records",
-                &repeated,
-                200,
-                json!({"duplicate": true}),
-            )?;
-            port.text("DELETE /v1/streams/default/records?before=2", &[], 200)?;
-            let last = json!({"records": [{"value": "müller"}]});
-            port.json("GET /v1/streams/default/records?last=1", &[], 200, last)?;
-            port.json(
-                "GET /v1/streams",
-                &[],
-                200,
-                json!({"streams": [{"name": "default", "first_seq": 2}]}),
-            )?;
-        }
-        soon(|| says(&format!("upgrade --node {}", cluster.address(leader)), 0, "version"))?;
-        let port = Port::of(cluster, leader % 3 + 1);
-        port.json("POST /v1/streams/a/records", &["-d", "x"], 200, json!({"first_seq": 1}))
-            .map(drop)
     });
 }
 

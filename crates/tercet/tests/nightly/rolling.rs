@@ -1,10 +1,9 @@
-//! A cluster with TLS goes from an earlier release to this program and back, one node at a time, under
+//! A cluster with TLS goes from the last release to this program and back, one node at a time, under
 //! load. `cargo xtask rolling` builds that release, and names it in `TERCET_RELEASE`.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
 mod rolling_compaction;
 mod rolling_group;
-mod rolling_holes;
 mod rolling_queues;
 mod rolling_topics;
 
@@ -14,7 +13,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use tercet_replica::{VERSION_MAX, VERSION_STREAMS};
+use tercet_replica::VERSION_MAX;
 use tercet_testkit::{Cluster, Load, LoadOptions, Options, Outcome, StartOptions};
 
 const TERCET: &str = env!("CARGO_BIN_EXE_tercet");
@@ -37,6 +36,20 @@ fn operate(cluster: &Cluster, config: &Path, words: &[&str]) -> anyhow::Result<(
     let output = command.current_dir(cluster.dir()).output()?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     Ok((output.status.code().context("it was killed")?, said))
+}
+
+/// Returns whether a command succeeds, and what it prints to its output and as errors.
+fn run(program: &str, cluster: &Cluster, words: &str) -> anyhow::Result<(bool, String, String)> {
+    let mut command = Command::new(program);
+    let output = command
+        .args(words.split(' '))
+        .env("TERCET_NODES", cluster.addresses().join(","))
+        .output()?;
+    Ok((
+        output.status.success(),
+        String::from_utf8(output.stdout)?,
+        String::from_utf8(output.stderr)?,
+    ))
 }
 
 /// Replaces the program of one node, as docs/operate/upgrading.md says.
@@ -113,15 +126,12 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
             // The node that leads is the hardest one to replace.
             cluster.run(cluster.client().transfer(Some(u32::try_from(id)?))).ok();
             replace(cluster, &load, id, program)?;
-            if old_version >= VERSION_STREAMS {
-                appended += 1;
-                let stream = cluster.client().stream("orders");
-                cluster.run(stream.append(["paid"]))?;
-                ensure!(cluster.run(stream.info())?.next_seq == appended + 1);
-                // The old program must be able to read how this one creates a stream.
-                cluster
-                    .run(cluster.client().stream(format!("new-{appended}")).append(["first"]))?;
-            }
+            appended += 1;
+            let stream = cluster.client().stream("orders");
+            cluster.run(stream.append(["paid"]))?;
+            ensure!(cluster.run(stream.info())?.next_seq == appended + 1);
+            // The old program must be able to read how this one creates a stream.
+            cluster.run(cluster.client().stream(format!("new-{appended}")).append(["first"]))?;
             if program == TERCET {
                 let (code, said) = operate(cluster, config, &["backup", "backup"])?;
                 ensure!(code == 0, "one new node is enough for a backup: {said}");

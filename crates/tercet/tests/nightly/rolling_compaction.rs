@@ -1,4 +1,4 @@
-//! An earlier release and this program lead one cluster in turn. Each reads and compacts what the other has
+//! The last release and this program lead one cluster in turn. Each reads and compacts what the other has
 //! committed in transactions and compacted, with every codec.
 
 use std::fs;
@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use tercet_testkit::{Cluster, Options};
 
-use crate::rolling_holes::run;
+use crate::run;
 use crate::{TERCET, with};
 
 fn alternate(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {

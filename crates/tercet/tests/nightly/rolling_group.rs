@@ -1,5 +1,4 @@
-//! A cluster of an earlier release is upgraded under a running group of kcat. Below cluster version 4, a change
-//! of the leader costs the group a rebalance. From then on it costs none, whichever program leads.
+//! A cluster of the last release is upgraded under a running group of kcat, without a rebalance.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -7,7 +6,6 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use anyhow::{Context as _, ensure};
-use tercet_replica::VERSION_GROUPS;
 use tercet_testkit::{Cluster, Options};
 
 use super::{TERCET, with};
@@ -75,12 +73,6 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
         anyhow::Ok(Member(child.context("this test needs kcat")?))
     };
     let (_members, count) = ([member(0)?, member(1)?], &mut 0);
-    let stores_groups = cluster.status(1).context("n1 is down")?.cluster_version >= VERSION_GROUPS;
-    let (with_rebalances, without): (&[&str], &[&str]) =
-        if stores_groups { (&[], &[TERCET, old, TERCET]) } else { (&[TERCET, old, TERCET], &[]) };
-    for program in with_rebalances {
-        roll(cluster, program, count)?;
-    }
     let assignments = |cluster: &Cluster| {
         lines(cluster, "said")
             .map(|said| Vec::from_iter(said.into_iter().filter(|line| line.contains("rebalanced"))))
@@ -92,7 +84,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     pass_records(cluster, count)?;
     let (assigned, read, passed) =
         (assignments(cluster), lines(cluster, "read").concat().len(), *count);
-    for program in without {
+    for program in [TERCET, old, TERCET] {
         roll(cluster, program, count)?;
     }
     let mut raise = Command::new(TERCET);

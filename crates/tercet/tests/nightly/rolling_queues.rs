@@ -7,7 +7,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tercet_testkit::{Cluster, Options};
 
-use crate::rolling_holes::run;
+use crate::run;
 use crate::{TERCET, TIMEOUT, with};
 
 /// A program, and the node to which it sends its commands.

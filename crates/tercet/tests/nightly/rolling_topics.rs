@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::ensure;
 use tercet_testkit::{Cluster, Options};
 
-use crate::rolling_holes::run;
+use crate::run;
 use crate::{TERCET, with};
 
 fn follow_an_old_leader(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {

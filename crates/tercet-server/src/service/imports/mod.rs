@@ -8,7 +8,7 @@ use std::time::Instant;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
     Action, Catalog, CaughtUp, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
-    Request, StreamInfo, StreamRefusal, Table, VERSION_KAFKA_4,
+    Request, StreamInfo, StreamRefusal, Table,
 };
 
 pub(crate) use self::batches::memory_of_batches;
@@ -105,11 +105,6 @@ impl Context {
             )
         };
         let operations = self.node.inspect(true, deadline, decide).await??;
-        if self.node.condition.borrow().version < VERSION_KAFKA_4 {
-            let why = "an import needs cluster version 5: install this program on all nodes, and run \
-                       tercet upgrade";
-            return Err(ApiError::new(Reason::UpgradeNeeded, why));
-        }
         let changes = !dry_run && !operations.is_empty();
         if changes {
             let what = format!("import the topic {name} from {}", quoted(&source));

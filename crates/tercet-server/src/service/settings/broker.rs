@@ -10,10 +10,10 @@ use std::time::Duration;
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::groups::SESSION_TIMEOUTS;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX};
+use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX};
 
 use super::known::TUNING;
-use super::{Facts, NEEDS_UPGRADE, NO_LIST, Stored, known, limit_text, refuse};
+use super::{Facts, NO_LIST, Stored, known, limit_text, refuse};
 use crate::command::steps::millis;
 use crate::config::KafkaOptions;
 
@@ -52,24 +52,22 @@ fn tuning(broker: Option<u8>, stored: &Stored) -> impl Iterator<Item = Setting> 
 impl Facts {
     /// Checks changes of one broker, or of all. With `replaces`, its other stored settings are removed.
     pub(crate) fn plan_of_broker(
-        &self,
         broker: Option<u8>,
         edits: &[Edit],
         replaces: bool,
     ) -> Result<Option<Action>, Refusal> {
-        let removed = TUNING.iter().filter(|_| replaces && self.stores);
+        let removed = TUNING.iter().filter(|_| replaces);
         let mut texts: BTreeMap<_, _> =
             removed.map(|(name, ..)| (key(broker, name), None)).collect();
         for edit in edits {
-            let value = self
-                .value_of_broker(edit)
+            let value = Self::value_of_broker(edit)
                 .map_err(|why| refuse(Code::InvalidRequest, edit, &why))?;
             texts.insert(key(broker, &edit.name), value);
         }
         Ok((!texts.is_empty()).then(|| Action::Settings(texts.into_iter().collect())))
     }
 
-    fn value_of_broker(&self, edit: &Edit) -> Result<Option<String>, String> {
+    fn value_of_broker(edit: &Edit) -> Result<Option<String>, String> {
         let Some((_, values, _)) = TUNING.iter().find(|(name, ..)| *name == edit.name) else {
             let of_topic =
                 known::ALL.iter().find(|it| it.of_broker == edit.name && !edit.name.is_empty());
@@ -82,7 +80,6 @@ impl Facts {
             ));
         };
         match (edit.operation, &edit.value) {
-            _ if !self.stores => Err(NEEDS_UPGRADE.to_owned()),
             (Edit::DELETE, _) | (Edit::SET, None) => Ok(None),
             (Edit::SET, Some(text)) => values.parse(text).map(Some),
             _ => Err(NO_LIST.to_owned()),
@@ -112,7 +109,6 @@ impl Facts {
         let limit = |name, limit| setting(name, ValueType::Long, limit_text(limit), Source::Node);
         // Kafka has no value for offsets that never expire.
         let kept = options.offsets_retention.unwrap_or(Duration::MAX);
-        let note_bytes = if self.stores { GROUP_NOTE_BYTES_MAX } else { NOTE_BYTES_MAX };
         let mut all = vec![
             Setting {
                 synonyms: Vec::new(),
@@ -135,7 +131,7 @@ impl Facts {
             limit("log.retention.ms", options.retention.age.map(millis)),
             int("node.id", id.into()),
             int("num.partitions", options.partitions.into()),
-            int("offset.metadata.max.bytes", note_bytes as u64),
+            int("offset.metadata.max.bytes", GROUP_NOTE_BYTES_MAX as u64),
             int("offsets.retention.minutes", kept.as_secs().div_ceil(60)),
             int("offsets.topic.replication.factor", self.voters as u64),
             int("transaction.max.timeout.ms", millis(options.transaction_timeout_max)),
@@ -156,7 +152,7 @@ impl Facts {
 mod tests {
     use super::*;
 
-    const FACTS: Facts = Facts { voters: 3, record_bytes_max: 1 << 20, stores: true };
+    const FACTS: Facts = Facts { voters: 3, record_bytes_max: 1 << 20 };
     const THREADS: &str = "num.io.threads";
 
     fn edit(name: &str, operation: i8, value: &str) -> Edit {
@@ -164,7 +160,7 @@ mod tests {
     }
 
     fn apply(stored: &mut Stored, broker: Option<u8>, edits: &[Edit], replaces: bool) {
-        let Ok(Some(Action::Settings(changes))) = FACTS.plan_of_broker(broker, edits, replaces)
+        let Ok(Some(Action::Settings(changes))) = Facts::plan_of_broker(broker, edits, replaces)
         else {
             panic!("nothing is stored");
         };
@@ -198,20 +194,14 @@ mod tests {
 
     #[test]
     fn a_change_that_would_not_be_obeyed_is_refused() {
-        for (stores, edit, says) in [
-            (true, edit("log.retention.ms", Edit::SET, "1"), "configuration file"),
-            (true, edit("", Edit::SET, "1"), "configuration file"),
-            (
-                true,
-                edit("message.max.bytes", Edit::SET, "1"),
-                "set max.message.bytes of each topic",
-            ),
-            (true, edit(THREADS, Edit::SET, "0"), "from 1 to"),
-            (true, edit(THREADS, Edit::APPEND, "1"), "no list"),
-            (false, edit(THREADS, Edit::SET, "1"), "tercet upgrade"),
+        for (edit, says) in [
+            (edit("log.retention.ms", Edit::SET, "1"), "configuration file"),
+            (edit("", Edit::SET, "1"), "configuration file"),
+            (edit("message.max.bytes", Edit::SET, "1"), "set max.message.bytes of each topic"),
+            (edit(THREADS, Edit::SET, "0"), "from 1 to"),
+            (edit(THREADS, Edit::APPEND, "1"), "no list"),
         ] {
-            let refusal =
-                Facts { stores, ..FACTS }.plan_of_broker(None, &[edit], false).unwrap_err();
+            let refusal = Facts::plan_of_broker(None, &[edit], false).unwrap_err();
             assert!(
                 refusal.code == Code::InvalidRequest && refusal.message.contains(says),
                 "{refusal}"

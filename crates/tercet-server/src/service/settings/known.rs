@@ -69,7 +69,7 @@ pub(super) const ALL: [Known; 40] = [
     known(POLICY, Policies, "delete", "log.cleanup.policy"),
     known("compression.gzip.level", Int(-1, 9), "-1", "compression.gzip.level"),
     known("compression.lz4.level", Int(1, 17), "9", "compression.lz4.level"),
-    known(COMPRESSION, OneOf(CODECS), "uncompressed", "compression.type"),
+    known(COMPRESSION, OneOf(CODECS), "producer", "compression.type"),
     known("compression.zstd.level", Int(-131_072, 22), "3", "compression.zstd.level"),
     known("delete.retention.ms", Long(0), "86400000", "log.cleaner.delete.retention.ms"),
     known("errors.deadletterqueue.group.enable", Bool, "false", ""),

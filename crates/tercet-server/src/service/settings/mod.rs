@@ -24,17 +24,15 @@ use tercet_replica::{Action, Retention};
 
 pub(crate) use self::broker::Node;
 use self::known::{
-    COMPRESSION, Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS,
-    items,
+    Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS, items,
 };
 use crate::command::quoted;
-use crate::command::steps::{check_size_limit, millis};
+use crate::command::steps::millis;
 use crate::config::APPEND_BYTES_MIN;
 
 /// The bytes of a batch with one record, besides the content of that record, at least.
 const FRAMING_BYTES: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 
-const NEEDS_UPGRADE: &str = "this needs cluster version 4: run tercet upgrade, or leave it out";
 const NO_LIST: &str = "this is no list: set or delete it";
 
 /// The settings that are stored with a topic, by name.
@@ -46,8 +44,6 @@ pub(crate) struct Facts {
     pub(crate) voters: usize,
     /// The node's limit for a record.
     pub(crate) record_bytes_max: usize,
-    /// Whether the version of the cluster can store settings.
-    pub(crate) stores: bool,
 }
 
 /// A checked change of a topic's settings.
@@ -60,13 +56,10 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Returns the plan for a topic that is created with these limits. `stores` is as in [`Facts`].
-    pub(crate) fn of_limits(limits: Retention, stores: bool) -> Self {
+    /// Returns the plan for a topic that is created with these limits.
+    pub(crate) fn of_limits(limits: Retention) -> Self {
         // Without this text, the streams would refuse a batch that exceeds their limit.
-        let text = limits
-            .bytes
-            .filter(|_| stores)
-            .map(|it| (RETENTION_BYTES.to_owned(), Some(it.to_string())));
+        let text = limits.bytes.map(|it| (RETENTION_BYTES.to_owned(), Some(it.to_string())));
         Self { limits, texts: text.into_iter().collect() }
     }
 
@@ -93,7 +86,7 @@ impl Plan {
 /// Returns the plan that gives an imported topic these settings and no others, and the reasons for those it leaves out.
 pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> (Plan, Vec<v1::RefusedSetting>) {
     // Only defaults depend on the two numbers.
-    let facts = Facts { voters: 1, record_bytes_max: 0, stores: true };
+    let facts = Facts { voters: 1, record_bytes_max: 0 };
     let plan = |edits: &[Edit]| facts.plan(edits, Retention::default(), &Stored::new(), true);
     let (mut edits, mut refused) = (Vec::new(), Vec::new());
     for v1::ImportSetting { name, value } in settings {
@@ -153,7 +146,6 @@ impl Facts {
         match setting.name {
             MIN_REPLICAS => quorum(self.voters).to_string(),
             MESSAGE_BYTES => self.record_bytes_max.to_string(),
-            COMPRESSION if self.stores => "producer".to_owned(),
             _ => setting.default.to_owned(),
         }
     }
@@ -170,14 +162,13 @@ impl Facts {
         let stored = &with_true_policy(limits, stored);
         let unnamed = replaces.then_some(0);
         let (mut age_ms, mut bytes) = (unnamed, unnamed);
-        let removed = known::ALL.iter().filter(|_| replaces && self.stores);
+        let removed = known::ALL.iter().filter(|_| replaces);
         let mut texts: BTreeMap<_, _> = removed.map(|it| (it.name.to_owned(), None)).collect();
         for edit in edits {
             if edit.value.is_none() && !matches!(edit.operation, Edit::SET | Edit::DELETE) {
                 return Err(refuse(Code::InvalidRequest, edit, "this operation needs a value"));
             }
-            let value = self
-                .value_after(edit, stored)
+            let value = Self::value_after(edit, stored)
                 .map_err(|why| refuse(Code::InvalidConfig, edit, &why))?;
             let limit = || value.as_ref().and_then(|value| limit_of(&edit.name, value)).or(Some(0));
             match edit.name.as_str() {
@@ -185,7 +176,7 @@ impl Facts {
                 RETENTION_BYTES => bytes = limit(),
                 _ => {}
             }
-            if self.stores && known::ALL.iter().any(|it| it.name == edit.name) {
+            if known::ALL.iter().any(|it| it.name == edit.name) {
                 texts.insert(edit.name.clone(), value);
             }
         }
@@ -204,16 +195,12 @@ impl Facts {
     }
 
     /// Returns the value of a setting after an edit; `None` for its default.
-    fn value_after(&self, edit: &Edit, stored: &Stored) -> Result<Option<String>, String> {
+    fn value_after(edit: &Edit, stored: &Stored) -> Result<Option<String>, String> {
         let Some(text) = edit.value.as_deref().filter(|_| edit.operation != Edit::DELETE) else {
             return Ok(None);
         };
         let setting = (known::ALL.iter().find(|it| it.name == edit.name))
             .ok_or("Kafka's topics have no such setting: check its name")?;
-        if !self.stores && setting.name == MIN_REPLICAS && text.trim() == "0" {
-            // 0.2.0 takes this, which Kafka does not.
-            return Ok(None);
-        }
         let before = stored.get(setting.name).map_or(setting.default, String::as_str);
         let text = match edit.operation {
             Edit::SET => text.to_owned(),
@@ -226,9 +213,6 @@ impl Facts {
         };
         let value = setting.values.parse(&text)?;
         Self::check_promise(setting, &value)?;
-        if !self.stores {
-            self.check_without_storing(setting, &value)?;
-        }
         Ok(Some(value))
     }
 
@@ -254,20 +238,6 @@ impl Facts {
             return Err("Tercet has no remote storage: leave this out".to_owned());
         }
         Ok(())
-    }
-
-    /// Refuses a value that a cluster would have to store, and cannot. It can take what is true anyway.
-    fn check_without_storing(&self, setting: &Known, value: &str) -> Result<(), String> {
-        let is_true = match setting.name {
-            RETENTION_MS => true,
-            RETENTION_BYTES => {
-                check_size_limit(value.parse().ok().map(|it: u64| it.max(1))).is_ok()
-            }
-            MIN_REPLICAS => value.parse().is_ok_and(|it: usize| it <= quorum(self.voters)),
-            COMPRESSION if value == "producer" => true,
-            _ => value == self.default_of(setting),
-        };
-        if is_true { Ok(()) } else { Err(NEEDS_UPGRADE.to_owned()) }
     }
 
     /// Returns all settings of a topic with these limits and stored settings.
@@ -305,22 +275,23 @@ impl Facts {
 
 #[cfg(test)]
 mod tests {
+    use super::known::COMPRESSION;
     use super::*;
 
-    const NEW: Facts = Facts { voters: 3, record_bytes_max: 1 << 20, stores: true };
-    const OLD: Facts = Facts { stores: false, ..NEW };
+    const FACTS: Facts = Facts { voters: 3, record_bytes_max: 1 << 20 };
     const THROTTLED: &str = "leader.replication.throttled.replicas";
 
     fn edit(name: &str, operation: i8, value: &str) -> [Edit; 1] {
         [Edit { name: name.to_owned(), operation, value: Some(value.to_owned()) }]
     }
 
-    fn set(facts: Facts, name: &str, value: &str) -> Result<Plan, Refusal> {
-        facts.plan(&edit(name, Edit::SET, value), Retention::default(), &Stored::new(), false)
+    fn set(name: &str, value: &str) -> Result<Plan, Refusal> {
+        FACTS.plan(&edit(name, Edit::SET, value), Retention::default(), &Stored::new(), false)
     }
 
     fn shown(limits: Retention, stored: &Stored, name: &str) -> (String, Source) {
-        let setting = NEW.of_topic(limits, stored).into_iter().find(|it| it.name == name).unwrap();
+        let setting =
+            FACTS.of_topic(limits, stored).into_iter().find(|it| it.name == name).unwrap();
         (setting.value, setting.source)
     }
 
@@ -332,36 +303,26 @@ mod tests {
             (RETENTION_BYTES, Edit::SET, "-1", false, (None, Some(0))),
             (RETENTION_BYTES, Edit::DELETE, "7", false, (None, Some(0))),
         ] {
-            for facts in [OLD, NEW] {
-                let plan = facts
-                    .plan(
-                        &edit(name, operation, value),
-                        Retention::default(),
-                        &Stored::new(),
-                        replaces,
-                    )
-                    .unwrap();
-                assert_eq!(
-                    plan.limits,
-                    Retention { age: age.map(Duration::from_millis), bytes, records: None }
-                );
-                assert_eq!(plan.store().is_some(), facts.stores);
-            }
+            let plan = FACTS
+                .plan(&edit(name, operation, value), Retention::default(), &Stored::new(), replaces)
+                .unwrap();
+            assert_eq!(
+                plan.limits,
+                Retention { age: age.map(Duration::from_millis), bytes, records: None }
+            );
+            assert!(plan.store().is_some());
         }
     }
 
     #[test]
     fn each_setting_that_is_described_is_accepted() {
-        for Setting { name, value, .. } in NEW.of_topic(Retention::default(), &Stored::new()) {
-            assert!(
-                set(OLD, name, &value).is_ok() && set(NEW, name, &value).is_ok(),
-                "{name} = {value}"
-            );
+        for Setting { name, value, .. } in FACTS.of_topic(Retention::default(), &Stored::new()) {
+            assert!(set(name, &value).is_ok(), "{name} = {value}");
         }
     }
 
     #[test]
-    fn what_is_stored_is_shown_again_and_needs_version_4() {
+    fn what_is_stored_is_shown_again() {
         for (name, value, as_shown) in [
             ("segment.bytes", " +52428800", "52428800"),
             ("preallocate", "TRUE", "true"),
@@ -377,30 +338,14 @@ mod tests {
             ("min.cleanable.dirty.ratio", "0.01", "0.01"),
             (THROTTLED, "0:1, 1:2", "0:1,1:2"),
         ] {
-            let (limits, stored) = set(NEW, name, value).unwrap().outcome();
+            let (limits, stored) = set(name, value).unwrap().outcome();
             assert_eq!(shown(limits, &stored, name), (as_shown.to_owned(), Source::Topic));
-            assert!(
-                set(OLD, name, value).unwrap_err().message.contains("tercet upgrade"),
-                "{name}"
-            );
-        }
-    }
-
-    #[test]
-    fn version_3_takes_what_is_true_and_stores_nothing() {
-        for (name, value) in [
-            (COMPRESSION, "producer"),
-            (MIN_REPLICAS, "0"),
-            (MIN_REPLICAS, "1"),
-            (RETENTION_BYTES, "1000"),
-        ] {
-            assert_eq!(set(OLD, name, value).unwrap().store(), None);
         }
     }
 
     #[test]
     fn the_limits_of_the_stream_are_shown_if_they_differ() {
-        let (limits, stored) = set(NEW, RETENTION_BYTES, "5000").unwrap().outcome();
+        let (limits, stored) = set(RETENTION_BYTES, "5000").unwrap().outcome();
         let with = |bytes| shown(Retention { bytes, ..limits }, &stored, RETENTION_BYTES);
         assert_eq!(with(Some(7000)), ("7000".to_owned(), Source::Topic));
         assert_eq!(with(None), ("-1".to_owned(), Source::Default));
@@ -410,7 +355,7 @@ mod tests {
     fn the_limits_apply_only_with_delete_in_the_policy() {
         let (mut limits, mut stored) = (Retention::default(), Stored::new());
         let mut change = |name, value| {
-            let plan = NEW.plan(&edit(name, Edit::SET, value), limits, &stored, false).unwrap();
+            let plan = FACTS.plan(&edit(name, Edit::SET, value), limits, &stored, false).unwrap();
             limits.age = plan.limits.age.or(limits.age).filter(|age| !age.is_zero());
             stored.extend(plan.outcome().1);
             (limits.age.map(millis), shown(limits, &stored, RETENTION_MS).0)
@@ -423,7 +368,7 @@ mod tests {
         // `tercet stream set` gives it a limit.
         let limits = Retention { bytes: Some(9000), ..limits };
         assert_eq!(shown(limits, &stored, POLICY).0, "compact,delete");
-        let plan = NEW.plan(&edit("segment.ms", Edit::SET, "1"), limits, &stored, false).unwrap();
+        let plan = FACTS.plan(&edit("segment.ms", Edit::SET, "1"), limits, &stored, false).unwrap();
         assert_eq!(plan.limits, Retention::default(), "the limit stays");
     }
 
@@ -431,7 +376,7 @@ mod tests {
     fn items_are_added_to_a_list_and_taken_from_it() {
         let stored = Stored::from([(THROTTLED.to_owned(), "0:1,1:2".to_owned())]);
         let after =
-            |name, operation, value| NEW.value_after(&edit(name, operation, value)[0], &stored);
+            |name, operation, value| Facts::value_after(&edit(name, operation, value)[0], &stored);
         assert_eq!(after(THROTTLED, Edit::APPEND, "1:2,2:3"), Ok(Some("0:1,1:2,2:3".into())));
         assert_eq!(after(THROTTLED, Edit::SUBTRACT, "0:1,5:5"), Ok(Some("1:2".into())));
         assert_eq!(after(POLICY, Edit::SUBTRACT, "compact"), Ok(Some("delete".into())));
@@ -440,7 +385,7 @@ mod tests {
         assert!(after(RETENTION_MS, Edit::APPEND, "1").unwrap_err().contains("no list"));
         for operation in [Edit::APPEND, Edit::SUBTRACT] {
             let null = [Edit { name: THROTTLED.to_owned(), operation, value: None }];
-            let refusal = NEW.plan(&null, Retention::default(), &stored, false).err();
+            let refusal = FACTS.plan(&null, Retention::default(), &stored, false).err();
             assert_eq!(refusal.map(|it| it.code), Some(Code::InvalidRequest));
         }
     }
@@ -450,7 +395,7 @@ mod tests {
         for (name, fits, exceeds) in
             [(MIN_REPLICAS, "3", "4"), (MESSAGE_BYTES, "8388608", "9000000")]
         {
-            let count = |value| NEW.warnings(&set(NEW, name, value).unwrap(), 8 << 20).count();
+            let count = |value| FACTS.warnings(&set(name, value).unwrap(), 8 << 20).count();
             assert_eq!([fits, exceeds].map(count), [0, 1]);
         }
     }
@@ -469,12 +414,11 @@ mod tests {
             (THROTTLED, "*,0:1", "partition:broker"),
             ("segment.size", "1000", "no such setting"),
         ] {
-            for refusal in [OLD, NEW].map(|facts| set(facts, name, value).unwrap_err()) {
-                assert!(
-                    refusal.code == Code::InvalidConfig && refusal.message.contains(says),
-                    "{refusal}"
-                );
-            }
+            let refusal = set(name, value).unwrap_err();
+            assert!(
+                refusal.code == Code::InvalidConfig && refusal.message.contains(says),
+                "{refusal}"
+            );
         }
     }
 }

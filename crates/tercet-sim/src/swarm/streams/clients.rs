@@ -7,7 +7,7 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Random, Time, Violation};
 use tercet_replica::{
     Command, Needs, Numbered, ReadPlan, Reading, Replica, Request, RequestId, Start, StreamRefusal,
-    SubmitError, VERSION_MAX, VERSION_STREAMS, session_id,
+    SubmitError, VERSION_MAX, session_id,
 };
 use tercet_wal::{Disk as _, MemFile};
 
@@ -89,7 +89,6 @@ pub(in crate::swarm) struct Clients {
     /// When the first request for streams is sent, and when an operator begins to upgrade.
     streams_at: Time,
     upgrade_at: Option<Time>,
-    begins_with_streams: bool,
     rest_ms: u64,
     names: u64,
     is_closed: bool,
@@ -117,7 +116,6 @@ impl Clients {
             moments: BTreeMap::new(),
             streams_at: now.after(own.plain_for),
             upgrade_at: own.upgrade_after.map(|after| now.after(after)),
-            begins_with_streams: own.first_version >= VERSION_STREAMS,
             rest_ms: (15 + random.below(40)) * options.clients as u64,
             names: 0,
             is_closed: false,
@@ -138,13 +136,6 @@ impl Clients {
         self.writers.iter().all(|writer| writer.open.is_empty()) && self.producers.is_done()
     }
 
-    /// Returns whether producers may make batches. They could not finish any without an upgrade.
-    fn may_produce(&self) -> bool {
-        let has_streams =
-            self.begins_with_streams || self.oracle.has_catalog_at(self.oracle.index());
-        has_streams && !self.is_closed
-    }
-
     /// Returns when the next client acts.
     pub(in crate::swarm) fn next_at(&self) -> Option<Time> {
         let writers = self.writers.iter().filter(|it| !self.is_closed || !it.open.is_empty());
@@ -155,7 +146,7 @@ impl Clients {
             .chain(self.queues.as_ref().map(Queues::next_at))
             .chain(self.imports.as_ref().map(|it| it.next_at))
             .chain(self.transactions.next_at());
-        times.chain(self.producers.next_at(self.may_produce())).min()
+        times.chain(self.producers.next_at(!self.is_closed)).min()
     }
 
     fn within(&mut self, now: Time, ms: u64) -> Time {
@@ -197,14 +188,6 @@ impl Clients {
             }
             self.send(at, world, watch)?;
         }
-        // If its first node is wiped at once, a new cluster has version 1 and refuses all batches.
-        // Producers retry for ever, so an operator must upgrade it.
-        if self.is_closed
-            && !self.producers.is_done()
-            && leader(world).is_some_and(|id| version(world, id) < VERSION_STREAMS)
-        {
-            self.upgrade(world, watch);
-        }
         if let Some(groups) = &mut self.groups {
             groups.act(world, &mut self.oracle, watch)?;
         }
@@ -216,7 +199,7 @@ impl Clients {
         }
         self.transactions.act(world, &mut self.oracle, watch);
         self.transactions.listen(world, &mut self.oracle, watch)?;
-        self.producers.act(self.may_produce(), world, &mut self.oracle);
+        self.producers.act(!self.is_closed, world, &mut self.oracle);
         self.producers.listen(world, &mut self.oracle, watch)
     }
 
@@ -224,10 +207,9 @@ impl Clients {
     pub(super) fn upgrade(&mut self, world: &mut World, watch: &mut Watch) {
         let is_old = |id: &NodeId| version(world, *id) < VERSION_MAX && !watch.is_failing(*id);
         let Some(id) = leader(world).filter(is_old) else { return };
-        let has_streams = version(world, id) >= VERSION_STREAMS;
         if world.upgrade(id).is_ok() {
             self.oracle.version = VERSION_MAX;
-            watch.count(if has_streams { "an upgrade to groups" } else { "an upgrade to streams" });
+            watch.count("an upgrade");
         }
     }
 
@@ -354,14 +336,8 @@ impl Clients {
             Answer::Refused { why, leader: known } => {
                 let is_final = matches!(
                     why,
-                    SubmitError::Stream(_)
-                        | SubmitError::Conflict { .. }
-                        | SubmitError::Deleted(_)
-                        | SubmitError::UpgradeNeeded
+                    SubmitError::Stream(_) | SubmitError::Conflict { .. } | SubmitError::Deleted(_)
                 );
-                if why == SubmitError::UpgradeNeeded {
-                    watch.count("streams refused before the upgrade");
-                }
                 self.writers[writer].leader = if is_final { leader(world) } else { known };
                 return Ok(is_final);
             }
@@ -508,7 +484,6 @@ const fn rare_refusal(why: &SubmitError) -> Option<&'static str> {
     match error.why {
         StreamRefusal::OtherGeneration => Some("a commit of another generation refused"),
         StreamRefusal::HasMembers => Some("a reset of a group with members refused"),
-        StreamRefusal::UpgradeNeeded => Some("a setting or a name refused before the upgrade"),
         StreamRefusal::BatchTooLarge { .. } => Some("a batch refused for its size"),
         StreamRefusal::KeyMissing => Some("a record without a key refused"),
         StreamRefusal::StillNeeded { .. } => Some("a trim or a limit refused for what is needed"),

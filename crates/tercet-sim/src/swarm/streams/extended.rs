@@ -1,4 +1,4 @@
-//! Reads the parts of cluster version 4 from a node's catalog and from an entry, for the oracle.
+//! Reads groups, settings and transactions from a node's catalog and from an entry, for the oracle.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,8 +29,6 @@ type Bounds = (u64, Range<u64>);
 #[derive(Debug)]
 pub(super) struct Extension {
     pub(super) is_extended: bool,
-    /// The version of the cluster in the node's identity.
-    pub(super) version: u32,
     /// Each group that is no queue, with its internal stream.
     pub(super) groups: Vec<(ConsumerName, GroupInfo, Option<Bounds>)>,
     /// The topics that have settings.
@@ -47,7 +45,6 @@ impl Extension {
         };
         replica.inspect(|catalog: &Catalog| Self {
             is_extended: catalog.is_extended(),
-            version: replica.versions().cluster,
             groups: catalog.consumers().filter_map(group).collect(),
             settings: (catalog.topics().filter(|topic| !topic.settings.is_empty()))
                 .map(|topic| (topic.name, topic.settings))

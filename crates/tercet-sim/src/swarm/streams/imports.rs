@@ -12,7 +12,7 @@ use tercet_kafka::encode_page;
 use tercet_raft::{Invariant, Random, Time, Violation};
 use tercet_replica::{
     Action, CaughtUp, ImportAction, ImportedPart, Name, Operation, Reading, Request, Retention,
-    Start, StreamRefusal, SubmitError, TrimTo, Undecoded, VERSION_KAFKA_4,
+    Start, StreamRefusal, SubmitError, TrimTo, Undecoded,
 };
 
 use super::model::Stream;
@@ -75,7 +75,7 @@ impl Imports {
         }
         self.next_at = world.now().after(TICK);
         self.listen(world, oracle, watch)?;
-        let Some(to) = leader(world).filter(|_| oracle.version >= VERSION_KAFKA_4) else {
+        let Some(to) = leader(world) else {
             return Ok(());
         };
         for topic in [BUSY[0], TABLE].map(name) {

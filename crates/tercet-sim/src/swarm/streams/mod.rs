@@ -27,8 +27,7 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
     Action, Isolation, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
-    SubmitError, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_MAX, VERSION_STREAMS, escape_value,
-    lines_from,
+    SubmitError, VERSION_MAX, VERSION_MIN, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Disk as _};
 
@@ -100,16 +99,12 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
         world.retention = Retention { age, bytes, records };
     }
     let plain_for = millis(random.below(3) * random.below(1_500));
-    let upgrade_after = random.chance(15).then(|| millis(random.below(3_000)));
+    let early_upgrade = random.chance(15).then(|| millis(random.below(3_000)));
     let mut groups = Random::new(options.seed ^ 0x7665_7273);
-    let (first_version, upgrade_after) = match upgrade_after {
-        Some(_) => (VERSION_STREAMS - 1, upgrade_after),
-        // In some runs the faults end first, and the cluster keeps its version.
-        None if groups.chance(30) => (VERSION_STREAMS, Some(millis(groups.below(16_000)))),
-        None if groups.chance(20) => (VERSION_GROUPS, Some(millis(groups.below(16_000)))),
-        None if groups.chance(15) => (VERSION_KAFKA_4, Some(millis(groups.below(16_000)))),
-        None => (VERSION_MAX, None),
-    };
+    // In some runs the faults end first, and the cluster keeps its version.
+    let upgrade_after =
+        early_upgrade.or_else(|| groups.chance(30).then(|| millis(groups.below(16_000))));
+    let first_version = if upgrade_after.is_some() { VERSION_MIN } else { VERSION_MAX };
     world.group_retention = groups.chance(50).then(|| millis(300 + groups.below(2_500)));
     world.compaction_keys_max =
         groups.chance(40).then(|| usize::try_from(1 + groups.below(30)).expect("few"));

@@ -17,9 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_replica::{
-    Action, Command, ConsumerName, ImportInfo, NOTE_BYTES_MAX, Name, NewRecord, Operation,
-    Position, ProducerEpoch, Request, RequestName, Retention, Sequence, StreamError, StreamRecord,
-    StreamRefusal, TrimTo,
+    Action, Command, ConsumerName, ImportInfo, Name, NewRecord, Operation, Position, ProducerEpoch,
+    Request, RequestName, Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
 };
 
 use self::compaction::{OpenPass, Passes};
@@ -125,9 +124,8 @@ fn records_of(action: &Action) -> Vec<NewRecord> {
 }
 
 /// Returns the bounds of what an operation adds to the size of its stream.
-pub(super) fn size_of_batch(operation: &Operation, is_extended: bool) -> (u64, u64) {
+pub(super) fn size_of_batch(operation: &Operation) -> (u64, u64) {
     if let Action::Produce { batch, .. } = &operation.action
-        && is_extended
         && batch.has_times()
         && !operation.stream.is_default()
     {
@@ -331,10 +329,8 @@ pub(super) struct State {
     pub(super) streams: BTreeMap<Name, Stream>,
     pub(super) groups: BTreeMap<ConsumerName, Group>,
     pub(super) transactors: BTreeMap<Arc<str>, Transactor>,
-    /// Whether the log has what cluster version 4 adds.
+    /// Whether an entry has raised the catalog to version 5.
     pub(super) is_extended: bool,
-    /// The same for version 5.
-    pub(super) is_upgraded: bool,
     /// The same for version 6.
     pub(super) has_purged_offsets: bool,
     /// The number of streams that have ever been created.
@@ -352,7 +348,6 @@ impl State {
             groups: BTreeMap::new(),
             transactors: BTreeMap::new(),
             is_extended: false,
-            is_upgraded: false,
             has_purged_offsets: false,
             list_count: 1,
             producers: BTreeMap::new(),
@@ -527,9 +522,6 @@ impl State {
                 None => new.remove(name),
             };
         }
-        if new != *old && !self.is_extended {
-            return Err(StreamRefusal::UpgradeNeeded);
-        }
         for partition in self.partitions(name) {
             self.streams.entry(partition).and_modify(|it| it.settings.clone_from(&new));
         }
@@ -542,9 +534,8 @@ impl State {
         lists: &[List],
         log_ms: u64,
     ) -> Result<Outcome, StreamRefusal> {
-        let (size, empty) = (size_of_batch(operation, self.is_extended).0, List::default());
+        let (size, empty) = (size_of_batch(operation).0, List::default());
         if let Action::Commit { group, generation, .. } = action
-            && self.is_extended
             && !self.admits_commit(group, *generation)
         {
             return Err(StreamRefusal::OtherGeneration);
@@ -587,7 +578,7 @@ impl State {
                 }
                 let is_reset =
                     self.groups.contains_key(consumer) && stream.of_groups.contains(consumer);
-                stream.set_offset(consumer, *wanted, note, is_reset || !self.is_extended);
+                stream.set_offset(consumer, *wanted, note, is_reset);
                 if self.has_purged_offsets {
                     stream.note_purged_seq(consumer, *purged_seq);
                 }
@@ -597,18 +588,10 @@ impl State {
                 }
             }
             Action::Commit { group, next_seq: wanted, note, .. } => {
-                let wanted = &wanted.filter(|seq| self.is_extended || *seq != NEGATIVE_OFFSET);
-                let is_new =
-                    group.as_str().contains(' ') || wanted.is_some() && note.len() > NOTE_BYTES_MAX;
-                if !self.is_extended && wanted.is_some_and(|wanted| wanted > next_seq) {
-                    return Err(StreamRefusal::Future { next_seq });
-                } else if !self.is_extended && is_new {
-                    return Err(StreamRefusal::UpgradeNeeded);
-                }
                 stream.set_offset(group, *wanted, note, true);
                 stream.parts.supersede(group, wanted.is_none());
                 if wanted.is_some() {
-                    self.note_offset(group, self.is_extended, log_ms);
+                    self.note_offset(group, true, log_ms);
                 }
             }
             Action::Trim(TrimTo::Before(seq)) if *seq > next_seq => {
@@ -636,7 +619,6 @@ impl State {
                 }
             }
             Action::RequireIdle { .. } | Action::GroupSettings(..) | Action::Queue(..) => {}
-            Action::Import(_) if !self.is_upgraded => return Err(StreamRefusal::UpgradeNeeded),
             Action::Import(step) => return stream.step_import(step),
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),

@@ -14,7 +14,7 @@ use tercet_replica::{
     Action, ClientName, Command, ConsumerName, GroupChange, ImportAction, Isolation, Name,
     Operation, Position, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start,
     StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo,
-    Unlisted, VERSION_GROUPS, VERSION_KAFKA_4, VERSION_STREAMS, head_message, records_of,
+    Unlisted, VERSION_MIN, head_message, records_of,
 };
 use tercet_streams::{Need, swept_groups};
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
@@ -175,7 +175,7 @@ impl Oracle {
             has_sound_indexes: lacks(Fault::CorruptIndex),
             group_retention: config.group_retention,
             version,
-            knows_creations: version > VERSION_KAFKA_4,
+            knows_creations: version > VERSION_MIN,
         }
     }
 
@@ -253,43 +253,31 @@ impl Oracle {
     fn apply(&mut self, entry: &Entry, load: &Load, watch: &mut Watch) -> Found {
         let (header, mut state) = (entry.header, Rc::clone(&self.entry(self.index()).2));
         let default = Name::default_stream();
-        if Initiative::of(entry).extends {
-            ensure(
-                self.version >= VERSION_GROUPS && !state.is_extended,
-                Invariant::NodeState,
-                || {
-                    format!(
-                        "entry {} extends the catalog again, or before the upgrade",
-                        header.index
-                    )
-                },
-            )?;
+        let initiative = Initiative::of(entry);
+        let is_due = header.kind == KIND_APPEND && !state.is_extended;
+        ensure(
+            initiative.extends == is_due && initiative.upgrades == is_due,
+            Invariant::NodeState,
+            || {
+                format!(
+                    "entry {} must raise the catalog to version 5 if it is its first",
+                    header.index
+                )
+            },
+        )?;
+        if is_due {
             Rc::make_mut(&mut state).is_extended = true;
         }
-        if Initiative::of(entry).upgrades {
-            let is_due = self.version >= VERSION_KAFKA_4 && !state.is_upgraded;
-            ensure(is_due, Invariant::NodeState, || {
-                format!("entry {} upgrades the catalog again, or too early", header.index)
-            })?;
-            Rc::make_mut(&mut state).is_upgraded = true;
-        }
-        if Initiative::of(entry).upgrades_to_6 {
-            ensure(self.version > VERSION_KAFKA_4, Invariant::NodeState, || {
+        if initiative.upgrades_to_6 {
+            ensure(self.version > VERSION_MIN, Invariant::NodeState, || {
                 format!("entry {} upgrades the catalog to version 6 too early", header.index)
             })?;
             Rc::make_mut(&mut state).has_purged_offsets = true;
         }
         if header.kind == KIND_CATALOG {
-            ensure(
-                self.version >= VERSION_STREAMS && self.since.is_none(),
-                Invariant::NodeState,
-                || {
-                    format!(
-                        "entry {} begins the catalog again, or before the upgrade",
-                        header.index
-                    )
-                },
-            )?;
+            ensure(self.since.is_none(), Invariant::NodeState, || {
+                format!("entry {} begins the catalog again", header.index)
+            })?;
             let stream = Rc::make_mut(&mut state).streams.get_mut(&default).expect("it stays");
             stream.first.0 = stream.first.1;
             self.since = Some((header.index, stream.next));
@@ -375,14 +363,12 @@ impl Oracle {
             match outcome {
                 Outcome::Appended(list, _) | Outcome::Stamped(list, _) => {
                     let batch = (&operation.action, &request.name);
-                    let bytes = size_of_batch(operation, state.is_extended);
+                    let bytes = size_of_batch(operation);
                     let bytes = if self.since.is_some() { bytes } else { (0, u32::MAX.into()) };
                     let times = (log_ms, logged.time_of_day_ms);
                     let is_stamped = matches!(outcome, Outcome::Stamped(..));
                     self.lists[*list].push(batch, times, (bytes, is_stamped));
-                    if state.is_extended
-                        && matches!(batch.0, Action::Produce { batch, .. } if batch.is_compressed())
-                    {
+                    if matches!(batch.0, Action::Produce { batch, .. } if batch.is_compressed()) {
                         watch.count("a batch stored with its compression");
                     }
                     if state.streams.get(&operation.stream).is_some_and(|it| it.import.is_some()) {
@@ -661,11 +647,6 @@ impl Oracle {
     }
 
     fn check_extension(&mut self, moment: Moment, found: &Extension) -> Found {
-        ensure(
-            !found.is_extended || found.version >= VERSION_GROUPS,
-            Invariant::NodeState,
-            || format!("its catalog is extended, and it has version {}", found.version),
-        )?;
         let state = Rc::clone(&self.entry(moment.catalog).2);
         let topics =
             state.streams.iter().filter(|it| it.0.split().1 == 0 && !it.1.settings.is_empty());
@@ -817,21 +798,16 @@ impl Oracle {
             why => why,
         };
         let (refused, request) = (StreamError { why, ..refused }, &self.requests[name]);
-        // After an upgrade, a leader decides as if the request's own entry had extended the catalog.
-        let try_at = |index, version: u32| {
+        let try_at = |index| {
             let (_, log_ms, state) = self.entry(index);
             let mut state = State::clone(state);
-            state.is_extended |= version >= VERSION_GROUPS;
-            state.is_upgraded |= version >= VERSION_KAFKA_4;
             state.execute(request, (&self.lists, &self.ids), *log_ms).err()
         };
         let entries = self.done.get(name).filter(|_| !name.may_repeat());
         let is_repeated = entries.is_some_and(|entries| entries.keys().any(|it| *it <= from));
-        let is_true_if =
-            |version| (from..=last).any(|index| try_at(index, version).as_ref() == Some(&refused));
-        let is_true = (VERSION_STREAMS..=self.version.max(VERSION_STREAMS)).any(is_true_if);
+        let is_true = (from..=last).any(|index| try_at(index).as_ref() == Some(&refused));
         ensure(is_true && !is_repeated, Invariant::Linearizability, || {
-            let right = if is_repeated { None } else { try_at(from, VERSION_STREAMS) };
+            let right = if is_repeated { None } else { try_at(from) };
             format!("{name:?} was refused after entry {from} with {refused:?}, and not {right:?}")
         })
     }

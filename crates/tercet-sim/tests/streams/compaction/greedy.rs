@@ -102,13 +102,7 @@ fn a_writer_that_awaits_no_answers_is_refused_before_the_disk_is_full() {
     cluster.limit_disks(10 * TABLE_BYTES);
     let (leader, mut sent) = (await_leader(&mut cluster.world), Vec::new());
     for number in 0..30 * KEYS / 25 {
-        sent.extend(cluster.world.submit_all(
-            leader,
-            vec![Submit {
-                operations: new_values(number),
-                ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
-            }],
-        ));
+        sent.extend(cluster.world.submit_all(leader, vec![Request::of(new_values(number))]));
         cluster.write("other", 1, 10);
     }
     let mut refusals = Vec::from_iter(sent.into_iter().filter_map(|op| {

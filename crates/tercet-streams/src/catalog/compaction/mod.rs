@@ -19,7 +19,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 
 use super::{
-    Catalog, CatalogTable, Checked, Cut, Edit, Extent, Feature, Stream, StreamEdit, Usage, require,
+    Catalog, CatalogTable, Checked, Cut, Edit, Extent, Stream, StreamEdit, Usage, require,
 };
 use crate::format::{get_number, put_count};
 use crate::{Compaction, CompactionInfo, Name, Retention};
@@ -177,7 +177,7 @@ impl Catalog {
     /// Returns partition 0 of a stream's topic, if that can be compacted.
     fn topic_of<'a>(&'a self, stream: &'a Stream) -> Option<&'a Stream> {
         match stream.name.split() {
-            _ if !self.version().has(Feature::Compaction) || stream.name.is_default() => None,
+            _ if stream.name.is_default() => None,
             (_, 0) => Some(stream),
             (topic, _) => Some(self.find(topic)?.1),
         }
@@ -316,10 +316,7 @@ impl CatalogTable for CompactionTable {
     fn check(&self, catalog: &Catalog) -> Checked {
         for (id, stream) in catalog.by_id(0).filter(|(_, stream)| stream.compacted.is_some()) {
             let may_compact = id != crate::DEFAULT_ID && !stream.name.is_internal();
-            require(
-                may_compact && catalog.version().has(Feature::Compaction),
-                "such a stream cannot be compacted",
-            )?;
+            require(may_compact && catalog.is_extended(), "such a stream cannot be compacted")?;
             let meets = |base: Base| catalog.extent(base.id).next_seq == base.horizon;
             require(stream.base().is_none_or(meets), "a base does not end where its tail begins")?;
         }

@@ -8,8 +8,8 @@ use crate::format::{Change, Content};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
 use crate::{
-    CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, GroupKind, NewRecord,
-    QueueRefusal, QueueSettings, SettingsReach, StreamRefusal, offset_of_seq,
+    CONSUMER_BYTES_MAX, ConsumerName, DEFAULT_ID, GroupChange, GroupKind, NewRecord, QueueRefusal,
+    QueueSettings, SettingsReach, StreamRefusal,
 };
 
 /// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
@@ -64,8 +64,7 @@ impl<'a> Draft<'a> {
         }
         // A reset leaves an offset to its group. Without a group, the flag is only a guess of version 3.
         let is_group = self.consumer(consumer).is_some_and(|it| it.group.is_some());
-        let is_of_group = !self.version().has(Feature::Groups)
-            || is_group && old.is_some_and(|old| old.is_of_group);
+        let is_of_group = is_group && old.is_some_and(|old| old.is_of_group);
         let new = new.map(|(next_seq, note)| {
             Offset::new(next_seq, note, None, is_of_group).with_purged_seq(purged_seq)
         });
@@ -81,16 +80,6 @@ impl<'a> Draft<'a> {
         new: NewOffset<'_>,
         leader_epoch: Option<u32>,
     ) -> Result<u64, StreamRefusal> {
-        if !self.version().has(Feature::Groups) {
-            // Version 3 cannot store a negative offset.
-            return self.position(
-                id,
-                name,
-                new.filter(|offset| offset_of_seq(offset.0) >= 0),
-                None,
-                None,
-            );
-        }
         self.check_generation(name, generation)?;
         self.offset(
             id,
@@ -121,9 +110,6 @@ impl<'a> Draft<'a> {
         new: Option<Offset>,
         is_group: bool,
     ) -> Result<u64, StreamRefusal> {
-        if !name.is_simple() || !new.as_ref().is_none_or(Offset::is_simple) {
-            self.version().require(Feature::Groups)?;
-        }
         if new.is_some() {
             self.check_kind(name, GroupKind::Classic)?;
         }
@@ -217,9 +203,6 @@ impl<'a> Draft<'a> {
         before: usize,
         is_native: bool,
     ) -> Result<(), StreamRefusal> {
-        if group.as_ref().is_some_and(|group| !group.is_simple()) {
-            self.version().require(Feature::GroupKinds)?;
-        }
         let (client, used_ms) = (self.receipt.client.clone(), self.log_ms);
         let owner = self.consumer(name).map_or(&client, |old| &old.owner).clone();
         let mut new = Consumer { used_ms, owner, group };
@@ -238,14 +221,12 @@ impl<'a> Draft<'a> {
             new.owner = client.clone();
             self.restate(name, &new);
         }
-        let owner =
-            if self.version().has(Feature::Owners) { client } else { ClientName::ANONYMOUS };
-        let fits = self.catalog().consumers.usage.has_room(&owner, 0);
+        let fits = self.catalog().consumers.usage.has_room(&client, 0);
         fits.then_some(()).ok_or(StreamRefusal::TooManyPositions)
     }
 
     fn restate(&mut self, name: &ConsumerName, new: &Consumer) {
-        if self.version().has(Feature::Groups) && self.consumer(name) != Some(new) {
+        if self.consumer(name) != Some(new) {
             self.change(DEFAULT_ID, Change::Consumer(name.clone(), Some(new.clone())));
         }
     }
@@ -259,7 +240,6 @@ impl<'a> Draft<'a> {
         deletes: bool,
         prefixes: &[String],
     ) -> Result<(), StreamRefusal> {
-        self.version().require(Feature::Groups)?;
         self.check_generation(name, None).map_err(|_| StreamRefusal::HasMembers)?;
         let Some(known) = self.catalog().consumer(name.as_str()) else { return Ok(()) };
         let is_foreign = |topic: &str| !prefixes.iter().any(|prefix| topic.starts_with(prefix));
@@ -333,7 +313,6 @@ impl<'a> Draft<'a> {
 
     /// Adds a request of the coordinator.
     pub(crate) fn change_group(&mut self, change: &GroupChange) -> Result<(), StreamRefusal> {
-        self.version().require(Feature::Groups)?;
         match change {
             GroupChange::Store { protocol_type, .. }
                 if protocol_type.len() > CONSUMER_BYTES_MAX =>

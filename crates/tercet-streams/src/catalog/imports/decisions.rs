@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use super::ImportChange;
-use crate::catalog::Feature;
 use crate::format::Change;
 use crate::format::kafka::{BatchWriter, IMPORTED_OFFSET_MAX, IMPORTED_SEQS_MAX, ImportedBatch};
 use crate::leader::draft::Draft;
@@ -25,7 +24,6 @@ impl<'a> Draft<'a> {
         (id, name): (u64, &Name),
         step: &'a ImportAction,
     ) -> Result<u64, StreamRefusal> {
-        self.version().require(Feature::Imports)?;
         match step {
             ImportAction::Begin(source) => self.begin_import(id, name, source),
             ImportAction::Append(part) => self.import(id, part),

@@ -14,7 +14,7 @@ mod decisions;
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::{Catalog, CatalogTable, Checked, Edit, Feature, Stream, Usage, require};
+use super::{Catalog, CatalogTable, Checked, Edit, Stream, Usage, Version, require};
 use crate::format::{get_number, get_text, put_text};
 use crate::{CaughtUp, DEFAULT_ID, ImportInfo, Name};
 
@@ -181,7 +181,7 @@ impl CatalogTable for ImportTable {
 
     fn check(&self, catalog: &Catalog) -> Checked {
         for (id, stream, import) in rows(catalog) {
-            catalog.version().check(Feature::Imports)?;
+            catalog.version().check(Version::Five)?;
             require(id != DEFAULT_ID && !stream.name.is_internal(), "such a stream has no import")?;
             require(import.gap_seq <= stream.extent.next_seq, "a gap is beyond the end")?;
             if stream.name.split().1 == 0 {

@@ -179,9 +179,6 @@ impl Producers {
         if let Some(idle) = older_than(KEPT_WHEN_FULL_MS).next() {
             return Some(idle.clone());
         }
-        if !self.usage.version.has(Feature::Sweeps) {
-            return None;
-        }
         let is_own = |(_, other): &(u64, &ProducerKey)| other.0 == key.0 && *other != key;
         let (used_ms, oldest) = self.candidates(&key.0).filter(is_own).min()?;
         (used_ms + KEPT_FOR_RETRIES_MS < log_ms).then(|| oldest.clone())
@@ -315,7 +312,7 @@ impl CatalogTable for ProducerTable {
         Self::decode_with(catalog, rest, |catalog, producer, rest| {
             let window = Window::decode(rest, |id| Some(&catalog.get(id)?.name))?;
             if window.checksums().next().is_some() {
-                catalog.version().check(Feature::BatchChecksums).ok()?;
+                catalog.version().check(Feature::BatchChecksums.since()).ok()?;
             }
             producer.windows.push(window);
             Some(())

@@ -36,7 +36,6 @@ impl Draft<'_> {
         action: &QueueAction,
         next: Option<&Operation>,
     ) -> Result<(), StreamRefusal> {
-        self.version().require(Feature::Queues)?;
         match action {
             QueueAction::Acquire(request) => {
                 let acquired = self.acquire(id, name, request)?;

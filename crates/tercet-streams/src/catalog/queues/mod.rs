@@ -115,17 +115,17 @@ pub(crate) enum QueueChange {
 }
 
 impl QueueChange {
-    /// Returns the feature that a cluster needs for it.
-    pub(super) fn feature(&self) -> Feature {
+    /// Returns the first version that can store it.
+    pub(super) fn since(&self) -> Version {
         match self {
             Self::Jobs { updates, .. }
                 if updates.iter().filter_map(Update::run).any(JobRun::is_marked) =>
             {
-                Feature::JobMarks
+                Feature::JobMarks.since()
             }
-            Self::Jobs { .. } | Self::Reset(_) | Self::Retried { .. } => Feature::Queues,
-            Self::Owner(_) => Feature::QueueOwners,
-            Self::LettersEnd(_) => Feature::OwnLetters,
+            Self::Jobs { .. } | Self::Reset(_) | Self::Retried { .. } => Version::Five,
+            Self::Owner(_) => Feature::QueueOwners.since(),
+            Self::LettersEnd(_) => Feature::OwnLetters.since(),
         }
     }
 
@@ -446,7 +446,7 @@ impl CatalogTable for QueueTable {
             let runs = || queue.partitions.values().flat_map(QueuePartition::runs);
             require(Counts::of(runs()) == queue.jobs, "the jobs of a queue are miscounted")?;
             if runs().any(JobRun::is_marked) {
-                catalog.version().check(Feature::JobMarks)?;
+                catalog.version().check(Feature::JobMarks.since())?;
             }
         }
         let job_bytes: usize = rows.values().map(Queue::job_bytes).sum();

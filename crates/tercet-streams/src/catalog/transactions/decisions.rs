@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::catalog::{
-    Feature, LastUse, Offset, Previous, Transaction, TransactionChange, TransactionKey,
-    TransactionState, Uses,
+    LastUse, Offset, Previous, Transaction, TransactionChange, TransactionKey, TransactionState,
+    Uses,
 };
 use crate::format::{Change, Marker, TransactionPart, millis};
 use crate::leader::Refusal;
@@ -108,7 +108,6 @@ impl Draft<'_> {
 
     /// Adds a request about a transaction.
     pub(crate) fn transact(&mut self, request: &TransactionRequest) -> Result<(), Refusal> {
-        self.version().require(Feature::Transactions).map_err(Refusal::unnamed)?;
         if request.id.len() > CONSUMER_BYTES_MAX {
             return Err(Refusal::unnamed(StreamRefusal::Invalid(
                 "the transactional id is too long",
@@ -180,8 +179,7 @@ impl Draft<'_> {
         };
         let holder =
             last.map_or(ProducerEpoch::new(new_producer, 0), |last| successor(last, new_producer));
-        let counts_uses = self.version().has(Feature::TransactionEpochs);
-        let uses = known.map_or(if counts_uses { Uses::None } else { Uses::Many }, |old| old.uses);
+        let uses = known.map_or(Uses::None, |old| old.uses);
         let state = TransactionState {
             holder,
             previous,
@@ -350,7 +348,6 @@ impl Draft<'_> {
         commits: bool,
         new_producer: u64,
     ) -> Result<ProducerEpoch, StreamRefusal> {
-        self.version().require(Feature::TransactionEpochs)?;
         let state = match self.ended_by(key, by) {
             Some(state) if state.phase == outcome(commits) => return Ok(state.holder),
             Some(state) if state.phase != TransactionPhase::TimedOut => {
@@ -427,8 +424,7 @@ impl Draft<'_> {
     /// Aborts an open transaction against the will of its producer, which must not go on with the rest of it.
     pub(super) fn abort_and_fence(&mut self, key: &TransactionKey, phase: TransactionPhase) {
         let old = self.transaction(key).expect("it is open").state;
-        let may_go_on =
-            phase == TransactionPhase::TimedOut && self.version().has(Feature::TransactionEpochs);
+        let may_go_on = phase == TransactionPhase::TimedOut;
         let previous = may_go_on.then_some(Previous::End(old.holder));
         let state = TransactionState { holder: fenced(old.holder), previous, ..old };
         self.abort(key, self.entering(phase, state));

@@ -1,5 +1,7 @@
-//! All that differs between the versions of a cluster: what a catalog can store, how much, and in which bytes.
-//! Other code asks for a [`Feature`] or a size, and never for a version.
+//! All that differs between the versions of a catalog: what it can store, how much, and in which bytes.
+//!
+//! A leader decides only in versions 5 and 6, and asks for a [`Feature`] where they differ. Versions 3 and 4 are
+//! still read: old logs have them, and a new catalog passes through them with its first entry.
 
 mod layout;
 mod sections;
@@ -12,9 +14,10 @@ use super::{
     TransactionChange, Usage, require,
 };
 use crate::format::{Change, varint_bytes};
-use crate::{ConsumerName, Lead, PARTITIONS_MAX_V4, StreamRefusal};
+use crate::model::PARTITIONS_MAX_V4;
+use crate::{ConsumerName, Lead, StreamRefusal};
 
-/// The cluster version that a catalog has reached. The first entry after an upgrade raises it.
+/// The version that a catalog has reached. A leader's next entry raises it to that of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Version {
     Three,
@@ -23,28 +26,9 @@ pub(crate) enum Version {
     Six,
 }
 
-/// Something that not every version has.
+/// Something that version 6 adds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Feature {
-    /// Stored groups, and consumers with any name and any offset.
-    Groups,
-    /// Streams and consumers count in the share of a client.
-    Owners,
-    Settings,
-    /// A Kafka client's batches are stored as they came.
-    KafkaBatches,
-    Compaction,
-    Transactions,
-    /// A leader frees the room of idle producers before their table is full.
-    Sweeps,
-    /// A group has a kind and settings.
-    GroupKinds,
-    /// The end of a transaction can raise its epoch, and a transactional id counts its uses.
-    TransactionEpochs,
-    /// A topic may have more than [`PARTITIONS_MAX_V4`] partitions.
-    ManyPartitions,
-    Queues,
-    Imports,
     /// A topic knows where in the log it was created.
     Creations,
     /// A producer's window has the checksums of its batches.
@@ -59,28 +43,23 @@ pub(crate) enum Feature {
     OwnLetters,
 }
 
+impl Feature {
+    /// Returns the first version that has it.
+    pub(super) const fn since(self) -> Version {
+        match self {
+            Self::Creations
+            | Self::BatchChecksums
+            | Self::PurgedOffsets
+            | Self::QueueOwners
+            | Self::JobMarks
+            | Self::OwnLetters => Version::Six,
+        }
+    }
+}
+
 impl Version {
     pub(crate) fn has(self, feature: Feature) -> bool {
-        self >= match feature {
-            Feature::Groups
-            | Feature::Owners
-            | Feature::Settings
-            | Feature::KafkaBatches
-            | Feature::Compaction
-            | Feature::Transactions
-            | Feature::Sweeps => Self::Four,
-            Feature::GroupKinds
-            | Feature::TransactionEpochs
-            | Feature::ManyPartitions
-            | Feature::Queues
-            | Feature::Imports => Self::Five,
-            Feature::Creations
-            | Feature::BatchChecksums
-            | Feature::PurgedOffsets
-            | Feature::QueueOwners
-            | Feature::JobMarks
-            | Feature::OwnLetters => Self::Six,
-        }
+        self >= feature.since()
     }
 
     /// Refuses a request that needs a feature which is missing.
@@ -88,44 +67,14 @@ impl Version {
         self.has(feature).then_some(()).ok_or(StreamRefusal::UpgradeNeeded)
     }
 
-    /// Does the same for an entry.
-    pub(super) fn check(self, feature: Feature) -> Checked {
-        require(self.has(feature), "no entry before it extends the catalog")
+    /// Checks that this version can store what `since` has added.
+    pub(super) fn check(self, since: Self) -> Checked {
+        require(self >= since, "no entry before it extends the catalog")
     }
 
     /// Checks that this version can store a change.
     pub(super) fn check_change(self, change: &Change) -> Checked {
-        self.check(match change {
-            Change::Offset(_, Some(offset)) if offset.purged_seq().is_some() => {
-                Feature::PurgedOffsets
-            }
-            Change::Offset(name, Some(offset)) if !name.is_simple() || !offset.is_simple() => {
-                Feature::Groups
-            }
-            Change::Consumer(_, Some(Consumer { group: Some(group), .. }))
-                if !group.is_simple() =>
-            {
-                Feature::GroupKinds
-            }
-            Change::Consumer(..) => Feature::Groups,
-            Change::Create(name, _) if name.split().1 >= PARTITIONS_MAX_V4 => {
-                Feature::ManyPartitions
-            }
-            Change::Owner(_) => Feature::Owners,
-            Change::Settings(_) => Feature::Settings,
-            Change::Pass(_) => Feature::Compaction,
-            Change::Transaction(_, TransactionChange::State(state)) if !state.is_simple() => {
-                Feature::TransactionEpochs
-            }
-            Change::Transaction(..) => Feature::Transactions,
-            Change::Queue(_, change) => change.feature(),
-            Change::Import(_) => Feature::Imports,
-            Change::CreatedAfter(_) => Feature::Creations,
-            Change::Producer(_, ProducerChange::Write { batch, .. })
-                if batch.checksum.is_some() =>
-            {
-                Feature::BatchChecksums
-            }
+        let since = match change {
             Change::Upgrade(to) => {
                 let is_next =
                     matches!((self, to), (Self::Four, Self::Five) | (Self::Five, Self::Six));
@@ -134,13 +83,42 @@ impl Version {
             Change::Extend(_) => {
                 return require(self == Self::Three, "it extends the catalog again");
             }
+            Change::Offset(_, Some(offset)) if offset.purged_seq().is_some() => {
+                Feature::PurgedOffsets.since()
+            }
+            Change::Producer(_, ProducerChange::Write { batch, .. })
+                if batch.checksum.is_some() =>
+            {
+                Feature::BatchChecksums.since()
+            }
+            Change::CreatedAfter(_) => Feature::Creations.since(),
+            Change::Queue(_, change) => change.since(),
+            Change::Consumer(_, Some(Consumer { group: Some(group), .. }))
+                if !group.is_simple() =>
+            {
+                Self::Five
+            }
+            Change::Create(name, _) if name.split().1 >= PARTITIONS_MAX_V4 => Self::Five,
+            Change::Transaction(_, TransactionChange::State(state)) if !state.is_simple() => {
+                Self::Five
+            }
+            Change::Import(_) => Self::Five,
+            Change::Offset(name, Some(offset)) if !name.is_simple() || !offset.is_simple() => {
+                Self::Four
+            }
+            Change::Consumer(..)
+            | Change::Owner(_)
+            | Change::Settings(_)
+            | Change::Pass(_)
+            | Change::Transaction(..) => Self::Four,
             Change::Create(..)
             | Change::Configure(_)
             | Change::Trim(_)
             | Change::Delete
             | Change::Offset(..)
-            | Change::Producer(..) => return Ok(()),
-        })
+            | Change::Producer(..) => Self::Three,
+        };
+        self.check(since)
     }
 
     /// Returns the limit of a table in bytes, and the eighths of the free room that one client may fill.
@@ -199,12 +177,14 @@ impl Catalog {
 
     /// Returns the change that raises the version by one, if the cluster's is higher.
     pub(crate) fn upgrade(&self, lead: &Lead) -> Option<Change> {
-        match (self.version(), lead.cluster_version) {
-            _ if self.is_plain() => None,
-            (Version::Three, 4..) => Some(Change::Extend(lead.log_ms)),
-            (Version::Four, 5..) => Some(Change::Upgrade(Version::Five)),
-            (Version::Five, 6..) => Some(Change::Upgrade(Version::Six)),
-            _ => None,
+        if self.is_plain() {
+            return None;
+        }
+        match self.version() {
+            Version::Three => Some(Change::Extend(lead.log_ms)),
+            Version::Four => Some(Change::Upgrade(Version::Five)),
+            Version::Five if lead.cluster_version >= 6 => Some(Change::Upgrade(Version::Six)),
+            Version::Five | Version::Six => None,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::Draft;
-use crate::catalog::{Extent, Feature};
+use crate::catalog::Extent;
 use crate::format::kafka::ImportedBatch;
 use crate::format::{Batch, Content, Marker, OVERHEAD_BYTES, Span};
 use crate::{Appended, DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
@@ -48,14 +48,13 @@ impl<'a> Draft<'a> {
             self.check_times(stream, batch)?;
         }
         // `values.log` is made of slices of the entries, so `default` has only lists.
-        let mut content =
-            if self.version().has(Feature::KafkaBatches) && id != DEFAULT_ID && batch.has_times() {
-                Content::Sent(batch, is_stamped)
-            } else {
-                let mut records = batch.to_records();
-                records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
-                Content::List(records.into())
-            };
+        let mut content = if id != DEFAULT_ID && batch.has_times() {
+            Content::Sent(batch, is_stamped)
+        } else {
+            let mut records = batch.to_records();
+            records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
+            Content::List(records.into())
+        };
         if let Some(producer) = batch.transaction.as_ref() {
             content = Content::Transactional(
                 self.enlist(id, producer, batch.opens_transaction)?,

@@ -6,7 +6,9 @@ use anyhow::ensure;
 use tercet_kafka::Api;
 use tercet_testkit::Cluster;
 
-use super::{REVOKED, TRIMMED, folder_of, install, unpack, verify};
+use super::{
+    RAISED, REVOKED, TRIMMED, UPGRADE, folder_of, install, restart_with_a_new_disk, unpack, verify,
+};
 use crate::backups::restore;
 use crate::foreign::{appended, expect, expect_of, repeated};
 use crate::kafka_frames::{await_port, send, start_empty};
@@ -51,6 +53,7 @@ fn check_goes_on(cluster: &mut Cluster, is_open_committed: bool) -> anyhow::Resu
         let none = ("tercet transactions", "no transaction is open\n");
         expect(cluster.dir(), &cluster.addresses(), &[none]).is_ok()
     })?;
+    restart_with_a_new_disk(cluster)?;
     let info = cluster.run(cluster.client().stream("codecs:1").info())?;
     let offsets = ["billing", "copier", "nightly"].map(|group| info.position(group));
     ensure!(offsets == [3, copier_seq, 6].map(Some), "{offsets:?}");
@@ -66,6 +69,7 @@ fn check_goes_on(cluster: &mut Cluster, is_open_committed: bool) -> anyhow::Resu
             ("tercet read --escaped", "a\nb\nc\npaid\ntwo\\nlines\\xff\nshipped\nmüller\n"),
             TRIMMED,
             REVOKED,
+            RAISED,
             ("tercet submit --key order-4711 paid", &repeated(5)),
             ("tercet --json read --stream codecs:1", &codecs.concat()),
             ("tercet --json groups billing", "[..]\"note\":\"a note[..]\n"),
@@ -117,7 +121,7 @@ fn directories_of_0_3_0_open() {
         expect_of(
             cluster,
             &[
-                ("tercet upgrade", "the cluster has version 6: [..]\n"),
+                UPGRADE,
                 ("tercet backup b", "backed up record 9 ([..])\n"),
                 ("tercet verify b", "b: [..]: records 1 to 9 of default [...]ok: [..]\n"),
             ],

@@ -1,9 +1,10 @@
 //! The directories and the backup of 0.4.0, before and after the upgrade to the next version of the cluster.
 
-use anyhow::ensure;
 use tercet_testkit::Cluster;
 
-use super::{REVOKED, TRIMMED, folder_of, install, unpack, verify};
+use super::{
+    RAISED, REVOKED, TRIMMED, UPGRADE, folder_of, install, restart_with_a_new_disk, unpack, verify,
+};
 use crate::backups::restore;
 use crate::foreign::{appended, expect, expect_of, repeated};
 use crate::kafka_frames::produce_numbered;
@@ -11,20 +12,9 @@ use crate::on_three;
 
 const RELEASE: &str = "434eb9f9";
 const VALUES: &str = "a\nb\nc\npaid\ntwo\\nlines\\xff\nshipped\nmüller\n";
-const UPGRADE: (&str, &str) = ("tercet upgrade", "the cluster has version 6: [..]\n");
 
 fn unpack_backup(cluster: &Cluster) -> anyhow::Result<()> {
     unpack(&folder_of(RELEASE).join("backup"), &cluster.dir().join("b"))
-}
-
-/// Starts all nodes again, n2 with an empty disk. So the others read their checkpoints, and n2 gets their head.
-fn restart_with_a_new_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
-    cluster.stop_all()?;
-    ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
-    cluster.wipe(2)?;
-    cluster.start_all()?;
-    cluster.await_healed()?;
-    Ok(())
 }
 
 /// Checks all that the cluster with queues and imports held, and changes none of it.
@@ -63,10 +53,7 @@ fn check_content(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Result<()> 
 
 /// Checks that this cluster is whole in both versions, and that it goes on.
 fn check_goes_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Result<()> {
-    expect_of(
-        cluster,
-        &[("tercet status", "[...]cluster version 5, which [..] raises to 6\n[...]")],
-    )?;
+    expect_of(cluster, &[RAISED])?;
     check_content(cluster, kafka)?;
     expect_of(
         cluster,
@@ -166,7 +153,7 @@ fn unequal_logs_of_version_3_become_one() {
             cluster.start_all()?;
             cluster.await_healed()?;
             expect_of(cluster, &content)?;
-            expect_of(cluster, &[("tercet status", "[...]cluster version 3, [...]"), UPGRADE])?;
+            expect_of(cluster, &[RAISED, UPGRADE])?;
 
             let retry = "tercet submit --stream orders --key open on-one";
             let answer = if keeps_append { repeated(6) } else { appended(6) };

@@ -40,7 +40,6 @@ JAVA_PROGRAMS = {
     "java": (partial(install.java_program, "clients", "Clients"), "java_clients.py"),
     "java-shares": (partial(install.java_program, "clients", "Shares"), "java_shares.py"),
     "streams": (partial(install.java_program, "streams", "StreamsCount"), "streams.py"),
-    "streams-upgrade": (partial(install.java_program, "streams", "StreamsCount"), "streams.py"),
     "debezium": (install.debezium, "debezium.py"),
     "flink": (partial(install.java_program, "flink", "FlinkCount"), "flink.py"),
     "tools": (partial(install.jars, "tools"), "tools.py"),
@@ -209,8 +208,6 @@ def main():
     parser.add_argument("--seeds", type=int, default=200, help="how many random sequences")
     parser.add_argument("--is-isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
-    if "streams-upgrade" in args.parts and "TERCET_RELEASE" not in os.environ:
-        parser.error("streams-upgrade needs the program of 0.3.0 in TERCET_RELEASE")
     if not args.is_isolated:
         if args.parts != [PLAIN_PYTHON]:
             install.python()

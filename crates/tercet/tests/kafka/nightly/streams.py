@@ -1,37 +1,32 @@
-"""Kafka Streams counts exactly, through faults or through an upgrade from TERCET_RELEASE.
+"""Kafka Streams counts exactly, through faults.
 
-For the faults, the cluster has a secret, and the token names only the program's topics and group.
+The cluster has a secret, and the token names only the program's topics and group.
 
 Usage: streams.py TERCET PROGRAM PORT LOGS. The last line of the output has the figures.
 """
 
-import os
-import re
 import sys
 import tempfile
 from pathlib import Path
 
 import install
-from cluster import NODES, Cluster, SecureCluster
+from cluster import SecureCluster
 from faults import Traffic
 from pipeline import Pipeline
 from suites import AS_STORED
 
-LOG_REQUESTS = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.NetworkClient=debug"
-# Java sends this version of EndTxn only in transactions of version 2.
-END_OF_VERSION_2 = 5
 # The application.id is the group, and begins the names of the internal topics.
 GROUP = "count"
 # Only `operate` creates those topics, and deletes the records of a repartition.
 RIGHTS = ["--may=operate", "--prefix=in", "--prefix=out", f"--prefix={GROUP}-"]
 
 
-def streams(cluster, *options, properties=None):
+def streams(cluster, properties):
     """Returns the command of an instance without local state."""
     directory = Path(tempfile.mkdtemp(dir=cluster.data))
     file = directory / "client.properties"
-    file.write_text(properties or f"bootstrap.servers={cluster.brokers}")
-    return [*install.java("streams"), *options, "StreamsCount", file, directory / "state"]
+    file.write_text(properties)
+    return [*install.java("streams"), "StreamsCount", file, directory / "state"]
 
 
 def is_trimmed(cluster, topic):
@@ -57,34 +52,10 @@ def run_faults(cluster, pipeline):
     pipeline.report("a transfer, a kill and a loss of the state")
 
 
-def run_upgrade(cluster, pipeline, tercet):
-    def highest_end():
-        success = r"Received END_TXN response .*?apiVersion=(\d+).*errorCode=0\b"
-        return max(map(int, re.findall(success, pipeline.log.read_text(errors="replace"))))
-
-    pipeline.start(streams(cluster, LOG_REQUESTS))
-    pipeline.check("on the release")
-    cluster.program = tercet
-    for node in NODES:
-        cluster.restart(node)
-        pipeline.check(f"after the restart of n{node}")
-    assert highest_end() < END_OF_VERSION_2, "Java has switched before the upgrade"
-    cluster.command("upgrade")
-    pipeline.check("after the upgrade")
-    pipeline.until("transactions of version 2", lambda: highest_end() >= END_OF_VERSION_2)
-    pipeline.transfer_and_kill()
-    pipeline.report("an upgrade to transactions of version 2, a transfer and a kill")
-
-
-def main(tercet, name, port, logs):
-    if name == "streams-upgrade":
-        cluster = Cluster(os.environ["TERCET_RELEASE"], int(port), logs, AS_STORED)
-        with cluster, Pipeline(cluster, Traffic) as pipeline:
-            run_upgrade(cluster, pipeline, tercet)
-    else:
-        cluster = SecureCluster(tercet, int(port), logs, AS_STORED)
-        with cluster, Pipeline(cluster, Traffic, cluster.login()) as pipeline:
-            run_faults(cluster, pipeline)
+def main(tercet, _name, port, logs):
+    cluster = SecureCluster(tercet, int(port), logs, AS_STORED)
+    with cluster, Pipeline(cluster, Traffic, cluster.login()) as pipeline:
+        run_faults(cluster, pipeline)
 
 
 if __name__ == "__main__":

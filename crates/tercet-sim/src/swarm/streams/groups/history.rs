@@ -174,13 +174,10 @@ impl History {
         for (index, response) in self.unchecked.extract_if(.., |(index, _)| *index <= self.index) {
             let Some(group) = self.groups.get_mut(response.call.group.as_str()) else { continue };
             let index = oracle.last_of_term(response.term, index);
-            // Cluster version 3 fences no commit.
-            if response.answer.is_some() || oracle.state_at(index).is_extended {
-                group.check(index, &response, watch).map_err(|mut error| {
-                    error.facts = format!("{} after entry {index}: {response:?}", error.facts);
-                    error
-                })?;
-            }
+            group.check(index, &response, watch).map_err(|mut error| {
+                error.facts = format!("{} after entry {index}: {response:?}", error.facts);
+                error
+            })?;
         }
         Ok(())
     }

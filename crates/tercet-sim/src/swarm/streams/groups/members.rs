@@ -19,7 +19,7 @@ use tercet_kafka::groups::{
     CONSUMER, ConsumerHeartbeat, Join, Joined, MemberId, Membership, SyncRequest,
 };
 use tercet_raft::{NodeId, Random, Time};
-use tercet_replica::{DEFAULT_STREAM, VERSION_KAFKA_4};
+use tercet_replica::DEFAULT_STREAM;
 
 use super::owners::{Set, set_of};
 use super::reader::Reader;
@@ -156,10 +156,8 @@ impl Member {
         let to = self.coordinator?;
         self.serial += 1;
         if self.group == MIXED && matches!(self.state, State::Joining) && self.names.id.is_empty() {
-            let is_offered =
-                world.replica(to.0).is_some_and(|it| it.versions().cluster >= VERSION_KAFKA_4);
             self.reader = Reader::default();
-            if is_offered && random.chance(65) {
+            if random.chance(65) {
                 (self.reader.is_consumer, self.names.id) = (
                     true,
                     format!("c{}-{}", self.serial % 7, self.serial * 16 + self.number as u64),

@@ -36,7 +36,7 @@ use crate::world::World;
 
 /// The percentage of the runs with streams that have groups.
 const RUNS_PERCENT: u64 = 50;
-/// The names of the groups. Cluster version 3 can store no offset of the second.
+/// The names of the groups.
 pub(super) const GROUPS: [&str; 3] = ["billing", "audit log", MIXED];
 /// The group whose members speak either protocol.
 const MIXED: &str = "mixed";

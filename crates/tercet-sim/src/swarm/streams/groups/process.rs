@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use tercet_kafka::Code;
 use tercet_kafka::coordinator::{Answer, Ask, Call, GAP_MAX, Leadership, Loaded};
 use tercet_kafka::groups::Committed;
 use tercet_kafka::host::{Event, Host, OffsetChange, Purpose};
@@ -60,8 +59,6 @@ struct Open {
 struct Checks {
     id: NodeId,
     lead: Option<Leadership>,
-    /// Whether the cluster was upgraded in this term, and no group has been stored since.
-    is_upgraded: bool,
     causes: Causes,
     /// The calls that the coordinator holds, with the times of their arrival.
     calls: BTreeMap<u64, (Call, Duration)>,
@@ -102,18 +99,14 @@ async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply
     let failed = host.change_offsets(&Anonymous, change).await;
     match failed.map_or_else(Some, |failed| failed.into_values().next()) {
         None => note.map_or(Reply::Written, Reply::Committed),
-        // Versions before 4 cannot store every offset.
-        Some(Code::InvalidCommitOffsetSize | Code::OffsetOutOfRange) => Reply::Written,
         Some(code) => Reply::Answer(Answer::Refused(code)),
     }
 }
 
 impl Process {
     pub(super) fn start(world: &World, id: NodeId, initial_delay: Duration) -> Self {
-        let (lead, is_upgraded, causes, calls, permitted, requests, notes, now, awake) =
-            Default::default();
-        let checks =
-            Checks { id, lead, is_upgraded, causes, calls, permitted, requests, notes, now, awake };
+        let (lead, causes, calls, permitted, requests, notes, now, awake) = Default::default();
+        let checks = Checks { id, lead, causes, calls, permitted, requests, notes, now, awake };
         Self { broker: Broker::start(world, id, initial_delay), open: Vec::new(), checks }
     }
 
@@ -157,9 +150,8 @@ impl Checks {
         self.awake += now.saturating_sub(std::mem::replace(&mut self.now, now)).min(GAP_MAX);
         let lead = world.replica(self.id).and_then(leadership);
         let old = std::mem::replace(&mut self.lead, lead);
-        self.is_upgraded |= old != lead;
         if old.map(|old| old.term) != lead.map(|lead| lead.term) {
-            (self.causes, self.is_upgraded) = Default::default();
+            self.causes = Causes::default();
         }
     }
 
@@ -209,7 +201,7 @@ impl Checks {
             Event::Answered(number, answer) => {
                 let (call, arrived) = self.calls.remove(&number).expect("a call ends once");
                 self.causes.note_answer(&call, Some(&answer), arrived);
-                if let Some(Leadership { term, stores_groups: true, .. }) = self.lead {
+                if let Some(Leadership { term, .. }) = self.lead {
                     history.expect(
                         oracle.committed(world),
                         Response { call, answer: Some(answer), term },
@@ -222,9 +214,6 @@ impl Checks {
                 self.permitted = Some(call);
             }
             Event::Stores(group, stored) => {
-                if std::mem::take(&mut self.is_upgraded) && stored.generation > 0 {
-                    watch.count("a running group stored at an upgrade");
-                }
                 self.permitted = None;
                 self.causes.check_store(&group, &stored, self.awake, watch)?;
             }

@@ -52,10 +52,6 @@ impl State {
         log_ms: u64,
     ) -> Result<(), StreamRefusal> {
         match change {
-            _ if !self.is_extended => return Err(StreamRefusal::UpgradeNeeded),
-            GroupChange::Store { kind: GroupKind::Consumer, .. } if !self.is_upgraded => {
-                return Err(StreamRefusal::UpgradeNeeded);
-            }
             GroupChange::Store { group: name, generation, kind, protocol_type, members } => {
                 let had = self.groups.get(name).and_then(|old| Some(old.members.as_ref()?.0));
                 let members = members.clone().map(|bytes| (had.unwrap_or(self.list_count), bytes));
@@ -95,7 +91,6 @@ impl State {
             settings.extend(value.clone().map(|value| (name.clone(), value)));
         }
         if settings != old.settings {
-            self.is_upgraded.then_some(()).ok_or(StreamRefusal::UpgradeNeeded)?;
             self.groups.insert(name.clone(), Group { settings, used_ms: log_ms, ..old });
         }
         Ok(())
@@ -113,9 +108,7 @@ impl State {
             (stream.consumers.contains_key(name) || stream.parts.has_pending(name))
                 && !prefixes.iter().any(|prefix| topic.as_str().starts_with(prefix))
         });
-        if !self.is_extended {
-            return Err(StreamRefusal::UpgradeNeeded);
-        } else if !self.admits_commit(name, None) {
+        if !self.admits_commit(name, None) {
             return Err(StreamRefusal::HasMembers);
         } else if !idle.is_zero() && (self.groups.contains_key(name) || self.has_offsets(name))
             || !prefixes.is_empty() && has_foreign

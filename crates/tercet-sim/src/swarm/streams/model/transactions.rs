@@ -129,9 +129,6 @@ impl State {
         let unnamed = |why: TransactionRefusal| StreamError::without_stream(why.into());
         let missing =
             |name: &Name| StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
-        if !self.is_extended {
-            return Err(StreamError::without_stream(StreamRefusal::UpgradeNeeded));
-        }
         match step {
             TransactionStep::Init { timeout, new_producer, holds } => {
                 return self.init(id, (*timeout, *new_producer), *holds).map_err(unnamed);
@@ -319,7 +316,7 @@ impl State {
 
     fn fence(&mut self, id: &str, phase: TransactionPhase) -> Vec<Outcome> {
         let own = self.transactors.get_mut(id).expect("it is open");
-        own.ended = (self.is_upgraded && phase == TransactionPhase::TimedOut).then_some(own.holder);
+        own.ended = (phase == TransactionPhase::TimedOut).then_some(own.holder);
         own.holder = ProducerEpoch::new(own.holder.producer(), own.holder.epoch() + 1);
         (own.phase, own.previous) = (phase, None);
         self.close(id, None)

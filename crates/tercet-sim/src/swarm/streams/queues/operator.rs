@@ -7,7 +7,6 @@ use std::time::Duration;
 use tercet_raft::NodeId;
 use tercet_replica::{
     Action, Catalog, DeadJobs, Name, Operation, QueueAction, QueueInfo, Retry, StreamInfo, TrimTo,
-    VERSION_KAFKA_4,
 };
 
 use super::{Queues, catalog_of, read};
@@ -19,9 +18,7 @@ const LETTER_BYTES_MAX: usize = 10_000;
 impl Queues {
     /// Returns the requests for dead letters and for missing queues, and now and then one of an operator.
     pub(super) fn operate(&mut self, world: &World, id: NodeId) -> Vec<Vec<Operation>> {
-        let is_upgraded =
-            world.replica(id).is_some_and(|replica| replica.versions().cluster >= VERSION_KAFKA_4);
-        let Some(catalog) = catalog_of(world, id).filter(|_| is_upgraded) else {
+        let Some(catalog) = catalog_of(world, id) else {
             return Vec::new();
         };
         let mut requests = Vec::new();

@@ -55,7 +55,7 @@ struct Instance {
     serial: u64,
     id: Arc<str>,
     holds: Option<ProducerEpoch>,
-    /// Whether it speaks version 2. Half of them switch at their first transaction after an upgrade.
+    /// Whether it speaks version 2. Half of them do.
     raises_epochs: bool,
     steps: VecDeque<Step>,
     /// The number of its transaction, and the steps with content that are done.
@@ -210,8 +210,7 @@ impl Transactions {
     fn attempt(&mut self, instance: &mut Instance, world: &mut World, oracle: &mut Oracle) {
         if instance.steps.is_empty() {
             (instance.steps, instance.progress) = (self.plan(oracle), (self.new_serial(), 0));
-            instance.raises_epochs =
-                oracle.latest().is_upgraded && !instance.serial.is_multiple_of(2);
+            instance.raises_epochs = !instance.serial.is_multiple_of(2);
             if instance.raises_epochs && self.chance(90) {
                 instance.steps.retain(|step| !matches!(step, Step::Add(_)));
             }
