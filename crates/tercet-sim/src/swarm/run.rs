@@ -1,14 +1,14 @@
 //! One run: a phase with faults, then the checks of a healed cluster.
 
 use std::fmt;
-use std::hash::{Hash as _, Hasher};
+use std::hash::{DefaultHasher, Hash as _, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, RoleKind, Time, Violation, quorum};
 use tercet_replica::prepare::prepare;
 use tercet_replica::{IdentityState, LoggedContent, MessageKind, Replica};
-use tercet_wal::{CrashSurvival, HardState};
+use tercet_wal::{CrashSurvival, Disk as _, HardState};
 
 use super::check::check;
 use super::faults::{Faults, leader};
@@ -81,6 +81,8 @@ pub struct Outcome {
     pub simulated: Duration,
     /// A hash of all events in order. The same seed gives the same hash.
     pub hash: u64,
+    /// A hash of the bytes of all logs at the end. A change that keeps the behaviour keeps it.
+    pub log_digest: u64,
     /// The invariant that was broken, if any.
     pub failure: Option<Failure>,
     /// The state of each node at a failure, one line per node. Empty if the run did not fail.
@@ -109,10 +111,22 @@ pub fn run_told(options: &Options, tell: &mut dyn FnMut(Told<'_>)) -> Outcome {
         met: life.watch.met,
         simulated,
         hash: life.hash.finish(),
+        log_digest: log_digest(&mut life.world),
         failure,
         states,
         begun: life.begun,
     }
+}
+
+fn log_digest(world: &mut World) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for id in world.node_ids() {
+        let disk = world.disk(id);
+        for name in disk.list("wal").expect("a disk in memory can be listed") {
+            disk.contents(&format!("wal/{name}")).hash(&mut hasher);
+        }
+    }
+    hasher.finish()
 }
 
 pub(super) fn states(world: &World) -> Vec<String> {

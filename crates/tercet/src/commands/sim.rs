@@ -154,12 +154,15 @@ struct Swarm {
     simulated: Duration,
     by_nodes: BTreeMap<u8, u64>,
     twice: u64,
+    /// The sum of the digests, which does not depend on the order in which the seeds end.
+    log_digest: u64,
 }
 
 impl Swarm {
     fn note(&mut self, outcome: Outcome) {
         sometimes::add(&mut self.met, &outcome.met);
         self.simulated += outcome.simulated;
+        self.log_digest = self.log_digest.wrapping_add(outcome.log_digest);
         *self.by_nodes.entry(outcome.nodes).or_default() += 1;
         if outcome.failure.is_some() {
             self.failed.push(outcome);
@@ -214,7 +217,7 @@ fn live(seed: u64, limits: &Limits, twice: bool) -> Outcome {
     let mut outcome = swarm::run(&options);
     if twice && outcome.failure.is_none() {
         let again = swarm::run(&options);
-        if again.hash != outcome.hash {
+        if (again.hash, again.log_digest) != (outcome.hash, outcome.log_digest) {
             outcome.failure = Some(Failure {
                 violation: Violation::new(
                     Invariant::Determinism,
@@ -384,6 +387,7 @@ fn summary_json(
 ) -> serde_json::Value {
     let failed: Vec<u64> = swarm.failed.iter().map(|outcome| outcome.seed).collect();
     json!({
+        "log_digest": format!("{:016x}", swarm.log_digest),
         "seeds": count,
         "failed": failed,
         "simulated_hours": swarm.simulated.as_secs_f64() / 3600.0,
