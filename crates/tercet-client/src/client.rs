@@ -387,7 +387,7 @@ impl Client {
             answer.map(|answer| answer.into_inner().leader).map_err(|status| from_status(&status))
         };
         match ask(node.channel).await {
-            // A follower cannot pass the request on if it or its leader is of release 0.1.1.
+            // A follower cannot pass the request on if its link to the leader is down.
             Err(ApiError { reason: Reason::NotLeader, leader: Some(leader), .. })
                 if let Ok(leader) = self.dialer.dial(&leader) =>
             {

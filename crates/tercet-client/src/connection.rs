@@ -21,12 +21,12 @@ use crate::v1::log_client::LogClient;
 use crate::v1::streams_client::StreamsClient;
 
 /// The number of bytes of one answer that may arrive before they are read.
-pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// The number of bytes of all answers of a connection that may arrive before they are read.
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// The maximum length of an HTTP/2 frame that the client accepts. With the default of 16 KiB, a
 /// long answer would cost a system call and a wake-up for each frame.
-pub(crate) const FRAME_BYTES: u32 = 256 << 10;
+const FRAME_BYTES: u32 = 256 << 10;
 /// The maximum length of a submit on the shared stream. A longer one is sent as a separate call. It
 /// would delay the submits after it, and a node that finds it too long would end the whole stream.
 const STREAMED_BYTES_MAX: usize = 256 << 10;

@@ -1,10 +1,7 @@
 //! The calls of the service `Diagnostics`: searches, and the clients of a node.
 
-use tonic::Status;
-
 use crate::client::{Client, Node};
-use crate::error::{ApiError, Reason};
-use crate::operate::explain_older;
+use crate::error::ApiError;
 use crate::retry::Repeatable;
 use crate::v1;
 use crate::v1::diagnostics_client::DiagnosticsClient;
@@ -19,9 +16,8 @@ impl Client {
         &self,
         request: &mut v1::SearchRequest,
     ) -> Result<v1::SearchResponse, ApiError> {
-        let step = self.call(request.clone(), |node, call| async move {
-            client(&node).search(call).await.map_err(|status| explain(status, &node))
-        });
+        let step = self
+            .call(request.clone(), |node, call| async move { client(&node).search(call).await });
         step.await.inspect(|step| request.cursor.clone_from(&step.cursor))
     }
 
@@ -33,20 +29,12 @@ impl Client {
         &self,
         request: v1::ListClientsRequest,
     ) -> Result<v1::ListClientsResponse, ApiError> {
-        self.call(request, |node, call| async move {
-            client(&node).list_clients(call).await.map_err(|status| explain(status, &node))
-        })
-        .await
+        self.call(request, |node, call| async move { client(&node).list_clients(call).await }).await
     }
 }
 
 fn client(node: &Node) -> DiagnosticsClient<crate::Channel> {
     DiagnosticsClient::new(node.channel.clone()).max_decoding_message_size(usize::MAX)
-}
-
-fn explain(status: Status, node: &Node) -> Status {
-    let why = format!("the program at {} is too old for this: install a newer one", node.address);
-    explain_older(status, Reason::UpgradeNeeded, why)
 }
 
 impl Repeatable for v1::SearchRequest {

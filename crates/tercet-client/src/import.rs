@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use tonic::{Request, Status};
+use tonic::Request;
 
 use crate::client::{Client, Node};
-use crate::error::{ApiError, Reason};
-use crate::operate::explain_older;
+use crate::error::ApiError;
 use crate::retry::{Repeatable, TIMEOUT};
 use crate::v1;
 use crate::v1::imports_client::ImportsClient;
@@ -26,24 +25,18 @@ impl Repeatable for v1::FinishImportRequest {
     const CHANGES: bool = true;
 }
 
-fn explain(status: Status, node: &Node) -> Status {
-    let why = format!("the program at {} has no imports: install a newer one", node.address);
-    explain_older(status, Reason::UpgradeNeeded, why)
-}
-
 /// These need the right to operate on the topics, and each can be repeated after an error.
 impl Client {
     /// Creates a topic for an import, or changes its partitions and settings. Returns how far it is copied.
     ///
     /// # Errors
-    /// [`Reason::Exists`] if the topic is not an import from this source.
+    /// [`Reason::Exists`](crate::Reason::Exists) if the topic is not an import from this source.
     pub async fn prepare_import(
         &self,
         request: v1::PrepareImportRequest,
     ) -> Result<v1::PrepareImportResponse, ApiError> {
         self.call(request, |node, call| async move {
-            let answer = ImportsClient::new(node.channel.clone()).prepare_import(call).await;
-            answer.map_err(|status| explain(status, &node))
+            ImportsClient::new(node.channel).prepare_import(call).await
         })
         .await
     }
@@ -68,7 +61,8 @@ impl Client {
     /// Stores offsets of a group in topics that are being imported.
     ///
     /// # Errors
-    /// [`Reason::Exists`] if it has other ones, and [`Reason::Conflict`] if it has members.
+    /// [`Reason::Exists`](crate::Reason::Exists) if it has other ones, and
+    /// [`Reason::Conflict`](crate::Reason::Conflict) if it has members.
     pub async fn import_offsets(&self, request: v1::ImportOffsetsRequest) -> Result<(), ApiError> {
         let store = self.call(request, |node, call| async move {
             ImportsClient::new(node.channel).import_offsets(call).await
@@ -79,7 +73,7 @@ impl Client {
     /// Opens an imported topic for producers.
     ///
     /// # Errors
-    /// [`Reason::Invalid`] if its partitions have other ends.
+    /// [`Reason::Invalid`](crate::Reason::Invalid) if its partitions have other ends.
     pub async fn finish_import(&self, request: v1::FinishImportRequest) -> Result<(), ApiError> {
         let finish = self.call(request, |node, call| async move {
             ImportsClient::new(node.channel).finish_import(call).await

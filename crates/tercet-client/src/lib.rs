@@ -15,7 +15,6 @@ mod access;
 mod address;
 mod client;
 mod codec;
-mod compat;
 mod connection;
 mod diagnostics;
 mod error;
@@ -41,11 +40,6 @@ pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, parse_url, 
 pub use client::{Client, SubmitOptions, Submitted};
 #[doc(hidden)]
 pub use codec::count_fields;
-#[allow(deprecated, reason = "they are deprecated for their users")]
-pub use compat::{
-    CONNECTION_WINDOW_BYTES, FRAME_BYTES, Gather, STREAM_WINDOW_BYTES, new_request_id,
-    request_id_at,
-};
 pub use connection::connect_lazy;
 pub use error::{ApiError, Outcome, Reason};
 pub use operate::Entries;

@@ -1,15 +1,15 @@
-//! The calls behind `tercet form`, `upgrade`, `backup`, `clean` and `transactions`. Older nodes may lack them.
+//! The calls behind `tercet form`, `upgrade`, `backup`, `clean` and `transactions`.
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
-use tonic::{Code, Request, Status};
+use tonic::Request;
 
 use crate::client::{Client, Node};
-use crate::error::{ApiError, Outcome, Reason};
+use crate::error::{ApiError, Outcome};
 use crate::retry::Repeatable;
-use crate::status::{from_status, to_status};
+use crate::status::from_status;
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
 use crate::v1::setup_client::SetupClient;
@@ -52,15 +52,6 @@ impl v1::Transaction {
     }
 }
 
-/// Gives a reason and a sentence to the answer of a node that does not know a call.
-pub(crate) fn explain_older(status: Status, reason: Reason, why: String) -> Status {
-    if status.code() == Code::Unimplemented {
-        to_status(&ApiError::new(reason, why))
-    } else {
-        status
-    }
-}
-
 impl Client {
     /// Forms a new cluster of nodes that are all empty, and returns its id. It waits for members that do not
     /// run yet until `timeout` has passed. Call it once, and never at each start: if all disks were missing, it
@@ -68,17 +59,14 @@ impl Client {
     /// list counts.
     ///
     /// # Errors
-    /// [`Reason::Exists`] if the nodes have a cluster, and [`Reason::Conflict`] if one waits for its cluster,
-    /// a restore or a recovery, or lists other members.
+    /// [`Reason::Exists`](crate::Reason::Exists) if the nodes have a cluster, and
+    /// [`Reason::Conflict`](crate::Reason::Conflict) if one waits for its cluster, a restore or a recovery,
+    /// or lists other members.
     pub async fn form(&self, members: &[u32], timeout: Duration) -> Result<String, ApiError> {
         let attempt = |node: Node, left| async move {
             let mut request = Request::new(v1::FormRequest { members: members.to_vec() });
             request.set_timeout(left);
-            SetupClient::new(node.channel).form(request).await.map_err(|status| {
-                let why =
-                    format!("the older program at {} forms its cluster unasked", node.address);
-                explain_older(status, Reason::UpgradeNeeded, why)
-            })
+            SetupClient::new(node.channel).form(request).await
         };
         let mut maybe_done = false;
         let answer = self.retry((timeout, FORMING), attempt, &mut maybe_done).await;
@@ -90,18 +78,11 @@ impl Client {
     /// programs can run on no node afterwards. One of this client's addresses must lead to the leader.
     ///
     /// # Errors
-    /// [`Reason::UpgradeBlocked`] if a member is down or runs an older program. With
-    /// [`Outcome::Unknown`](crate::Outcome::Unknown), the version may be raised. The call can be repeated.
+    /// [`Reason::UpgradeBlocked`](crate::Reason::UpgradeBlocked) if a member is down or runs an older
+    /// program. With [`Outcome::Unknown`], the version may be raised. The call can be repeated.
     pub async fn upgrade(&self) -> Result<v1::UpgradeResponse, ApiError> {
         self.call(v1::UpgradeRequest {}, |node, call| async move {
-            AdminClient::new(node.channel).upgrade(call).await.map_err(|status| {
-                let why = format!(
-                    "an upgrade needs every member, but an older program runs at {}: install the new one \
-                     there",
-                    node.address
-                );
-                explain_older(status, Reason::UpgradeBlocked, why)
-            })
+            AdminClient::new(node.channel).upgrade(call).await
         })
         .await
     }
@@ -115,13 +96,7 @@ impl Client {
         request: v1::CleanRequest,
     ) -> Result<v1::CleanResponse, ApiError> {
         self.call(request, |node, call| async move {
-            StorageClient::new(node.channel).clean(call).await.map_err(|status| {
-                let why = format!(
-                    "the program at {} is too old for this: install a newer one",
-                    node.address
-                );
-                explain_older(status, Reason::UpgradeNeeded, why)
-            })
+            StorageClient::new(node.channel).clean(call).await
         })
         .await
     }
@@ -132,13 +107,7 @@ impl Client {
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn transactions(&self) -> Result<Vec<v1::Transaction>, ApiError> {
         let listed = self.call(v1::ListTransactionsRequest {}, |node, call| async move {
-            TransactionsClient::new(node.channel).list_transactions(call).await.map_err(|status| {
-                let why = format!(
-                    "the program at {} has no transactions: install a newer one",
-                    node.address
-                );
-                explain_older(status, Reason::UpgradeNeeded, why)
-            })
+            TransactionsClient::new(node.channel).list_transactions(call).await
         });
         Ok(listed.await?.transactions)
     }
@@ -147,7 +116,8 @@ impl Client {
     /// to the leader.
     ///
     /// # Errors
-    /// [`Reason::Conflict`] if the transaction has ended in another way. The call can be repeated.
+    /// [`Reason::Conflict`](crate::Reason::Conflict) if the transaction has ended in another way.
+    /// The call can be repeated.
     pub async fn abort_transaction(&self, open: &v1::Transaction) -> Result<(), ApiError> {
         let v1::Transaction { id, client, producer_id, epoch, .. } = open.clone();
         let request = v1::AbortTransactionRequest { id, client, producer_id, epoch };
@@ -170,14 +140,7 @@ impl Client {
             let begun = self.call(request, |node, call| async move {
                 let mut admin =
                     AdminClient::new(node.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-                admin.read_entries(call).await.map_err(|status| {
-                    let why = format!(
-                        "the program at {} is too old for backups: install a newer one",
-                        node.address
-                    );
-                    // Another node may have the newer program.
-                    explain_older(status, Reason::Overloaded, why)
-                })
+                admin.read_entries(call).await
             });
             Ok(begun.await?.map(|message| message.map_err(|status| from_status(&status))).boxed())
         })

@@ -5,7 +5,6 @@
 //! another one refuses the request before it does anything.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -35,28 +34,27 @@ pub(crate) struct Pin {
     generation: OnceLock<AsciiMetadataValue>,
     /// Nodes before release 0.5.0 neither name nor check it.
     generation_id: OnceLock<AsciiMetadataValue>,
-    /// Whether a request has succeeded. A node of release 0.1.1 names no cluster even then.
-    is_settled: AtomicBool,
 }
 
 impl Pin {
+    /// Returns whether an answer has named the cluster and the generation. A survey finds only the cluster.
     pub(crate) fn is_settled(&self) -> bool {
-        self.is_settled.load(Ordering::Acquire)
+        self.generation.get().is_some()
     }
 
     /// Records the headers of a successful answer.
     pub(crate) fn note(&self, answer: &MetadataMap) {
+        // The generation comes last, so that a pin that is settled has the others, too.
         let pins = [
             (&self.cluster, CLUSTER_HEADER),
-            (&self.generation, GENERATION_HEADER),
             (&self.generation_id, GENERATION_ID_HEADER),
+            (&self.generation, GENERATION_HEADER),
         ];
         for (known, name) in pins {
             if let (None, Some(value)) = (known.get(), answer.get(name)) {
                 known.get_or_init(|| value.clone());
             }
         }
-        self.is_settled.store(true, Ordering::Release);
     }
 
     /// Adds the headers to a request. With `has_position`, it depends on the generation.

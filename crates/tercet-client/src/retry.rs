@@ -196,6 +196,8 @@ impl Client {
                         error.outcome = Outcome::NotAppended;
                         error.message =
                             format!("{} cannot be reached: {}", node.address, plain(&status));
+                    } else if status.code() == Code::Unimplemented {
+                        error = unknown_call(&node);
                     } else if is_broken(&status) {
                         error.message = format!(
                             "{} gave no answer in gRPC: {}. If its node runs, check that this is \
@@ -277,6 +279,16 @@ pub(crate) fn is_of_node(error: &ApiError) -> bool {
                 | Reason::Quarantined
                 | Reason::Repairing
         )
+}
+
+/// Returns the error for a node that lacks the call, and so has done nothing.
+fn unknown_call(node: &Node) -> ApiError {
+    let why = format!(
+        "the program at {} does not know this request: it is older than this client, so install the \
+         new one on all nodes",
+        node.address
+    );
+    ApiError::new(Reason::UpgradeNeeded, why)
 }
 
 /// Returns whether no connection was made, so that the request cannot have reached the node.

@@ -38,9 +38,6 @@ const FORM_ONCE: &str = "If this cluster is new, start all of its nodes, and run
     once. If it has had data, do not: mount the disks, correct the path of the data, or go on from a \
     backup (`tercet restore`).";
 
-/// If the leader is too old to judge its peers, one that lacks more entries than this is reported.
-const FAR_BEHIND: u64 = 10_000;
-
 /// The address of a node with its status, or with the reason why it is unknown.
 pub type Report = (String, Result<StatusResponse, String>);
 
@@ -98,11 +95,9 @@ fn has_state(status: &StatusResponse) -> bool {
     !is_forming(status) && !matches!(&*status.role, "quarantined" | "fenced")
 }
 
-/// Returns the id that all generations of a node's cluster share. Release 0.1.1 does not state it.
+/// Returns the id that all generations of a node's cluster share.
 fn origin(status: &StatusResponse) -> Option<&str> {
-    let is_first = status.origin_id.is_empty() && status.generation == 1 && has_state(status);
-    Some(if is_first { &*status.cluster_id } else { &*status.origin_id })
-        .filter(|id| !id.is_empty())
+    Some(status.origin_id.as_str()).filter(|id| !id.is_empty())
 }
 
 fn names(slots: impl IntoIterator<Item = u32>) -> String {
@@ -273,7 +268,7 @@ impl<'a> Cluster<'a> {
         }
         let mut available = usize::from(self.voters.contains(&leader.node));
         for peer in &leader.peers {
-            let (slot, lag) = (peer.id, peer.lag.unwrap_or(0));
+            let slot = peer.id;
             let is_fenced = self.status_of(slot).is_some_and(|status| status.role == "fenced");
             if is_fenced {
                 // Its own problem says what to do.
@@ -304,8 +299,6 @@ impl<'a> Cluster<'a> {
             } else if peer.behind {
                 let mib = peer.lag_bytes.unwrap_or(0).div_ceil(1 << 20);
                 findings.push(format!("n{slot} is {mib} MiB behind the leader: stop no other node until it has caught up."));
-            } else if peer.lag_bytes.is_none() && lag > FAR_BEHIND {
-                findings.push(format!("n{slot} is {lag} entries behind and is catching up."));
             }
             // A node that lost its state may know this before the leader does.
             let counts = peer.reachable

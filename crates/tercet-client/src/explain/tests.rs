@@ -432,7 +432,7 @@ fn frozen_timers_are_no_election() {
 fn mixed_profiles_are_not_healthy() {
     let mut statuses = led(&["voter"; 3]);
     "paper".clone_into(&mut statuses[0].profile);
-    assert_eq!(explain_up(statuses.clone()).level, HEALTHY, "an earlier release does not say");
+    assert_eq!(explain_up(statuses.clone()).level, HEALTHY, "an unknown profile is no other one");
     "modern".clone_into(&mut statuses[0].peers[0].profile);
     let alone = explain_up(statuses[..1].to_vec());
     "modern".clone_into(&mut statuses[1].profile);
@@ -456,12 +456,10 @@ fn a_firewall_before_the_first_start_is_named() {
 }
 
 #[test]
-fn the_leader_judges_who_is_behind_unless_it_is_too_old() {
-    for (lag, lag_bytes, behind, level) in [
-        (800, Some(800 << 20), true, DEGRADED),
-        (20_000, Some(2 << 20), false, HEALTHY),
-        (20_000, None, false, DEGRADED),
-    ] {
+fn the_leader_judges_who_is_behind() {
+    for (lag, lag_bytes, behind, level) in
+        [(800, Some(800 << 20), true, DEGRADED), (20_000, Some(2 << 20), false, HEALTHY)]
+    {
         let mut leader = status(1, "leader", Some(1));
         leader.peers[0] =
             PeerStatus { lag: Some(lag), lag_bytes, behind, ..leader.peers[0].clone() };

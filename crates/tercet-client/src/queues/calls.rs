@@ -8,7 +8,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{client, explain, lock};
+use super::{client, lock};
 use crate::client::Node;
 use crate::pin::Pin;
 use crate::v1;
@@ -67,7 +67,7 @@ async fn open(
     let mut call = Request::new(UnboundedReceiverStream::new(taken));
     // A client of another generation could not acknowledge its jobs.
     pin.add_to(call.metadata_mut(), true);
-    let response = client(node).acquire(call).await.map_err(|status| explain(status, node))?;
+    let response = client(node).acquire(call).await?;
     let (metadata, answers, _) = response.into_parts();
     Ok((metadata, (requests, answers)))
 }

@@ -16,7 +16,6 @@ pub use self::job::Job;
 pub(crate) use self::lease::Renewals;
 use crate::client::{Client, Node, SubmitOptions};
 use crate::error::{ApiError, Outcome, Reason};
-use crate::operate::explain_older;
 use crate::retry::{Repeatable, TIMEOUT, random_u64};
 use crate::v1;
 use crate::v1::change_queue_request::Change;
@@ -77,7 +76,7 @@ impl Client {
         let mut queues = Vec::new();
         loop {
             let page = self.call(request.clone(), |node, call| async move {
-                client(&node).list_queues(call).await.map_err(|status| explain(status, &node))
+                client(&node).list_queues(call).await
             });
             let page = page.await?;
             request.after = page.queues.last().map(|last| last.name.clone()).filter(|_| page.more);
@@ -159,9 +158,9 @@ impl QueueHandle {
     /// [`Reason::NotFound`] if there is no such queue.
     pub async fn info(&self) -> Result<v1::QueueInfo, ApiError> {
         let request = v1::GetQueueRequest { queue: self.name.to_string(), ..Default::default() };
-        let info = self.client.call(request, |node, call| async move {
-            client(&node).get_queue(call).await.map_err(|status| explain(status, &node))
-        });
+        let info = self
+            .client
+            .call(request, |node, call| async move { client(&node).get_queue(call).await });
         info.await
     }
 
@@ -225,8 +224,7 @@ impl QueueHandle {
         retry_in_steps(|end_seq| {
             let request = v1::RetryDeadLettersRequest { queue: self.name.to_string(), end_seq };
             self.client.call(request, |node, call| async move {
-                let answer = client(&node).retry_dead_letters(call).await;
-                answer.map_err(|status| explain(status, &node))
+                client(&node).retry_dead_letters(call).await
             })
         })
         .await
@@ -271,14 +269,6 @@ fn client(node: &Node) -> QueuesClient<crate::Channel> {
     QueuesClient::new(node.channel.clone()).max_decoding_message_size(usize::MAX)
 }
 
-fn explain(status: Status, node: &Node) -> Status {
-    let why = format!(
-        "the program at {} is too old for queues: install a newer one on all nodes, and run `tercet upgrade`",
-        node.address
-    );
-    explain_older(status, Reason::UpgradeNeeded, why)
-}
-
 impl Repeatable for v1::ListQueuesRequest {
     const CHANGES: bool = false;
 }
@@ -308,7 +298,7 @@ impl Write for v1::ChangeQueueRequest {
         let mut call = Request::new(self);
         call.set_timeout(timeout);
         sender.pin.add_to(call.metadata_mut(), false);
-        client(&node).change_queue(call).await.map_err(|status| explain(status, &node))
+        client(&node).change_queue(call).await
     }
 }
 

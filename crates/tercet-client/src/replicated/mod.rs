@@ -67,7 +67,7 @@ pub struct Snapshot {
 
 #[derive(Debug)]
 enum Applier<S> {
-    /// It reads `default` through the service `Log`, which nodes of every release have.
+    /// It reads `default` through the service `Log`, which has only values.
     Values(Apply<S>),
     Records(ApplyRecord<S>),
 }

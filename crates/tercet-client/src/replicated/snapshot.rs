@@ -52,10 +52,7 @@ pub(super) async fn load(
                 let found = found.filter(|(end, _)| end.source_id == source_id);
                 return Ok(found.map(|(end, state)| (end.next_seq, state)));
             }
-            // A cluster without streams has no snapshots.
-            Err(error) if matches!(error.reason, Reason::NotFound | Reason::UpgradeNeeded) => {
-                return Ok(None);
-            }
+            Err(error) if error.reason == Reason::NotFound => return Ok(None),
             Err(error)
                 if matches!(error.reason, Reason::Trimmed | Reason::Recreated)
                     && loads < LOADS_MAX =>

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{StreamHandle, explain_no_streams};
+use super::StreamHandle;
 use crate::access::Channel;
 use crate::client::{Client, Node, SubmitOptions};
 use crate::connection::{Pipelined, streams_client};
@@ -271,8 +271,7 @@ impl Write for v1::AppendRequest {
     ) -> Result<Response<v1::AppendResponse>, Status> {
         let stream =
             if self.acks.is_empty() { &node.pipelines.appends } else { &node.pipelines.acks };
-        let answer = stream.submit(self, timeout).await;
-        answer.map_err(|status| explain_no_streams(status, &node))
+        stream.submit(self, timeout).await
     }
 }
 

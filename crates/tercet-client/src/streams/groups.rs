@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use tonic::Status;
-
 use super::StreamHandle;
 use crate::client::{Client, Node};
 use crate::error::{ApiError, Outcome, Reason};
-use crate::operate::explain_older;
 use crate::retry::Repeatable;
 use crate::v1;
 use crate::v1::groups_client::GroupsClient;
@@ -25,7 +22,7 @@ impl Client {
         let mut groups = Vec::new();
         loop {
             let page = self.call(request.clone(), |node, call| async move {
-                client(&node).list_groups(call).await.map_err(|status| explain(status, &node))
+                client(&node).list_groups(call).await
             });
             let page = page.await?;
             request.after = page.groups.last().map(|last| last.name.clone()).filter(|_| page.more);
@@ -42,10 +39,7 @@ impl Client {
     /// [`Reason::NotFound`] if there is no such group.
     pub async fn group(&self, name: &str) -> Result<v1::GroupInfo, ApiError> {
         let request = v1::GetGroupRequest { group: name.to_owned(), ..Default::default() };
-        self.call(request, |node, call| async move {
-            client(&node).get_group(call).await.map_err(|status| explain(status, &node))
-        })
-        .await
+        self.call(request, |node, call| async move { client(&node).get_group(call).await }).await
     }
 
     /// Moves the offsets of a group in all partitions, and returns them. It needs the right to operate.
@@ -56,9 +50,8 @@ impl Client {
         &self,
         request: v1::ResetGroupRequest,
     ) -> Result<Vec<v1::MovedOffset>, ApiError> {
-        let reset = self.call(request, |node, call| async move {
-            client(&node).reset_group(call).await.map_err(|status| explain(status, &node))
-        });
+        let reset =
+            self.call(request, |node, call| async move { client(&node).reset_group(call).await });
         Ok(reset.await?.offsets)
     }
 
@@ -70,9 +63,8 @@ impl Client {
     pub async fn delete_group(&self, name: &str, idle: Duration) -> Result<(), ApiError> {
         let idle_ms = u64::try_from(idle.as_millis()).unwrap_or(u64::MAX);
         let request = v1::DeleteGroupRequest { group: name.to_owned(), idle_ms };
-        let deleted = self.call(request, |node, call| async move {
-            client(&node).delete_group(call).await.map_err(|status| explain(status, &node))
-        });
+        let deleted =
+            self.call(request, |node, call| async move { client(&node).delete_group(call).await });
         match deleted.await {
             // An attempt without an answer has deleted it.
             Err(error) if (error.reason, error.outcome) == (Reason::NotFound, Outcome::Unknown) => {
@@ -91,21 +83,15 @@ impl StreamHandle {
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn partition_count(&self) -> Result<u32, ApiError> {
         let request = v1::CountPartitionsRequest { topic: self.name().to_owned() };
-        let counted = self.client().call(request, |node, call| async move {
-            client(&node).count_partitions(call).await.map_err(|status| explain(status, &node))
-        });
+        let counted = self
+            .client()
+            .call(request, |node, call| async move { client(&node).count_partitions(call).await });
         Ok(counted.await?.partitions)
     }
 }
 
 fn client(node: &Node) -> GroupsClient<crate::Channel> {
     GroupsClient::new(node.channel.clone()).max_decoding_message_size(usize::MAX)
-}
-
-fn explain(status: Status, node: &Node) -> Status {
-    let why =
-        format!("the program at {} is too old to show groups: install a newer one", node.address);
-    explain_older(status, Reason::UpgradeNeeded, why)
 }
 
 impl Repeatable for v1::ListGroupsRequest {

@@ -18,15 +18,11 @@ pub use reader::{ReadOptions, Reader, Start};
 
 use crate::client::{Client, Node, SubmitOptions, Submitted};
 use crate::connection::streams_client;
-use crate::error::{ApiError, Outcome, Reason};
-use crate::operate::explain_older;
+use crate::error::{ApiError, Reason};
 use crate::retry::Repeatable;
 use crate::v1;
 use crate::v1::change_stream_request::Change;
 use crate::write::Write;
-
-const TOO_OLD: &str = "the node's program is too old for compaction and partitions: install a newer one on all nodes, and \
-                       run `tercet upgrade`";
 
 /// The name of the stream that [`Client::submit`] appends to.
 pub const DEFAULT_STREAM: &str = "default";
@@ -133,8 +129,7 @@ impl Client {
                 consistency: consistency(options.local),
             };
             let page = self.call(request, |node, call| async move {
-                let listed = streams_client(&node.channel).list_streams(call).await;
-                listed.map_err(|status| explain_no_streams(status, &node))
+                streams_client(&node.channel).list_streams(call).await
             });
             let page = page.await?;
             let is_last = !page.more || page.streams.is_empty();
@@ -308,8 +303,7 @@ impl StreamHandle {
             for_consumer: how.for_consumer.to_owned(),
         };
         let info = self.client.call(request, |node, call| async move {
-            let described = streams_client(&node.channel).get_stream(call).await;
-            described.map_err(|status| explain_no_streams(status, &node))
+            streams_client(&node.channel).get_stream(call).await
         });
         info.await
     }
@@ -369,8 +363,7 @@ impl StreamHandle {
     /// its id. It also succeeds if the stream exists with the same compaction and limits.
     ///
     /// # Errors
-    /// [`Reason::Exists`] if it exists with others. [`Reason::UpgradeNeeded`] before version 4 of the
-    /// cluster.
+    /// [`Reason::Exists`] if it exists with others.
     pub async fn create_compacted(
         &self,
         compaction: v1::Compaction,
@@ -382,7 +375,7 @@ impl StreamHandle {
     /// Changes what is set in `compaction` and in `retention`, in one step.
     ///
     /// # Errors
-    /// As [`Self::configure`]. [`Reason::UpgradeNeeded`] before version 4 of the cluster.
+    /// As [`Self::configure`].
     pub async fn configure_compaction(
         &self,
         compaction: v1::Compaction,
@@ -398,15 +391,7 @@ impl StreamHandle {
     /// [`Reason::Invalid`] if the stream is not compacted.
     pub async fn compact(&self) -> Result<(), ApiError> {
         let request = v1::ChangeStreamRequest { compact: true, ..self.change_request(self.id) };
-        self.client.write(request, SubmitOptions::default()).await.map(drop).map_err(|error| {
-            // Release 0.2.0 sees a request without a change.
-            match error.message.contains("say what to change") {
-                true => {
-                    ApiError::new(Reason::UpgradeNeeded, TOO_OLD).with_outcome(Outcome::NotAppended)
-                }
-                false => error,
-            }
-        })
+        self.client.write(request, SubmitOptions::default()).await.map(drop)
     }
 
     /// Deletes the stream with its records and positions.
@@ -450,14 +435,6 @@ impl StreamHandle {
             ..self.change_request(stream_id)
         };
         let done = self.client.write(request, SubmitOptions::default()).await?;
-        if (compaction.is_some() || partitions.is_some()) && !done.knows_compaction {
-            let flag = if compaction.is_some() { "--compact" } else { "--partitions" };
-            let why = format!(
-                "{TOO_OLD}. It has stored only the limits, so go on with `tercet stream set {} {flag}`",
-                self.name
-            );
-            return Err(ApiError::new(Reason::UpgradeNeeded, why).with_outcome(Outcome::Unknown));
-        }
         Ok(done.stream_id)
     }
 
@@ -520,8 +497,7 @@ impl Write for v1::ChangeStreamRequest {
         let mut call = Request::new(self);
         call.set_timeout(timeout);
         client.pin.add_to(call.metadata_mut(), has_position);
-        let changed = streams_client(&node.channel).change_stream(call).await;
-        changed.map_err(|status| explain_no_streams(status, &node))
+        streams_client(&node.channel).change_stream(call).await
     }
 }
 
@@ -531,14 +507,4 @@ fn consistency(local: bool) -> i32 {
 
 fn incomplete_answer() -> ApiError {
     ApiError::new(Reason::Internal, "the node's answer lacks a part of the request")
-}
-
-/// Explains the answer of a node whose program does not have the service.
-fn explain_no_streams(status: Status, node: &Node) -> Status {
-    let why = format!(
-        "the program at {} is too old for streams: install a newer one on all nodes, and run \
-         `tercet upgrade`",
-        node.address
-    );
-    explain_older(status, Reason::UpgradeNeeded, why)
 }

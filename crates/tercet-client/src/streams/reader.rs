@@ -9,8 +9,8 @@
 //! to n2: orders with id 7, from 10   from n2: record 10
 //! ```
 //!
-//! The call is `Streams.ReadRecords`, or `Log.Read` if only the values of `default` are wanted. Nodes
-//! of every release serve the latter, and its messages take half the time to decode.
+//! The call is `Streams.ReadRecords`, or `Log.Read` if only the values of `default` are wanted: its
+//! messages take half the time to decode.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::{DEFAULT_STREAM, StreamHandle, consistency, explain_no_streams};
+use super::{DEFAULT_STREAM, StreamHandle, consistency};
 use crate::client::Node;
 use crate::connection::{log_client, streams_client};
 use crate::error::{ApiError, Outcome, Reason};
@@ -62,8 +62,8 @@ pub struct ReadOptions {
     /// Whether a node answers from its own state, which may be behind. The read then ends at an open transaction.
     pub local: bool,
     /// Whether only sequence numbers and values are needed. Records may then lack their time, key and
-    /// headers, and a missing value may be empty. In return, `default` is read faster, and also from
-    /// nodes without streams, unless the start is a time.
+    /// headers, and a missing value may be empty. In return, `default` is read faster, unless the
+    /// start is a time.
     pub values_only: bool,
     /// With [`Start::Seq`], if the read continues an earlier one: the [`Reader::purged_seq`] of that one. The read
     /// then fails if compaction has removed a tombstone in between.
@@ -219,9 +219,8 @@ async fn attempt(
     node: Node,
     request: Request<v1::ReadRecordsRequest>,
 ) -> Result<Response<(Call, v1::ReadRecordsResponse)>, Status> {
-    let begun = streams_client(&node.channel).read_records(request).await;
-    let (headers, mut pages, extensions) =
-        begun.map_err(|status| explain_no_streams(status, &node))?.into_parts();
+    let begun = streams_client(&node.channel).read_records(request).await?;
+    let (headers, mut pages, extensions) = begun.into_parts();
     let first = pages.message().await?.ok_or_else(ended_early)?;
     let call = Call { node, begun: Instant::now(), pages: Pages::Records(pages) };
     Ok(Response::from_parts(headers, (call, first), extensions))

@@ -106,7 +106,7 @@ impl Target {
         values: Vec<Bytes>,
         options: SubmitOptions,
     ) -> Result<Submitted, ApiError> {
-        // Nodes of every release take this request.
+        // Plain values have a shorter request.
         if self.stream.is_none() && self.template == v1::NewRecord::default() {
             return self.client.submit_with(values, options).await;
         }

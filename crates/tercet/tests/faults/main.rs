@@ -56,7 +56,6 @@ mod kills;
 mod lab;
 mod lab_hosts;
 mod lasting;
-mod log_only;
 mod machines;
 mod members;
 mod memory;

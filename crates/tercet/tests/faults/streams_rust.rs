@@ -175,7 +175,10 @@ fn a_node_that_cannot_serve_streams_is_passed_over() {
             let stream = Client::new([&older])?.stream("s");
             let options = SubmitOptions { key: Some("k".to_owned()), ..SubmitOptions::default() };
             let error = refused(stream.append_with(["b"], options).await, Reason::UpgradeNeeded)?;
-            ensure!(error.message.contains(&format!("{older} is too old for streams")), "{error}");
+            ensure!(
+                error.message.contains(&format!("{older} does not know this request")),
+                "{error}"
+            );
             refused(stream.read(Start::First).await, Reason::UpgradeNeeded).map(drop)
         })
     });

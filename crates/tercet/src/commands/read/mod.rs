@@ -264,18 +264,10 @@ impl Printer {
         }
         let can_do_with_values = what.is_plain() && what.forms.key_as.is_none();
         what.options.values_only = can_do_with_values && !format.is_json();
-        let mut reader = match &mut offset {
+        let reader = match &mut offset {
             Some(offset) => offset.read(what.options).await,
             None => stream.read_with(what.start, what.options).await,
         };
-        // A node without streams has only values.
-        if can_do_with_values
-            && format.is_json()
-            && reader.as_ref().is_err_and(|error| error.reason == Reason::UpgradeNeeded)
-        {
-            what.options.values_only = true;
-            reader = stream.read_with(what.start, what.options).await;
-        }
         let reader = reader.map_err(|error| what.start_failure(&error))?;
         Ok(Self { what, reader, offset, printed: None, format, is_waiting: false })
     }
