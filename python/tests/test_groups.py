@@ -170,16 +170,13 @@ async def test_asyncio_reads_without_a_group_and_works_only_with_one(cluster, op
     assert operator.queue(queue).describe().accepted == 2
 
 
-@pytest.mark.parametrize("has_route", [True, False], ids=["0.4.0", "0.3.0"])
-def test_a_node_that_knows_no_groups_stops_no_consumer(cluster, name, monkeypatch, has_route):
+def test_a_node_that_knows_no_groups_stops_no_consumer(cluster, name, monkeypatch):
     get = Transport.get
 
     async def get_from_old_node(transport, path, query, **options):
         if path != "/v1/permissions":
             return await get(transport, path, query, **options)
-        if has_route:
-            return {"name": "report", "may": ["read"], "prefixes": []}
-        raise tercet.Error("INVALID", "there is no such route")
+        return {"name": "report", "may": ["read"], "prefixes": []}
 
     monkeypatch.setattr(Transport, "get", get_from_old_node)
     with reader(cluster) as client:

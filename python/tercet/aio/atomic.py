@@ -143,7 +143,7 @@ class Atomic:
                 addressed[kind].append(part)
         return addressed
 
-    async def _first_id(self, topic: str, kind: str) -> int | None:
+    async def _first_id(self, topic: str, kind: str) -> int:
         if kind == "appends":
             return (await self._partitions.ids_for_append(topic))[0]
         return (await self._partitions.existing_ids(topic))[0]

@@ -5,7 +5,7 @@ all nodes take `NAME` with the partition's id.
 """
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from .._transport import Json, Transport, path_of
@@ -41,7 +41,7 @@ class Partitions:
         error.stream = topic
         raise error
 
-    async def ids_for_append(self, topic: str) -> Sequence[int | None]:
+    async def ids_for_append(self, topic: str) -> list[int]:
         """Does the same as `ids`, but creates a missing topic, as an append would.
 
         An append without ids could meet the further partitions of a topic that is just created.
@@ -52,8 +52,6 @@ class Partitions:
                 path = path_of("topics", topic, "partitions")
                 ids = (await self._transport.write("POST", path, {}))["stream_ids"]
             except Error as error:
-                if error.reason == "INVALID":  # A node of 0.3.0 lacks that route.
-                    return [None]
                 error.outcome = "not_appended"
                 raise
         return ids
@@ -62,20 +60,8 @@ class Partitions:
         self._ids.pop(topic, None)
 
     async def _fetch(self, topic: str) -> list[int]:
-        try:
-            answer = await self._transport.get(path_of("topics", topic, "partitions"), {})
-            return list(answer["stream_ids"])
-        except Error as error:
-            if error.reason != "INVALID":
-                raise
-        # A node of 0.3.0 lacks that route. This one needs `read`.
-        try:
-            answer = await self._transport.get(path_of("topics", topic), {})
-            return [it["id"] for it in answer["partitions"]]
-        except Error as error:
-            if error.reason != "NOT_FOUND":
-                raise
-            return []
+        answer = await self._transport.get(path_of("topics", topic, "partitions"), {})
+        return list(answer["stream_ids"])
 
 
 def partition_name(topic: str, partition: int) -> str:

@@ -31,13 +31,8 @@ async def check_may_commit(transport: Transport, consumer: str) -> None:
 
 
 async def _groups(transport: Transport) -> list[str]:
-    """Nodes of 0.4.0 and older limit no groups, and lack the field or the route."""
-    try:
-        permissions = await transport.get(path_of("permissions"), {})
-    except Error as error:
-        if error.reason != "INVALID":
-            raise
-        return ["*"]
+    """Nodes of 0.4.0 limit no groups, and lack the field."""
+    permissions = await transport.get(path_of("permissions"), {})
     return list(permissions.get("groups", ["*"]))
 
 

@@ -67,7 +67,7 @@ class Topic:
         # Each partition encodes them, and an iterator would serve only the first.
         headers = list(headers) if isinstance(headers, Iterator) else headers
 
-        def request(ids: Sequence[int | None], *, searches: bool) -> Atomic:
+        def request(ids: Sequence[int], *, searches: bool) -> Atomic:
             """With `searches`, tombstones go by the topic's name, so that the node finds their keys."""
             atomic = Atomic(self._transport, self._partitions)
             # An older node would take the topic's name for its first partition.
@@ -84,7 +84,7 @@ class Topic:
                     atomic.append(stream, part, key=key, headers=headers, time=time)
             return atomic
 
-        async def send(ids: Sequence[int | None]) -> list[Appended]:
+        async def send(ids: Sequence[int]) -> list[Appended]:
             has_tombstones = any(_is_tombstone(value, key) for value in records)
             searches = has_tombstones and not self._transport.is_node_old
             try:
@@ -190,7 +190,7 @@ class Topic:
         return f"<tercet.aio.Topic {self.name}>"
 
     async def _send_by_ids(
-        self, send: Callable[[Sequence[int | None]], Awaitable[list[Appended]]]
+        self, send: Callable[[Sequence[int]], Awaitable[list[Appended]]]
     ) -> list[Appended]:
         """Sends an append for the partitions that the topic has, until that view is right."""
         with Progress() as progress:
@@ -247,7 +247,7 @@ class Topic:
     def _hash_of(self, key: Data) -> int:
         return self._hash(to_bytes("a key", key))
 
-    def _partition(self, index: int, stream_id: int | None) -> StreamName:
+    def _partition(self, index: int, stream_id: int) -> StreamName:
         return StreamName(stored_name(partition_name(self.name, index)), stream_id)
 
     def _stream(self, index: int) -> Stream:
