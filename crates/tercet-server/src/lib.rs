@@ -79,8 +79,6 @@ pub use config::{
     ClassicOutput, KafkaListener, KafkaOptions, Limits, ServerConfig, ServerOptions, Timing,
 };
 pub use embedded::Node;
-#[allow(deprecated, reason = "it is deprecated for its users")]
-pub use http::compat::request_id_of_key;
 #[cfg(feature = "lab")]
 pub use lab::{LabConfig, broken_rules};
 pub use node::NodeHandle;

@@ -5,13 +5,15 @@
 
 pub(crate) mod append;
 pub(crate) mod cluster;
-pub(crate) mod compat;
+mod compat;
 pub(crate) mod diagnostics;
 mod event_id;
 pub(crate) mod events;
 mod format;
 pub(crate) mod groups;
 pub(crate) mod json;
+mod lines;
+pub(crate) mod node_events;
 mod params;
 pub(crate) mod path;
 mod queue_metrics;
@@ -80,7 +82,7 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/transfer", post(cluster::transfer))
         .route("/v1/revoke", post(cluster::revoke))
         .route("/v1/watch", get(cluster::watch_all))
-        .route("/v1/events", get(compat::events))
+        .route("/v1/events", get(node_events::events))
         .with_state(context.clone())
         .merge(router_for_operators(context))
 }

@@ -73,7 +73,7 @@ fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
     Ok(pairs)
 }
 
-/// Warns of parameters in a request that takes none and changes nothing. Release 0.1.1 ignored them.
+/// Warns of parameters in a request that takes none and changes nothing.
 pub(crate) struct NoParams;
 
 impl<S: Sync> FromRequestParts<S> for NoParams {

@@ -10,7 +10,7 @@ use utoipa::{IntoParams as _, OpenApi};
 
 use super::access::{Need, need_of};
 use crate::http::{
-    append, cluster, compat, diagnostics, groups, json, queues, records, streams, topics, trim,
+    append, cluster, diagnostics, groups, json, node_events, queues, records, streams, topics, trim,
 };
 use crate::net::problem::{ProblemJson, status_of};
 use crate::xmlrpc;
@@ -65,7 +65,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         cluster::revoke,
         cluster::transfer,
         cluster::watch_all,
-        compat::events,
+        node_events::events,
         cluster::live,
         cluster::ready,
         cluster::leader,
