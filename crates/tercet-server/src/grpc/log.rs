@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::calls::{Call, FLAT, Reply, answer, answers, framed, method, pages};
 use super::pipeline::{STREAM_WINDOW, pipeline, request_of, take_key, until_stop};
-use super::{compat, status};
+use super::status;
 use crate::budget::{Reservation, no_room};
 use crate::command::forward::response_of;
 use crate::command::{Page, Progress, Source, Submission, invalid, memory_of_values};
@@ -56,9 +56,8 @@ pub(super) fn routes(context: &Context) -> Router {
 }
 
 async fn submit(mut call: Call) -> Reply {
-    let (request, taken) = call.reserved::<compat::SubmitRequest>(weigh).await?;
+    let (mut request, taken) = call.reserved::<v1::SubmitRequest>(weigh).await?;
     let begun = Instant::now();
-    let mut request = request.with_text_key()?;
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let submit = submit_of(&call.context, request, call.deadline())?;
     answer(response_of(&call.context.submit(submit, taken, begun).await?))

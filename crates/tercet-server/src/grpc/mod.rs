@@ -9,7 +9,6 @@
 mod admin;
 mod calls;
 mod cluster;
-mod compat;
 mod diagnostics;
 mod groups;
 mod imports;

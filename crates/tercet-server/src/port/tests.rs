@@ -13,7 +13,7 @@ use tercet_client::v1::cluster_client::ClusterClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Reason, connect_lazy, from_status, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{Operation, RequestId, Submitted};
+use tercet_replica::Submitted;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
@@ -398,43 +398,30 @@ async fn what_is_committed_is_not_in_flight() {
     assert!(inflight < MIB / 2, "{inflight}");
 }
 
-/// `SubmitRequest` of 0.1.0.
+/// A `SubmitRequest` whose key may have any bytes.
 #[derive(Clone, PartialEq, prost::Message)]
-struct SubmitWithId {
+struct SubmitWithBinaryKey {
     #[prost(bytes = "vec", repeated, tag = "1")]
     records: Vec<Vec<u8>>,
     #[prost(bytes = "vec", tag = "2")]
-    request_id: Vec<u8>,
-    #[prost(uint64, optional, tag = "3")]
-    expect_next: Option<u64>,
+    key: Vec<u8>,
 }
 
 #[tokio::test]
-async fn a_binary_request_id_is_a_key() {
-    let mut port = Port::open(Limits::default()).await;
+async fn a_key_that_is_no_text_is_refused() {
+    let port = Port::open(Limits::default()).await;
     let endpoint = Endpoint::from_shared(format!("http://{}", port.address)).expect("an address");
-    let submit = |id: &[u8]| {
-        let request =
-            SubmitWithId { records: vec![vec![7]], request_id: id.into(), expect_next: Some(3) };
-        let mut client = tonic::client::Grpc::new(connect_lazy(&endpoint));
-        tokio::spawn(async move {
-            client.ready().await.expect("connected");
-            let path = "/tercet.v1.Log/Submit".parse().expect("a path");
-            let codec = tonic_prost::ProstCodec::<_, v1::SubmitResponse>::default();
-            client.unary(tonic::Request::new(request), path, codec).await
-        })
-    };
-    let id = 0x0190_1234_5678_7abc_8def_0123_4567_89ab_u128.to_be_bytes();
-    for (id, key) in
-        [(&id, "0190123456787abc8def0123456789ab"), (b"order-4711-paid!", "order-4711-paid!")]
-    {
-        let _call = submit(id);
-        let (submit, _reply) = port.next_submit().await;
-        assert_eq!(Ok(submit.label()), RequestId::from_key(key));
-        assert_eq!(submit.operations(), [Operation::of_values(vec![vec![7].into()], Some(3))]);
-    }
-    let refused = from_status(&submit(&id[..15]).await.expect("no panic").unwrap_err());
-    assert!(refused.reason == Reason::Invalid && refused.message.contains("15 bytes"), "{refused}");
+    let mut client = tonic::client::Grpc::new(connect_lazy(&endpoint));
+    client.ready().await.expect("connected");
+
+    let request = SubmitWithBinaryKey { records: vec![vec![7]], key: vec![0xff; 16] };
+    let path = "/tercet.v1.Log/Submit".parse().expect("a path");
+    let codec = tonic_prost::ProstCodec::<_, v1::SubmitResponse>::default();
+    let answer = client.unary(tonic::Request::new(request), path, codec).await;
+
+    let refused = from_status(&answer.unwrap_err());
+    assert_eq!(refused.reason, Reason::Invalid, "{refused}");
+    assert!(refused.message.contains("key") && refused.message.contains("UTF-8"), "{refused}");
 }
 
 #[tokio::test]
