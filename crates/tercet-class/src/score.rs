@@ -34,10 +34,7 @@ enum Standing {
 /// The score of a grade.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Score {
-    stages: usize,
-    /// The sum of [`Verdict::halves`].
-    halves: usize,
-    /// Whether a stage that was run has no points.
+    /// Whether the node was unsafe or stalled in a stage.
     has_lost_a_stage: bool,
     /// The breaches that count.
     broken: BTreeSet<(Weight, Rule)>,
@@ -53,11 +50,8 @@ impl Score {
     /// Scores the stages of a grade. `None` is one that was not run.
     pub fn of<'a>(verdicts: impl IntoIterator<Item = Option<&'a Verdict>>) -> Self {
         let mut score = Self::default();
-        for verdict in verdicts {
-            score.stages += 1;
-            let Some(verdict) = verdict else { continue };
-            score.halves += verdict.halves();
-            score.has_lost_a_stage |= verdict.halves() == 0;
+        for verdict in verdicts.into_iter().flatten() {
+            score.has_lost_a_stage |= !verdict.is_sound() && !verdict.only_could_stall();
             let findings = verdict.failures.iter().map(|failure| &failure.finding);
             score.broken.extend(findings.map(|finding| (finding.weight, finding.rule)));
             score.allowed.extend(&verdict.allowed);
@@ -117,15 +111,6 @@ impl Score {
         &self.tasks
     }
 
-    /// Returns the points if each stage has an equal share, and an unsafe answer halves them. That
-    /// charges a mistake in every stage in which it shows, but courses have begun with it.
-    pub fn stage_points(&self) -> usize {
-        let percent = Self::MAX - DEVIATION_COST * self.broken(Weight::Deviation).count();
-        let is_unsafe = self.weight() == Some(Weight::Safety);
-        let divisor = 2 * self.stages.max(1) * if is_unsafe { 2 } else { 1 };
-        (percent * self.halves + divisor / 2) / divisor
-    }
-
     /// Returns the gravest weight that counts.
     pub fn weight(&self) -> Option<Weight> {
         self.broken.last().map(|(weight, _)| *weight)
@@ -158,8 +143,8 @@ impl Score {
     }
 }
 
-/// Writes the points with the summary. Lines follow for the rules of each weight, the tasks that are not
-/// done, and the points by stages if they differ.
+/// Writes the points with the summary. Lines follow for the rules of each weight, and the tasks that
+/// are not done.
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "score {} of {}: {}", self.points(), Self::MAX, self.summary())?;
@@ -171,14 +156,7 @@ impl fmt::Display for Score {
         let lists = weights.map(|weight| (weight.name(), broken(weight)));
         let undone = self.tasks.iter().filter(|(_, is_done)| !is_done);
         let undone = undone.map(|(name, _)| (*name).to_owned()).collect();
-        let stage_points = self.stage_points();
-        let by_stages =
-            (stage_points != self.points()).then(|| format!("{stage_points} of {}", Self::MAX));
-        let others = [
-            ("allowed", allowed),
-            ("cannot", undone),
-            ("by stages", by_stages.into_iter().collect()),
-        ];
+        let others = [("allowed", allowed), ("cannot", undone)];
         for (label, names) in lists.into_iter().chain(others) {
             if !names.is_empty() {
                 write!(f, "\n  {:<10} {}", format!("{label}:"), names.join(", "))?;
@@ -191,12 +169,6 @@ impl fmt::Display for Score {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::STAGES;
-
-    fn deviations() -> impl Iterator<Item = (Weight, Rule)> {
-        let can_deviate = |rule: &&Rule| rule.weights().contains(&Weight::Deviation);
-        Rule::ALL.iter().filter(can_deviate).map(|rule| (Weight::Deviation, *rule))
-    }
 
     /// Returns the points of a node that breaks these rules, and does `done` of `all` tasks.
     fn score(broken: &[(Weight, Rule)], stalls: bool, (done, all): (usize, usize)) -> usize {
@@ -249,30 +221,5 @@ mod tests {
         ] {
             assert_eq!(score(broken, stalls, (done, 5)), points, "{broken:?}");
         }
-    }
-
-    fn points(stages: usize, halves: usize, deviating: usize, failure: Option<Weight>) -> usize {
-        let failure = failure.map(|weight| (weight, Rule::FollowCommit));
-        let broken = deviations().take(deviating).chain(failure).collect();
-        Score { stages, halves, broken, ..Score::default() }.stage_points()
-    }
-
-    #[test]
-    fn the_best_unsafe_node_stands_below_the_worst_that_is_safe_and_makes_progress() {
-        for stages in 1..=STAGES.len() {
-            let best_unsafe = points(stages, 2 * (stages - 1), 0, Some(Weight::Safety));
-            let worst_safe = points(stages, stages, usize::MAX, Some(Weight::Progress));
-            assert!(best_unsafe < worst_safe, "{stages}");
-        }
-    }
-
-    #[test]
-    fn the_points_by_stages_stay() {
-        assert_eq!(points(7, 14, 0, None), 100);
-        assert_eq!(points(7, 14, 1, None), 98);
-        assert_eq!(points(7, 14, usize::MAX, None), 92);
-        assert_eq!(points(7, 7, usize::MAX, Some(Weight::Progress)), 46);
-        assert_eq!(points(7, 12, 0, Some(Weight::Safety)), 43);
-        assert_eq!(points(7, 0, 0, Some(Weight::Progress)), 0);
     }
 }

@@ -57,14 +57,9 @@ impl Verdict {
         self.weight() <= Some(Weight::Deviation)
     }
 
-    /// Returns how many halves of its share the stage has. It has one if the program could have
-    /// stalled, and yet made progress in every script.
-    pub fn halves(&self) -> usize {
-        if self.is_sound() {
-            2
-        } else {
-            usize::from(self.has_led && !self.has_stopped && !self.is_final())
-        }
+    /// Returns whether the program broke a rule of progress, and yet made progress in every script.
+    pub fn only_could_stall(&self) -> bool {
+        !self.is_sound() && self.has_led && !self.has_stopped && !self.is_final()
     }
 
     /// Returns whether grading stops here: further runs would be slow, or mean nothing.

@@ -58,7 +58,7 @@ impl Graded {
         let mut text = match verdict.weight() {
             None => return format!("ok       {title} ({} scripts)", verdict.scripts),
             Some(Weight::Deviation) => format!("deviates {title}"),
-            Some(_) if verdict.halves() == 1 => format!("FAILED   {title} (could stall)"),
+            Some(_) if verdict.only_could_stall() => format!("FAILED   {title} (could stall)"),
             Some(Weight::Progress | Weight::Safety) => format!("FAILED   {title}"),
         };
         let (mut again, mut new) = (Vec::new(), String::new());
@@ -90,7 +90,6 @@ impl Graded {
     fn json(&self) -> Value {
         let mut stage = json!({"name": self.stage.name, "result": "not run"});
         let Some(verdict) = &self.verdict else { return stage };
-        stage["share"] = json!([0.0, 0.5, 1.0][verdict.halves()]);
         let failures: Vec<Value> = self.failures().map(failure_json).collect();
         if let Some(Value::Object(first)) = failures.first().cloned() {
             stage.as_object_mut().expect("it is an object").extend(first);
@@ -202,7 +201,6 @@ impl Report {
             "of": self.stages.len(),
             "stages": self.stages.iter().map(Graded::json).collect::<Vec<_>>(),
             "tasks": self.score.tasks().iter().map(task).collect::<Vec<_>>(),
-            "score_by_stages": self.score.stage_points(),
         })
     }
 
@@ -238,7 +236,6 @@ impl Report {
             "output": self.score.to_string(),
             "output_format": "text",
             "test_output_format": "text",
-            "extra_data": {"score_by_stages": self.score.stage_points()},
             "tests": self.stages.iter().map(test).collect::<Vec<_>>(),
         })
     }

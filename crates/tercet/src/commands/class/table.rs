@@ -15,7 +15,7 @@ pub(super) type Row = (String, Result<Report, String>);
 /// Returns the table. It begins with a byte order mark, without which Excel does not read UTF-8.
 pub(super) fn csv(stages: &[Stage], rows: &[Row]) -> String {
     let head: Vec<_> = COLUMNS.into_iter().chain(stages.iter().map(|stage| stage.name)).collect();
-    let mut table = format!("\u{feff}{},remark,score_by_stages\r\n", head.join(","));
+    let mut table = format!("\u{feff}{},remark\r\n", head.join(","));
     for (name, result) in rows {
         let mut cells = vec![text(name)];
         let remark = match result {
@@ -29,8 +29,7 @@ pub(super) fn csv(stages: &[Stage], rows: &[Row]) -> String {
                 reason
             }
         };
-        let by_stages = result.as_ref().map(|report| report.score.stage_points().to_string());
-        cells.extend([text(remark), by_stages.unwrap_or_default()]);
+        cells.push(text(remark));
         table.push_str(&format!("{}\r\n", cells.join(",")));
     }
     table

@@ -43,9 +43,7 @@ fn each_submission_gets_a_row_and_a_report() {
     let column = |name| rows.iter().map(|row| cell(row, name)).collect::<Vec<_>>();
     assert_eq!(column("name"), ["'=1+1", "Zoë, \"Z\"", "crashes", "empty", "late.zip", "unsafe"]);
     assert_eq!(column("score"), ["98", "100", "0", "", "", "50"]);
-    assert_eq!(column("score_by_stages"), ["98", "100", "0", "", "", "0"]);
-    let head =
-        "name,score,result,stages_passed,safety,progress,deviation,allowed,leader-change,remark,";
+    let head = "name,score,result,stages_passed,safety,progress,deviation,allowed,leader-change,remark\r\n";
     assert!(teacher.read("grades.csv").starts_with(&format!("\u{feff}{head}")));
     assert_eq!(column("leader-change"), ["deviation", "passed", "progress", "", "", "safety"]);
     assert_eq!(column("safety")[5], "commit-own-term");
@@ -54,14 +52,15 @@ fn each_submission_gets_a_row_and_a_report() {
         remarks[2].contains("signal 9") && remarks[3].contains("none of node.py"),
         "{remarks:?}"
     );
-    assert!(teacher.read("reports/unsafe/report.txt").starts_with(
-        "score 50 of 100: unsafe\n  safety:    commit-own-term\n  by stages: 0 of 100\n"
-    ));
+    assert!(
+        teacher
+            .read("reports/unsafe/report.txt")
+            .starts_with("score 50 of 100: unsafe\n  safety:    commit-own-term\n\n")
+    );
     assert!(teacher.read("reports/unsafe/leader-change.lab").contains("commit-own-term"));
     let results: Value =
         serde_json::from_str(&teacher.read("reports/=1+1/gradescope.json")).unwrap();
     assert_eq!(results["score"], 98);
-    assert_eq!(results["extra_data"]["score_by_stages"], 98);
 }
 
 #[test]

@@ -54,9 +54,9 @@ fn a_mistake_costs_the_same_in_one_stage_and_in_two() {
         );
     }
     let student = Student::with(&[OLD_TERMS]);
-    for (stages, by_stages) in [("replication,figure-8", 25), ("rejoin,figure-8", 0)] {
+    for stages in ["replication,figure-8", "rejoin,figure-8"] {
         let report = grade(&student, &format!("--stage {stages} -- PY one-entry heartbeats-only"));
-        assert_eq!((&report["score"], &report["score_by_stages"]), (&json!(50), &json!(by_stages)));
+        assert_eq!(report["score"], 50, "{stages}");
     }
 }
 
@@ -76,8 +76,9 @@ fn a_mistake_ranks_between_a_node_that_stores_nothing_and_one_that_works() {
         let ((student, program), name) = (mistake.student(), &mistake.name);
         let report = grade(&student, &format!("-- {program}"));
         let score = report["score"].as_u64().unwrap();
-        println!("{name}: {score}, by stages {}", report["score_by_stages"]);
-        let works = report["stages"].as_array().unwrap().iter().all(|stage| stage["share"] != 0.0);
+        println!("{name}: {score}");
+        // Only a node that is unsafe or stalls is given tasks.
+        let works = report["tasks"] == json!([]);
         assert!(score > STORES_NOTHING, "{name}: {report}");
         assert_eq!(score >= WORKS, works, "{name}: {report}");
     }

@@ -95,16 +95,15 @@ fn a_node_that_could_stall_ranks_above_one_that_does() {
     let no_commit = ("commit=self.commit", "commit=0");
     let no_rest =
         ("        # A late or doubled reply says nothing new.", "        self.hurry([peer])");
-    for (edit, stage, score, by_stages) in [
-        (no_hint, "replication", 90, 50),
-        (no_rest, "replication", 90, 50),
-        (no_commit, "replication", 43, 0),
-        (no_election, "election", 0, 0),
+    for (edit, stage, score) in [
+        (no_hint, "replication", 90),
+        (no_rest, "replication", 90),
+        (no_commit, "replication", 43),
+        (no_election, "election", 0),
     ] {
         let said = Student::with(&[edit]).lab(&format!("grade --json --stage {stage} -- PY"));
         let report = said.expect(1, &[]).json();
         assert_eq!((&report["score"], &report["weight"]), (&json!(score), &json!("progress")));
-        assert_eq!(report["score_by_stages"], by_stages);
     }
 }
 
