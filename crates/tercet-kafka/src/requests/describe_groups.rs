@@ -65,10 +65,10 @@ pub(super) fn encode<'w>(
     let (none, dead) =
         (Description::default(), Description { state: "Dead", ..Description::default() });
     w.throttle(1).structs(groups, |w, (name, result)| {
-        // Kafka also refuses an unknown group. Here it stays `Dead`: clients choose version 6 by
-        // themselves, so programs that were written for 0.3.0 would begin to fail.
-        let is_missing =
-            w.version >= 6 && result.as_ref().is_ok_and(|group| group.kind != GroupKind::Classic);
+        // From version 6 on, Kafka refuses a group that is unknown or of another kind.
+        let is_no_classic =
+            |it: &Description| it.state == dead.state || it.kind != GroupKind::Classic;
+        let is_missing = w.version >= 6 && result.as_ref().is_ok_and(is_no_classic);
         let Description { state, protocol_type, protocol, members, operations, .. } =
             if is_missing { &dead } else { result.as_ref().unwrap_or(&none) };
         // Older tools know only the states of classic groups.

@@ -351,8 +351,18 @@ impl Case {
                 members: vec![member]
             }),
             make!(describe_groups_response::DescribedGroup { group_id: text("h"), error_code: 24 }),
+            make!(describe_groups_response::DescribedGroup {
+                group_id: text("unknown"),
+                group_state: text("Dead"),
+                error_code: self.since(6, Code::GroupIdNotFound as i16, 0)
+            }),
         ];
-        let ours = vec![("g".into(), Ok(ours)), ("h".into(), Err(Code::InvalidGroupId))];
+        let unknown = Description { state: "Dead", ..Description::default() };
+        let ours = vec![
+            ("g".into(), Ok(ours)),
+            ("h".into(), Err(Code::InvalidGroupId)),
+            ("unknown".into(), Ok(unknown)),
+        ];
         self.writes(Response::DescribeGroups(ours), make!(DescribeGroupsResponse { groups }));
     }
 
