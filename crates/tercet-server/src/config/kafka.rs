@@ -81,7 +81,7 @@ impl Default for KafkaOptions {
             retention: Retention::default(),
             initial_rebalance_delay: Duration::from_millis(300),
             offsets_retention: None,
-            serve_compressed: false,
+            serve_compressed: true,
             transaction_timeout_max: TRANSACTION_TIMEOUT_MAX,
             enforce_value_limit: false,
             shared: false,

@@ -80,7 +80,7 @@ pub(crate) struct ServeArgs {
     /// never]
     #[arg(long, env = "TERCET_KAFKA_OFFSETS_RETENTION", value_name = "TIME", value_parser = parse_offsets_retention)]
     pub(crate) kafka_offsets_retention: Option<Duration>,
-    /// Whether Kafka's consumers get a batch with the compression of its producer [default: false]
+    /// Whether Kafka's consumers get a batch with the compression of its producer [default: true]
     #[arg(long, env = "TERCET_KAFKA_SERVE_COMPRESSED", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(crate) kafka_serve_compressed: Option<bool>,
     /// Longest transaction.timeout.ms of a Kafka producer; Flink asks for 1h [default: 15m]

@@ -16,19 +16,16 @@ const CLIENT_PORT: usize = 7101;
 const PEER_PORT: usize = 7201;
 const KAFKA_PORT: usize = 9092;
 
-/// The settings for Kafka's clients. The one that is set is off by default, so that an upgrade sends no client
-/// a codec that it lacks.
+/// The settings for Kafka's clients, as comments.
 const KAFKA: &str = r#"
 # For Kafka's clients. A node serves them if its entry below has an address for them.
 [kafka]
-# Consumers get a batch with the compression of its producer, as from Kafka. Without this line, the
-# nodes decompress it for them, which is slower, but suits a client that lacks the codec.
-serve_compressed = true
 # auto_create_topics = true          # a topic is created when a client first uses it,
 # partitions = 1                     # with so many partitions,
 # retention_age = "7d"               # and these limits for each. Without them, all records are kept.
 # retention_size = "10GiB"
 # initial_rebalance_delay = "300ms"  # how long a new group waits for further members
+# serve_compressed = true            # with false, the nodes decompress for consumers that lack a codec
 # Clients in another network need a further listener, with the address at which they reach this node:
 # [[kafka.listener]]
 # name = "outside"

@@ -30,7 +30,9 @@ pub(super) fn options(
     }
     let (flag, written) = (args.kafka_offsets_retention, file.offsets_retention);
     options.offsets_retention = report.pick("kafka.offsets_retention", flag, written);
-    options.serve_compressed = args.kafka_serve_compressed.or(file.serve_compressed) == Some(true);
+    if let Some(serves) = args.kafka_serve_compressed.or(file.serve_compressed) {
+        options.serve_compressed = serves;
+    }
     let (flag, written) = (args.kafka_transaction_timeout_max, file.transaction_timeout_max);
     if let Some(timeout) = report.pick("kafka.transaction_timeout_max", flag, written) {
         options.transaction_timeout_max = timeout;
@@ -81,16 +83,16 @@ mod tests {
         assert_eq!(read("", ServeArgs::default()), usual);
         let table = "auto_create_topics = false\npartitions = 6\nretention_age = \"2d\"\n\
                      retention_size = \"1GiB\"\ninitial_rebalance_delay = 0\noffsets_retention = \"1w\"\n\
-                     serve_compressed = true\n";
+                     serve_compressed = false\n";
         let (day, options) = (Duration::from_hours(24), read(table, ServeArgs::default()));
         assert_eq!((options.auto_create_topics, options.partitions), (false, 6));
         let retention = Retention { age: Some(2 * day), bytes: Some(1 << 30), records: None };
         assert_eq!(options.retention, retention);
         assert_eq!(options.initial_rebalance_delay, Duration::ZERO);
         assert_eq!(options.offsets_retention, Some(7 * day));
-        assert!(options.serve_compressed);
+        assert!(usual.serve_compressed && !options.serve_compressed);
         let args = ServeArgs {
-            kafka_serve_compressed: Some(false),
+            kafka_serve_compressed: Some(true),
             kafka_auto_create_topics: Some(true),
             kafka_partitions: Some(2),
             kafka_offsets_retention: Some(day),
@@ -99,7 +101,7 @@ mod tests {
         let options = read(table, args);
         assert_eq!((options.auto_create_topics, options.partitions), (true, 2));
         assert_eq!((options.retention, options.offsets_retention), (retention, Some(day)));
-        assert!(!options.serve_compressed);
+        assert!(options.serve_compressed);
     }
 
     #[test]

@@ -206,8 +206,8 @@ fn clients_log_in_and_keep_to_their_rights() {
     let dir = tempfile::tempdir().expect("a directory");
     init(dir.path(), "demo").expect("a file is written");
     let config = format!("--config={}", dir.path().join("demo.toml").display());
-    // The file has `serve_compressed`, so the suite runs with and without it.
-    on_three_with(name, 1, &[&config], |cluster, _| {
+    // Elsewhere the suite gets its batches as they are stored.
+    on_three_with(name, 1, &[&config, "--kafka-serve-compressed=false"], |cluster, _| {
         let plain = Target::start(cluster)?;
         plain.with_token(dir.path(), "--name=ops --may=operate --bearer")?.run_suite()?;
 
