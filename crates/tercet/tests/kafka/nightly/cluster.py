@@ -49,8 +49,9 @@ def repeating(step: Callable[[], None]) -> Iterator[None]:
 class Cluster:
     """Takes the ports up to `base` + 23, and `settings` as variables of the nodes."""
 
-    def __init__(self, program, base, logs, settings):
-        self.program, self.base, self.logs, self.settings = program, base, Path(logs), settings
+    def __init__(self, program, base, logs, settings=None):
+        self.program, self.base, self.logs = program, base, Path(logs)
+        self.settings = settings or {}
         self.brokers = ",".join(self.kafka_address(node) for node in NODES)
         self.processes = {}
 

@@ -20,7 +20,6 @@ import install
 from cluster import TIMEOUT, SecureCluster, until
 from faults import Traffic
 from pipeline import Pipeline, refusal_of
-from suites import AS_STORED
 
 WORKER_GROUP = "connect"
 # The group of a sink is "connect-" and its name.
@@ -184,7 +183,7 @@ def run_faults(cluster, pipeline, database, port):
 
 def main(tercet, _name, port, logs):
     database, connect = int(port) + 30, int(port) + 31
-    cluster = SecureCluster(tercet, int(port), logs, AS_STORED)
+    cluster = SecureCluster(tercet, int(port), logs)
     with cluster, postgresql(cluster, database) as sql:
         pipeline = Pipeline(cluster, partial(Rows, sql), cluster.login())
         with pipeline:

@@ -10,13 +10,12 @@ import install
 from cluster import TIMEOUT, Cluster
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from suites import AS_STORED
 
 HOLE = 200_000
 
 
 def main(tercet, _name, port, logs):
-    with Cluster(tercet, int(port), logs, AS_STORED) as cluster:
+    with Cluster(tercet, int(port), logs) as cluster:
         settings = {"bootstrap.servers": cluster.brokers}
         admin = AdminClient(settings)
         topic = NewTopic("table", 1, config={"cleanup.policy": "compact"})

@@ -34,7 +34,6 @@ from kafka.record import MemoryRecords
 from pipeline import Pipeline
 from split_kafka import INNER, OUTER, SplitKafka
 from streams import streams
-from suites import AS_STORED
 
 DAY = 86_400_000
 TOPICS: dict[str, dict[str, str]] = {
@@ -759,7 +758,7 @@ class Edges:
 
 
 def main(tercet: str, _name: str, port: str, logs: str) -> None:
-    with Cluster(tercet, int(port), logs, AS_STORED) as cluster:
+    with Cluster(tercet, int(port), logs) as cluster:
         with SplitKafka(int(port) + 50, cluster.logs) as split:
             edges = Edges(cluster, split)
             edges.split_a_batch()

@@ -21,7 +21,6 @@ from cluster import TIMEOUT, Cluster, repeating, until
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # type: ignore[attr-defined]
 from differential.apache import apache_kafka
-from suites import AS_STORED
 from tools import CLASSES
 
 PAGE = install.HERE.parents[4] / "docs/operate/moving-out.md"
@@ -410,7 +409,7 @@ def move(cluster: Cluster, kafka: str, recipe: Recipe) -> None:
 
 
 def main(tercet: str, _name: str, port: str, logs: str) -> None:
-    cluster = Cluster(tercet, int(port), logs, AS_STORED)
+    cluster = Cluster(tercet, int(port), logs)
     with cluster, apache_kafka(int(port) + 30, cluster.logs, EXPIRING) as kafka:
         move(cluster, kafka, Recipe(cluster.logs, cluster.brokers, kafka))
 

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import install
 from cluster import Cluster
-from suites import AS_STORED, INITIAL_DELAY, SCENARIOS, STABLE_LEADER, SUITES
+from suites import INITIAL_DELAY, SCENARIOS, STABLE_LEADER, SUITES
 
 LOGS = install.TOOLS / "logs" / time.strftime("%Y%m%d-%H%M%S")
 # Each program with its installation, and the script that tests it.
@@ -140,7 +140,7 @@ def run_suite(args, suite, tests):
     with contextlib.ExitStack() as stack:
         clusters = {}
         for index, scenario in enumerate(sorted({test.scenario for test in tests})):
-            settings = SCENARIOS[scenario] | INITIAL_DELAY | AS_STORED | STABLE_LEADER
+            settings = SCENARIOS[scenario] | INITIAL_DELAY | STABLE_LEADER
             cluster = Cluster(args.tercet, 10000 + 100 * index, LOGS / suite / scenario, settings)
             clusters[scenario] = stack.enter_context(cluster)
         jobs = [(test, test.variables(clusters[test.scenario].brokers)) for test in tests]

@@ -18,7 +18,6 @@ import install
 from cluster import TIMEOUT, Cluster, until
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from suites import AS_STORED
 
 # Faust's default, which a table and its input must share.
 PARTITIONS = 8
@@ -154,7 +153,7 @@ def run_faults(cluster, counting):
 
 
 def main(tercet, name, port, logs):
-    with Cluster(tercet, int(port), logs, AS_STORED) as cluster:
+    with Cluster(tercet, int(port), logs) as cluster:
         admin = AdminClient({"bootstrap.servers": cluster.brokers, "log_level": 0})
         for created in admin.create_topics(
             [NewTopic(it, PARTITIONS) for it in ["in", "out"]]

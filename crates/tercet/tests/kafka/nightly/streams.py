@@ -13,7 +13,6 @@ import install
 from cluster import SecureCluster
 from faults import Traffic
 from pipeline import Pipeline
-from suites import AS_STORED
 
 # The application.id is the group, and begins the names of the internal topics.
 GROUP = "count"
@@ -53,7 +52,7 @@ def run_faults(cluster, pipeline):
 
 
 def main(tercet, _name, port, logs):
-    cluster = SecureCluster(tercet, int(port), logs, AS_STORED)
+    cluster = SecureCluster(tercet, int(port), logs)
     with cluster, Pipeline(cluster, Traffic, cluster.login()) as pipeline:
         run_faults(cluster, pipeline)
 

@@ -18,8 +18,6 @@ SCENARIOS = {
 }
 # Kafka's default. Tests count on it to get two consumers into the first generation.
 INITIAL_DELAY = {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "3s"}
-# As in the file that `tercet init` writes.
-AS_STORED = {"TERCET_KAFKA_SERVE_COMPRESSED": "true"}
 # The suites expect their leader to stay, also on a busy machine.
 STABLE_LEADER = {"TERCET_HEARTBEAT": "200ms", "TERCET_ELECTION": "3s..5s"}
 

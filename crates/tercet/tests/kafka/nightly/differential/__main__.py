@@ -14,7 +14,7 @@ from collections import Counter
 from pathlib import Path
 
 from cluster import Cluster
-from suites import AS_STORED, STABLE_LEADER
+from suites import STABLE_LEADER
 
 from . import consumer_groups, describing, seeded, share_groups, topics, transactions, written
 from .answers import Normaliser, differences
@@ -23,7 +23,7 @@ from .client import Client
 from .wire import common_versions, offered_versions
 
 ACCEPTED = tomllib.loads(Path(__file__).with_name("accepted.toml").read_text())
-SETTINGS = AS_STORED | STABLE_LEADER | {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "0ms"}
+SETTINGS = STABLE_LEADER | {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "0ms"}
 # Sequences leave their topics behind, so the brokers are replaced after so many.
 SEQUENCES_PER_START = 300
 # Later versions of this request are for brokers.
