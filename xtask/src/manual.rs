@@ -8,24 +8,6 @@ use regex_lite::Regex;
 
 const ROOT: &str = "..";
 
-/// The pages in docs/ that messages, scenarios or deployment files of a release name. Each is a pointer
-/// to today's page.
-const POINTERS: [&str; 13] = [
-    "backups",
-    "deploying",
-    "errors",
-    "kafka",
-    "members",
-    "monitoring",
-    "operating",
-    "rejoin",
-    "retention",
-    "runbook",
-    "security",
-    "upgrading",
-    "wal-format",
-];
-
 fn read(path: impl AsRef<Path>) -> String {
     let path = Path::new(ROOT).join(path);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -58,20 +40,18 @@ fn anchors(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn each_page_is_in_the_index_and_in_the_book_or_is_a_pointer() {
-    let (index, book) = (read("docs/README.md"), read("docs/book/zensical.toml"));
-    let mut pointers = BTreeSet::new();
+fn each_page_is_in_a_folder_in_the_index_and_in_the_book() {
+    let index = read("docs/README.md");
+    let book = read("docs/book/zensical.toml");
     for page in pages(Path::new("docs")) {
         let name = page.strip_prefix("docs").unwrap().to_str().unwrap();
-        if name.contains('/') {
-            assert!(index.contains(&format!("]({name})")), "docs/README.md lacks {name}");
-            assert!(book.contains(&format!("\"docs/{name}\"")), "zensical.toml lacks {name}");
-        } else if name != "README.md" {
-            assert_eq!(read(&page).lines().count(), 1, "{name} belongs into a folder of docs/");
-            pointers.insert(name.trim_end_matches(".md").to_owned());
+        if name == "README.md" {
+            continue;
         }
+        assert!(name.contains('/'), "{name} belongs into a folder of docs/");
+        assert!(index.contains(&format!("]({name})")), "docs/README.md lacks {name}");
+        assert!(book.contains(&format!("\"docs/{name}\"")), "zensical.toml lacks {name}");
     }
-    assert_eq!(pointers, POINTERS.map(str::to_owned).into());
 }
 
 #[test]
