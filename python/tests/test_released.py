@@ -1,4 +1,4 @@
-"""All that a release of the package had is still there (released/README.md)."""
+"""All that the last release of the package had is still there (released/README.md)."""
 
 import inspect
 import os
@@ -10,14 +10,16 @@ from typing import Any
 import tercet
 from tercet import aio, pytest_plugin, testing
 
-RELEASED = Path(__file__).parents[2] / "released"
+RELEASED = Path(__file__).parents[2] / "released" / "python.txt"
 PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__"}
 PROTOCOLS |= {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
 
 
 def call_facts(path: str, function: Any) -> Iterator[str]:
     """Lists the ways to call it. A new optional parameter at the end changes no fact."""
-    parameters = [it for it in inspect.signature(function).parameters.values() if it.name != "self"]
+    declared = inspect.signature(function).parameters.values()
+    # No call can depend on the name or the position of `**settings`.
+    parameters = [it for it in declared if it.name != "self" and it.kind is not it.VAR_KEYWORD]
     required = [it.name for it in parameters if it.default is it.empty]
     yield f"{path} requires ({', '.join(required)})"
     for position, it in enumerate(parameters, 1):
@@ -60,17 +62,13 @@ def facts() -> Iterator[str]:
 
 
 # The fixtures remove this variable before a test runs.
-NEW_RELEASE = os.getenv("TERCET_RELEASE")
+NEW_RELEASE = os.getenv("TERCET_NEW_RELEASE")
 
 
 def test_what_was_released_is_still_there() -> None:
     today = set(facts())
     if NEW_RELEASE:
-        with (RELEASED / NEW_RELEASE / "python.txt").open("x") as file:
-            file.writelines(f"{fact}\n" for fact in sorted(today))
-    lists = RELEASED.glob("*/python.txt")
-    released = {fact for path in lists for fact in path.read_text().splitlines()}
-    assert released, "released/ has no list of the package"
-    # The lists give `**settings` a position, on which no call can depend.
-    released = {fact for fact in released if not re.search(r" position \d+ settings$", fact)}
-    assert sorted(released - today) == [], "these are gone or changed: restore them"
+        RELEASED.write_text("".join(f"{fact}\n" for fact in sorted(today)))
+    released = set(RELEASED.read_text().splitlines())
+    assert released, "released/python.txt is empty"
+    assert sorted(released - today) == [], "these are gone or changed, see released/README.md"

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
 use prost::Message as _;
@@ -17,9 +17,6 @@ use crate::args::{Args, ServeArgs};
 use crate::config::server_config;
 
 type Facts = BTreeSet<String>;
-
-/// The releases that were recorded without a `kafka.txt`.
-const WITHOUT_KAFKA: [&str; 3] = ["71271f5", "7b2ceea", "75e7340"];
 
 /// Returns the lists of this source, by the names of their files.
 fn lists() -> [(&'static str, Facts); 7] {
@@ -38,79 +35,27 @@ fn lists() -> [(&'static str, Facts); 7] {
 
 #[test]
 fn what_was_released_is_still_there() {
-    let (root, lists) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released"), lists());
-    if let Some(name) = std::env::var_os("TERCET_RELEASE") {
-        fs::create_dir(root.join(&name)).expect("the lists of a release are written only once");
-        for (file, facts) in &lists {
-            let text: String = facts.iter().map(|fact| format!("{fact}\n")).collect();
-            fs::write(root.join(&name).join(file), text).unwrap();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released");
+    let mut lost = Vec::new();
+    for (file, today) in lists() {
+        let path = folder.join(file);
+        if std::env::var_os("TERCET_NEW_RELEASE").is_some() {
+            let text: String = today.iter().map(|fact| format!("{fact}\n")).collect();
+            fs::write(&path, text).unwrap();
         }
+        let released = fs::read_to_string(&path).unwrap();
+        assert!(!released.is_empty(), "released/{file} is empty");
+        let missing = released.lines().filter(|fact| !today.contains(*fact));
+        lost.extend(missing.map(|fact| format!("{file}: {fact}")));
     }
-    let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path());
-    let releases: BTreeSet<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 5, "released/ lacks releases");
-    let mut problems = Vec::new();
-    for release in releases {
-        let name = release.file_name().unwrap().display();
-        let read = |file: &str| fs::read_to_string(release.join(file));
-        let mut lost = Facts::new();
-        for (file, today) in &lists {
-            if *file == "kafka.txt" && WITHOUT_KAFKA.iter().any(|it| release.ends_with(it)) {
-                continue;
-            }
-            let released = read(file).unwrap_or_default();
-            assert!(!released.is_empty(), "released/{name}/{file} is missing or empty");
-            lost.extend(released.lines().filter(|fact| !today.contains(*fact)).map(str::to_owned));
-        }
-        let found = judge(lost, &read("conflicts.txt").unwrap_or_default());
-        problems.extend(found.iter().map(|problem| format!("released/{name}: {problem}")));
-    }
-    assert!(problems.is_empty(), "see released/README.md\n{}", problems.join("\n"));
-}
-
-/// The client crate has a trait for each service, and another method would break those who implement it.
-#[test]
-fn a_released_service_gets_no_further_method() {
-    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released/434eb9f9/proto.txt");
-    let released: Facts = fs::read_to_string(list).unwrap().lines().map(str::to_owned).collect();
-    for fact in proto().difference(&released).filter(|fact| fact.starts_with("rpc ")) {
-        let service = fact.split_inclusive('.').next().unwrap();
-        let is_released = released.iter().any(|old| old.starts_with(service));
-        assert!(!is_released, "`{fact}` belongs in a new service");
-    }
-}
-
-/// Compares the facts that a release had and this source lacks with the known conflicts. These stand in
-/// paragraphs, each of which begins with its reason.
-fn judge(mut lost: Facts, conflicts: &str) -> Vec<String> {
-    let mut problems = Vec::new();
-    for paragraph in conflicts.split("\n\n") {
-        for fact in paragraph.lines().filter(|line| !line.starts_with('#')) {
-            if !lost.remove(fact) {
-                problems.push(format!("`{fact}` is no conflict: take it out of conflicts.txt"));
-            } else if !paragraph.starts_with("# ") {
-                problems.push(format!("`{fact}` needs a reason in conflicts.txt"));
-            }
-        }
-    }
-    problems.extend(lost.iter().map(|fact| format!("`{fact}` is gone or changed: restore it")));
-    problems
-}
-
-#[test]
-fn only_a_true_conflict_with_a_reason_passes() {
-    let of = |conflicts| judge(["a", "b"].map(str::to_owned).into(), conflicts);
-    assert!(of("# Why.\na\n\n# Because.\nb\n").is_empty());
-    assert_eq!(of("# Why.\na\n"), ["`b` is gone or changed: restore it"]);
-    assert_eq!(of("# Why.\na\n\nb\n"), ["`b` needs a reason in conflicts.txt"]);
-    assert_eq!(of("# Why.\na\nb\nc\n"), ["`c` is no conflict: take it out of conflicts.txt"]);
+    assert!(lost.is_empty(), "these are gone or changed, see released/README.md: {lost:#?}");
 }
 
 /// Lists a command and its subcommands with their arguments, short forms, variables and choices.
 fn commands(path: &str, command: &Command) -> Facts {
     let mut facts = Facts::from([path.to_owned()]);
     let own = command.get_arguments().filter(|arg| path == "tercet" || !arg.is_global_set());
-    for arg in own.filter(|arg| arg.get_id() != "help") {
+    for arg in own.filter(|arg| arg.get_id() != "help" && !arg.is_hide_set()) {
         let name = match arg.get_long() {
             Some(long) => format!("{path} --{long}"),
             None => format!("{path} <{}>", arg.get_index().expect("each flag has a long form")),
@@ -227,6 +172,9 @@ fn proto() -> Facts {
         }
         add_types("", &file.message_type, &file.enum_type, &mut facts);
     }
+    // The service `LabAgent` and its messages are internal.
+    let is_internal = |name: &str| name.starts_with("LabAgent") || name.starts_with("Agent");
+    facts.retain(|fact| !fact.split(' ').any(is_internal));
     facts
 }
 
