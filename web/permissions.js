@@ -1,9 +1,8 @@
 /** What a token may do, and which parts of the page that gives it. */
 
 /**
- * The answer of `/v1/permissions`. Nodes up to 0.4.0 have no `groups`, and those that are `isOld` have
- * no such answer.
- * @typedef {{name: string, may: string[], prefixes?: string[], groups?: string[], isOld?: boolean}} Permissions
+ * The answer of `/v1/permissions`. Nodes of 0.4.0 have no `groups`.
+ * @typedef {{name: string, may: string[], prefixes?: string[], groups?: string[]}} Permissions
  */
 
 /**

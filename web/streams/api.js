@@ -1,6 +1,5 @@
-/** Topics, groups and queues as docs/reference/http.md describes them, also from nodes that know only streams. */
+/** Topics, groups and queues as docs/reference/http.md describes them. */
 import { Failure } from './nodes.js'
-import { ofStream } from './place.js'
 /** @import { Permissions } from '../permissions.js' */
 /** @import { Nodes, Params } from './nodes.js' */
 /** @import { Place } from './place.js' */
@@ -10,7 +9,7 @@ import { ofStream } from './place.js'
 /**
  * @typedef {{
  *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
- *   consumers: {name: string, lag: number}[], records?: number, stable_seq?: number, aborted_seq?: number,
+ *   consumers: {name: string, lag: number}[], records: number, stable_seq?: number, aborted_seq?: number,
  *   compaction?: {enabled: boolean, compacted_seq: number} | null,
  * }} Stream
  */
@@ -64,18 +63,14 @@ import { ofStream } from './place.js'
  * }} Queue
  * @typedef {{queues: Queue[], more: boolean}} Queues
  */
-/** An answer `isOld` if it comes from a release without topics and groups. */
-/** @typedef {{topics: Topic[], more: boolean, isOld?: boolean}} Topics */
-/** @typedef {{groups: Group[], more: boolean, isOld?: boolean}} Groups */
+/** @typedef {{topics: Topic[], more: boolean}} Topics */
+/** @typedef {{groups: Group[], more: boolean}} Groups */
 
 /** Reads are local, so that they work without a leader. */
 export const LOCAL = { consistency: 'local' }
 
 /** How many rows a page of a list has. */
 export const LISTED = 50
-
-export const NO_GROUPS =
-  'These nodes run an older release, which does not describe groups. Upgrade them to see groups here.'
 
 /**
  * Returns the path of a stream, a topic, a group or a queue. A browser would take `..` for a step in the path.
@@ -85,16 +80,6 @@ export const NO_GROUPS =
 export function pathOf(kind, name) {
   if (/^\.\.?$/.test(name)) throw new Failure(`A browser cannot ask for the name “${name}”.`, 400, 'INVALID')
   return `${kind}/${encodeURIComponent(name)}`
-}
-
-/**
- * Returns a handler of errors that takes another way if the node does not know the request.
- * @template T
- * @param {() => T} instead
- */
-const ifOld = instead => (/** @type {unknown} */ error) => {
-  if (error instanceof Failure && error.status === 404 && error.reason === 'INVALID') return instead()
-  throw error
 }
 
 /**
@@ -112,20 +97,8 @@ export const read = async (nodes, path, params, signal) =>
  * @param {AbortSignal} signal
  * @returns {Promise<Topics>}
  */
-export function listTopics(nodes, { prefix, contains, after, sort, skip }, signal) {
-  const params = { prefix, contains, after, sort, skip, limit: LISTED }
-  return read(nodes, 'topics', params, signal).catch(
-    ifOld(async () => {
-      /** @type {{streams: Stream[], more: boolean}} */
-      const { streams, more } = await read(nodes, 'streams', params, signal)
-      return {
-        topics: streams.map(stream => ({ name: stream.name, partitions: [stream] })),
-        more,
-        isOld: true,
-      }
-    }),
-  )
-}
+export const listTopics = (nodes, { prefix, contains, after, sort, skip }, signal) =>
+  read(nodes, 'topics', { prefix, contains, after, sort, skip, limit: LISTED }, signal)
 
 /**
  * @param {Nodes} nodes
@@ -133,16 +106,7 @@ export function listTopics(nodes, { prefix, contains, after, sort, skip }, signa
  * @param {AbortSignal} signal
  * @returns {Promise<{body: Topic, generation?: string, generationId?: string}>}
  */
-export const getTopic = async (nodes, name, signal) =>
-  nodes.ask(pathOf('topics', name), LOCAL, signal).catch(
-    ifOld(async () => {
-      const { body, generation } = await nodes.ask(pathOf('streams', name), LOCAL, signal)
-      /** @type {{streams: Stream[]}} */
-      const { streams } = await read(nodes, 'streams', { prefix: `${name}:` }, signal)
-      streams.sort((a, b) => ofStream(a.name).partition - ofStream(b.name).partition)
-      return { body: { name, partitions: [body, ...streams] }, generation }
-    }),
-  )
+export const getTopic = async (nodes, name, signal) => nodes.ask(pathOf('topics', name), LOCAL, signal)
 
 /**
  * Returns what tells a topic from an earlier one with its name, also in another cluster at this address.
@@ -157,9 +121,7 @@ export const identityOf = ({ body, generationId }) => `${body.name} ${body.parti
  * @returns {Promise<Groups>}
  */
 export const listGroups = (nodes, { prefix, contains, after, sort, skip, name: topic }, signal) =>
-  read(nodes, 'groups', { prefix, contains, after, sort, skip, topic, limit: LISTED }, signal).catch(
-    ifOld(() => ({ groups: [], more: false, isOld: true })),
-  )
+  read(nodes, 'groups', { prefix, contains, after, sort, skip, topic, limit: LISTED }, signal)
 
 /**
  * @param {Nodes} nodes
@@ -167,22 +129,16 @@ export const listGroups = (nodes, { prefix, contains, after, sort, skip, name: t
  * @param {AbortSignal} signal
  * @returns {Promise<Group>}
  */
-export const getGroup = async (nodes, name, signal) =>
-  read(nodes, pathOf('groups', name), {}, signal).catch(
-    ifOld(() => Promise.reject(new Failure(NO_GROUPS, 404, 'INVALID'))),
-  )
+export const getGroup = async (nodes, name, signal) => read(nodes, pathOf('groups', name), {}, signal)
 
 /**
- * An older release has no queues.
  * @param {Nodes} nodes
  * @param {Place} place
  * @param {AbortSignal} signal
  * @returns {Promise<Queues>}
  */
 export const listQueues = (nodes, { prefix, contains, after, sort, skip, name: topic }, signal) =>
-  read(nodes, 'queues', { prefix, contains, after, sort, skip, topic, limit: LISTED }, signal).catch(
-    ifOld(() => ({ queues: [], more: false })),
-  )
+  read(nodes, 'queues', { prefix, contains, after, sort, skip, topic, limit: LISTED }, signal)
 
 /**
  * @param {Nodes} nodes
@@ -197,11 +153,7 @@ export const getQueue = async (nodes, name, signal) => read(nodes, pathOf('queue
  * @param {AbortSignal} signal
  * @returns {Promise<Permissions>}
  */
-export const getPermissions = (nodes, signal) =>
-  nodes.ask('permissions', {}, signal).then(
-    ({ body }) => body,
-    ifOld(() => ({ name: '', may: ['read'], isOld: true })),
-  )
+export const getPermissions = async (nodes, signal) => (await nodes.ask('permissions', {}, signal)).body
 
 /**
  * Returns the number at which readers of a stream wait.

@@ -80,7 +80,7 @@ export const sum = (all, valueOf) => all.reduce((total, one) => total + valueOf(
 /** @param {Stream[]} streams */
 export const recordCount = streams =>
   (streams.some(stream => (stream.aborted_seq ?? 0) > stream.first_seq) ? 'up to ' : '') +
-  grouped(sum(streams, stream => stream.records ?? stream.next_seq - stream.first_seq))
+  grouped(sum(streams, stream => stream.records))
 
 /** @param {Stream[]} streams */
 export const totalSize = streams => size(sum(streams, stream => stream.bytes))

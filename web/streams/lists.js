@@ -1,6 +1,6 @@
 /** The lists of topics, groups, queues and clients. */
 import { h } from '../vendor/preact.js'
-import { NO_GROUPS, topicsOf } from './api.js'
+import { topicsOf } from './api.js'
 import { clientTable, missingClients } from './clients.js'
 import { counted, grouped, recordCount, retention, size, sum, visible } from './format.js'
 import {
@@ -23,7 +23,6 @@ import {
   topicLink,
   topicSize,
 } from './parts.js'
-import { ofStream } from './place.js'
 import { topicLinks } from './queue.js'
 import { createTopic } from './settings.js'
 import { clusterStatus } from './survey.js'
@@ -34,9 +33,6 @@ import { clusterStatus } from './survey.js'
 
 /** How many groups the row of a topic names, and how many topics that of a group. */
 const NAMED = 2
-
-const OLD_TOPICS =
-  'These nodes run an older release. So each partition has a row of its own, and groups and changes need an upgrade.'
 
 /**
  * @param {ViewState} state
@@ -57,7 +53,6 @@ export function topicsScreen(state, actions) {
       h('h1', null, 'Topics', h('small', null, sums?.join(' · '))),
       commands(state, [['Create topic', 'operate', () => actions.ask(createTopic()), 'main']]),
     ],
-    list?.isOld && OLD_TOPICS,
     list?.topics.length === 0
       ? nothing(state, 'topics')
       : table(
@@ -73,8 +68,8 @@ export function topicsScreen(state, actions) {
           ],
           (list?.topics ?? []).map(topic => [
             topic.name,
-            list?.isOld ? link(ofStream(topic.name), topic.name) : topicLink(topic.name),
-            list?.isOld ? '–' : topic.partitions.length,
+            topicLink(topic.name),
+            topic.partitions.length,
             recordCount(topic.partitions),
             topicSize(topic),
             rate(topic.partitions.map(stream => rates.of(stream))),
@@ -92,10 +87,9 @@ export function topicsScreen(state, actions) {
  */
 export function groupsScreen(state, actions) {
   const { place, groups: list } = state
-  const isWhole =
-    list && !list.more && !list.isOld && !(place.prefix || place.contains || place.after || place.skip)
+  const isWhole = list && !list.more && !(place.prefix || place.contains || place.after || place.skip)
   const heading = h('h1', null, 'Groups', h('small', null, isWhole && counted(list.groups.length, 'group')))
-  return screen(state, actions, heading, false, groupList(state))
+  return screen(state, actions, heading, groupList(state))
 }
 
 /**
@@ -103,7 +97,7 @@ export function groupsScreen(state, actions) {
  * @param {ViewActions} actions
  */
 export const queuesScreen = (state, actions) =>
-  screen(state, actions, h('h1', null, 'Queues'), false, queueList(state))
+  screen(state, actions, h('h1', null, 'Queues'), queueList(state))
 
 /**
  * Draws a page of all queues, or of those of the open topic.
@@ -142,7 +136,7 @@ export function queueList(state) {
  * @param {ViewActions} actions
  */
 export const clientsScreen = (state, actions) =>
-  screen(state, actions, h('h1', null, 'Clients'), false, clientList(state))
+  screen(state, actions, h('h1', null, 'Clients'), clientList(state))
 
 /**
  * Draws a page of all clients, or of those of the open topic.
@@ -168,7 +162,6 @@ export function clientList(state) {
  */
 export function groupList(state) {
   const { place, groups: list } = state
-  if (list?.isOld) return h('p', { class: 'nothing' }, NO_GROUPS)
   if (list?.groups.length === 0) return nothing(state, 'groups')
   const topics = (/** @type {Group} */ group) => {
     const all = topicsOf(group)
@@ -233,10 +226,9 @@ function nothing({ place: { after, skip, prefix, contains, name } }, things) {
  * @param {ViewState} state
  * @param {ViewActions} actions
  * @param {ComponentChildren} header
- * @param {ComponentChildren} notice
  * @param {ComponentChildren} list
  */
-function screen(state, actions, header, notice, list) {
+function screen(state, actions, header, list) {
   const { place, failure, topics, groups, queues, clients } = state
   const filter = h('input', {
     ...PLAIN,
@@ -265,7 +257,6 @@ function screen(state, actions, header, notice, list) {
         failure.message,
         (topics ?? groups ?? queues ?? clients) && ' This is the last list that was read.',
       ],
-      notice,
     ),
     h('div', { class: 'tools filter' }, filter, pager(state, actions)),
     list,

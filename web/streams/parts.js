@@ -119,7 +119,7 @@ export const button = (name, action, kind) =>
  */
 export function commands(state, all) {
   const { permissions, visit } = state
-  if (!permissions || permissions.isOld) return null
+  if (!permissions) return null
   const lacks = (/** @type {string} */ permission) => !allows(permissions, permission)
   const needs = ['append', 'operate'].filter(lacks).flatMap(permission => {
     const names = all.filter(one => one[1] === permission).map(([name]) => name)

@@ -296,22 +296,12 @@ test('topics and groups', async context => {
     await close()
   })
 
-  await context.test('nodes without topics and groups still show their records', async () => {
-    const { page, close } = await open(cluster.page, undefined, REFUSALS)
-    const json = { reason: 'INVALID', outcome: 'not_appended', detail: 'there is no such path' }
-    await page.route(/\/v1\/(topics|groups|permissions)/, route => route.fulfill({ status: 404, json }))
-    // Such a node also takes the name of a topic for its first partition.
-    await page.route(/\/v1\/streams\/payments\?/, route =>
-      route.continue({ url: route.request().url().replace('payments?', 'payments:0?') }),
-    )
-    await press(page, 'Console')
-    await has(page, '.notice', 'These nodes run an older release.')
-    await follow(page, 'payments:2')
-    await page.getByLabel('Partition', { exact: true }).selectOption('All partitions')
-    await has(page, 'footer', '50 records of 4 partitions.70 older')
-    assert.equal(await page.locator('.commands').count(), 0)
-    await follow(page, 'Groups')
-    await has(page, '.nothing', 'older release')
+  await context.test('a list that a node refuses shows the reason', async () => {
+    const { page, close } = await open(`${cluster.page}#topics`, undefined, REFUSALS)
+    const json = { reason: 'INVALID', outcome: 'not_appended', detail: 'the node has its reasons' }
+    await page.route(/\/v1\/queues/, route => route.fulfill({ status: 404, json }))
+    await follow(page, 'Queues')
+    await has(page, '.notice', json.detail)
     await close()
   })
 
