@@ -124,7 +124,7 @@ impl ClientPort {
             let _entered = runtime.enter();
             // A compressed body may grow up to this limit.
             let limits = Limits { request_bytes_max: 256 << 10, ..Limits::default() };
-            let routes = Routes::new(&Context::new(node, limits, false), Origins::default());
+            let routes = Routes::new(&Context::new(node, limits), Origins::default());
             let [routes, _] = routes.expect("the schema is whole");
             axum::Router::new().fallback(move |request| routes.call(request))
         };

@@ -238,7 +238,7 @@ fn run_boxed(
     });
     let (api_done_tx, api_done) = tokio::sync::oneshot::channel();
     let (api_stop_tx, api_stop) = tokio::sync::oneshot::channel::<()>();
-    let (limits, unpacks_json) = (config.limits, desk.options.unpack_json);
+    let limits = config.limits;
     let kafka = (!kafka_sockets.is_empty()).then(|| (kafka_sockets, desk.options.kafka.clone()));
     let origins = port::Origins::new(&config);
     let connections_max = connections_max(limits.connections_max, descriptors_max);
@@ -251,7 +251,7 @@ fn run_boxed(
         let stopped = async {
             let _ = api_stop.await;
         };
-        let context = Context::new(handle, limits, unpacks_json);
+        let context = Context::new(handle, limits);
         tokio::spawn(write_dead_letters(context.clone()));
         let result = port::serve(
             client_listener,

@@ -6,7 +6,6 @@
 mod advice;
 mod args;
 mod commands;
-mod compat;
 mod config;
 mod dev;
 mod discovery;

@@ -89,9 +89,6 @@ pub struct ServerOptions {
     pub forms_unasked: Option<bool>,
     /// The command that a node advises while it waits to be formed; by default `tercet form`.
     pub form_command: Option<String>,
-    /// Whether a body of `application/json` is a list of records or one value, as in the release
-    /// 0.1.0. Otherwise the document is the record.
-    pub unpack_json: bool,
     /// The address on which this node listens for Kafka's clients; `None` if it serves none.
     pub kafka_listen: Option<SocketAddr>,
     /// The address that these clients are given for this node. By default it is `kafka_listen`, with the host

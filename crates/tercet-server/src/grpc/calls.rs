@@ -335,7 +335,7 @@ mod tests {
     async fn requests_in(body: &[u8], size: usize) -> Vec<Result<Vec<u8>, ApiError>> {
         let (commands, progress) = (mpsc::unbounded_channel(), watch::channel(Progress::default()));
         let context =
-            Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default(), false);
+            Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default());
         let pieces: Vec<_> = body.chunks(size).map(|it| Ok::<_, Infallible>(it.to_vec())).collect();
         let request = axum::extract::Request::new(Body::from_stream(stream::iter(pieces)));
         let requests = Call::new(&context, request).unwrap().requests(FLAT);
@@ -357,7 +357,7 @@ mod tests {
     async fn a_client_may_be_idle_between_messages_but_not_within_one() {
         let (commands, progress) = (mpsc::unbounded_channel(), watch::channel(Progress::default()));
         let context =
-            Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default(), false);
+            Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default());
         for (sent, stalls) in
             [(&[0, 0, 0, 0, 0][..], false), (&[0, 0], true), (&[0, 0, 0, 0, 2, 8], true)]
         {

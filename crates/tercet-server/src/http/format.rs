@@ -7,7 +7,8 @@ use axum::http::HeaderMap;
 use bytes::Bytes;
 use tercet_text::NotText;
 
-use super::{compat, json};
+use super::json;
+use super::lines::split_lines;
 use crate::command::{invalid, quoted};
 use crate::net::Problem;
 use crate::net::body::unsupported;
@@ -30,17 +31,11 @@ enum Kind {
     Untyped,
     Text,
     Json,
-    /// A list of records, or one value.
-    PackedJson,
     JsonLines,
 }
 
 impl Format {
-    pub(super) fn of(
-        headers: &HeaderMap,
-        has_lines: bool,
-        unpacks_json: bool,
-    ) -> Result<Self, Problem> {
+    pub(super) fn of(headers: &HeaderMap, has_lines: bool) -> Result<Self, Problem> {
         let ContentType { essence, charset } = ContentType::of(headers)?;
         let kind = match essence.as_str() {
             // curl calls everything a form.
@@ -51,7 +46,6 @@ impl Format {
             | "application/ndjson"
             | "application/jsonl"
             | "application/x-jsonlines" => Kind::JsonLines,
-            "application/json" if unpacks_json => Kind::PackedJson,
             json if json == "application/json" || json.ends_with("+json") => Kind::Json,
             other => {
                 return Err(unsupported(format!(
@@ -91,7 +85,6 @@ impl Format {
         Ok(match self.kind {
             Kind::Text if let Some(charset) = charset => split(converted(body, charset)?)?,
             Kind::Bytes | Kind::Untyped | Kind::Text => split(body)?,
-            Kind::PackedJson => compat::unpack(&as_utf8(&body, charset)?, records_max)?,
             Kind::Json => {
                 let document = as_utf8(&body, charset)?;
                 json::check(&document).map_err(invalid)?;
@@ -137,7 +130,7 @@ fn lines(body: &Bytes, records_max: usize) -> Result<Vec<Bytes>, Problem> {
         }
         body.clone()
     };
-    Ok(compat::lines(&text, records_max)?)
+    Ok(split_lines(&text, records_max)?)
 }
 
 fn is_ascii_or_utf8(charset: &str) -> bool {

@@ -5,7 +5,6 @@
 
 pub(crate) mod append;
 pub(crate) mod cluster;
-mod compat;
 pub(crate) mod diagnostics;
 mod event_id;
 pub(crate) mod events;

@@ -95,7 +95,7 @@ pub(super) fn submission_of(
 ///
 /// The body is one record, or as `application/x-ndjson` one in each line. All are appended, or none.
 /// Success means that a majority of the nodes has them on disk. The body may be compressed with gzip
-/// or deflate. A node with `api.unpack_json` takes `application/json` for a list of records.
+/// or deflate.
 #[cfg_attr(test, utoipa::path(
     post, path = "/v1/records", operation_id = "appendRecords",
     params(
@@ -123,7 +123,7 @@ pub(crate) async fn submit(
 ) -> Result<Json<v1::SubmitResponse>, Problem> {
     let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
     let begun = Instant::now();
-    let format = Format::of(&headers, params.lines, context.intake.unpacks_json)?;
+    let format = Format::of(&headers, params.lines)?;
     let values = format.records(body, context.intake.limits.request_records_max)?;
     let submit = |operations| {
         submission_of(&headers, operations, params.wait, context.deadline(params.timeout))

@@ -69,7 +69,7 @@ fn accept_means_what_http_says() {
 #[test]
 fn the_content_type_says_what_a_body_is() {
     let of = |body: &'static [u8], kind: &str| {
-        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), false, false);
+        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), false);
         let records = format.and_then(|format| format.records(Bytes::from_static(body), 10));
         records.map_err(|problem| problem.into_response().status().as_u16())
     };
@@ -108,7 +108,7 @@ fn the_content_type_says_what_a_body_is() {
 #[test]
 fn the_encoding_of_lines_is_followed_or_named() {
     let of = |body: &[u8], kind: &str| {
-        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), true, false).ok()?;
+        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), true).ok()?;
         let (records, warnings) =
             crate::service::warnings::collect(|| format.records(body.to_vec().into(), 9));
         Some((records.ok()?.join(&b'|'), warnings.concat()))
@@ -135,21 +135,19 @@ fn the_encoding_of_lines_is_followed_or_named() {
 }
 
 #[test]
-fn lines_and_unpacking_apply_only_to_their_types() {
-    let count = |kind: &str, has_lines, unpacks_json| {
-        let format =
-            Format::of(&with(&[("content-type", kind.as_bytes())]), has_lines, unpacks_json);
+fn only_text_is_split_into_lines() {
+    let count = |kind: &str, has_lines| {
+        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), has_lines);
         let records = format.and_then(|format| format.records("[1,\n2,3]".into(), 10));
         records.map(|records| records.len()).ok()
     };
     for text in ["", "text/plain", "application/x-www-form-urlencoded"] {
-        assert_eq!((count(text, true, false), count(text, false, true)), (Some(2), Some(1)));
+        assert_eq!((count(text, true), count(text, false)), (Some(2), Some(1)));
     }
-    assert_eq!(count("application/octet-stream", true, false), None);
-    assert_eq!(count("application/json", true, false), None);
-    assert_eq!(count("application/json", false, false), Some(1));
-    assert_eq!(count("application/json", false, true), Some(3));
-    assert_eq!(count("application/cloudevents+json", false, true), Some(1));
+    assert_eq!(count("application/octet-stream", true), None);
+    assert_eq!(count("application/json", true), None);
+    assert_eq!(count("application/json", false), Some(1));
+    assert_eq!(count("application/cloudevents+json", false), Some(1));
 }
 
 fn refusal<T: serde::de::DeserializeOwned>(query: &str) -> Option<String> {

@@ -239,7 +239,7 @@ mod tests {
             let served = crate::port::serve(
                 listener,
                 None,
-                crate::service::Context::new(node, Limits::default(), false),
+                crate::service::Context::new(node, Limits::default()),
                 Origins::new(&config),
                 10,
                 &runtimes,

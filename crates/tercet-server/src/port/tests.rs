@@ -74,7 +74,7 @@ impl Port {
         let history = Arc::clone(&node.history);
         tokio::spawn(async move {
             let (context, origins) =
-                (crate::service::Context::new(node, limits, false), super::Origins::default());
+                (crate::service::Context::new(node, limits), super::Origins::default());
             super::serve(listener, None, context, origins, places, &runtimes, stop).await
         });
         Self { address, submits, history, running: Some(running), _progress: progress }

@@ -30,8 +30,6 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct Intake {
     pub(crate) limits: Limits,
-    /// See [`crate::ServerOptions::unpack_json`].
-    pub(crate) unpacks_json: bool,
     waiting_streams: Semaphore,
 }
 
@@ -43,8 +41,8 @@ pub(crate) fn too_large(what: &str, bytes_max: usize) -> ApiError {
 }
 
 impl Intake {
-    pub(super) const fn new(limits: Limits, unpacks_json: bool) -> Self {
-        Self { limits, unpacks_json, waiting_streams: Semaphore::const_new(WAITING_STREAMS_MAX) }
+    pub(super) const fn new(limits: Limits) -> Self {
+        Self { limits, waiting_streams: Semaphore::const_new(WAITING_STREAMS_MAX) }
     }
 }
 

@@ -70,8 +70,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(node: NodeHandle, limits: Limits, unpacks_json: bool) -> Self {
-        let intake = Arc::new(Intake::new(limits, unpacks_json));
+    pub(crate) fn new(node: NodeHandle, limits: Limits) -> Self {
+        let intake = Arc::new(Intake::new(limits));
         let fanout = Fanout::new(node.clone());
         let freshness = Freshness::start(node.clone());
         let dispatchers = Dispatchers::new(node.clone());

@@ -90,9 +90,6 @@ pub(crate) struct ServeArgs {
     /// the node by the host names of these origins
     #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]
     pub(crate) origins: Vec<String>,
-    /// Take a body of application/json for a list of records or one value, as release 0.1.0 did
-    #[arg(long, env = "TERCET_UNPACK_JSON", value_parser = BoolishValueParser::new())]
-    pub(crate) unpack_json: bool,
     /// Listen beyond this machine without a secret: anyone who can reach the node can read, append,
     /// and pretend to be a node
     #[arg(long, env = "TERCET_INSECURE", value_parser = BoolishValueParser::new())]
@@ -150,9 +147,6 @@ pub(crate) struct ServeArgs {
     /// Lab: initial rule of the gate that filters messages to peers, such as "cut 2"
     #[arg(long, requires = "lab", value_name = "RULE", hide = true)]
     pub(crate) lab_gate: Vec<String>,
-    /// Has no effect
-    #[arg(long, env = "TERCET_API_THREADS", value_name = "COUNT", hide = true)]
-    pub(crate) api_threads: Option<usize>,
     /// For a node that a parent process runs: stop when standard input ends, and form a new cluster unasked
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

@@ -9,6 +9,7 @@ mod clients;
 mod compaction;
 mod config_check;
 mod doctor;
+mod early_trace;
 mod form;
 mod groups;
 mod import;

@@ -14,7 +14,8 @@ use tercet_lab::trace::{Entry, Item, Recorder, Slot, State, to_text};
 use tercet_lab::{Failure, Progress};
 use tercet_sim::swarm::Outcome;
 
-use crate::{compat, output};
+use super::early_trace::{early_trace, is_early_trace};
+use crate::output;
 
 /// The number of lines that are shown without `--whole`, counted from the end.
 const BEFORE: usize = 40;
@@ -188,9 +189,8 @@ const TRACE_BYTES_MAX: u64 = 128 << 20;
 /// Reads the lines of a trace. There is at least one.
 fn read(path: &Path) -> anyhow::Result<Vec<Item>> {
     let text = tercet_text::read_file(path, TRACE_BYTES_MAX).map_err(anyhow::Error::msg)?;
-    if compat::is_early_trace(&text) {
-        return compat::early_trace(&text)
-            .map_err(|why| anyhow::anyhow!("{}:{why}", path.display()));
+    if is_early_trace(&text) {
+        return early_trace(&text).map_err(|why| anyhow::anyhow!("{}:{why}", path.display()));
     }
     let items = text
         .lines()

@@ -98,8 +98,6 @@ pub(super) struct NodeSection {
     pub(super) kafka_advertise: Option<String>,
     pub(super) kafka_shared: Option<bool>,
     pub(super) insecure: Option<bool>,
-    /// See [`crate::compat::API_THREADS`].
-    pub(super) api_threads: Option<usize>,
     #[serde(default, deserialize_with = "time")]
     pub(super) busy_poll: Option<Duration>,
 }
@@ -157,8 +155,6 @@ pub(super) struct RetentionSection {
 pub(super) struct ApiSection {
     #[serde(default)]
     pub(super) origins: Vec<String>,
-    #[serde(default)]
-    pub(super) unpack_json: bool,
 }
 
 #[derive(Deserialize, Debug, Default)]

@@ -15,7 +15,6 @@ use tercet_raft::Profile;
 use tercet_server::{LabConfig, Retention, Security, ServerConfig, ServerOptions};
 
 use crate::args::ServeArgs;
-use crate::compat;
 use crate::output::Failure;
 use crate::own_address::{instead_of, members_here};
 use crate::toml_file::{self, Report};
@@ -157,7 +156,6 @@ fn options(args: &ServeArgs, file: &File, report: &mut Report<'_>) -> ServerOpti
     let mut options = ServerOptions::default();
     options.cluster_id = args.cluster_id.or(id).or(pasted);
     options.forms_unasked = Some(args.stop_with_stdin || args.is_of_class);
-    options.unpack_json = args.unpack_json || file.api.unpack_json;
     options.kafka_listen =
         report.pick("node.kafka_listen", args.kafka_listen, file.node.kafka_listen);
     let advertised = file.node.kafka_advertise.clone();
@@ -187,9 +185,6 @@ fn combine(
     }
     if tls.ports != Ports::Both && tls.cert.is_none() {
         warnings.push("tls.ports has no effect without tls.cert".to_owned());
-    }
-    if args.api_threads.or(file.node.api_threads).is_some() {
-        warnings.push(compat::API_THREADS.to_owned());
     }
     let security = Security {
         secrets: file.cluster.secret,
@@ -395,23 +390,13 @@ size = "10GiB"
     }
 
     #[test]
-    fn api_threads_are_ignored_with_a_warning() {
-        let warnings = |text: &str, api_threads| {
-            all_of(text, ServeArgs { api_threads, ..ServeArgs::default() }).unwrap().2
-        };
-        assert!(warnings(FILE, None).is_empty());
-        assert_eq!(warnings(FILE, Some(4)), [compat::API_THREADS]);
-        let file = FILE.replace("[node]\n", "[node]\napi_threads = 0\n");
-        assert_eq!(warnings(&file, None), [compat::API_THREADS]);
-    }
-
-    #[test]
-    fn json_is_unpacked_only_on_request() {
-        let unpacks = |text: &str, unpack_json| {
-            all_of(text, ServeArgs { unpack_json, ..ServeArgs::default() }).unwrap().1.unpack_json
-        };
-        assert!(!unpacks(FILE, false) && unpacks(FILE, true));
-        assert!(unpacks(&FILE.replace("[api]\n", "[api]\nunpack_json = true\n"), false));
+    fn a_removed_key_is_refused_like_any_unknown_one() {
+        for (table, key, value) in [("node", "api_threads", "4"), ("api", "unpack_json", "true")] {
+            let header = format!("[{table}]\n");
+            let file = FILE.replace(&header, &format!("{header}{key} = {value}\n"));
+            let error = all_of(&file, ServeArgs::default()).unwrap_err().to_string();
+            assert!(error.contains(&format!("unknown field `{key}`, expected")), "{error}");
+        }
     }
 
     #[test]

@@ -378,3 +378,11 @@ fn a_relative_path_of_the_data_begins_at_the_file() -> anyhow::Result<()> {
         ],
     )
 }
+
+#[test]
+fn a_trace_of_the_first_release_is_shown() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let trace = "{\"script\":\"my.lab\",\"seed\":7}\n{\"line\":2,\"step\":\"crash n1\"}\n";
+    std::fs::write(dir.path().join("my.trace"), trace)?;
+    expect(dir.path(), &[], &[("tercet lab show my.trace", "my.lab, seed 7\n   2  crash n1\n")])
+}

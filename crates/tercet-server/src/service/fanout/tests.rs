@@ -89,7 +89,7 @@ impl Node {
                 answering.answer(command);
             }
         });
-        let context = Context::new(node, Limits::default(), false);
+        let context = Context::new(node, Limits::default());
         Self { context, condition, driver, name: name.parse().unwrap() }
     }
 

@@ -1,14 +1,9 @@
-//! What only the files and flags of release 0.1.0 need: a setting without an effect, and a reader
-//! of its traces.
+//! Reads the traces of release 0.1.0, which have a format of their own.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use tercet_lab::trace::{Event, Item, Micros};
-
-/// The warning for a setting that is accepted and ignored.
-pub(crate) const API_THREADS: &str = "node.api_threads, --api-threads and TERCET_API_THREADS have no \
-    effect, because a node always serves clients on two threads: take the setting out";
 
 /// A line of such a trace. Its keys say what it is.
 #[derive(Deserialize)]
