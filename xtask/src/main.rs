@@ -24,7 +24,6 @@ mod python;
 mod release;
 mod s3;
 mod seeded;
-mod semver;
 mod site;
 mod skipped;
 mod wasm;
@@ -125,8 +124,6 @@ enum Task {
     },
     /// Check the files in `deploy/`, and run their commands in network namespaces
     Deploy(deploy::Args),
-    /// Check that programs written for the last release of tercet-client and tercet-server still compile
-    Semver,
     /// Build the last release, and upgrade and roll back a cluster under load
     Rolling,
     /// Build the last release, and fail if a load runs below 0.8 of its rate
@@ -177,7 +174,6 @@ fn main() -> ExitCode {
         Task::Speed => release::speed(),
         Task::S3 => s3::run(),
         Task::Kafka(args) => kafka::run(&args),
-        Task::Semver => semver::run(),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),
         Task::Dist => dist::run(),

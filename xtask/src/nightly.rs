@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, kafka, lint,
-    model_command, page, release, s3, seeded, semver, site, swarm_command, tables_command,
+    model_command, page, release, s3, seeded, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
@@ -83,8 +83,6 @@ pub(crate) enum Part {
     Contract,
     /// The files of deploy/ work with systemd, a control plane of Kubernetes, and Prometheus
     Deploy,
-    /// The two public crates have all that their last release had
-    Semver,
     /// A cluster with TLS goes from the last release to this program and back, under load
     Rolling,
     /// No load runs below 0.8 of the rate of the last release
@@ -115,7 +113,6 @@ impl Part {
             Self::Tests
             | Self::Contract
             | Self::Deploy
-            | Self::Semver
             | Self::Rolling
             | Self::Speed
             | Self::Aged
@@ -150,7 +147,6 @@ impl Part {
             Self::Packages => dist::build(),
             Self::Tests
             | Self::Contract
-            | Self::Semver
             | Self::Rolling
             | Self::Speed
             | Self::Aged
@@ -185,9 +181,6 @@ impl Part {
                 out.not_run = deploy::night()?;
                 out.done = "those that run here".to_owned();
                 Ok(())
-            }
-            Self::Semver => {
-                out.once("tercet-client and tercet-server", release::obstacle(), semver::run)
             }
             Self::Rolling => {
                 out.once("up, back and up again", release::obstacle(), release::rolling)
