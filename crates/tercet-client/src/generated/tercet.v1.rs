@@ -29,8 +29,7 @@ pub struct SubmitRequest {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// An id of 1 to 64 characters that the user chooses. The log remembers it for at least ten
-    /// minutes. `Submit` also takes 16 bytes that are not UTF-8, the `request_id` of release 0.1.0, as
-    /// the key of their 32 lower-case hex digits.
+    /// minutes.
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
     /// The sequence number that the first record must get. Otherwise nothing is appended.
@@ -532,7 +531,7 @@ pub struct StreamInfo {
     /// The stored positions, by name.
     #[prost(message, repeated, tag = "7")]
     pub consumers: ::prost::alloc::vec::Vec<ConsumerInfo>,
-    /// The number of records that the stream holds. Release 0.2.0 leaves it out, and has no holes.
+    /// The number of records that the stream holds.
     #[prost(uint64, optional, tag = "8")]
     pub records: ::core::option::Option<u64>,
     /// It is absent unless the stream is compacted, or has holes from the time when it was.
@@ -666,7 +665,7 @@ pub mod change_stream_request {
 pub struct ChangeStreamResponse {
     #[prost(uint64, tag = "1")]
     pub stream_id: u64,
-    /// It is false on release 0.2.0, which ignores the fields `compaction` and `partitions`.
+    /// Always true. The Rust client of release 0.4.0 fails without it.
     #[prost(bool, tag = "2")]
     pub knows_compaction: bool,
 }
@@ -1322,7 +1321,7 @@ pub struct ReadEntriesRequest {
     #[prost(uint64, optional, tag = "2")]
     pub follow_ms: ::core::option::Option<u64>,
     /// If true, nothing is read: the client reports that its backup has caught up and is durable. The node
-    /// shows the time of the last report as a metric. Release 0.2.0 ignores this field.
+    /// shows the time of the last report as a metric.
     #[prost(bool, tag = "3")]
     pub report_stored: bool,
 }
@@ -1566,16 +1565,16 @@ pub struct StatusResponse {
     /// Whether the disk has no space even for a vote.
     #[prost(bool, tag = "37")]
     pub unwritable: bool,
-    /// The version of the cluster, which decides what its nodes write. Release 0.1.1 says 0, and means 1.
+    /// The version of the cluster, which decides what its nodes write.
     #[prost(uint32, tag = "38")]
     pub cluster_version: u32,
-    /// The newest version of a cluster that this node's program speaks. Release 0.1.1 says 0, and means 1.
+    /// The newest version of a cluster that this node's program speaks.
     #[prost(uint32, tag = "39")]
     pub cluster_version_max: u32,
     /// The lines of the lab's language that end `lab_faults`, such as `heal`.
     #[prost(string, repeated, tag = "40")]
     pub lab_remedies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The variant of Raft that this node runs: modern or paper. Empty from release 0.1.1.
+    /// The variant of Raft that this node runs: modern or paper.
     #[prost(string, tag = "41")]
     pub profile: ::prost::alloc::string::String,
     /// The free space of the disk with the data directory, in bytes, if it is known.
