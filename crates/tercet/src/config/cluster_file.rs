@@ -24,7 +24,7 @@ impl ClusterFile {
     /// Says what is wrong in the file.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let content = text_of(path)?;
-        let (file, report) = parse(&content, Some(path));
+        let (file, report) = parse(&content, Some(path))?;
         report.finish(Some(path)).map_err(|why| Failure::new(2, why))?;
         Ok(Self { path: path.to_owned(), file })
     }

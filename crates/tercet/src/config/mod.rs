@@ -17,7 +17,7 @@ use tercet_server::{LabConfig, Retention, Security, ServerConfig, ServerOptions}
 use crate::args::ServeArgs;
 use crate::output::Failure;
 use crate::own_address::{instead_of, members_here};
-use crate::toml_file::{self, Report};
+use crate::toml_file::{self, Report, parse_toml};
 pub(crate) use cluster_file::ClusterFile;
 use file::{File, Member, Ports};
 pub(crate) use values::{
@@ -73,9 +73,13 @@ fn join_pasted(mut content: String) -> String {
     content
 }
 
-/// Parses the text of a configuration file. The report has everything that is wrong with it.
-fn parse<'a>(content: &'a str, path: Option<&Path>) -> (File, Report<'a>) {
-    let (file, mut report) = Report::of::<File>(content);
+/// Parses the text of a configuration file, and begins the report on its settings.
+fn parse<'a>(content: &'a str, path: Option<&Path>) -> Result<(File, Report<'a>), Failure> {
+    let file: File = parse_toml(content).map_err(|why| {
+        let place = path.map_or(String::new(), |path| format!("{}:", path.display()));
+        Failure::new(2, format!("{place}{why}"))
+    })?;
+    let mut report = Report::new(content);
     if let Some(path) = path.filter(|_| !file.cluster.secret.is_empty())
         // A mounted secret often belongs to root, and is shared by a group.
 && has_permissions(path, 0o007)
@@ -83,13 +87,14 @@ fn parse<'a>(content: &'a str, path: Option<&Path>) -> (File, Report<'a>) {
         let why = format!("other users can read this secret: chmod 600 {}", path.display());
         report.add(&["cluster.secret"], why);
     }
-    (file, report)
+    Ok((file, report))
 }
 
 /// Returns the configuration of a node from the flags, the file and the defaults.
 ///
 /// # Errors
-/// Names everything that is wrong, each with its line in the file.
+/// Names the first value that cannot be read, or else all that is wrong with the settings. Each error has
+/// its line in the file.
 pub(crate) fn server_config(args: &ServeArgs) -> anyhow::Result<ServerConfig> {
     with_warnings(args).map(|(config, ..)| config)
 }
@@ -97,7 +102,7 @@ pub(crate) fn server_config(args: &ServeArgs) -> anyhow::Result<ServerConfig> {
 /// Returns whether the node's number is not given, and no member has an address of this machine yet.
 pub(crate) fn awaits_member(args: &ServeArgs) -> bool {
     let content = args.config.as_deref().and_then(|path| text_of(path).ok()).unwrap_or_default();
-    let (file, report) = parse(&content, args.config.as_deref());
+    let Ok((file, report)) = parse(&content, args.config.as_deref()) else { return false };
     let listed = file.cluster.node.into_iter().map(|member| (*member.id.get_ref(), member.peer));
     let members = args.cluster.clone().unwrap_or_else(|| listed.collect());
     args.id.or(file.node.id).is_none()
@@ -113,7 +118,7 @@ pub(crate) fn with_warnings(
 ) -> anyhow::Result<(ServerConfig, ServerOptions, Vec<String>)> {
     let path = args.config.as_deref();
     let content = path.map_or(Ok(String::new()), text_of)?;
-    let (file, mut report) = parse(&content, path);
+    let (file, mut report) = parse(&content, path)?;
     let mut warnings = Vec::new();
     let mut options = options(args, &file, &mut report);
     let kafka_addresses = file.cluster.kafka_addresses();
@@ -131,11 +136,11 @@ pub(crate) fn with_warnings(
 /// Returns the contents of a configuration file and of the files that it names, to notice a change.
 pub(crate) fn contents(path: &Path) -> Vec<Vec<u8>> {
     let content = text_of(path).unwrap_or_default();
-    let named = parse(&content, None).0.tls.paths(Some(path)).into_iter().flatten();
+    let file: File = parse_toml(&content).unwrap_or_default();
+    let named = file.tls.paths(Some(path)).into_iter().flatten();
     named
-        .map(|path| tercet_text::read_file_lossy(&path, 4 << 20).unwrap_or_default())
-        .chain([content])
-        .map(String::into_bytes)
+        .map(|path| tercet_text::read_bytes(&path, 4 << 20).unwrap_or_default())
+        .chain([content.into_bytes()])
         .collect()
 }
 
@@ -209,7 +214,7 @@ fn combine(
     }
     let members = report.pick("cluster.node", args.cluster.clone(), Some(members));
     let members = members.unwrap_or_default();
-    // This node's own entry may be one that could not be read.
+    // This node's own entry may be one that a second with its number has replaced.
     let is_incomplete = report.is_unknown("cluster.node");
     if members.is_empty() {
         let why = "which nodes are there? Say --cluster 1=host1:7201,2=host2:7201,3=host3:7201, or \
@@ -506,28 +511,37 @@ size = "10GiB"
     }
 
     #[test]
-    fn everything_that_is_wrong_is_named_with_its_line() {
+    fn the_first_value_that_cannot_be_read_is_named_with_its_line() {
+        let mut wrong = FILE.to_owned();
+        // Each mistake stands before those that the file has already.
+        for (old, new, why) in [
+            ("\"20ms\"", "\"soon\"", "20: \"soon\" is not a duration"),
+            ("data = ", "dat = ", "16: unknown field `dat`, expected one of `id`, `data`"),
+            ("peer = \"127.0.0.1:7202\"", "peer = 7202", "10: invalid type: integer"),
+        ] {
+            wrong = wrong.replace(old, new);
+            let errors = errors(&wrong);
+            assert!(errors.len() == 1 && errors[0].starts_with(why), "{new}: {errors:?}");
+        }
+    }
+
+    #[test]
+    fn all_wrong_settings_of_a_readable_file_are_named() {
         let wrong = FILE
-            .replace("peer = \"127.0.0.1:7202\"", "peer = 7202")
-            .replace("data = ", "dat = ")
             .replace("listen = \"127.0.0.1:7101\"", "listen = \"0.0.0.0:7101\"")
-            .replace("\"20ms\"", "\"soon\"")
-            .replace("64KiB", "64 bananas")
             .replace("https://app.example", "app.example");
         let errors = errors(&wrong);
-        let expected = [
-            "10: invalid type: integer",
-            "16: unknown field `dat`",
-            "17: listening on 0.0.0.0:7101",
-            "20: \"soon\" is not a duration",
-            "23: \"64 bananas\" is not a size",
-            "25: \"app.example\" is no origin",
-        ];
-        assert_eq!(errors.len(), expected.len(), "{errors:#?}");
-        for (error, expected) in errors.iter().zip(expected) {
-            assert!(error.starts_with(expected), "{error}");
+        assert_eq!(errors.len(), 2, "{errors:?}");
+        assert!(errors[0].starts_with("17: listening on 0.0.0.0:7101"), "{errors:?}");
+        assert!(errors[1].starts_with("25: \"app.example\" is no origin"), "{errors:?}");
+    }
+
+    #[test]
+    fn a_line_that_cannot_be_parsed_is_not_quoted() {
+        for line in ["secret = hunter2", "secret = \"hunter2", "secrt = \"hunter2\""] {
+            let errors = errors(&format!("[cluster]\n{line}\n"));
+            assert!(errors[0].starts_with("2: ") && !errors[0].contains("hunter2"), "{errors:?}");
         }
-        assert!(errors[1].ends_with("Did you mean \"data\"?"), "{}", errors[1]);
     }
 
     #[test]
@@ -550,8 +564,6 @@ size = "10GiB"
         let own =
             errors("[[cluster.node]]\nid = 1\npeer = \"127.0.0.1:1\"\nclient = \"a:99999\"\n");
         assert!(own.len() == 1 && own[0].starts_with("4: "), "{own:?}");
-        let far = errors("[node]\nxyzzyplugh = 1\n");
-        assert!(!far.concat().contains("Did you mean"), "{far:?}");
     }
 
     #[test]
@@ -655,12 +667,10 @@ size = "10GiB"
     }
 
     #[test]
-    fn only_the_first_errors_are_looked_for() {
-        let unknown: String = (0..5000).map(|number| format!("key{number} = 1\n")).collect();
-        let errors = errors(&format!("{FILE}{unknown}"));
-        assert!(errors.len() == 21 && errors[20].contains("further errors"), "{errors:?}");
+    fn only_the_first_errors_are_shown() {
         let again = "[[cluster.node]]\nid = 1\npeer = \"127.0.0.1:1\"\n".repeat(5000);
-        assert_eq!(self::errors(&again).len(), 21);
+        let errors = errors(&again);
+        assert!(errors.len() == 21 && errors[20].contains("further errors"), "{errors:?}");
     }
 
     #[test]

@@ -126,7 +126,7 @@ fn a_wrong_configuration_is_refused() {
                 [node]\nid = 1\ndata = \"n1\"\nlisten = \"127.0.0.1:7101\"\n";
     assert!(check("good.toml", good).status.success());
     for (change, words) in [
-        (("listen", "lisen"), ["wrong.toml:9", "Did you mean \"listen\""]),
+        (("listen", "lisen"), ["wrong.toml:9", "`listen`"]),
         (("id = 1\ndata", "id = \"one\"\ndata"), ["wrong.toml:7", "invalid type"]),
         (("[node]", "[node"), ["wrong.toml:6", "]"]),
         (("127.0.0.1:7101", "0.0.0.0:7101"), ["--insecure", "tercet init"]),
