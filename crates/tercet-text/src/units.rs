@@ -22,14 +22,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if trimmed != "0" && !trimmed.is_empty() && trimmed.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("{}: it needs a unit", bad()));
     }
-    // In `1h 30M` the writer means minutes. Only years come before months.
-    let mut units = trimmed.split(|c: char| !c.is_alphabetic()).filter(|unit| !unit.is_empty());
-    if units.find(|unit| !unit.starts_with(['y', 'Y'])).is_some_and(|first| first != "M")
-        && units.any(|unit| unit == "M")
-    {
+    if has_doubtful_months(trimmed) {
         return Err(format!("{}: write min for minutes, or months", bad()));
     }
-    let (mut sum, mut rest) = (Duration::ZERO, trimmed);
+    let mut sum = Duration::ZERO;
+    let mut rest = trimmed;
     // The terms are added here, because humantime panics on a sum of 2^64 seconds.
     loop {
         let (number, after) = split(rest, |c| c.is_ascii_digit() || c == '.');
@@ -43,7 +40,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             }
             Err(_) => return Err(bad()),
         };
-        (sum, rest) = (sum.saturating_add(term), after);
+        sum = sum.saturating_add(term);
+        rest = after;
         if rest.is_empty() {
             return Ok(sum.min(FOREVER));
         }
@@ -51,6 +49,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             return Err(bad());
         }
     }
+}
+
+/// Returns whether `M` follows a smaller unit. In `1h 30M` the writer means minutes, and `humantime`
+/// would read months.
+fn has_doubtful_months(text: &str) -> bool {
+    let units = text.split(|c: char| !c.is_alphabetic()).filter(|unit| !unit.is_empty());
+    let mut after_years = units.skip_while(|unit| unit.starts_with(['y', 'Y']));
+    after_years.next().is_some_and(|first| first != "M") && after_years.any(|unit| unit == "M")
 }
 
 /// Replaces a decimal comma in the first number. Refuses one that may separate thousands.
