@@ -30,11 +30,10 @@ export async function readFile(file) {
 
 /** @param {Uint8Array} bytes */
 function decoded(bytes) {
-  const encoding = bytes[0] === 0xff ? 'utf-16le' : bytes[0] === 0xfe ? 'utf-16be' : 'utf-8'
   try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes)
+    return new TextDecoder('utf-8', { fatal: true }).decode(bytes)
   } catch {
-    throw new Error('It is no text in UTF-8 or UTF-16.')
+    throw new Error('It is no text in UTF-8: save it as UTF-8.')
   }
 }
 

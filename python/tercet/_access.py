@@ -5,7 +5,6 @@ connection, which carries no request, fetches the authority's certificate. If th
 fingerprint, it is the only one that later connections trust.
 """
 
-import codecs
 import hashlib
 import os
 import re
@@ -121,8 +120,11 @@ def _read_url_file(path: str) -> str:
             data = file.read(_URL_FILE_BYTES_MAX)
     except OSError as error:
         raise ValueError(f"TERCET_URL_FILE names no file that can be read: {error}") from error
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        # The exception holds the bytes, and so the token.
+        raise ValueError("the file of TERCET_URL_FILE is not UTF-8: save it as UTF-8") from None
 
 
 def _own_pki() -> ssl.SSLContext | None:

@@ -96,7 +96,15 @@ def test_arguments_of_the_wrong_type(client):
     client(tls=False)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_url_file_in_another_encoding_is_refused(monkeypatch, tmp_path):
+    monkeypatch.setenv("TERCET_URL_FILE", str(tmp_path / "url"))
+    (tmp_path / "url").write_text("tercet://hunter2@file:1\r\n", "utf-16")
+    with pytest.raises(ValueError, match="save it as UTF-8") as refusal:
+        Access.from_environment()
+    assert "hunter2" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_the_precedence_of_the_variables(monkeypatch, tmp_path, encoding):
     assert Access.from_environment().addresses[0] == "127.0.0.1:7101"
     monkeypatch.setenv("TERCET_URL", "")

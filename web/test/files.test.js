@@ -13,7 +13,7 @@ test('the trace of every scenario is accepted', async () => {
 })
 
 test('files from Windows are read', async () => {
-  assert.deepEqual(await read('A.LAB', Buffer.from('\ufeffsay "ä"', 'utf16le')), { script: 'say "ä"' })
+  assert.deepEqual(await read('A.LAB', '\ufeffsay "ä"'), { script: 'say "ä"' })
   const text = module.simulate('title "t"\ncluster n1\nrun 1s').replaceAll('\n', '\r\n')
   assert.equal((await read('a.trace', `\ufeff${text}`)).trace.title, 't')
 })
@@ -24,6 +24,7 @@ test('a file that cannot be played is refused with the reason', async () => {
     ['a.pdf', 'x', /end with .lab or .trace/],
     ['a.lab', ' \n', /empty/],
     ['a.lab', new Uint8Array([0x80, 0x81]), /no text/],
+    ['a.lab', Buffer.from('\ufeffsay "ä"', 'utf16le'), /save it as UTF-8/],
     ['a.lab', new Uint8Array(2 ** 20 + 1), /larger than 1 MiB/],
     ['a.trace', new Uint8Array(2 ** 25 + 1), /larger than 32 MiB/],
     ['a.trace', `${head}{"kind":"sta`, /Line 3 is no JSON object/],
