@@ -132,7 +132,7 @@ impl fmt::Debug for Access {
 /// digits.
 pub fn fingerprint(certificate: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, certificate);
-    digest.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+    tercet_text::show_hex(&digest.as_ref()[..16])
 }
 
 /// Returns the name that all nodes of a cluster have in their certificates. A client asks for it

@@ -80,14 +80,14 @@ impl Pki {
 
 /// Returns all objects of one kind in a file, and at least one.
 fn read_pem<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, String> {
-    let shown = path.display();
-    // The text around the objects may be in any encoding.
-    let text = tercet_text::read_file_lossy(path, PEM_BYTES_MAX)?;
-    // Files that were joined have a mark before each of their parts.
-    let text = text.replace(tercet_text::BOM, "");
+    let missing = format!("{} has no {what} in the PEM format", path.display());
+    let bytes = tercet_text::read_bytes(path, PEM_BYTES_MAX)?;
+    let text = tercet_text::decode(&bytes)
+        .map_err(|why| format!("{missing} that can be read. If it is text, {why}"))?;
+    // In files that were joined, the parser would silently skip an object behind a byte order mark.
+    let text = text.replace('\u{feff}', "");
     let all = T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>().ok();
-    all.filter(|all| !all.is_empty())
-        .ok_or_else(|| format!("{shown} has no {what} in the PEM format"))
+    all.filter(|all| !all.is_empty()).ok_or(missing)
 }
 
 /// Returns the name that a certificate must have to be valid at an address (`host:port`).
@@ -162,11 +162,13 @@ mod tests {
             (marked.clone().into_bytes(), 1),
             (marked.repeat(2).into_bytes(), 2),
             (marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), 1),
-            ([b"subject=M\xfcller\n", pem.as_bytes()].concat(), 1),
         ] {
             std::fs::write(&file, bytes).unwrap();
             let read: Vec<CertificateDer<'_>> = read_pem(file.path(), "certificate").unwrap();
             assert_eq!(read, vec![CertificateDer::from(vec![1, 2, 3]); count]);
         }
+        std::fs::write(&file, [b"subject=M\xfcller\n", pem.as_bytes()].concat()).unwrap();
+        let why = read_pem::<CertificateDer<'_>>(file.path(), "certificate").unwrap_err();
+        assert!(why.ends_with("line 1 is not UTF-8: save it as UTF-8"), "{why}");
     }
 }

@@ -1,36 +1,26 @@
 //! Turns the bytes that editors and shells save into text.
+//!
+//! `encoding_rs` does that in one call, and follows a byte order mark. Nothing here guesses: what is
+//! malformed is refused.
 
 use std::borrow::Cow;
-use std::env::VarError;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
 
-use crate::show_size;
-
-/// The byte order mark of UTF-8.
-pub const BOM: &str = "\u{feff}";
+use crate::{LineError, show_size};
 
 /// The reason why bytes are not text.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotText {
-    /// The bytes are in an encoding with this name, which is not read here.
-    #[error("it is written in {0}: save it as UTF-8")]
-    Wide(&'static str),
-    /// The line with this number, from 1, has bytes that UTF-8 does not allow.
-    #[error("line {0} is not UTF-8, but perhaps Windows-1252 or Latin-1: save it as UTF-8")]
-    NotUtf8(usize),
-    /// The bytes are not valid in the encoding that they claim to have.
-    #[error("it says that it is written in {0}, and is not: send UTF-8")]
-    Malformed(&'static str),
-    /// The bytes are valid UTF-8, and mean something else in the encoding that they claim to have.
-    #[error("it reads as UTF-8, but declares another encoding: send and declare UTF-8")]
-    Ambiguous,
-    /// No encoding has the declared name.
-    #[error("its character set is unknown: send UTF-8")]
-    UnknownCharset,
+#[error("line {line} is not {encoding}: save it as UTF-8")]
+pub struct NotText {
+    /// The number of the malformed line, from 1.
+    pub(crate) line: usize,
+    /// The encoding that the byte order mark names, or else UTF-8.
+    pub(crate) encoding: &'static str,
 }
 
 /// Returns whether bytes begin with the byte order mark of UTF-8 or UTF-16.
@@ -38,52 +28,17 @@ pub fn has_bom(bytes: &[u8]) -> bool {
     Encoding::for_bom(bytes).is_some()
 }
 
-/// Names the encoding of text whose first characters are ASCII with zero bytes between them.
-pub(crate) const fn wide(bytes: &[u8]) -> Option<&'static str> {
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some("UTF-32"),
-        [0xff, 0xfe, 1..0x80, 0, ..] | [0xfe, 0xff, 0, 1..0x80, ..] => Some("UTF-16"),
-        [1..0x80, 0, 1..0x80, 0, ..] | [0, 1..0x80, 0, 1..0x80, ..] => {
-            Some("UTF-16 without a byte order mark")
-        }
-        _ => None,
-    }
-}
-
 /// Decodes UTF-8, or UTF-16 with a byte order mark. The result has no mark, and the same line ends.
 ///
 /// # Errors
-/// The bytes are in another encoding.
+/// The bytes are malformed.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    decode_as(bytes, None)
-}
-
-/// Does the same as [`decode`] for bytes whose sender has named a character set. A byte order mark
-/// overrides that name, as in browsers.
-///
-/// # Errors
-/// The character set is unknown, or the bytes are not in it.
-pub fn decode_as<'a>(bytes: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, str>, NotText> {
-    let (encoding, mark) = match (Encoding::for_bom(bytes), charset) {
-        (Some(marked), _) => marked,
-        (None, None) => (UTF_8, 0),
-        (None, Some(name)) => {
-            let named = Encoding::for_label_no_replacement(name.as_bytes());
-            (named.ok_or(NotText::UnknownCharset)?, 0)
-        }
-    };
-    let is_utf16 = [UTF_16LE, UTF_16BE].contains(&encoding);
-    if let Some(name) = wide(bytes).filter(|name| !is_utf16 || *name == "UTF-32") {
-        return Err(NotText::Wide(name));
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        let line = line_with(&text, char::REPLACEMENT_CHARACTER).unwrap_or(1);
+        return Err(NotText { line, encoding: encoding.name() });
     }
-    let bytes = &bytes[mark..];
-    if encoding == UTF_8 {
-        return std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
-            NotText::NotUtf8(bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count())
-        });
-    }
-    let text = encoding.decode_without_bom_handling_and_without_replacement(bytes);
-    text.ok_or(NotText::Malformed(encoding.name()))
+    Ok(text)
 }
 
 /// Reads a text file of at most `bytes_max` bytes. All lines of the result end with `\n` alone.
@@ -91,62 +46,52 @@ pub fn decode_as<'a>(bytes: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, s
 /// # Errors
 /// Returns a sentence that begins with the path.
 pub fn read_file(path: &Path, bytes_max: u64) -> Result<String, String> {
-    read_with(path, bytes_max, decode)
+    let bytes = read_bytes(path, bytes_max)?;
+    let text = decode(&bytes).map_err(|why| unreadable(path, why))?;
+    let text = text.replace("\r\n", "\n");
+    // An editor shows a line break there. A comment before it would swallow the lines after it.
+    if let Some(line) = line_with(&text, '\r') {
+        return Err(unreadable(path, LineError::CarriageReturn(line)));
+    }
+    Ok(text)
 }
 
-/// Does the same as [`read_file`] for a format of which only ASCII counts. Bytes that are not UTF-8 are
-/// replaced.
+/// Reads a file of at most `bytes_max` bytes.
 ///
 /// # Errors
 /// Returns a sentence that begins with the path.
-pub fn read_file_lossy(path: &Path, bytes_max: u64) -> Result<String, String> {
-    read_with(path, bytes_max, |bytes| match decode(bytes) {
-        Err(NotText::NotUtf8(_)) => Ok(String::from_utf8_lossy(bytes)),
-        decoded => decoded,
-    })
-}
-
-fn read_with(
-    path: &Path,
-    bytes_max: u64,
-    decode: fn(&[u8]) -> Result<Cow<'_, str>, NotText>,
-) -> Result<String, String> {
-    let failed = |why: String| format!("{}: cannot be read: {why}", path.display());
+pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
+    let file = File::open(path).map_err(|error| unreadable(path, error))?;
     let mut bytes = Vec::new();
     // A pipe or a device does not tell its length.
-    File::open(path)
-        .and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes))
-        .map_err(|error| failed(error.to_string()))?;
+    file.take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| unreadable(path, error))?;
     if bytes.len() as u64 > bytes_max {
-        let most = show_size(bytes_max);
-        return Err(failed(format!("such a file has at most {most}: is it the right one?")));
+        let why = format!("such a file has at most {}: is it the right one?", show_size(bytes_max));
+        return Err(unreadable(path, why));
     }
-    let text = decode(&bytes).map_err(|why| failed(why.to_string()))?;
-    Ok(with_line_feeds(&text))
+    Ok(bytes)
 }
 
-fn with_line_feeds(text: &str) -> String {
-    if !text.contains('\n') {
-        return text.replace('\r', "\n");
-    }
-    // A file that was converted twice has two carriage returns.
-    text.replace("\r\r\n", "\n").replace("\r\n", "\n")
-}
-
-/// Returns an environment variable without the mark and the spaces that a file around it may have
-/// left. An empty one counts as not set, as shells have it.
+/// Returns an environment variable as text, without the spaces around it. An empty one counts as not
+/// set, as shells have it.
 ///
 /// # Errors
 /// Returns a sentence if the value is not UTF-8.
 pub fn variable(name: &str) -> Result<Option<String>, String> {
-    match std::env::var(name) {
-        Ok(value) => {
-            let value = value.trim_start_matches(BOM).trim();
-            Ok((!value.is_empty()).then(|| value.to_owned()))
-        }
-        Err(VarError::NotPresent) => Ok(None),
-        Err(VarError::NotUnicode(_)) => Err(format!("{name} is not UTF-8: set it again")),
-    }
+    let bytes = std::env::var_os(name).unwrap_or_default().into_encoded_bytes();
+    let text = decode(&bytes).map_err(|_| format!("{name} is not UTF-8: set it again"))?;
+    let value = text.trim();
+    Ok((!value.is_empty()).then(|| value.to_owned()))
+}
+
+fn unreadable(path: &Path, why: impl Display) -> String {
+    format!("{}: cannot be read: {why}", path.display())
+}
+
+/// Returns the number of the first line that has a character, from 1.
+fn line_with(text: &str, wanted: char) -> Option<usize> {
+    let (before, _) = text.split_once(wanted)?;
+    Some(1 + before.matches('\n').count())
 }
 
 #[cfg(test)]
@@ -166,22 +111,16 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_named() {
+    fn malformed_text_is_refused_with_its_line() {
         let why = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
-        assert!(why(&utf16("paid", u16::to_le_bytes)).contains("UTF-16 without a byte order"));
-        assert!(why(&utf16("paid", u16::to_be_bytes)).contains("UTF-16 without a byte order"));
-        assert!(why(b"\xff\xfe\0\0p\0\0\0").contains("UTF-32"));
-        assert!(why(b"\xff\xfep\0a").contains("UTF-16LE, and is not"));
-        assert!(why(b"a\nb\nm\xfcller").starts_with("line 3 is not UTF-8"));
+        assert_eq!(why(b"a\nb\nm\xfcller"), "line 3 is not UTF-8: save it as UTF-8");
+        assert_eq!(why(b"\xff\xfep\0\n\0a"), "line 2 is not UTF-16LE: save it as UTF-8");
     }
 
     #[test]
-    fn a_declared_character_set_counts_unless_there_is_a_mark() {
-        assert_eq!(decode_as(b"m\xfcller", Some("ISO-8859-1")).unwrap(), "müller");
-        assert_eq!(decode_as("müller".as_bytes(), Some("utf8")).unwrap(), "müller");
-        assert_eq!(decode_as("\u{feff}ü".as_bytes(), Some("latin1")).unwrap(), "ü");
-        assert_eq!(decode_as(&utf16("paid", u16::to_be_bytes), Some("utf-16be")).unwrap(), "paid");
-        assert_eq!(decode_as(b"a", Some("klingon")), Err(NotText::UnknownCharset));
+    fn a_carriage_return_alone_ends_no_line() {
+        let why = read(b"a\r\n# a comment\rb\r", 100).unwrap_err();
+        assert!(why.contains("line 2 has a carriage return"), "{why}");
     }
 
     #[test]
@@ -196,15 +135,22 @@ mod tests {
 
         #[test]
         fn a_file_reads_the_same_however_it_was_saved(
-            text in "([a-z ä€🦀]{0,8}\n){0,5}",
-            end in prop::sample::select(vec!["\n", "\r\n", "\r", "\r\r\n"]),
+            text in "([a-z ä€🦀\u{fffd}]{0,8}\n){0,5}",
+            end in prop::sample::select(vec!["\n", "\r\n"]),
         ) {
             let saved = text.replace('\n', end);
-            let marked = format!("{BOM}{saved}");
+            let marked = format!("\u{feff}{saved}");
             let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| utf16(&marked, order));
             for bytes in wide.into_iter().chain([saved.into(), marked.into()]) {
                 prop_assert_eq!(&read(&bytes, 1000).unwrap(), &text);
             }
+        }
+
+        #[test]
+        fn bytes_without_a_mark_stay_exact_or_are_refused(bytes: Vec<u8>) {
+            prop_assume!(!has_bom(&bytes));
+            let decoded = decode(&bytes).ok();
+            prop_assert_eq!(decoded.as_deref(), str::from_utf8(&bytes).ok());
         }
     }
 }

@@ -10,9 +10,7 @@ mod units;
 mod value;
 mod visible;
 
-pub use encoding::{
-    BOM, NotText, decode, decode_as, has_bom, read_file, read_file_lossy, variable,
-};
+pub use encoding::{NotText, decode, has_bom, read_bytes, read_file, variable};
 pub use lines::{LineError, Lines};
 pub use time::{
     Time, interpret_time, interpret_zoned_time, parse_time, show_time, suspect_age_millis,

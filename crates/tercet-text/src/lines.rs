@@ -2,8 +2,9 @@
 
 use std::io::{self, BufRead, Read as _};
 
-use crate::encoding::{BOM, NotText, wide};
-use crate::show_size;
+use encoding_rs::{Encoding, UTF_8};
+
+use crate::{NotText, show_size};
 
 /// The lines of a stream. After an error of the stream itself, such as a timeout, the next call goes
 /// on with the same line.
@@ -40,7 +41,10 @@ pub enum LineError {
         /// The limit.
         bytes_max: usize,
     },
-    /// The stream is not in UTF-8.
+    /// The stream is in UTF-16, whose lines do not end at one byte.
+    #[error("it begins with the byte order mark of UTF-16: save it as UTF-8")]
+    Utf16,
+    /// A line is not UTF-8.
     #[error(transparent)]
     NotText(#[from] NotText),
     /// The line with this number has a carriage return that no line feed follows.
@@ -79,7 +83,7 @@ impl<R: BufRead> Lines<R> {
     /// Returns the bytes up to the next line feed, or `None` at the end.
     ///
     /// # Errors
-    /// The line is too long, or the stream is text in UTF-16, whose lines do not end at one byte.
+    /// The line is too long, or the stream begins with the byte order mark of UTF-16.
     pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, LineError> {
         self.splitter.next_bytes(&mut self.input)
     }
@@ -102,9 +106,11 @@ impl Splitter {
             return Ok(None);
         }
         self.count += 1;
-        // Without a mark, the zero bytes may be data.
-        if let Some(name) = wide(&line).filter(|_| self.count == 1 && line[0] >= 0xfe) {
-            return Err(NotText::Wide(name).into());
+        if self.count == 1
+            && let Some((encoding, _)) = Encoding::for_bom(&line)
+            && encoding != UTF_8
+        {
+            return Err(LineError::Utf16);
         }
         self.has_line_feed = line.pop_if(|last| *last == b'\n').is_some();
         if !self.has_line_feed && line.len() > self.bytes_max {
@@ -115,26 +121,24 @@ impl Splitter {
 
     fn next_text(&mut self, input: &mut dyn BufRead) -> Result<Option<String>, LineError> {
         let Some(mut line) = self.next_bytes(input)? else { return Ok(None) };
-        if self.count == 1 {
-            let is_marked = line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff");
-            let is_wide = is_marked || line.contains(&0);
-            if let Some(name) = wide(&line).or(is_wide.then_some("UTF-16")) {
-                return Err(NotText::Wide(name).into());
-            }
-            if line == BOM.as_bytes() && !self.has_line_feed {
+        if self.count == 1
+            && let Some((_, mark_length)) = Encoding::for_bom(&line)
+        {
+            line.drain(..mark_length);
+            if line.is_empty() && !self.has_line_feed {
                 // An editor has saved an empty file.
                 return Ok(None);
             }
-            if line.starts_with(BOM.as_bytes()) {
-                line.drain(..BOM.len());
-                self.had_bom = true;
-            }
+            self.had_bom = true;
         }
-        while line.pop_if(|last| *last == b'\r').is_some() {}
+        line.pop_if(|last| *last == b'\r');
         if line.contains(&b'\r') {
             return Err(LineError::CarriageReturn(self.count));
         }
-        Ok(Some(String::from_utf8(line).map_err(|_| NotText::NotUtf8(self.count))?))
+        // `decode` would take a mark out of each line, where it belongs to a value.
+        let malformed = NotText { line: self.count, encoding: UTF_8.name() };
+        let text = String::from_utf8(line).map_err(|_| malformed)?;
+        Ok(Some(text))
     }
 }
 
@@ -154,17 +158,15 @@ mod tests {
 
     #[test]
     fn text_from_windows_is_clean_or_refused_by_name() {
-        for saved in ["paid\nsent", "paid\r\nsent\r\n", "\u{feff}paid\nsent\n", "paid\r\r\nsent\r"]
-        {
+        for saved in ["paid\nsent", "paid\r\nsent\r\n", "\u{feff}paid\nsent\n", "paid\nsent\r"] {
             assert_eq!(texts(saved.as_bytes()).unwrap(), ["paid", "sent"], "{saved:?}");
         }
-        assert_eq!(texts(BOM.as_bytes()).unwrap(), [""; 0]);
+        assert_eq!(texts("\u{feff}".as_bytes()).unwrap(), [""; 0]);
         assert_eq!(texts("\u{feff}\n".as_bytes()).unwrap(), [""]);
+        assert_eq!(texts("a\n\u{feff}b".as_bytes()).unwrap(), ["a", "\u{feff}b"]);
         for (saved, why) in [
             (&b"\xff\xfep\0a\0\r\0\n\0"[..], "UTF-16"),
             (b"\xfe\xff\x04\x2f\0\n", "UTF-16"),
-            (b"p\0a\0\n\0", "UTF-16 without"),
-            (b"a\0\n\0", "UTF-16"),
             (b"a\nm\xfcller\n", "line 2 is not UTF-8"),
             (b"paid\rsent\r", "line 1 has a carriage return"),
             (b"a\n\n12345678901234567\n", "line 3 is longer than 16 B"),
@@ -197,6 +199,7 @@ mod tests {
             sent in prop::collection::vec(prop::collection::vec(11..=255_u8, 0..=8), 0..6),
         ) {
             let stream: Vec<u8> = sent.iter().flat_map(|line| [line, &b"\n"[..]].concat()).collect();
+            prop_assume!(!matches!(stream[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]));
             let mut lines = Lines::new(BufReader::new(Slow(&stream, false)), 8);
             let mut read = Vec::new();
             loop {

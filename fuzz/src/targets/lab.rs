@@ -24,9 +24,7 @@ fn run(input: &[u8]) {
                 assert!((1..=text.lines().count()).contains(&warning.line), "{warning}");
             }
             assert_eq!(parse(&text).as_ref(), Ok(&script), "the same text is the same script");
-            // A byte order mark is allowed only at the very beginning.
-            let body = text.strip_prefix('\u{feff}').unwrap_or(&text);
-            let framed = format!("\n# a comment\n{}", body.replace('\n', "\r\n"));
+            let framed = format!("\n# a comment\n{}", text.replace('\n', "\r\n"));
             if !text.contains('\r') && script.golden.is_none() {
                 assert!(parse(&framed).is_ok(), "line ends and comments do not matter");
             }

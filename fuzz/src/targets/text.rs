@@ -3,8 +3,8 @@
 use std::time::UNIX_EPOCH;
 
 use tercet_text::{
-    Lines, Time, decode, interpret_time, parse_duration, parse_size, parse_time, show_duration,
-    show_protobuf, show_time, split_schema_id, visible,
+    Lines, Time, decode, has_bom, interpret_time, parse_duration, parse_size, parse_time,
+    show_duration, show_protobuf, show_time, split_schema_id, visible,
 };
 
 use super::{KIB, MIB};
@@ -33,7 +33,11 @@ fn run(input: &[u8]) {
     let (id, message) = split_schema_id(input).unzip();
     let shown = show_protobuf(message.unwrap_or(input), id.is_some());
     assert!(!shown.unwrap_or_default().contains(char::is_control));
-    let Ok(text) = decode(input) else { return };
+    let decoded = decode(input).ok();
+    if !has_bom(input) {
+        assert_eq!(decoded.as_deref(), str::from_utf8(input).ok(), "nothing is guessed");
+    }
+    let Some(text) = decoded else { return };
     assert!(!visible(&text).contains(char::is_control));
     if let Ok(duration) = parse_duration(&text) {
         assert_eq!(parse_duration(&show_duration(duration)), Ok(duration));

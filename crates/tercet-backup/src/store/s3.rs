@@ -12,7 +12,7 @@ use object_store::{
     BackoffConfig, ClientConfigKey, ObjectStore as _, ObjectStoreExt as _, PutMode, PutResult,
     RetryConfig,
 };
-use tercet_text::{BOM, parse_duration, show_duration};
+use tercet_text::{decode, parse_duration, show_duration};
 
 use super::{Fetched, S3, Store};
 use crate::error::Error;
@@ -160,8 +160,9 @@ fn with_variable(
 ) -> Result<AmazonS3Builder, String> {
     let key = name.to_ascii_lowercase().parse::<Key>().ok().filter(|_| name.starts_with("AWS_"));
     let Some(key) = key else { return Ok(builder) };
-    // A secret that `echo` or an editor wrote ends with a line break.
-    let value = value.trim_start_matches(BOM).trim();
+    // A secret often comes from a file that `echo` or an editor wrote.
+    let value = decode(value.as_bytes()).map_err(|why| why.to_string())?;
+    let value = value.trim();
     if name.ends_with("_TIMEOUT") {
         return Ok(builder.with_config(key, show_duration(parse_duration(value)?)));
     }

@@ -124,15 +124,7 @@ impl Properties {
     /// # Errors
     /// A file cannot be read, or asks for something that is not supported.
     pub fn read(path: &Path) -> Result<Self, PropertiesError> {
-        let text = tercet_text::read_file_lossy(path, FILE_BYTES_MAX).map_err(PropertiesError)?;
-        // Java reads Latin-1, so a comment may have that. In a value, it would be a guess.
-        let is_unreadable =
-            |it: &str| it.contains('\u{fffd}') && !it.trim_start().starts_with(['#', '!']);
-        if let Some(at) = text.lines().position(is_unreadable) {
-            let why =
-                format!("{}: line {} is not UTF-8: save the file as UTF-8", path.display(), at + 1);
-            return Err(PropertiesError(why));
-        }
+        let text = tercet_text::read_file(path, FILE_BYTES_MAX).map_err(PropertiesError)?;
         let located = |message: &String| format!("{}: {message}", path.display());
         let mut this = Self::parse(&text, true).map_err(|why| PropertiesError(located(&why)))?;
         this.warnings = this.warnings.iter().map(located).collect();

@@ -11,7 +11,7 @@ pub(super) struct Entry {
 /// Splits text as `java.util.Properties` does. But a backslash continues no line whose key `is_raw`.
 pub(super) fn entries(text: &str, is_raw: fn(&str) -> bool) -> Vec<Entry> {
     let mut entries = Vec::new();
-    // Files that were joined have a mark before each of their parts, and web pages have other spaces.
+    // In files that were joined, a byte order mark would turn a key into an unknown one, which is ignored.
     let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
     let mut lines = text.lines().map(|line| line.trim_start_matches(is_blank)).zip(1..);
     while let Some((mut part, line)) = lines.next() {

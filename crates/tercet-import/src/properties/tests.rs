@@ -199,12 +199,12 @@ proptest! {
 }
 
 #[test]
-fn only_a_comment_may_be_in_latin_1() {
+fn latin_1_is_refused_with_its_line() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let read = |line: &[u8]| {
         std::fs::write(&file, [b"bootstrap.servers=a:1\n", line].concat()).unwrap();
         Properties::read(file.path()).map(drop).map_err(|why| why.to_string())
     };
-    assert_eq!(read(b" # J\xfcrgen"), Ok(()));
+    assert!(read(b" # J\xfcrgen").unwrap_err().contains("line 2 is not UTF-8"));
     assert!(read(b"client.id=J\xfcrgen").unwrap_err().contains("line 2 is not UTF-8"));
 }

@@ -116,39 +116,47 @@ fn system_authorities() -> Vec<CertificateDer<'static>> {
     // The library does not know the file of macOS.
     let others = [found.cert_dir, vec!["/etc/ssl/cert.pem".into()]].concat();
     let paths = found.cert_file.map_or(others, |file| vec![file]);
-    from_pem(&paths.iter().filter_map(|path| read(path).ok()).collect::<String>())
+    from_pem(&paths.iter().map(|path| read_all(path)).collect::<String>())
 }
 
 /// Returns the objects of one kind in a value, or in the file or directory that it names. There is at
 /// least one.
 fn objects<T: PemObject>(table: &Table, value: &Value, what: &str) -> Result<Vec<T>, String> {
     let path = value.name.ends_with(".location").then(|| Path::new(&value.text));
-    let text = match path {
-        Some(path) if table.may_open_files => read(path).map_err(|why| value.error(&why))?,
-        _ => value.text.clone(),
+    let opened = path.filter(|_| table.may_open_files);
+    // A pipe cannot be read twice.
+    let regular = opened.filter(|path| path.is_file());
+    let file = regular.map_or("FILE".to_owned(), quoted);
+    let head = regular.map(head_of).unwrap_or_default();
+    let conversion = conversion(value.name, &file, &head);
+    let text = match opened {
+        // A key store is no text, and to save it as UTF-8 would be the wrong advice.
+        Some(path) => read(path).map_err(|why| value.error(conversion.as_ref().unwrap_or(&why)))?,
+        None => value.text.clone(),
     };
     let found = from_pem(&text);
     if !found.is_empty() {
         return Ok(found);
     }
-    let path = path.filter(|path| table.may_open_files && path.is_file());
-    let file = path.map_or("FILE".to_owned(), quoted);
     if what == "key" && text.contains("ENCRYPTED") {
         return Err(value.error(&format!(
             "has an encrypted key: run `openssl pkey -in {file} -out key.pem`, and set \
              ssl.key.location=key.pem"
         )));
     }
-    let mut head = Vec::new();
-    if let Some(file) = path.and_then(|path| std::fs::File::open(path).ok()) {
-        // A file that cannot be read again gets the general advice.
-        let _ = file.take(8).read_to_end(&mut head);
-    }
-    Err(value.error(&conversion(value.name, &file, &head).unwrap_or_else(|| match path {
+    Err(value.error(&conversion.unwrap_or_else(|| match regular {
         Some(_) => format!("names {file}, which has no {what} in the PEM format"),
         None if value.name.ends_with(".location") => format!("has no {what} in the PEM format"),
         None => format!("has no whole {what} as PEM: end each line but the last with a backslash"),
     })))
+}
+
+/// Returns the first bytes of a file.
+fn head_of(path: &Path) -> Vec<u8> {
+    let mut head = Vec::new();
+    // A file that cannot be read gets the general advice.
+    let _ = std::fs::File::open(path).and_then(|file| file.take(8).read_to_end(&mut head));
+    head
 }
 
 /// Says how to make PEM of a file with these first bytes.
@@ -189,15 +197,26 @@ fn conversion(name: &str, file: &str, head: &[u8]) -> Option<String> {
 
 /// Reads a file, or all files of a directory. An error lacks the path, which may be a misplaced secret.
 fn read(path: &Path) -> Result<String, String> {
-    let file = |path: &Path| tercet_text::read_file_lossy(path, FILE_BYTES_MAX);
-    let Ok(directory) = path.read_dir() else {
-        return file(path).map_err(|why| {
-            let why = why.strip_prefix(&format!("{}: ", path.display()));
-            format!("names a file that {}", why.unwrap_or("cannot be read"))
-        });
+    if path.read_dir().is_ok() {
+        return Ok(read_all(path));
+    }
+    tercet_text::read_file(path, FILE_BYTES_MAX).map_err(|why| {
+        let why = why.strip_prefix(&format!("{}: ", path.display()));
+        format!("names a file that {}", why.unwrap_or("cannot be read"))
+    })
+}
+
+/// Reads a collection of authorities, which is a file or a directory, and skips what cannot be opened.
+/// As for OpenSSL, these are bytes: an odd one in a comment must not drop the certificates around it.
+fn read_all(path: &Path) -> String {
+    let paths = match path.read_dir() {
+        Ok(directory) => directory.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => vec![path.to_owned()],
     };
-    let files = directory.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
-    Ok(files.filter_map(|path| file(&path).ok()).collect())
+    let files = paths.iter().filter(|path| path.is_file());
+    let contents = files.filter_map(|path| tercet_text::read_bytes(path, FILE_BYTES_MAX).ok());
+    let bytes: Vec<u8> = contents.flatten().collect();
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Returns the whole objects of one kind. In a property, their lines are joined or end with spaces.

@@ -60,8 +60,7 @@ impl From<String> for Complaint {
 impl Cursor {
     /// Creates a cursor at the beginning of a line; `line` counts from 1.
     pub(super) fn new(line: usize, text: &str) -> Self {
-        // Files that were joined have a byte order mark before each of their parts.
-        let mut chars: Vec<char> = text.trim_start_matches(tercet_text::BOM).chars().collect();
+        let mut chars: Vec<char> = text.chars().collect();
         chars.truncate(comment_start(&chars));
         while chars.last().is_some_and(|c| c.is_whitespace()) {
             chars.pop();

@@ -24,7 +24,6 @@ pub(super) fn read(text: &str) -> std::result::Result<Script, Vec<ScriptError>> 
         let most = tercet_text::show_size(SCRIPT_BYTES_MAX as u64);
         return Err(vec![error(line, 1, "", format!("a script has at most {most}"))]);
     }
-    let text = text.strip_prefix(tercet_text::BOM).unwrap_or(text);
     let (lines, golden) = split_golden(text);
     let golden_line = lines.len() + 1;
     let mut document = Document {

@@ -40,7 +40,6 @@ impl ScriptError {
     /// ```
     pub fn render(&self, file: &str, text: &str) -> String {
         let mut out = format!("{file}:{self}");
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let Some(source) = text.lines().nth(self.line.saturating_sub(1)) else { return out };
         // A very long line is cut to the part around the error.
         let skipped = self.column.saturating_sub(AROUND + 1);

@@ -549,7 +549,7 @@ fn counts_of_events() {
 
 #[test]
 fn headers() {
-    let text = "\u{feff}# A comment.\n\
+    let text = "# A comment.\n\
         title \"T\" cite \"a\" cite \"b\"\r\n\
         cluster n1 n2 profile=paper timers = manual recovery=trust seed=7 requires real \"why\"\n\
         mutant no-pre-vote mutant stale-reads\n";

@@ -426,14 +426,14 @@ async fn carry_out(
     parse: &Parse<'_>,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
     let (body, taken) = whole_body(context, &headers, body, params.timeout).await?;
-    let ContentType { essence, charset } = ContentType::of(&headers)?;
+    let ContentType { essence, .. } = ContentType::of(&headers)?;
     // curl calls everything a form.
     if !matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
         return Err(unsupported(format!("this request takes application/json, and not {essence}")));
     }
     headers::absent(&headers, "Expect-Next")?;
     let begun = Instant::now();
-    let operations = parse(&as_utf8(&body, charset.as_deref())?)?;
+    let operations = parse(&as_utf8(&body)?)?;
     let submission =
         submission_of(&headers, operations, params.wait, context.deadline(params.timeout))?;
     drop(body);

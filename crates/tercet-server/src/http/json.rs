@@ -187,10 +187,7 @@ pub(crate) fn check(record: &[u8]) -> Result<(), String> {
 
 /// Splits a body into records: each line is a JSON document. Blank lines are skipped.
 pub(crate) fn documents(body: &Bytes, records_max: usize) -> Result<Vec<Bytes>, ApiError> {
-    // Files that were joined have a byte order mark before each of their parts.
-    let lines = body.split(|byte| *byte == b'\n');
-    let lines = lines.map(|line| line.strip_prefix(tercet_text::BOM.as_bytes()).unwrap_or(line));
-    let lines = lines.map(<[u8]>::trim_ascii).zip(1_u64..);
+    let lines = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1_u64..);
     let mut records = Vec::new();
     for (line, number) in lines.filter(|(line, _)| !line.is_empty()) {
         if records.len() == records_max {

@@ -80,10 +80,11 @@ fn the_content_type_says_what_a_body_is() {
         (b"\xef\xbb\xbf[1]\r\n", "application/json;", &[b"[1]\r\n"]),
         (b"\xff\xfe[\x001\0]\0", "application/json", &[b"[1]"]),
         (b"[1]\n[2]\n", "Application/X-NDJSON", &[b"[1]", b"[2]"]),
-        (b"\xef\xbb\xbf[1]\r\n\xef\xbb\xbf[2]\r\n", "application/jsonl", &[b"[1]", b"[2]"]),
-        (b"m\xfcller", "text/plain; charset=\"ISO-8859-1\"", &["müller".as_bytes()]),
+        (b"\xef\xbb\xbf[1]\r\n[2]\r\n", "application/jsonl", &[b"[1]", b"[2]"]),
+        ("\"ü\"".as_bytes(), "application/json; charset=latin1", &["\"ü\"".as_bytes()]),
+        (b"m\xfcller", "text/plain; charset=\"ISO-8859-1\"", &[b"m\xfcller"]),
         ("müller".as_bytes(), "text/plain; charset=ISO-8859-1", &["müller".as_bytes()]),
-        (b"a\0b\0", "text/plain; charset=utf-16le", &[b"ab"]),
+        (b"a\0b\0", "text/plain; charset=utf-16le", &[b"a\0b\0"]),
         (b"\xef\xbb\xbfa\r\n\xff", "text/plain; charset=utf-8", &[b"\xef\xbb\xbfa\r\n\xff"]),
         (b"\xfc", "application/octet-stream; charset=latin1", &[b"\xfc"]),
         (b"\xff\xfea\0", "", &[b"\xff\xfea\0"]),
@@ -97,16 +98,16 @@ fn the_content_type_says_what_a_body_is() {
         (b"paid", "application/json", 400),
         (b"\"\xfc\"", "application/json", 400),
         (b"[1]", "json", 400),
-        (b"\xe9a", "text/plain; charset=latin1; charset=utf-16", 400),
+        (b"\"\xfc\"", "application/json; charset=latin1", 400),
+        (b"[1]\n\xef\xbb\xbf[2]\n", "application/jsonl", 400),
         (b"a=1", "multipart/form-data", 415),
-        (b"\xfc", "application/json; charset=klingon", 415),
     ] {
         assert_eq!(of(body, kind), Err(status), "{kind}");
     }
 }
 
 #[test]
-fn the_encoding_of_lines_is_followed_or_named() {
+fn lines_follow_a_byte_order_mark_and_are_otherwise_bytes() {
     let of = |body: &[u8], kind: &str| {
         let format = Format::of(&with(&[("content-type", kind.as_bytes())]), true).ok()?;
         let (records, warnings) =
@@ -122,16 +123,11 @@ fn the_encoding_of_lines_is_followed_or_named() {
         }
     }
     assert_eq!(of(&little[..5], "text/plain"), None);
-    for (body, kind, stored, says) in [
-        (&b"a\0b\0"[..], "text/plain", &b"a\0b\0"[..], "UTF-16"),
-        (b"\x34\x04\n\0", "text/plain", b"\x34\x04|\0", "UTF-16"),
-        (b"a\rb\r", "text/plain", b"a\rb", "line feed"),
-        (b"\xfc\na", "text/plain; charset=klingon", b"\xfc|a", "byte for byte"),
-        (b"\xfc", "text/plain; charset=latin1", "ü".as_bytes(), "application/octet-stream"),
-    ] {
-        let (records, warning) = of(body, kind).unwrap();
-        assert!(records == stored && warning.contains(says), "{kind}: {records:?}, {warning}");
-    }
+    assert_eq!(of(&little[2..], "text/plain; charset=UTF-16LE"), None);
+    let latin = of(b"\xfc\na", "text/plain; charset=latin1");
+    assert_eq!(latin, Some((b"\xfc|a".into(), String::new())));
+    let (records, warning) = of(b"a\rb\r", "text/plain").unwrap();
+    assert!(records == b"a\rb" && warning.contains("line feed"), "{records:?}, {warning}");
 }
 
 #[test]

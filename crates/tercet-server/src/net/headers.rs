@@ -74,7 +74,9 @@ pub(crate) fn codings(headers: &HeaderMap) -> Vec<String> {
 pub(crate) struct ContentType {
     /// The type without its parameters, in lower case. It is empty if the request has none.
     pub(crate) essence: String,
-    pub(crate) charset: Option<String>,
+    /// Whether the parameter `charset` names UTF-16. No body is converted for its `charset`, because
+    /// some libraries call all text Latin-1.
+    pub(crate) is_utf16: bool,
 }
 
 impl ContentType {
@@ -84,12 +86,10 @@ impl ContentType {
                 return Some(Self::default());
             }
             let kind = MediaType::parse(text).ok()?;
-            if kind.params().filter(|(name, _)| *name == CHARSET).count() > 1 {
-                return None;
-            }
-            let charset = kind.get_param(CHARSET).map(|name| name.unquoted_str().into_owned());
+            let charset = kind.get_param(CHARSET).map(|name| name.unquoted_str().to_lowercase());
+            let is_utf16 = charset.is_some_and(|name| name.starts_with("utf-16"));
             let essence = text.split(';').next()?.trim_end().to_ascii_lowercase();
-            Some(Self { essence, charset })
+            Some(Self { essence, is_utf16 })
         };
         let what = "a media type such as application/json";
         Ok(parsed(headers, "Content-Type", what, parse)?.unwrap_or_default())
@@ -170,5 +170,6 @@ pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<String>, &'static s
         return Err(FORM);
     };
     // The token may come from a file that an editor has saved.
-    Ok(Some(token.trim().trim_start_matches(tercet_text::BOM).to_owned()))
+    let token = tercet_text::decode(token.trim().as_bytes()).map_err(|_| FORM)?;
+    Ok(Some(token.into_owned()))
 }

@@ -3,33 +3,11 @@
 //! Clients go beyond the specification with long integers and with dates in any form of ISO 8601. Such a
 //! value becomes a string with the same characters, so its record is what was sent.
 
-use std::borrow::Cow;
-
 use quick_xml::Reader;
 use quick_xml::events::Event;
-use tercet_text::{NotText, decode_as, has_bom};
 
 /// The most nested elements.
 const DEPTH_MAX: usize = 128;
-
-/// Decodes a document by its byte order mark, its declaration, or else the `charset` of its header.
-pub(super) fn text_of<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a, str>, NotText> {
-    let declared = match Reader::from_reader(body).read_event() {
-        Ok(Event::Decl(declaration)) => {
-            declaration.encoding().and_then(Result::ok).map(Cow::into_owned)
-        }
-        _ => None,
-    };
-    match std::str::from_utf8(body) {
-        // .NET declares UTF-16 for any text that it has built in memory.
-        Ok(_) if body.is_ascii() && !body.contains(&0) => decode_as(body, None),
-        Ok(text) if !body.contains(&0) && !has_bom(body) => {
-            let decoded = decode_as(body, declared.as_deref())?;
-            if decoded == text { Ok(decoded) } else { Err(NotText::Ambiguous) }
-        }
-        _ => decode_as(body, declared.as_deref().or(charset)),
-    }
-}
 
 /// Returns the element `methodCall` of a document. The library would accept any root element, and ignore
 /// what follows it.

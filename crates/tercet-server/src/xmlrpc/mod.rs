@@ -160,7 +160,7 @@ pub(super) async fn call(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let ContentType { essence, charset } = ContentType::of(&headers)?;
+    let ContentType { essence, .. } = ContentType::of(&headers)?;
     if !matches!(essence.as_str(), "text/xml" | "application/xml") {
         return Err(unsupported(
             "XML-RPC is spoken here, with the content type text/xml; records go to /v1/records",
@@ -172,7 +172,7 @@ pub(super) async fn call(
     let bytes = body.len();
     let decode = move || {
         let _taken = taken;
-        decode(&body, charset.as_deref())
+        decode(&body)
     };
     let called = if bytes <= LONG {
         decode()
@@ -535,8 +535,8 @@ const fn code_of(reason: Reason) -> i32 {
 
 /// Decodes the name and the parameters of a call. This is safe for any input: the parser expands no
 /// entities and accepts at most 128 nested elements.
-fn decode(body: &[u8], charset: Option<&str>) -> Result<(String, Vec<Value>), Fault> {
-    let text = dialects::text_of(body, charset)
+fn decode(body: &[u8]) -> Result<(String, Vec<Value>), Fault> {
+    let text = tercet_text::decode(body)
         .map_err(|why| fault_in_call(BAD_ENCODING, &format!("the body cannot be read: {why}")))?;
     let no_call = |why: &str| {
         fault_in_call(NOT_A_CALL, &format!("the body is not an XML-RPC methodCall: {why}"))
@@ -583,10 +583,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    fn decode(body: &[u8]) -> Result<(String, Vec<Value>), Fault> {
-        super::decode(body, None)
-    }
 
     fn call_with(value: &str) -> String {
         format!(
@@ -785,21 +781,20 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_read_in_its_encoding() {
+    fn a_request_is_utf8_or_has_a_byte_order_mark() {
         let call = |encoding: &str, text: &str| {
             let body = call_with(&format!("<value><string>{text}</string></value>"));
             body.replace("'?>", &format!("' encoding='{encoding}'?>"))
         };
-        for fine in [call("UTF-8", "ä"), call("utf8", "ä"), call("iso-8859-1", "ascii only")] {
-            assert!(decode(fine.as_bytes()).is_ok(), "{fine}");
+        for declared in ["UTF-8", "iso-8859-1", "utf-16"] {
+            assert_eq!(decode(call(declared, "ä").as_bytes()).unwrap().1, [text("ä")]);
         }
+        let marked = format!("\u{feff}{}", call("utf-16", "ä"));
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(decode(&wide).unwrap().1, [text("ä")]);
         let latin = call("iso-8859-1", "ä");
-        assert_eq!(decode(latin.as_bytes()).unwrap_err().code(), -32701, "it is UTF-8");
         let latin: Vec<u8> = latin.chars().map(|c| u8::try_from(c).unwrap()).collect();
-        let wide = format!("\u{feff}{}", call("utf-16", "ä"));
-        for body in [latin, wide.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
-            assert_eq!(decode(&body).unwrap().1, [text("ä")]);
-        }
+        assert_eq!(decode(&latin).unwrap_err().code(), -32701);
         assert_eq!(decode(b"<methodCall>\xff").unwrap_err().code(), -32701);
     }
 

@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tercet_client::{ApiError, Outcome, Reason, SubmitOptions, v1};
 use tercet_replica::partition_of;
-use tercet_text::{BOM, LineError, Lines};
+use tercet_text::{LineError, Lines, has_bom};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -386,17 +386,12 @@ impl Input {
                  --escaped take it out",
             );
         }
-        if line.starts_with(BOM.as_bytes()) {
+        if has_bom(&line) {
             self.warn("begins with a byte order mark, which stays in the value");
         }
         if self.lines.count() == 1 && self.lines.had_bom() {
             // 0.1.1 did not escape the mark at the beginning of a value.
             self.warn("began with a byte order mark, which was taken out. As a part of the value it is written \\xef\\xbb\\xbf");
-        }
-        let is_wide =
-            || line.contains(&0) || matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-        if self.lines.count() == 1 && is_wide() {
-            self.warn("may be text in UTF-16, and is appended as bytes. If so, save it as UTF-8");
         }
         Ok(Some(line))
     }

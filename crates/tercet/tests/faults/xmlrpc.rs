@@ -175,7 +175,7 @@ for body in [b"", b"secret", call[:-20], call.replace(b"string", b"secret"),
              call.replace(b"methodCall", b"methodResponse")]:
     fault(-32700, "PARSE_ERROR", said(body))
 fault(-32701, "UNSUPPORTED_ENCODING", said(call.replace(b"secret", b"secret\xff")))
-latin = xmlrpc.client.dumps(("ä",), "SubmitValue", encoding="iso-8859-1").encode("utf-8")
+latin = xmlrpc.client.dumps(("ä",), "SubmitValue", encoding="iso-8859-1").encode("iso-8859-1")
 fault(-32701, "UNSUPPORTED_ENCODING", said(latin))
 
 for path in ("/", "/RPC2"):
