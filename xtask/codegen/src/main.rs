@@ -4,7 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
+use prost_build::{Config, Service, ServiceGenerator};
+
 const SCHEMA: &str = "tercet/v1/tercet.proto";
+/// The services that get a server besides their client. A node frames the calls of the others itself,
+/// within its memory budget. Only a mock in the tests serves `Log` this way.
+const SERVED: [&str; 4] = ["Cluster", "Lab", "LabAgent", "Log"];
 /// The messages that the HTTP API sends, too.
 const SENT_AS_JSON: [&str; 40] = [
     "StreamTotals",
@@ -70,24 +75,35 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile([SCHEMA], [&proto])?;
     std::fs::create_dir_all(&out)?;
     std::fs::write(out.join("tercet.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    let as_json = |builder: tonic_prost_build::Builder, name| {
-        builder.type_attribute(format!(".tercet.v1.{name}"), JSON_TRAITS)
-    };
-    let optional = |builder: tonic_prost_build::Builder, name| {
+    let mut config = Config::new();
+    for name in SENT_AS_JSON {
+        config.type_attribute(format!(".tercet.v1.{name}"), JSON_TRAITS);
+    }
+    for name in OPTIONAL_IN_JSON {
         let attribute = "#[serde(skip_serializing_if = \"Option::is_none\")]";
-        builder.field_attribute(format!(".tercet.v1.{name}"), attribute)
-    };
-    let builder = SENT_AS_JSON.into_iter().fold(tonic_prost_build::configure(), as_json);
-    OPTIONAL_IN_JSON
-        .into_iter()
-        .fold(builder, optional)
+        config.field_attribute(format!(".tercet.v1.{name}"), attribute);
+    }
+    config
         .out_dir(&out)
-        .codec_path("crate::codec::Codec")
-        .bytes(".tercet.v1")
+        .bytes([".tercet.v1"])
         .extern_path(".tercet.v1.ReadResponse", "crate::v1::ReadResponse")
+        .service_generator(Box::new(Services))
         .compile_fds(descriptors)?;
     // A test of the client compares this, to find stale code without a compiler of schemas.
     let checksum = crc32c::crc32c(&std::fs::read(proto.join(SCHEMA))?);
     std::fs::write(out.join("schema.crc32c"), format!("{checksum:08x}\n"))?;
     Ok(())
+}
+
+/// Decides on a server for each service. tonic's own generator makes one for all or for none.
+struct Services;
+
+impl ServiceGenerator for Services {
+    fn generate(&mut self, service: Service, code: &mut String) {
+        tonic_prost_build::configure()
+            .codec_path("crate::codec::Codec")
+            .build_server(SERVED.contains(&service.name.as_str()))
+            .service_generator()
+            .generate(service, code);
+    }
 }
