@@ -47,7 +47,7 @@ struct Finder {
 enum Search {
     Simulator { preset: String, profile: String },
     Model { suite: String },
-    Test { package: String, name: String, is_unit: bool },
+    Test { package: String, name: String },
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -194,7 +194,7 @@ impl Finder {
             Search::Model { suite }
         } else if let Some(name) = take("test") {
             let package = take("package").context("a test needs package=")?;
-            Search::Test { package, name, is_unit: take("lib").is_some() }
+            Search::Test { package, name }
         } else {
             bail!("a finder needs preset=, model= or test=");
         };
@@ -216,7 +216,6 @@ impl Search {
         match self {
             Self::Simulator { .. } => ["--package", "tercet-sim", "--bin=first-failure"],
             Self::Model { .. } => ["--package", "tercet-model", "--bin=tercet-model"],
-            Self::Test { package, is_unit: true, .. } => ["--package", package, "--lib"],
             Self::Test { package, .. } => ["--package", package, "--test=tests"],
         }
     }

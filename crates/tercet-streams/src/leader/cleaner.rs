@@ -18,7 +18,7 @@
 //!         │        └ each live batch up to here has a copy, perhaps still in memory or in flight
 //!         └ the copies are applied, so a trim may remove all up to here
 //! ```
-//! The rules, each with its seeded bug:
+//! The rules:
 //! 1. A batch is dead only if the applied catalog says so of all its records.
 //! 2. A trim waits until the copies are applied, and its head holds the applied catalog.
 //! 3. A copy is the same bytes, and changes no stream.

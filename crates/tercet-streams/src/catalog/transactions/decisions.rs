@@ -1,4 +1,4 @@
-//! A leader's decisions on transactions. The rules, each with its seeded bug:
+//! A leader's decisions on transactions. The rules:
 //! 1. Only the instance that holds a transactional id appends, sends offsets, or ends its transaction.
 //! 2. A new instance aborts what the one before has left open.
 //! 3. A batch or an offset needs an open transaction.

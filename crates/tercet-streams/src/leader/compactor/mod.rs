@@ -6,7 +6,7 @@
 //! ```text
 //!  Begin ──► survivors, survivors, … ──► Switch        or at any point: Abort
 //! ```
-//! The rules, each with its seeded bug:
+//! The rules:
 //! 1. A record goes only if a later one before the horizon has its key, or if it is a tombstone.
 //! 2. A tombstone stays for its retention after its first pass, and the last record of a stream always stays.
 //! 3. No record that is younger than the least lag is before the horizon.
