@@ -3,9 +3,6 @@
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::Context as _;
-
-use crate::load::Settings;
 use crate::output::{Runs, Table, ratio};
 use crate::pulse::{client_of, from};
 use crate::{cluster, started};
@@ -15,8 +12,7 @@ const KILLS: usize = 60;
 /// The number of submits before each kill.
 const SUBMITS: usize = 50;
 
-pub(crate) fn against(program: &Path, settings: &Settings) -> anyhow::Result<()> {
-    let other = settings.against.as_deref().context("name the other program with --against")?;
+pub(crate) fn against(program: &Path, other: &Path) -> anyhow::Result<()> {
     let mut clusters = [cluster(program, 3)?, cluster(other, 3)?];
     let (mut latencies, mut failovers): ([Runs; 2], [Runs; 2]) = Default::default();
     let value = bytes::Bytes::from(vec![b'x'; 256]);

@@ -16,16 +16,14 @@ use tercet_client::{Reason, v1};
 use tercet_testkit::cluster::free_ports;
 use tercet_testkit::{Cluster, Options, StartOptions};
 
-use crate::load::Load;
+use crate::load::fill;
 use crate::output::{Cell, Table, note, ratio};
 use crate::pulse::longest_pause;
 use crate::relay::{Link, relay};
-use crate::{Filling, cluster, fill, started};
+use crate::{cluster, started};
 
 /// The time in which a slow cluster must find a stable leader, and for which it is watched then.
 const STABLE: Duration = Duration::from_secs(20);
-/// The length of the load that saturates the disk.
-const SATURATED: Duration = Duration::from_secs(60);
 
 fn ms(time: Duration) -> Cell {
     usize::try_from(time.as_millis()).unwrap_or(usize::MAX).into()
@@ -45,13 +43,22 @@ fn healthy(program: &Path) -> anyhow::Result<(Cluster, usize)> {
 pub(crate) fn saturated(program: &Path) -> anyhow::Result<()> {
     let (cluster, _) = healthy(program)?;
     let before = term(&cluster);
-    let load = Load { connections: 16, each: 1, bytes: 64 << 10, ..Load::UNARY };
-    let sample = load.run(program, &cluster, SATURATED)?;
+    let load = Command::new(program)
+        .args(["bench", "submit", "--json", "--default-stream", "--to=leader", "--warm-up=1s"])
+        .args(["--size=65536", "--connections=16", "--clients=16", "--duration=60s"])
+        .args(["--node", &cluster.addresses().join(",")])
+        .output()?;
+    ensure!(load.status.success(), "{}", String::from_utf8_lossy(&load.stderr));
+    let report: serde_json::Value = serde_json::from_slice(&load.stdout)?;
+    let has_errors = report["errors"].as_object().is_some_and(|errors| !errors.is_empty());
+    ensure!(!has_errors, "the load met errors: {}", report["errors"]);
+    let per_second = report["records_per_second"].as_f64().context("the report has a rate")?;
+    let p99_us = report["latency_us"]["p99"].as_f64().context("the report has latencies")?;
     let mut table = Table::new("60 s of 16 clients with 64 KiB", &["MiB/s", "p99 ms", "elections"]);
     let elections = usize::try_from(term(&cluster) - before)?;
     table.row([
-        format!("{:.0}", sample.per_second / 16.0).into(),
-        format!("{:.0}", sample.p99_ms).into(),
+        format!("{:.0}", per_second / 16.0).into(),
+        format!("{:.0}", p99_us / 1e3).into(),
         elections.into(),
     ]);
     table.print();
@@ -164,7 +171,7 @@ pub(crate) fn thin_link(program: &Path) -> anyhow::Result<()> {
         let behind = cluster.await_leader()? % 3 + 1;
         let (link, options) = &links[behind - 1];
         cluster.stop(behind)?;
-        fill(&cluster, u64::from(MISSING) / bytes as u64, bytes, Filling { workers: 8, batch: 1 })?;
+        fill(&cluster, u64::from(MISSING) / bytes as u64, bytes, 8)?;
         link.bytes_per_second.store(1_250_000, Ordering::Relaxed);
         link.bytes.store(0, Ordering::Relaxed);
         let begun = Instant::now();

@@ -20,8 +20,9 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 use tonic::transport::Endpoint;
 
+use crate::load::fill;
 use crate::output::{Table, note};
-use crate::{Filling, cluster, fill, status_mib};
+use crate::{cluster, status_mib};
 
 const READERS: usize = 1000;
 const WRITERS: usize = 48;
@@ -62,7 +63,7 @@ pub(crate) fn memory(program: &Path, only: &str) -> anyhow::Result<()> {
         cluster.start_all()?;
         cluster.await_healed()?;
         if clients == READERS {
-            fill(&cluster, RECORDS, RECORD_BYTES, Filling { workers: 1, batch: 1 })?;
+            fill(&cluster, RECORDS, RECORD_BYTES, 1)?;
         }
         let (leader, begun) = (cluster.await_leader()?, Instant::now());
         let address = |client: usize| match request {

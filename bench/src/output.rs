@@ -87,22 +87,6 @@ impl Runs {
     }
 }
 
-/// Returns the geometric mean of the ratios in each round, with two standard errors. Comparing within a
-/// round cancels slow changes of the machine.
-pub(crate) fn paired_ratio(these: &[f64], others: &[f64]) -> Cell {
-    let logs: Vec<f64> =
-        these.iter().zip(others).map(|(this, other)| (this / other).ln()).collect();
-    let count = logs.len() as f64;
-    let mean = logs.iter().sum::<f64>() / count;
-    let variance = logs.iter().map(|log| (log - mean).powi(2)).sum::<f64>() / (count - 1.0);
-    let (ratio, margin) = (mean.exp(), 2.0 * mean.exp() * (variance / count).sqrt());
-    let text = match logs.len() {
-        1 => format!("{ratio:.2}×"),
-        _ => format!("{ratio:.2}× ± {margin:.2}"),
-    };
-    Cell { text, data: json!({ "ratio": ratio, "margin": margin }) }
-}
-
 /// A cell of a table.
 pub(crate) struct Cell {
     text: String,

@@ -79,7 +79,7 @@ fn dependencies() -> anyhow::Result<()> {
     let count = crates.len();
     ensure!(count <= SERVER_CRATES_MAX, "a server has {count} crates: at most {SERVER_CRATES_MAX}");
     // Only the nightly builds these, and it would be the first to meet a stale lock file.
-    for workspace in ["bench/compare", "bench/core", "fuzz/engine"] {
+    for workspace in ["bench/compare", "fuzz/engine"] {
         let manifest = format!("--manifest-path={workspace}/Cargo.toml");
         let check = ["update", "--workspace", "--locked", "--quiet", &manifest];
         step(&format!("the lock file of {workspace}"), &mut cargo(&check))?;

@@ -232,19 +232,14 @@ fn output(mut command: Command) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Measurements of other systems, whose clients the product does not need: workspaces of their own.
-const COMPARISONS: [&str; 2] = ["bench/core/Cargo.toml", "bench/compare/Cargo.toml"];
+/// Measurements of other systems, whose clients the product does not need: a workspace of its own.
+const COMPARISONS: &str = "--manifest-path=bench/compare/Cargo.toml";
 
 /// Format and lints of the comparisons.
 fn comparisons() -> anyhow::Result<()> {
-    for manifest in COMPARISONS {
-        let format = ["fmt", "--manifest-path", manifest, "--", "--check"];
-        step(&format!("format of {manifest}"), &mut cargo(&format))?;
-        let lints =
-            ["clippy", "--manifest-path", manifest, "--all-targets", "--locked", "--quiet", "--"];
-        step(&format!("lints of {manifest}"), cargo(&lints).args(["-D", "warnings"]))?;
-    }
-    Ok(())
+    step("format of the comparisons", &mut cargo(&["fmt", COMPARISONS, "--", "--check"]))?;
+    let lints = ["clippy", COMPARISONS, "--all-targets", "--locked", "--quiet", "--"];
+    step("lints of the comparisons", cargo(&lints).args(["-D", "warnings"]))
 }
 
 fn swarm_command() -> Command {
@@ -299,8 +294,5 @@ fn fix() -> anyhow::Result<()> {
         ]),
     )?;
     step("format", &mut cargo(&["fmt", "--all"]))?;
-    for manifest in COMPARISONS {
-        step(&format!("format of {manifest}"), &mut cargo(&["fmt", "--manifest-path", manifest]))?;
-    }
-    Ok(())
+    step("format of the comparisons", &mut cargo(&["fmt", COMPARISONS]))
 }

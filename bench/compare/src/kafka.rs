@@ -14,15 +14,14 @@ const BATCH_RECORDS: u64 = 1000;
 /// Returns the records per second that a producer writes.
 pub(crate) fn produce(broker: &str, is_idempotent: bool) -> anyhow::Result<f64> {
     let mut producer = Command::new("python3");
-    producer.args(["-c", include_str!("../../src/producer.py"), TOPIC]);
+    producer.args(["-c", include_str!("producer.py"), TOPIC]);
     producer.args([RECORDS / BATCH_RECORDS, BATCH_RECORDS, VALUE as u64].map(|it| it.to_string()));
     producer.arg(format!("bootstrap.servers={broker}"));
     producer.arg(format!("batch.num.messages={BATCH_RECORDS}"));
     producer.arg(format!("enable.idempotence={is_idempotent}"));
     let output = producer.stderr(Stdio::inherit()).output().context("this load needs python3")?;
     ensure!(output.status.success(), "the producer ({})", output.status);
-    let said = String::from_utf8(output.stdout)?;
-    let seconds: f64 = said.split(' ').next().unwrap_or_default().parse()?;
+    let seconds: f64 = String::from_utf8(output.stdout)?.trim().parse()?;
     Ok(RECORDS as f64 / seconds)
 }
 

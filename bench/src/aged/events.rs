@@ -12,7 +12,7 @@ use tercet_kafka::Api;
 
 use super::{Subject, await_that, report};
 use crate::kafka_bare::ask;
-use crate::streams::drive;
+use crate::load::drive;
 use crate::write_back;
 
 const BALLAST: &str = "ballast";

@@ -3,12 +3,14 @@
 //! A refused write, and a record that is lost or changed, are errors. Times are only printed with their targets.
 
 mod events;
+mod files;
 mod replays;
 mod tables;
 mod topics;
 mod witness;
 
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -64,7 +66,13 @@ impl<'a> Subject<'a> {
     }
 
     fn tercet(&self, arguments: &[&str]) -> anyhow::Result<()> {
-        let status = crate::backup::tercet(self.program, &self.cluster, arguments).status()?;
+        let status = Command::new(self.program)
+            .args(arguments)
+            .current_dir(self.cluster.dir())
+            .env("TERCET_NODES", self.cluster.addresses().join(","))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .status()?;
         ensure!(status.success(), "tercet {arguments:?} ({status})");
         Ok(())
     }
@@ -79,8 +87,11 @@ impl<'a> Subject<'a> {
         let (term, begun) = (self.term(), Instant::now());
         let result = work(self)?;
         let (took, [(p99, longest), (_, delivery)]) = (begun.elapsed(), self.witness.since(begun)?);
-        let (elections, [_, peak]) =
-            (self.term() - term, crate::kafka_room::memory(&self.cluster)?);
+        let elections = self.term() - term;
+        let mut peak = 0;
+        for id in 1..=3 {
+            peak = peak.max(crate::status_mib(self.cluster.pid(id)?, "VmHWM:")?);
+        }
         let measured = format!(
             "{result} in {took:.1?}; writes p99 {p99:.1?}, longest {longest:.0?}; longest delivery {delivery:.0?}; \
              {elections} elections; peak memory {peak} MiB"

@@ -11,11 +11,11 @@ use tercet_client::Client;
 use tercet_kafka::{BATCH_HEAD_BYTES, encode_batch};
 use tercet_replica::StreamRecord;
 
+use super::files::{forget, from_disk, read_files, segments};
 use super::topics::{Kind, Topics};
 use super::{Subject, report};
 use crate::kafka_bare::{Offsets, TOPIC, fetch, send_batch};
-use crate::reads::{forget, from_disk, read_files, segments};
-use crate::streams::drive;
+use crate::load::drive;
 use crate::{mib, per_second, write_back};
 
 /// The least time for which the live consumer is measured, and the pause between its records.

@@ -11,7 +11,7 @@ use tercet_testkit::Cluster;
 
 use super::Subject;
 use crate::kafka_bare::Offsets;
-use crate::streams::drive;
+use crate::load::drive;
 
 const PARTITIONS: u64 = 100;
 /// The keys of a compacted partition.
