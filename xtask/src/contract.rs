@@ -14,5 +14,6 @@ pub(crate) fn run(seed: u64) -> anyhow::Result<()> {
     step("Schemathesis", dist::pip(&programs).args(["--requirement", &requirements]))?;
     let mut check = Command::new(programs.join("python"));
     check.args([&format!("{TEST}/run.py"), "target/release/tercet", &seed.to_string()]);
+    check.env("PYTHONPATH", std::path::absolute("python")?);
     step("the contract of HTTP", check.env("PYTHONDONTWRITEBYTECODE", "1"))
 }
