@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -14,6 +14,8 @@ use tercet_client::v1::log_client::LogClient;
 use tercet_client::v1::streams_client::StreamsClient;
 use tercet_client::{from_status, v1};
 use tercet_replica::{Header, StreamRecord};
+use tercet_testkit::kafka::messages::{FetchRequest, ProduceRequest};
+use tercet_testkit::kafka::{self, decode, fetch_topic, frame, make, sealed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -132,9 +134,6 @@ fn http(what: &str, headers: &str, body: &[u8]) -> Request {
     Request::Http([head.as_bytes(), body].concat().into())
 }
 
-/// A list of topics with the partition 0 of `default`.
-const PARTITION: &[u8] = b"\0\0\0\x01\0\x07default\0\0\0\x01\0\0\0\0";
-
 /// Returns a `Produce` 3 with a compressed batch that has the most headers and bytes.
 fn produce() -> anyhow::Result<Bytes> {
     let headers = vec![Header { name: "h".repeat(8), value: None }; 64];
@@ -145,20 +144,14 @@ fn produce() -> anyhow::Result<Bytes> {
     // The records begin at byte 61. The codec, the length and the checksum must match them.
     let mut batch = [&plain[..61], &gzip(&plain[61..])?].concat();
     batch[22] = 1;
-    let (length, checksum) = (u32::try_from(batch.len())?, crc32c::crc32c(&batch[21..]));
-    batch[8..12].copy_from_slice(&(length - 12).to_be_bytes());
-    batch[17..21].copy_from_slice(&checksum.to_be_bytes());
-    // The header, no transactional id, and acks=all.
-    let mut request = b"\0\0\0\x03\0\0\0\0\xff\xff\xff\xff\xff\xff".to_vec();
-    request.put_u32(600_000);
-    request.extend([PARTITION, &length.to_be_bytes(), &batch].concat());
-    Ok(request.into())
+    let request = kafka::produce("default", [0], &sealed(batch)).with_timeout_ms(600_000);
+    Ok(frame(3, &request).into())
 }
 
 /// Returns a `Fetch` 4 from the offset 0, without a wait and a limit.
 fn fetch() -> Vec<u8> {
-    let (header, all) = (b"\0\x01\0\x04\0\0\0\0\xff\xff", i32::MAX.to_be_bytes());
-    [&header[..], &[0xff; 4], &[0; 8], &all, &[0], PARTITION, &[0; 8], &all].concat()
+    let topics = vec![fetch_topic("default", [(0, 0)], i32::MAX)];
+    frame(4, &make!(FetchRequest { max_bytes: i32::MAX, topics }))
 }
 
 impl Request {
@@ -187,8 +180,16 @@ impl Request {
                 ensure!(matches!(head.get(9..12), Some("200" | "429" | "503" | "504")), "{head}");
                 head.starts_with("HTTP/1.1 200") && !head.contains("<fault>")
             }
-            Self::Fetch => kafka(address, &fetch(), 8).await? > RECORD_BYTES,
-            Self::Produce(request) => kafka(address, request, 4).await? > 0,
+            Self::Fetch => {
+                let response = decode::<FetchRequest>(4, exchange(address, &fetch()).await?)?;
+                let fetched = &response.responses[0].partitions[0];
+                let bytes = fetched.records.as_ref().map_or(0, Bytes::len);
+                is_accepted(fetched.error_code)? && bytes > RECORD_BYTES
+            }
+            Self::Produce(request) => {
+                let response = decode::<ProduceRequest>(3, exchange(address, request).await?)?;
+                is_accepted(response.responses[0].partition_responses[0].error_code)?
+            }
             Self::Follow => {
                 let read =
                     v1::ReadRequest { from_seq: RECORDS, follow: true, ..Default::default() };
@@ -225,16 +226,21 @@ fn may_pass(error: &anyhow::Error) -> bool {
         || error.downcast_ref().is_some_and(|status| from_status(status).is_retryable())
 }
 
-/// Returns the length of the response, whose topics begin at `topics_at`, or 0 if the client must try again.
-async fn kafka(address: &str, request: &[u8], topics_at: usize) -> anyhow::Result<usize> {
+/// Sends a frame of Kafka's protocol, and returns the response. A `Connection` would need a thread for
+/// each client.
+async fn exchange(address: &str, frame: &[u8]) -> anyhow::Result<Bytes> {
     let mut socket = TcpStream::connect(address).await?;
-    socket.write_all(&[&u32::try_from(request.len())?.to_be_bytes(), request].concat()).await?;
+    socket.write_all(frame).await?;
     let mut response = vec![0; socket.read_u32().await? as usize];
     socket.read_exact(&mut response).await?;
-    let code = (&response[topics_at + PARTITION.len()..]).get_i16();
+    Ok(response.into())
+}
+
+/// Returns false if Kafka's client must try again after this code.
+fn is_accepted(code: i16) -> anyhow::Result<bool> {
     match code {
-        0 => Ok(response.len()),
-        NOT_LEADER_OR_FOLLOWER | REQUEST_TIMED_OUT => Ok(0),
+        0 => Ok(true),
+        NOT_LEADER_OR_FOLLOWER | REQUEST_TIMED_OUT => Ok(false),
         _ => bail!("Kafka's error code {code}"),
     }
 }

@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use tercet_testkit::Cluster;
 
-use crate::cluster;
-use crate::kafka_bare::TOPIC;
 use crate::output::quantiles;
+use crate::{TOPIC, cluster};
 
 const VALUE_BYTES: usize = 256;
 const KILLS: u32 = 20;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
+use tercet_testkit::kafka::Connection;
 
-use crate::cluster;
-use crate::kafka_bare::{TOPIC, create_topic};
 use crate::output::{quantiles, say};
+use crate::{TOPIC, cluster};
 
 const MEMBERS: usize = 3;
 /// The number of transfers, and of kills.
@@ -85,7 +85,7 @@ pub(crate) fn changes(program: &Path) -> anyhow::Result<()> {
     let brokers = cluster.enable_kafka()?;
     cluster.start_all()?;
     cluster.await_healed()?;
-    create_topic(&brokers[0], MEMBERS)?;
+    Connection::open(&brokers[0])?.create_topic(TOPIC, MEMBERS.try_into()?, &[])?;
     let ((sender, lines), brokers) = (mpsc::channel(), brokers.join(","));
     let members = (0..MEMBERS).map(|number| Member::start(number, &brokers, sender.clone()));
     let _members = members.collect::<anyhow::Result<Vec<_>>>()?;

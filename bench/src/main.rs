@@ -9,7 +9,6 @@ mod aged;
 mod bad_days;
 mod compaction;
 mod crowds;
-mod kafka_bare;
 mod kafka_failover;
 mod kafka_groups;
 mod kafka_transactions;
@@ -31,6 +30,8 @@ use output::say;
 
 /// The command that a failed cluster prints.
 const REPEAT: &str = "cargo run --profile bench -p tercet-bench";
+/// The topic of the measurements that need only one.
+const TOPIC: &str = "t";
 
 /// Measure clusters of real processes on this machine.
 #[derive(Parser)]

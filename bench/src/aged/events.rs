@@ -1,6 +1,5 @@
 //! Puts the old cluster through a large trim, a restore, 600 clients at once, and a rolling restart.
 
-use std::net::TcpStream;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
@@ -8,10 +7,9 @@ use anyhow::ensure;
 use bytes::Bytes;
 use tercet_client::explain::{HEALTHY, explain};
 use tercet_client::{Client, v1};
-use tercet_kafka::Api;
+use tercet_testkit::kafka::{Connection, make};
 
-use super::{Subject, await_that, report};
-use crate::kafka_bare::ask;
+use super::{Subject, TIMEOUT, await_that, report};
 use crate::load::drive;
 use crate::write_back;
 
@@ -109,15 +107,18 @@ pub(super) fn restore(subject: &Subject<'_>) -> anyhow::Result<()> {
 pub(super) fn ask_for_all(subject: &mut Subject<'_>) -> anyhow::Result<String> {
     let broker = &subject.brokers[subject.cluster.await_leader()? - 1];
     let connect = |_| {
-        let mut socket = TcpStream::connect(broker)?;
-        ask(&mut socket, Api::ApiVersions, 0, &[]).map(|_| socket)
+        let mut connection = Connection::open(broker)?;
+        connection.set_read_timeout(Some(TIMEOUT))?;
+        connection.ask(0, &make!(ApiVersionsRequest {})).map(|_| connection)
     };
     let (sockets, start) =
         ((0..CROWD).map(connect).collect::<anyhow::Result<Vec<_>>>()?, Barrier::new(CROWD));
-    let client = |mut socket| {
+    let client = |mut connection: Connection| {
         start.wait();
         for _ in 0..3 {
-            let bytes = ask(&mut socket, Api::Metadata, 1, &(-1_i32).to_be_bytes())?.len();
+            connection.send(1, &make!(MetadataRequest { topics: None }))?;
+            // To decode the answers would take the cores from the nodes.
+            let bytes = connection.receive_bytes()?.map_or(0, |answer| answer.len());
             ensure!(bytes > 10_000 * 40, "an answer of {bytes} bytes lacks partitions");
         }
         Ok(())

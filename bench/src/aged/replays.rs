@@ -1,25 +1,67 @@
 //! Replays topics that are in no cache, while a consumer follows compressed batches.
 
 use std::io::Write as _;
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use anyhow::ensure;
+use bytes::{Buf as _, Bytes};
 use flate2::write::GzEncoder;
 use tercet_client::Client;
 use tercet_kafka::{BATCH_HEAD_BYTES, encode_batch};
 use tercet_replica::StreamRecord;
+use tercet_testkit::kafka::{self, Connection, fetch_topic, make, sealed};
 
 use super::files::{forget, from_disk, read_files, segments};
 use super::topics::{Kind, Topics};
 use super::{Subject, report};
-use crate::kafka_bare::{Offsets, TOPIC, fetch, send_batch};
 use crate::load::drive;
-use crate::{mib, per_second, write_back};
+use crate::{TOPIC, mib, per_second, write_back};
 
 /// The least time for which the live consumer is measured, and the pause between its records.
 const LIVE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_millis(5));
+
+/// Topics with the next offset of each partition.
+pub(super) type Offsets = Vec<(String, Vec<i64>)>;
+
+/// Fetches until all partitions are at their ends, with the default limits of Java's client and without
+/// a wait. Moves the offsets on, and returns the size of the batches.
+fn fetch_all(connection: &mut Connection, topics: &mut Offsets) -> anyhow::Result<u64> {
+    let mut bytes = 0;
+    loop {
+        let wanted = topics
+            .iter()
+            .map(|(name, offsets)| fetch_topic(name, (0..).zip(offsets.iter().copied()), 1 << 20));
+        let request =
+            make!(FetchRequest { min_bytes: 1, max_bytes: 50 << 20, topics: wanted.collect() });
+        let response = connection.ask(4, &request)?;
+        let mut is_at_end = true;
+        for ((name, offsets), topic) in topics.iter_mut().zip(response.responses) {
+            for (offset, fetched) in offsets.iter_mut().zip(topic.partitions) {
+                let partition = fetched.partition_index;
+                let code = fetched.error_code;
+                ensure!(code == 0, "partition {partition} of {name} gets the code {code}");
+                let mut batches = fetched.records.unwrap_or_default();
+                bytes += batches.len() as u64;
+                while !batches.is_empty() {
+                    let first_offset = (&batches[..]).get_i64();
+                    let length = (&batches[8..]).get_u32();
+                    let last_delta = (&batches[23..]).get_i32();
+                    ensure!(
+                        first_offset == *offset,
+                        "partition {partition} of {name} skips {offset}"
+                    );
+                    *offset += i64::from(last_delta) + 1;
+                    batches.advance(12 + length as usize);
+                }
+                is_at_end &= *offset == fetched.high_watermark;
+            }
+        }
+        if is_at_end {
+            return Ok(bytes);
+        }
+    }
+}
 
 /// Evicts files from the page cache, and waits 4 s for each GiB. A virtual machine returns the freed memory to its host,
 /// and its disk stalls meanwhile, even without readers.
@@ -45,15 +87,16 @@ fn beside_consumer<T: Send>(
     plain[22] |= 1;
     let mut encoder = GzEncoder::new(plain[..BATCH_HEAD_BYTES].to_vec(), Default::default());
     encoder.write_all(&plain[BATCH_HEAD_BYTES..])?;
-    let (batch, mut socket) =
-        (encoder.finish()?, TcpStream::connect(&brokers[cluster.await_leader()? - 1])?);
+    let produce = kafka::produce(TOPIC, [0], &sealed(encoder.finish()?));
+    let mut connection = Connection::open(&brokers[cluster.await_leader()? - 1])?;
     let (mut offsets, mut times) = (vec![(TOPIC.to_owned(), vec![0])], Vec::new());
     let result = std::thread::scope(|scope| {
         let work = scope.spawn(work);
         while !work.is_finished() || times.is_empty() {
             let begun = Instant::now();
-            send_batch(&mut socket, "", batch.clone(), 1)?;
-            while !fetch(&mut socket, &mut offsets)?.1 {}
+            let written = connection.ask(3, &produce)?.responses[0].partition_responses.remove(0);
+            ensure!(written.error_code == 0, "{written:?}");
+            fetch_all(&mut connection, &mut offsets)?;
             times.push(begun.elapsed());
             std::thread::sleep(LIVE.1);
         }
@@ -91,10 +134,10 @@ pub(super) fn replay(
         let mut passes = 0;
         while took < LIVE.0 {
             forget(&files)?;
-            let (mut socket, mut offsets) =
-                (TcpStream::connect(&brokers[leader - 1])?, topics.clone());
+            let mut connection = Connection::open(&brokers[leader - 1])?;
+            let mut offsets = topics.clone();
             let (before, begun) = (from_disk(pid)?, Instant::now());
-            while !fetch(&mut socket, &mut offsets).inspect(|(fetched, _)| bytes += fetched)?.1 {}
+            bytes += fetch_all(&mut connection, &mut offsets)?;
             (passes, took, read) =
                 (passes + 1, took + begun.elapsed(), read + from_disk(pid)? - before);
         }

@@ -10,7 +10,7 @@ use tercet_client::{Client, Start, StreamSettings, v1};
 use tercet_testkit::Cluster;
 
 use super::Subject;
-use crate::kafka_bare::Offsets;
+use super::replays::Offsets;
 use crate::load::drive;
 
 const PARTITIONS: u64 = 100;

@@ -1,7 +1,7 @@
 //! Helpers for tests and measurements with real node processes.
 //!
 //! [`cluster`] runs the nodes, [`load`] runs clients and records their requests and answers, and
-//! [`checker`] checks these records.
+//! [`checker`] checks these records. The feature `kafka` adds a bare client of Kafka's protocol.
 //!
 //! This crate does not know how a node works inside. It starts and kills the program, deletes its
 //! files, and talks to it as any client does.
@@ -9,6 +9,8 @@
 
 pub mod cluster;
 pub mod documents;
+#[cfg(feature = "kafka")]
+pub mod kafka;
 pub mod load;
 mod random;
 pub mod timeline;

@@ -1,32 +1,18 @@
 //! Short requests that ask for long answers.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 
-use anyhow::ensure;
-use tercet_kafka::{Api, Code};
+use anyhow::{Context as _, ensure};
+use tercet_kafka::Code;
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::{self, Connection, Request, fetch_topic, frame, make, text};
 
 use crate::kafka_frames::{peak_kib, send, start_empty};
-use crate::kafka_groups::Body;
 use crate::{await_metric, http, metric, on_three};
 
-fn frame(api: Api, version: u8, body: &Body) -> Vec<u8> {
-    let head = [0, api as u8, 0, version, 0, 0, 0, 7, 0, 0];
-    Body::default().bytes(&[&head[..], &body.0].concat()).0
-}
-
-fn response(socket: &mut TcpStream) -> anyhow::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    socket.read_exact(&mut length)?;
-    let mut response = vec![0; u32::from_be_bytes(length) as usize];
-    socket.read_exact(&mut response)?;
-    Ok(response)
-}
-
-/// Appends a list with one topic, which has so many partitions.
-fn with_topic(body: Body, topic: &str, count: i32, partition: impl Fn(Body, i32) -> Body) -> Body {
-    (0..count).fold(body.int(1).text(topic).int(count), partition)
+/// Returns the length of the next response.
+fn response_length(connection: &mut Connection) -> anyhow::Result<usize> {
+    Ok(connection.receive_bytes()?.context("the node has closed the connection")?.len())
 }
 
 /// The leader of a cluster whose topic `t` has 100 partitions.
@@ -47,15 +33,18 @@ impl Leader {
         http(&self.address, request, "text/plain", "")
     }
 
-    fn ask(&self, api: Api, version: u8, body: &Body) -> anyhow::Result<Vec<u8>> {
-        response(&mut send(&self.kafka, &[frame(api, version, body)])?)
+    fn ask<R: Request>(&self, version: i16, request: &R) -> anyhow::Result<R::Response> {
+        Connection::open(&self.kafka)?.ask(version, request)
     }
 
     /// Commits an offset in each partition.
     fn commit(&self, group: &str, note: &str) -> anyhow::Result<()> {
-        let head = Body::default().text(group).int(-1).text("").long(-1);
-        let body = with_topic(head, "t", 100, |body, number| body.int(number).long(0).text(note));
-        ensure!(self.ask(Api::OffsetCommit, 2, &body)?.ends_with(&[0, 0]), "a commit is refused");
+        let response = self.ask(2, &kafka::commit(group, &["t"], 100, 0, note))?;
+        let partitions = &response.topics[0].partitions;
+        ensure!(
+            partitions.iter().all(|partition| partition.error_code == 0),
+            "a commit is refused"
+        );
         Ok(())
     }
 }
@@ -74,7 +63,7 @@ fn descriptions_for_slow_clients_wait_for_their_memory() {
                 format!("GET /v1/{path} HTTP/1.0\r\nhost: localhost\r\n\r\n").into_bytes(),
             )
         };
-        let offsets = frame(Api::OffsetFetch, 2, &Body::default().text("g").int(-1));
+        let offsets = frame(2, &make!(OffsetFetchRequest { group_id: text("g"), topics: None }));
         let requests =
             ["topics/t", "topics", "streams", "groups/g", "groups"].map(|it| (CLIENTS, get(it)));
         for (count, (address, request)) in
@@ -92,8 +81,8 @@ fn descriptions_for_slow_clients_wait_for_their_memory() {
             ensure!(taken <= 70.0, "{what:?}: the answers take {taken} MiB");
             // The last ones have had to wait.
             sockets.drain(..count - 3);
-            let read = |mut socket: TcpStream| match *address == leader.kafka {
-                true => response(&mut socket).map(|response| response.len()),
+            let read = |mut socket: Connection| match *address == leader.kafka {
+                true => response_length(&mut socket),
                 false => Ok(socket.read_to_end(&mut Vec::new())?),
             };
             let lengths = std::thread::scope(|scope| {
@@ -114,28 +103,24 @@ fn a_topic_in_a_request_costs_little_for_each_of_its_partitions() {
     on_three("a_topic_in_a_request_costs_little_for_each_of_its_partitions", 1, |cluster, _| {
         let leader = Leader::start(cluster)?;
         let before = peak_kib(cluster, leader.id)?;
-        let head = Body(vec![0xff, 0xff, 0, 1]).int(1000);
         let produce =
-            with_topic(head, &"\u{1}".repeat(30_000), 60_000, |body, n| body.int(n).int(0));
-        let length = leader.ask(Api::Produce, 8, &produce)?.len();
-        ensure!(length < 6 * produce.0.len(), "the refusal has {length} bytes");
+            frame(8, &kafka::produce(&"\u{1}".repeat(30_000), 0..60_000, &[]).with_acks(1));
+        let length = response_length(&mut send(&leader.kafka, std::slice::from_ref(&produce))?)?;
+        ensure!(length < 6 * produce.len(), "the refusal has {length} bytes");
         let grown_kib = peak_kib(cluster, leader.id)? - before;
         ensure!(grown_kib < 80 << 10, "it takes {grown_kib} KiB");
 
         cluster.run(cluster.client().stream("t").append(["a", "b", "c"]))?;
         let fetch = |count| {
-            let mut head = Body::default().int(-1).int(0).int(0).int(1 << 20);
-            head.0.push(0);
-            leader.ask(
-                Api::Fetch,
-                4,
-                &with_topic(head, "t", count, |body, _| body.int(0).long(0).int(1000)),
-            )
+            let topics = vec![fetch_topic("t", vec![(0, 0); count], 1000)];
+            leader.ask(4, &make!(FetchRequest { max_bytes: 1 << 20, topics }))
         };
         ensure!(fetch(1000)? == fetch(1)?, "a repeated partition is read again");
-        let cuts =
-            with_topic(Body::default(), "t", 3, |body, at| body.int(0).long((3 - at).into()));
-        leader.ask(Api::DeleteRecords, 0, &cuts.int(1000))?;
+        let cut = |offset| make!(delete_records_request::DeleteRecordsPartition { offset });
+        let partitions = vec![cut(3), cut(2), cut(1)];
+        let topic =
+            make!(delete_records_request::DeleteRecordsTopic { name: text("t"), partitions });
+        leader.ask(0, &make!(DeleteRecordsRequest { topics: vec![topic], timeout_ms: 1000 }))?;
         let first_seq = cluster.run(cluster.client().stream("t:0").info())?.first_seq;
         ensure!(first_seq == 2, "only the last offset of a partition counts, not {first_seq}");
         Ok(())
@@ -147,13 +132,12 @@ fn a_topic_in_a_request_costs_little_for_each_of_its_partitions() {
 fn a_long_name_is_not_written_for_many_partitions() {
     on_three("a_long_name_is_not_written_for_many_partitions", 1, |cluster, _| {
         let (leader, group) = (Leader::start(cluster)?, "g".repeat(32_000));
-        let mut body = Body::default().text(&group).int(-1).text("").long(-1).int(6);
-        for topic in ["a", "b", "c", "d", "e", "f"] {
+        let topics = ["a", "b", "c", "d", "e", "f"];
+        for topic in topics {
             leader.http(&format!("PUT /v1/streams/{topic}?partitions=100"))?;
-            body = (0..100).fold(body.text(topic).int(100), |body, n| body.int(n).long(0).text(""));
         }
-        let answer = leader.ask(Api::OffsetCommit, 2, &body)?;
-        ensure!(answer.ends_with(&(Code::InvalidCommitOffsetSize as i16).to_be_bytes()));
+        let answer = leader.ask(2, &kafka::commit(&group, &topics, 100, 0, ""))?;
+        ensure!(answer.topics[5].partitions[99].error_code == Code::InvalidCommitOffsetSize as i16);
         ensure!(!leader.http("GET /v1/groups")?.contains(&group), "a part of it is stored");
         leader.commit(&group, "")
     });
@@ -166,7 +150,7 @@ fn a_write_overtakes_a_crowd_of_lists() {
     on_three("a_write_overtakes_a_crowd_of_lists", 1, |cluster, _| {
         let leader = Leader::start(cluster)?;
         (0..200).try_for_each(|number| leader.commit(&format!("g{number}"), ""))?;
-        let get = |socket: &mut TcpStream, path: &str| {
+        let get = |socket: &mut Connection, path: &str| {
             socket
                 .write_all(format!("GET /v1/{path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes())
         };

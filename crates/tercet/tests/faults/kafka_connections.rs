@@ -5,101 +5,84 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use anyhow::ensure;
-use bytes::{Buf as _, Bytes};
 use tercet_cluster::{StartOptions, free_ports};
-use tercet_kafka::{Api, Code};
+use tercet_kafka::Code;
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::messages::{JoinGroupRequest, MetadataResponse, OffsetCommitRequest};
+use tercet_testkit::kafka::{self, Connection, fetch_topic, frame, make, text};
 
 use crate::kafka_frames::{await_port, send, start};
 use crate::operator::{at, says};
 use crate::{await_logged, eventually, on_three, on_three_with};
 
 /// A timeout in milliseconds. No test lasts so long.
-const LONG: [u8; 4] = 290_000_i32.to_be_bytes();
-const NONE: [u8; 4] = [0xff; 4];
-const ZERO: [u8; 4] = [0; 4];
-const ONE: [u8; 4] = [0, 0, 0, 1];
+const LONG_MS: i32 = 290_000;
 
-fn text(text: &str) -> Vec<u8> {
-    [&u16::try_from(text.len()).expect("it is short").to_be_bytes(), text.as_bytes()].concat()
+/// Returns the frame of a request that has only a header. No codec makes that.
+fn without_body(key: i16, version: i16) -> Vec<u8> {
+    [&b"\0\0\0\x0a"[..], &key.to_be_bytes(), &version.to_be_bytes(), b"\0\0\0\x07\xff\xff"].concat()
 }
 
-fn take_text(response: &mut Bytes) -> String {
-    let length = usize::try_from(response.get_i16()).unwrap_or(0);
-    String::from_utf8_lossy(&response.split_to(length)).into_owned()
+fn metadata(address: &str, topic: &str) -> anyhow::Result<MetadataResponse> {
+    let topic = make!(metadata_request::MetadataRequestTopic { name: Some(text(topic)) });
+    Connection::open(address)?.ask(0, &make!(MetadataRequest { topics: Some(vec![topic]) }))
 }
 
-fn frame(key: i16, version: i16, fields: &[&[u8]]) -> Vec<u8> {
-    let header = [&key.to_be_bytes()[..], &version.to_be_bytes(), &ONE, &text("test")].concat();
-    let body = [header, fields.concat()].concat();
-    [&u32::try_from(body.len()).expect("it is short").to_be_bytes()[..], &body].concat()
-}
-
-/// Returns the response to a request, without its header.
-fn ask(address: &str, frame: Vec<u8>) -> anyhow::Result<Bytes> {
-    let (mut socket, mut length) = (send(address, &[frame])?, [0; 4]);
-    socket.read_exact(&mut length)?;
-    let mut response = vec![0; u32::from_be_bytes(length) as usize];
-    socket.read_exact(&mut response)?;
-    Ok(Bytes::from(response).slice(4..))
-}
-
-fn take_broker(response: &mut Bytes) -> (i32, String) {
-    (response.get_i32(), format!("{}:{}", take_text(response), response.get_i32()))
-}
-
-/// Returns the brokers of `Metadata`, and the rest of the response.
-fn metadata(address: &str, topic: &str) -> anyhow::Result<(BTreeMap<i32, String>, Bytes)> {
-    let mut response = ask(address, frame(Api::Metadata as i16, 0, &[&ONE, &text(topic)]))?;
-    Ok(((0..response.get_i32()).map(|_| take_broker(&mut response)).collect(), response))
+/// Returns the addresses of the brokers by their ids.
+fn brokers_at(address: &str) -> anyhow::Result<BTreeMap<i32, String>> {
+    let brokers = metadata(address, "default")?.brokers.into_iter();
+    Ok(brokers
+        .map(|broker| (broker.node_id.0, format!("{}:{}", broker.host, broker.port)))
+        .collect())
 }
 
 /// Returns the address of the coordinator, or the code of the error.
 fn coordinator(address: &str) -> anyhow::Result<Result<String, i16>> {
-    let mut response = ask(address, frame(Api::FindCoordinator as i16, 0, &[&text("g")]))?;
-    let code = response.get_i16();
-    Ok(if code == 0 { Ok(take_broker(&mut response).1) } else { Err(code) })
+    let request = make!(FindCoordinatorRequest { key: text("g") });
+    let found = Connection::open(address)?.ask(0, &request)?;
+    Ok(match found.error_code {
+        0 => Ok(format!("{}:{}", found.host, found.port)),
+        code => Err(code),
+    })
 }
 
-fn join(group: &str, session: [u8; 4]) -> Vec<u8> {
-    let fields: [&[u8]; 8] =
-        [&text(group), &session, &LONG, &text(""), &text("test"), &ONE, &text("any"), &ZERO];
-    frame(Api::JoinGroup as i16, 1, &fields)
+fn join(group: &str, session_timeout_ms: i32) -> JoinGroupRequest {
+    let protocol = make!(join_group_request::JoinGroupRequestProtocol { name: text("any") });
+    make!(JoinGroupRequest {
+        group_id: text(group),
+        session_timeout_ms,
+        rebalance_timeout_ms: LONG_MS,
+        protocol_type: text("test"),
+        protocols: vec![protocol],
+    })
 }
 
 /// Joins a group, and returns the member's id.
 fn joined(address: &str, group: &str) -> anyhow::Result<String> {
     eventually(|| {
-        let mut response = ask(address, join(group, LONG))?;
-        let (code, _generation) = (response.get_i16(), response.get_i32());
-        ensure!(code == 0, "JoinGroup gets {code}");
-        let [_protocol, _leader, id] = [(); 3].map(|()| take_text(&mut response));
-        Ok(id)
+        let response = Connection::open(address)?.ask(1, &join(group, LONG_MS))?;
+        ensure!(response.error_code == 0, "JoinGroup gets {}", response.error_code);
+        Ok(response.member_id.to_string())
     })
 }
 
-fn await_members(address: &str, group: &str, count: i32) -> anyhow::Result<()> {
+fn await_members(address: &str, group: &str, count: usize) -> anyhow::Result<()> {
+    let request = make!(DescribeGroupsRequest { groups: vec![text(group)] });
     eventually(|| {
-        let mut response =
-            ask(address, frame(Api::DescribeGroups as i16, 0, &[&ONE, &text(group)]))?;
-        let (_groups, code) = (response.get_i32(), response.get_i16());
-        let [_name, state, _type, _protocol] = [(); 4].map(|()| take_text(&mut response));
-        let found = response.get_i32();
-        ensure!((code, found) == (0, count), "{group} is {state} with {found} members: {code}");
+        let found = Connection::open(address)?.ask(0, &request)?.groups.remove(0);
+        ensure!(found.error_code == 0 && found.members.len() == count, "{found:?}");
         Ok(())
     })
 }
 
-/// Returns an `OffsetCommit` of a client without membership, for the topic `t`.
-fn commit(group: &str, offset: i64) -> Vec<u8> {
-    let partition = [&ONE[..], &text("t"), &ONE, &ZERO, &offset.to_be_bytes(), &text("")].concat();
-    frame(Api::OffsetCommit as i16, 2, &[&text(group), &NONE, &text(""), &NONE, &NONE, &partition])
+fn commit(group: &str, offset: i64) -> OffsetCommitRequest {
+    kafka::commit(group, &["t"], 1, offset, "")
 }
 
 /// Returns a `Fetch` that waits at the end of the topic `t`, which has three records.
 fn fetch() -> Vec<u8> {
-    let partition = [&ONE[..], &text("t"), &ONE, &ZERO, &3_i64.to_be_bytes(), &LONG].concat();
-    frame(Api::Fetch as i16, 4, &[&NONE, &LONG, &ONE, &LONG, &[0], &partition])
+    let topics = vec![fetch_topic("t", [(0, 3)], 1 << 20)];
+    frame(4, &make!(FetchRequest { max_wait_ms: LONG_MS, min_bytes: 1, topics }))
 }
 
 #[test]
@@ -112,7 +95,7 @@ fn requests_before_a_close_are_carried_out() {
         for round in 0..10 {
             let (reader, group) = (format!("reader{round}"), format!("group{round}"));
             // Nobody reads the responses, so the connection is reset before the last request's turn.
-            let mut frames = vec![commit(&reader, 1), commit(&reader, 2), commit(&reader, 3)];
+            let mut frames = Vec::from([1, 2, 3].map(|offset| frame(2, &commit(&reader, offset))));
             if round % 2 == 1 {
                 frames.insert(2, fetch());
             }
@@ -125,12 +108,13 @@ fn requests_before_a_close_are_carried_out() {
 
             let member = joined(address, &group)?;
             await_members(address, &group, 1)?;
-            let leave = frame(Api::LeaveGroup as i16, 0, &[&text(&group), &text(&member)]);
-            drop(send(address, &[leave])?);
+            let leave =
+                make!(LeaveGroupRequest { group_id: text(&group), member_id: text(&member) });
+            drop(send(address, &[frame(0, &leave)])?);
             await_members(address, &group, 0)?;
         }
 
-        drop(send(address, &[frame(38, 1, &[])])?);
+        drop(send(address, &[without_body(38, 1)])?);
         await_logged(
             cluster,
             leader,
@@ -149,9 +133,9 @@ fn a_joiner_that_has_gone_is_no_member() {
         // This member never joins again, so a rebalance waits for it.
         joined(address, "g")?;
         // The session of a member that waits for a response does not end.
-        let short = join("g", 6000_i32.to_be_bytes());
+        let short = frame(1, &join("g", 6000));
         let waiting = send(address, std::slice::from_ref(&short))?;
-        let with_garbage = send(address, &[short, frame(-1, 0, &[])])?;
+        let with_garbage = send(address, &[short, without_body(-1, 0)])?;
         await_members(address, "g", 3)?;
         for mut socket in [waiting, with_garbage] {
             socket.shutdown(std::net::Shutdown::Write)?;
@@ -175,9 +159,8 @@ fn a_topic_gets_the_settings_of_the_node_that_is_asked_for_it() {
             [(2, "a", (unknown, 0)), (1, "a", (0, 3)), (2, "a", (0, 3)), (3, "b", (0, 1))]
         {
             eventually(|| {
-                let (_, mut topics) = metadata(&addresses[id - 1], topic)?;
-                let (_, code, _) = (topics.get_i32(), topics.get_i16(), take_text(&mut topics));
-                let found = (code, topics.get_i32());
+                let described = metadata(&addresses[id - 1], topic)?.topics.remove(0);
+                let found = (described.error_code, described.partitions.len());
                 ensure!(found == expected, "n{id} says {found:?} of {topic}");
                 Ok(())
             })?;
@@ -195,8 +178,8 @@ fn only_the_offsets_of_an_idle_group_expire() {
         let topic = cluster.client().stream("t");
         cluster.run(topic.append(["a"]))?;
         says(&format!("read --stream t --consumer native {}", at(cluster, &[leader])), 0, "a")?;
-        let response = ask(&addresses[leader - 1], commit("idle", 1))?;
-        ensure!(response.ends_with(&[0, 0]), "the commit gets {response:?}");
+        let response = Connection::open(&addresses[leader - 1])?.ask(2, &commit("idle", 1))?;
+        ensure!(response.topics[0].partitions[0].error_code == 0, "the commit gets {response:?}");
         cluster.run(topic.trim(tercet_client::v1::Trim::Keep(0)))?;
         eventually(|| {
             let info = cluster.run(topic.info())?;
@@ -229,7 +212,7 @@ fn a_client_gets_the_addresses_of_its_listener() {
         let tells = |address: &str, brokers: &BTreeMap<i32, String>, leader| {
             let expected =
                 brokers.get(&leader).cloned().ok_or(Code::CoordinatorNotAvailable as i16);
-            let found = (metadata(address, "default")?.0, coordinator(address)?);
+            let found = (brokers_at(address)?, coordinator(address)?);
             ensure!(found == (brokers.clone(), expected), "{address} says {found:?}");
             Ok(())
         };

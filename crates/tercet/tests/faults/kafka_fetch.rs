@@ -1,27 +1,31 @@
 //! The contracts of `Fetch`, `ListOffsets` and `Produce`, with bare requests: a real client hides sizes and codes.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::Write as _;
 
 use anyhow::{Context as _, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, Bytes};
 use tercet_client::v1;
-use tercet_kafka::{Api, BatchLimits, Code, RawBatch, encode_batch};
+use tercet_kafka::{BatchLimits, Code, RawBatch, encode_batch};
 use tercet_replica::StreamRecord;
 use tercet_streams::format::kafka::{HEAD_BYTES, Head, Record};
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::messages::fetch_request::FetchTopic;
+use tercet_testkit::kafka::messages::fetch_response::PartitionData;
+use tercet_testkit::kafka::messages::produce_response::PartitionProduceResponse;
+use tercet_testkit::kafka::messages::{FetchRequest, ProduceRequest};
+use tercet_testkit::kafka::{self, Connection, fetch_topic, make, text};
 
 use crate::diagnosis::corrupt_at_restart;
 use crate::kafka_frames::start_empty;
 use crate::operator::{on_nodes, soon};
-use crate::{PATIENCE, await_metric, on_three};
+use crate::{await_metric, on_three};
 
 const MIB: i32 = 1 << 20;
 /// A wait that outlasts the patience of a test.
 const LONG_WAIT_MS: i32 = 30_000;
 
-/// A connection that uses the topic `t`.
-struct Connection(TcpStream);
+/// A client of the topic `t`.
+struct Client(Connection);
 
 /// A `Fetch` of the first partitions, each from its offset on.
 #[derive(Clone, Copy)]
@@ -36,14 +40,44 @@ struct Fetch<'a> {
 const AT_ONCE: Fetch<'_> =
     Fetch { offsets: &[0], partition_bytes: MIB, bytes_min: 1, bytes_max: 50 * MIB, wait_ms: 0 };
 
+/// The place of a `Fetch` in a session.
+#[derive(Clone, Copy)]
+struct Session {
+    id: i32,
+    epoch: i32,
+}
+
+impl Session {
+    fn fetch(self, wait_ms: i32, topic: FetchTopic) -> FetchRequest {
+        make!(FetchRequest {
+            max_wait_ms: wait_ms,
+            min_bytes: 1,
+            max_bytes: MIB,
+            session_id: self.id,
+            session_epoch: self.epoch,
+            topics: vec![topic],
+        })
+    }
+}
+
 #[derive(Debug)]
 struct Fetched {
+    partition: i32,
     code: i16,
     end_offset: i64,
     batches: Bytes,
 }
 
 impl Fetched {
+    fn new(data: PartitionData) -> Self {
+        Self {
+            partition: data.partition_index,
+            code: data.error_code,
+            end_offset: data.high_watermark,
+            batches: data.records.expect("the records are not null"),
+        }
+    }
+
     /// Returns the times of the records, after a check of each batch.
     fn times(&self) -> anyhow::Result<Vec<u64>> {
         let (mut rest, mut times) = (self.batches.clone(), Vec::new());
@@ -73,24 +107,9 @@ fn batch(value_bytes: usize, times: impl IntoIterator<Item = u64>) -> Vec<u8> {
     batch
 }
 
-fn put_count(out: &mut Vec<u8>, count: usize) {
-    out.put_u32(count.try_into().expect("it is small"));
-}
-
-fn put_text(out: &mut Vec<u8>, text: &str) {
-    out.put_u16(text.len().try_into().expect("it is short"));
-    out.put_slice(text.as_bytes());
-}
-
-/// An array with the one name `t`.
-const TOPIC: &[u8] = b"\0\0\0\x01\0\x01t";
-
-impl Connection {
+impl Client {
     fn to(address: &str) -> anyhow::Result<Self> {
-        let socket = TcpStream::connect(address)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_nodelay(true)?;
-        Ok(Self(socket))
+        Connection::open(address).map(Self)
     }
 
     /// Starts the nodes, and creates the topic at their leader.
@@ -105,101 +124,60 @@ impl Connection {
     }
 
     fn another(&self) -> anyhow::Result<Self> {
-        Self::to(&self.0.peer_addr()?.to_string())
-    }
-
-    /// In a flexible version, `body` begins with the tags of the header, and so does the response.
-    fn send(&mut self, api: Api, version: i16, body: &[u8]) -> anyhow::Result<()> {
-        let mut frame = Vec::new();
-        put_count(&mut frame, 10 + body.len());
-        frame.put_i16(api as i16);
-        frame.put_i16(version);
-        frame.put_slice(b"\0\0\0\x07\xff\xff");
-        Ok(self.0.write_all(&[&frame, body].concat())?)
-    }
-
-    fn receive(&mut self) -> anyhow::Result<Bytes> {
-        let mut head = [0; 8];
-        self.0.read_exact(&mut head).context("no response")?;
-        let mut body = vec![0; (&head[..]).get_u32() as usize - 4];
-        self.0.read_exact(&mut body)?;
-        Ok(body.into())
-    }
-
-    fn call(&mut self, api: Api, version: i16, body: &[u8]) -> anyhow::Result<Bytes> {
-        self.send(api, version, body)?;
-        self.receive()
+        self.0.another().map(Self)
     }
 
     fn create(&mut self, partitions: i32, settings: &[(&str, &str)]) -> anyhow::Result<()> {
-        let mut body = TOPIC.to_vec();
-        body.put_i32(partitions);
-        body.put_slice(b"\0\x01\0\0\0\0");
-        put_count(&mut body, settings.len());
-        settings.iter().flat_map(|it| [it.0, it.1]).for_each(|text| put_text(&mut body, text));
-        body.put_slice(b"\0\0\x4e\x20\0");
-        let response = self.call(Api::CreateTopics, 2, &body)?;
-        ensure!(response[4 + TOPIC.len()..].starts_with(&[0, 0]), "{response:?}");
-        Ok(())
+        self.0.create_topic("t", partitions, settings)
     }
 
     fn delete(&mut self) -> anyhow::Result<()> {
-        let response = self.call(Api::DeleteTopics, 1, &[TOPIC, b"\0\0\x4e\x20"].concat())?;
-        ensure!(response.ends_with(&[0, 0]), "{response:?}");
+        let request =
+            make!(DeleteTopicsRequest { topic_names: vec![text("t")], timeout_ms: 20_000 });
+        let response = self.0.ask(1, &request)?;
+        ensure!(response.responses[0].error_code == 0, "{response:?}");
         Ok(())
     }
 
     fn topic_id(&mut self) -> anyhow::Result<u128> {
-        let response = self.call(Api::Metadata, 12, b"\0\0\0\0\0")?;
-        let at = response.windows(4).position(|bytes| bytes == b"\0\0\x02t").context("no topic")?;
-        Ok((&response[at + 4..]).get_u128())
+        let all = make!(MetadataRequest { topics: None, allow_auto_topic_creation: false });
+        let topics = self.0.ask(12, &all)?.topics;
+        let topic =
+            topics.iter().find(|topic| topic.name == Some(text("t"))).context("no topic")?;
+        ensure!(topic.error_code == 0, "{topic:?}");
+        Ok(topic.topic_id.as_u128())
     }
 
     fn send_batch(&mut self, partition: i32, batch: &[u8]) -> anyhow::Result<()> {
-        let mut body = [b"\xff\xff\xff\xff\0\0\x4e\x20", TOPIC, b"\0\0\0\x01"].concat();
-        body.put_i32(partition);
-        put_count(&mut body, batch.len());
-        self.send(Api::Produce, 3, &[&body, batch].concat())
+        self.0.send(3, &kafka::produce("t", [partition], batch))
     }
 
-    /// Returns the code, the offset and the time of the next response to a batch.
-    fn produced(&mut self) -> anyhow::Result<(i16, i64, i64)> {
-        let mut response = self.receive()?.slice(TOPIC.len() + 8..);
-        Ok((response.get_i16(), response.get_i64(), response.get_i64()))
+    /// Returns the next response to a batch.
+    fn produced(&mut self) -> anyhow::Result<PartitionProduceResponse> {
+        Ok(self.0.receive::<ProduceRequest>(3)?.responses[0].partition_responses.remove(0))
     }
 
     fn produce(&mut self, partition: i32, batch: &[u8]) -> anyhow::Result<()> {
         self.send_batch(partition, batch)?;
-        let (code, ..) = self.produced()?;
+        let code = self.produced()?.error_code;
         ensure!(code == 0, "a batch gets {code}");
         Ok(())
     }
 
     fn send_fetch(&mut self, fetch: Fetch<'_>) -> anyhow::Result<()> {
-        let mut body = Vec::new();
-        for number in [-1, fetch.wait_ms, fetch.bytes_min, fetch.bytes_max] {
-            body.put_i32(number);
-        }
-        body.extend([b"\0", TOPIC].concat());
-        put_count(&mut body, fetch.offsets.len());
-        for (partition, offset) in (0..).zip(fetch.offsets) {
-            body.put_i32(partition);
-            body.put_i64(*offset);
-            body.put_i32(fetch.partition_bytes);
-        }
-        self.send(Api::Fetch, 4, &body)
+        let places = (0..).zip(fetch.offsets.iter().copied());
+        let request = make!(FetchRequest {
+            max_wait_ms: fetch.wait_ms,
+            min_bytes: fetch.bytes_min,
+            max_bytes: fetch.bytes_max,
+            topics: vec![fetch_topic("t", places, fetch.partition_bytes)],
+        });
+        self.0.send(4, &request)
     }
 
     fn fetched(&mut self) -> anyhow::Result<Vec<Fetched>> {
-        let mut response = self.receive()?.slice(4 + TOPIC.len()..);
-        let partitions = (0..response.get_u32()).map(|_| {
-            let (_number, code, end_offset) =
-                (response.get_i32(), response.get_i16(), response.get_i64());
-            let (_stable, _aborted, size) =
-                (response.get_i64(), response.get_i32(), response.get_u32());
-            Fetched { code, end_offset, batches: response.split_to(size as usize) }
-        });
-        Ok(partitions.collect())
+        let topic = self.0.receive::<FetchRequest>(4)?.responses.remove(0);
+        Ok(topic.partitions.into_iter().map(Fetched::new).collect())
     }
 
     fn fetch(&mut self, fetch: Fetch<'_>) -> anyhow::Result<Vec<Fetched>> {
@@ -208,71 +186,43 @@ impl Connection {
     }
 
     /// Returns the code of a `Fetch` 13 of partition 1, or that of the whole response.
-    fn fetch_by_id(&mut self, id: u128, (session, epoch): (i32, i32)) -> anyhow::Result<i16> {
-        let mut body = vec![0];
-        [-1, 0, 1, MIB].into_iter().for_each(|number| body.put_i32(number));
-        body.put_u8(0);
-        [session, epoch].into_iter().for_each(|number| body.put_i32(number));
-        body.put_u8(2);
-        body.put_u128(id);
-        body.put_u8(2);
-        [1, -1, 0, 0, -1, -1, -1, MIB].into_iter().for_each(|number| body.put_i32(number));
-        body.put_slice(b"\0\0\x01\x01\0");
-        let response = self.call(Api::Fetch, 13, &body)?;
-        let of_all = (&response[5..]).get_i16();
-        Ok(if of_all == 0 { (&response[33..]).get_i16() } else { of_all })
+    fn fetch_by_id(&mut self, id: u128, session: Session) -> anyhow::Result<i16> {
+        let topic = fetch_topic("", [(1, 0)], MIB).with_topic_id(format!("{id:032x}").parse()?);
+        let response = self.0.ask(13, &session.fetch(0, topic))?;
+        Ok(match response.error_code {
+            0 => response.responses[0].partitions[0].error_code,
+            of_all => of_all,
+        })
     }
 
     /// Sends a `Fetch` 7 with these partitions and their offsets.
     fn send_in_session(
         &mut self,
-        (id, epoch): (i32, i32),
+        session: Session,
         wait_ms: i32,
         changed: &[(i32, i64)],
     ) -> anyhow::Result<()> {
-        let mut body = [-1, wait_ms, 1, MIB].map(i32::to_be_bytes).concat();
-        body.extend([&[0][..], &id.to_be_bytes(), &epoch.to_be_bytes(), TOPIC].concat());
-        put_count(&mut body, changed.len());
-        for (partition, offset) in changed {
-            body.put_i32(*partition);
-            body.extend([*offset, -1].map(i64::to_be_bytes).concat());
-            body.put_i32(MIB);
-        }
-        put_count(&mut body, 0);
-        self.send(Api::Fetch, 7, &body)
+        let topic = fetch_topic("t", changed.iter().copied(), MIB);
+        self.0.send(7, &session.fetch(wait_ms, topic))
     }
 
     /// Returns the id of the session, and the partitions that the response names.
-    fn fetched_in_session(&mut self) -> anyhow::Result<(i32, Vec<(i32, Fetched)>)> {
-        let mut response = self.receive()?.slice(4..);
-        let (code, id, mut partitions) = (response.get_i16(), response.get_i32(), Vec::new());
-        ensure!(code == 0, "the session gets {code}");
-        for _ in 0..response.get_u32() {
-            response.advance(TOPIC.len() - 4);
-            for _ in 0..response.get_u32() {
-                let (number, code, end_offset) =
-                    (response.get_i32(), response.get_i16(), response.get_i64());
-                response.advance(8 + 8 + 4);
-                let size = response.get_u32() as usize;
-                partitions
-                    .push((number, Fetched { code, end_offset, batches: response.split_to(size) }));
-            }
-        }
-        Ok((id, partitions))
+    fn fetched_in_session(&mut self) -> anyhow::Result<(i32, Vec<Fetched>)> {
+        let response = self.0.receive::<FetchRequest>(7)?;
+        ensure!(response.error_code == 0, "the session gets {}", response.error_code);
+        let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        Ok((response.session_id, partitions.map(Fetched::new).collect()))
     }
 
     /// Returns the code, the time and the offset for each place in partition 0, by `ListOffsets` 7.
     fn seek(&mut self, places: &[i64]) -> anyhow::Result<Vec<(i16, i64, i64)>> {
-        let mut body = b"\0\xff\xff\xff\xff\0\x02\x02t".to_vec();
-        body.put_u8(u8::try_from(places.len() + 1)?);
-        for place in places {
-            body.extend([&b"\0\0\0\0\xff\xff\xff\xff"[..], &place.to_be_bytes(), b"\0"].concat());
-        }
-        body.put_slice(b"\0\0");
-        let response = self.call(Api::ListOffsets, 7, &body)?;
-        let (partitions, _) = response[9..].as_chunks::<27>();
-        let found = partitions.iter().map(|it| &it[4..]);
-        Ok(found.map(|mut it| (it.get_i16(), it.get_i64(), it.get_i64())).collect())
+        let partition =
+            |&timestamp| make!(list_offsets_request::ListOffsetsPartition { timestamp });
+        let partitions = places.iter().map(partition).collect();
+        let topic = make!(list_offsets_request::ListOffsetsTopic { name: text("t"), partitions });
+        let request = make!(ListOffsetsRequest { replica_id: (-1).into(), topics: vec![topic] });
+        let found = self.0.ask(7, &request)?.topics.remove(0).partitions;
+        Ok(found.iter().map(|place| (place.error_code, place.timestamp, place.offset)).collect())
     }
 
     /// Sends a fetch that waits, and returns when the node has begun it.
@@ -288,7 +238,7 @@ impl Connection {
 #[ignore = "run by cargo xtask test"]
 fn a_fetch_keeps_its_limits_and_partitions_take_turns() {
     on_three("a_fetch_keeps_its_limits_and_partitions_take_turns", 1, |cluster, _| {
-        let mut client = Connection::start(cluster, 4, &[])?;
+        let mut client = Client::start(cluster, 4, &[])?;
         let records = [(6000, 12), (1, 5000), (300, 100), (20_000, 5)];
         for (partition, (value_bytes, count)) in (0..).zip(records) {
             client.produce(partition, &batch(value_bytes, 0..count))?;
@@ -319,7 +269,7 @@ fn a_fetch_keeps_its_limits_and_partitions_take_turns() {
 #[ignore = "run by cargo xtask test"]
 fn a_fetch_sees_each_acknowledged_record() {
     on_three("a_fetch_sees_each_acknowledged_record", 1, |cluster, _| {
-        let mut client = Connection::start(cluster, 1, &[])?;
+        let mut client = Client::start(cluster, 1, &[])?;
         for offset in 0..500 {
             client.produce(0, &batch(10, [7]))?;
             let fetched = client.fetch(Fetch { offsets: &[offset], ..AT_ONCE })?.remove(0);
@@ -333,7 +283,7 @@ fn a_fetch_sees_each_acknowledged_record() {
 #[ignore = "run by cargo xtask test"]
 fn a_fetch_waits_for_its_least_bytes() {
     on_three("a_fetch_waits_for_its_least_bytes", 1, |cluster, _| {
-        let mut producer = Connection::start(cluster, 2, &[])?;
+        let mut producer = Client::start(cluster, 2, &[])?;
         let (mut consumer, leader) = (producer.another()?, cluster.await_leader()?);
         // The third partition does not exist, which is no reason to answer early.
         let fetch = Fetch { offsets: &[0, 0, 0], bytes_min: 1_000_000, ..AT_ONCE };
@@ -366,7 +316,7 @@ fn a_fetch_waits_for_its_least_bytes() {
 #[ignore = "run by cargo xtask test"]
 fn a_waiting_fetch_hears_of_a_transfer() {
     on_three("a_waiting_fetch_hears_of_a_transfer", 1, |cluster, _| {
-        let mut client = Connection::start(cluster, 1, &[])?;
+        let mut client = Client::start(cluster, 1, &[])?;
         client.begin_wait(AT_ONCE)?;
         cluster.run(cluster.client().transfer(None))?;
         ensure!(client.fetched()?[0].code == Code::NotLeaderOrFollower as i16);
@@ -378,13 +328,16 @@ fn a_waiting_fetch_hears_of_a_transfer() {
 #[ignore = "run by cargo xtask test"]
 fn a_deleted_topic_stays_deleted_and_loses_its_id() {
     on_three("a_deleted_topic_stays_deleted_and_loses_its_id", 1, |cluster, _| {
-        let mut client = Connection::start(cluster, 2, &[])?;
-        let (mut consumer, id, no_session) = (client.another()?, client.topic_id()?, (0, -1));
+        let mut client = Client::start(cluster, 2, &[])?;
+        let mut consumer = client.another()?;
+        let id = client.topic_id()?;
+        let no_session = Session { id: 0, epoch: -1 };
         // The last two close a session, or ask for one.
-        for session in [no_session, (-1, -1), (5, 0)] {
+        for session in [no_session, Session { id: -1, epoch: -1 }, Session { id: 5, epoch: 0 }] {
             ensure!(client.fetch_by_id(id, session)? == 0);
         }
-        ensure!(client.fetch_by_id(id, (5, 1))? == Code::FetchSessionIdNotFound as i16);
+        let unknown_session = Session { id: 5, epoch: 1 };
+        ensure!(client.fetch_by_id(id, unknown_session)? == Code::FetchSessionIdNotFound as i16);
         let of_other_generation = client.fetch_by_id(id ^ (1 << 100), no_session)?;
         ensure!(of_other_generation == Code::UnknownTopicId as i16);
 
@@ -393,7 +346,7 @@ fn a_deleted_topic_stays_deleted_and_loses_its_id() {
         let unknown = Code::UnknownTopicOrPartition as i16;
         ensure!(consumer.fetched()?[0].code == unknown);
         client.send_batch(0, &batch(1, [7]))?;
-        ensure!(client.produced()?.0 == unknown);
+        ensure!(client.produced()?.error_code == unknown);
         ensure!(client.fetch_by_id(id, no_session)? == Code::UnknownTopicId as i16);
         client.create(2, &[])?;
         ensure!(client.fetch_by_id(id, no_session)? == Code::UnknownTopicId as i16);
@@ -407,7 +360,7 @@ fn a_deleted_topic_stays_deleted_and_loses_its_id() {
 #[ignore = "run by cargo xtask test"]
 fn only_the_bytes_of_a_batch_are_limited() {
     on_three("only_the_bytes_of_a_batch_are_limited", 1, |cluster, _| {
-        let mut client = Connection::start(cluster, 1, &[])?;
+        let mut client = Client::start(cluster, 1, &[])?;
         client.produce(0, &batch(0, std::iter::repeat_n(7, 115_000)))?;
         let mut offset = 0;
         while offset < 115_000 {
@@ -428,7 +381,7 @@ fn only_the_bytes_of_a_batch_are_limited() {
         }
         for (.., code) in batches.repeat(2) {
             let produced = client.produced()?;
-            ensure!(produced.0 == code as i16, "{produced:?} instead of {code:?}");
+            ensure!(produced.error_code == code as i16, "{produced:?} instead of {code:?}");
         }
         Ok(())
     });
@@ -438,7 +391,7 @@ fn only_the_bytes_of_a_batch_are_limited() {
 #[ignore = "run by cargo xtask test"]
 fn records_are_found_by_their_times_or_get_the_leaders() {
     on_three("records_are_found_by_their_times_or_get_the_leaders", 1, |cluster, _| {
-        let (mut client, greatest) = (Connection::start(cluster, 1, &[])?, -3);
+        let (mut client, greatest) = (Client::start(cluster, 1, &[])?, -3);
         ensure!(client.seek(&[greatest])? == [(0, -1, -1)]);
         client.produce(0, &batch(1, [5, 9000, 3]))?;
         client.produce(0, &batch(1, [700, 800, 800, 6]))?;
@@ -450,7 +403,7 @@ fn records_are_found_by_their_times_or_get_the_leaders() {
         client.delete()?;
         client.create(1, &[("message.timestamp.after.max.ms", "3600000")])?;
         client.send_batch(0, &batch(1, [5, 1 << 50]))?;
-        ensure!(client.produced()?.0 == Code::InvalidTimestamp as i16);
+        ensure!(client.produced()?.error_code == Code::InvalidTimestamp as i16);
         client.produce(0, &batch(1, [5]))?;
 
         client.delete()?;
@@ -458,7 +411,7 @@ fn records_are_found_by_their_times_or_get_the_leaders() {
         let mut times = Vec::new();
         while times.first() == times.last() {
             client.send_batch(0, &batch(1, [1, 2]))?;
-            let time_ms = u64::try_from(client.produced()?.2)?;
+            let time_ms = u64::try_from(client.produced()?.log_append_time_ms)?;
             ensure!(time_ms > 2);
             times.extend([time_ms; 2]);
         }
@@ -473,7 +426,7 @@ fn records_are_found_by_their_times_or_get_the_leaders() {
 #[ignore = "run by cargo xtask test"]
 fn the_records_before_a_corrupt_one_are_fetched() {
     on_nodes("the_records_before_a_corrupt_one_are_fetched", (1, 0), &[], |cluster, _| {
-        let mut connection = Connection::start(cluster, 1, &[])?;
+        let mut connection = Client::start(cluster, 1, &[])?;
         for (value_bytes, time_ms) in [(1, 1), (1, 2), (100, 3), (1, 4)] {
             connection.produce(0, &batch(value_bytes, [time_ms]))?;
         }
@@ -482,7 +435,7 @@ fn the_records_before_a_corrupt_one_are_fetched() {
         let check = |offset, code: Code, times: &[u64]| {
             soon(|| {
                 let fetch = Fetch { offsets: &[offset], ..AT_ONCE };
-                let fetched = Connection::to(&address)?.fetch(fetch)?.remove(0);
+                let fetched = Client::to(&address)?.fetch(fetch)?.remove(0);
                 ensure!(fetched.code == code as i16 && fetched.times()? == times, "{fetched:?}");
                 Ok(())
             })
@@ -508,12 +461,15 @@ fn gzipped(plain: &[u8], count: i32) -> anyhow::Result<Vec<u8>> {
 fn a_batch_is_checked_and_stored_as_it_came() {
     let flags = ["--kafka-serve-compressed=true"];
     crate::on_three_with("a_batch_is_checked_and_stored_as_it_came", 1, &flags, |cluster, _| {
-        let (mut client, plain) = (Connection::start(cluster, 1, &[])?, batch(1000, 1..=100));
+        let (mut client, plain) = (Client::start(cluster, 1, &[])?, batch(1000, 1..=100));
         for count in [99, 101] {
             // Such a batch costs the client its connection.
             let mut liar = client.another()?;
             liar.send_batch(0, &gzipped(&plain, count)?)?;
-            ensure!(liar.produced()?.0 == Code::InvalidRecord as i16, "{count} for 100 records");
+            ensure!(
+                liar.produced()?.error_code == Code::InvalidRecord as i16,
+                "{count} for 100 records"
+            );
         }
         let sent = gzipped(&plain, 100)?;
         client.produce(0, &sent)?;
@@ -527,7 +483,10 @@ fn a_batch_is_checked_and_stored_as_it_came() {
         client.delete()?;
         client.create(1, &[("cleanup.policy", "compact")])?;
         client.send_batch(0, &sent)?;
-        ensure!(client.produced()?.0 == Code::InvalidRecord as i16, "its records have no keys");
+        ensure!(
+            client.produced()?.error_code == Code::InvalidRecord as i16,
+            "its records have no keys"
+        );
         Ok(())
     });
 }
@@ -536,7 +495,7 @@ fn a_batch_is_checked_and_stored_as_it_came() {
 fn a_replay_gets_the_records_that_it_asks_for_whatever_was_read_ahead() {
     const END: i64 = 4000;
     on_nodes("a_replay_gets_the_records_that_it_asks_for", (1, 0), &[], |cluster, _| {
-        let mut client = Connection::start(cluster, 3, &[])?;
+        let mut client = Client::start(cluster, 3, &[])?;
         // Each record's time is its offset. Most of them are no longer in memory afterwards.
         for first in (0..END.cast_unsigned()).step_by(40) {
             client.produce(0, &batch(4000, first..first + 40))?;
@@ -564,26 +523,27 @@ fn a_replay_gets_the_records_that_it_asks_for_whatever_was_read_ahead() {
 #[ignore = "run by cargo xtask test"]
 fn a_session_gets_the_news_of_partitions_that_it_does_not_name() {
     on_three("a_session_gets_the_news_of_partitions_that_it_does_not_name", 1, |cluster, _| {
-        let mut client = Connection::start(cluster, 40, &[])?;
+        let mut client = Client::start(cluster, 40, &[])?;
         let mut consumer = client.another()?;
-        consumer.send_in_session((0, 0), 0, &Vec::from_iter((0..40).map(|number| (number, 0))))?;
+        let places = Vec::from_iter((0..40).map(|number| (number, 0)));
+        consumer.send_in_session(Session { id: 0, epoch: 0 }, 0, &places)?;
         let (id, all) = consumer.fetched_in_session()?;
         ensure!(id != 0 && all.len() == 40, "session {id} begins with {all:?}");
         for (epoch, changed, written) in
             [(1, &[][..], 17), (2, &[(17, 1)], 39), (3, &[(39, 1)], 17)]
         {
             let time = u64::try_from(epoch)?;
-            consumer.send_in_session((id, epoch), LONG_WAIT_MS, changed)?;
+            consumer.send_in_session(Session { id, epoch }, LONG_WAIT_MS, changed)?;
             client.produce(written, &batch(1, [time]))?;
             let (_, news) = consumer.fetched_in_session()?;
             ensure!(
-                news.len() == 1 && news[0].0 == written && news[0].1.times()? == [time],
+                news.len() == 1 && news[0].partition == written && news[0].times()? == [time],
                 "{news:?}"
             );
         }
         client.delete()?;
-        consumer.send_in_session((id, 4), LONG_WAIT_MS, &[(17, 2)])?;
-        let codes = Vec::from_iter(consumer.fetched_in_session()?.1.iter().map(|(_, it)| it.code));
+        consumer.send_in_session(Session { id, epoch: 4 }, LONG_WAIT_MS, &[(17, 2)])?;
+        let codes = Vec::from_iter(consumer.fetched_in_session()?.1.iter().map(|it| it.code));
         ensure!(codes == [Code::UnknownTopicOrPartition as i16; 40], "{codes:?}");
         Ok(())
     });
@@ -593,7 +553,7 @@ fn a_session_gets_the_news_of_partitions_that_it_does_not_name() {
 #[ignore = "run by cargo xtask test"]
 fn wide_fetches_leave_memory_for_their_records_and_for_producers() {
     on_nodes("wide_fetches_leave_memory", (1, 0), &[], |cluster, _| {
-        let mut client = Connection::start(cluster, 1, &[])?;
+        let mut client = Client::start(cluster, 1, &[])?;
         // Each request counts for 4 MB, so together they would fill the budget.
         let fetch = Fetch { offsets: &vec![0; 16_000], ..AT_ONCE };
         let mut consumers = Vec::new();

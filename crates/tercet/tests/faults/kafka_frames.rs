@@ -1,10 +1,9 @@
 //! The port for Kafka's clients, with frames that no real client sends.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 
-use anyhow::ensure;
-use bytes::{Buf as _, BufMut as _};
+use anyhow::{Context as _, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tercet_client::v1;
@@ -12,11 +11,13 @@ use tercet_kafka::{Code, encode_batch};
 use tercet_lab::backend::GateChange;
 use tercet_replica::StreamRecord;
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::messages::{MetadataRequest, ProduceRequest};
+use tercet_testkit::kafka::{self, Connection, frame, sealed};
 
 use crate::disks::SmallDisk;
 use crate::operator::{at, says};
 use crate::partitions::{Gates, node};
-use crate::{PATIENCE, await_logged, await_metric, not_run, on_three, on_three_with};
+use crate::{await_logged, await_metric, not_run, on_three, on_three_with};
 
 /// The places of the attributes, the producer and the records in a batch.
 const ATTRIBUTES_AT: usize = 21;
@@ -39,57 +40,37 @@ fn bomb() -> anyhow::Result<Vec<u8>> {
     member.write_all(&vec![0; 1 << 20])?;
     let mut bomb = [&batch(0)[..RECORDS_AT], &member.finish()?.repeat(1024)].concat();
     bomb[ATTRIBUTES_AT + 1] = 1;
-    sealed(bomb)
+    Ok(sealed(bomb))
 }
 
 /// Returns a batch of the producer 7.
-fn numbered(sequence: u8) -> anyhow::Result<Vec<u8>> {
+fn numbered(sequence: u8) -> Vec<u8> {
     with_sequence(batch(1), sequence)
 }
 
 /// Makes a batch one of the producer 7.
-pub(crate) fn with_sequence(mut batch: Vec<u8>, sequence: u8) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn with_sequence(mut batch: Vec<u8>, sequence: u8) -> Vec<u8> {
     batch[PRODUCER_AT..][..14].copy_from_slice(&[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, sequence]);
     sealed(batch)
 }
 
-/// Sets the length and the checksum of a batch that was changed.
-pub(crate) fn sealed(mut batch: Vec<u8>) -> anyhow::Result<Vec<u8>> {
-    let (length, checksum) =
-        (u32::try_from(batch.len() - 12)?, crc32c::crc32c(&batch[ATTRIBUTES_AT..]));
-    batch[8..12].copy_from_slice(&length.to_be_bytes());
-    batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
-    Ok(batch)
-}
-
 /// Returns the frame of a `Produce` 3 for a partition of the topic `t`.
 pub(crate) fn produce(acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
-    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("it is short").to_be_bytes();
-    // The key, the version, the correlation id, and neither a client id nor a transactional one.
-    let mut body = vec![0, 0, 0, 3, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff];
-    body.put_i16(acks);
-    body.put_i32(20_000);
-    body.put_slice(b"\0\0\0\x01\0\x01t\0\0\0\x01");
-    body.put_i32(partition);
-    body.extend([&length(batch)[..], batch].concat());
-    [&length(&body)[..], &body].concat()
+    frame(3, &kafka::produce("t", [partition], batch).with_acks(acks))
 }
 
-pub(crate) fn send(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<TcpStream> {
-    let mut socket = TcpStream::connect(address)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
-    socket.write_all(&frames.concat())?;
-    Ok(socket)
+/// Opens a connection, and sends these bytes in one write.
+pub(crate) fn send(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<Connection> {
+    let mut connection = Connection::open(address)?;
+    connection.write_all(&frames.concat())?;
+    Ok(connection)
 }
 
 /// Returns the code of the next response to [`produce`], or `None` if the node has closed the connection.
-pub(crate) fn next_code(socket: &mut TcpStream) -> anyhow::Result<Option<i16>> {
-    let mut response = [0; 45];
-    match socket.read_exact(&mut response) {
-        Ok(()) => Ok(Some((&response[23..]).get_i16())),
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+pub(crate) fn next_code(connection: &mut Connection) -> anyhow::Result<Option<i16>> {
+    let Some(bytes) = connection.receive_bytes()? else { return Ok(None) };
+    let response = kafka::decode::<ProduceRequest>(3, bytes)?;
+    Ok(Some(response.responses[0].partition_responses[0].error_code))
 }
 
 /// Returns the codes of all responses on a connection that the node must close.
@@ -107,7 +88,7 @@ pub(crate) fn produce_numbered(
     let address = &addresses[cluster.await_leader()? - 1];
     await_port(cluster, address, true)?;
     create_topic(cluster)?;
-    let code = next_code(&mut send(address, &[produce(-1, 0, &numbered(sequence)?)])?)?;
+    let code = next_code(&mut send(address, &[produce(-1, 0, &numbered(sequence))])?)?;
     ensure!(code == Some(0), "{sequence} gets {code:?}");
     Ok(())
 }
@@ -147,16 +128,16 @@ fn no_batch_overtakes_a_refused_one() {
         // kafkajs asks on the same connection who leads.
         let mut socket = send(&addresses[leader % 3], std::slice::from_ref(&good))?;
         next_code(&mut socket)?;
-        socket.write_all(b"\0\0\0\x0e\0\x03\0\x01\0\0\0\x07\xff\xff\0\0\0\0")?;
-        ensure!(next_code(&mut socket)?.is_some(), "Metadata is not answered after a refusal");
+        let no_topics = MetadataRequest::default().with_topics(Some(Vec::new()));
+        socket.ask(1, &no_topics).context("Metadata is not answered after a refusal")?;
 
         let mut corrupt = batch(1);
         corrupt[RECORDS_AT] ^= 1;
         // The node refuses the first, and the log the second.
         for (refused, code) in
-            [(corrupt, Code::CorruptMessage), (numbered(9)?, Code::NotLeaderOrFollower)]
+            [(corrupt, Code::CorruptMessage), (numbered(9), Code::NotLeaderOrFollower)]
         {
-            let first = produce(-1, 0, &numbered(0)?);
+            let first = produce(-1, 0, &numbered(0));
             let frames = [first, produce(-1, 0, &refused), good.clone(), good.clone()];
             let codes = codes_until_closed(at_leader, &frames)?;
             ensure!(codes[..2] == [0, code as i16] && !codes[2..].contains(&0), "{codes:?}");
@@ -182,7 +163,7 @@ fn only_a_lasting_gap_is_out_of_order() {
     on_three_with("only_a_lasting_gap_is_out_of_order", 1, &["--lab"], |cluster, _| {
         let (leader, addresses) = start(cluster)?;
         let code_of = |sequence| {
-            next_code(&mut send(&addresses[leader - 1], &[produce(-1, 0, &numbered(sequence)?)])?)
+            next_code(&mut send(&addresses[leader - 1], &[produce(-1, 0, &numbered(sequence))])?)
         };
         let (retry, gap) =
             (Code::NotLeaderOrFollower as i16, Code::OutOfOrderSequenceNumber as i16);

@@ -1,21 +1,20 @@
 //! Consumer groups on real processes: they outlive the leader, but not a restore.
 
 use std::collections::BTreeSet;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 
-use anyhow::{Context as _, bail, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes};
+use anyhow::{Context as _, ensure};
 use tercet_client::Position;
-use tercet_kafka::{Api, Code};
+use tercet_kafka::Code;
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::{self, Connection, Request, make, text};
 
 use crate::backups::restore;
 use crate::kafka::{Script, Target, has_clients};
+use crate::kafka_frames::await_port;
 use crate::operator::{at, says, soon};
 use crate::releases::install;
 use crate::secrets::init;
-use crate::{PATIENCE, await_logged_anywhere, on_three, on_three_with};
+use crate::{await_logged_anywhere, on_three, on_three_with};
 
 const NONE: i16 = Code::None as i16;
 const UNKNOWN_MEMBER: i16 = Code::UnknownMemberId as i16;
@@ -92,39 +91,6 @@ fn a_group_notices_neither_a_transfer_nor_a_kill() {
     });
 }
 
-/// The body of a request in the oldest encoding.
-#[derive(Default)]
-pub(crate) struct Body(pub(crate) Vec<u8>);
-
-impl Body {
-    pub(crate) fn int(mut self, number: i32) -> Self {
-        self.0.put_i32(number);
-        self
-    }
-
-    pub(crate) fn long(mut self, number: i64) -> Self {
-        self.0.put_i64(number);
-        self
-    }
-
-    pub(crate) fn text(mut self, text: &str) -> Self {
-        self.0.put_i16(text.len().try_into().expect("it is short"));
-        self.0.put_slice(text.as_bytes());
-        self
-    }
-
-    pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
-        let mut body = self.int(bytes.len().try_into().expect("they are short"));
-        body.0.put_slice(bytes);
-        body
-    }
-}
-
-fn text(response: &mut Bytes) -> String {
-    let length = usize::from(response.get_u16());
-    String::from_utf8_lossy(&response.split_to(length)).into_owned()
-}
-
 /// A client of one group on the topic `default`. It sends each request once, to the leader.
 struct Bare {
     addresses: Vec<String>,
@@ -150,92 +116,99 @@ impl Bare {
         }
     }
 
-    fn ask(
+    fn ask<R: Request>(
         &self,
         cluster: &Cluster,
-        (api, version): (Api, u8),
-        body: Body,
-    ) -> anyhow::Result<Bytes> {
-        let (address, mut socket) = (&self.addresses[cluster.await_leader()? - 1], None);
-        cluster.await_statuses("the port opens", |_| {
-            socket = TcpStream::connect(address).ok();
-            socket.is_some()
-        })?;
-        let (mut socket, mut length) = (socket.context("it was awaited")?, [0; 4]);
-        let head = [0, api as u8, 0, version, 0, 0, 0, 7, 0, 0];
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.write_all(&Body::default().bytes(&[&head[..], &body.0].concat()).0)?;
-        socket.read_exact(&mut length)?;
-        let mut response = vec![0; u32::from_be_bytes(length) as usize];
-        socket.read_exact(&mut response)?;
-        Ok(Bytes::from(response).slice(4..))
-    }
-
-    fn named(&self) -> Body {
-        Body::default().text(&self.group)
-    }
-
-    fn membership(&self) -> Body {
-        self.named().int(self.generation).text(&self.id)
+        version: i16,
+        request: &R,
+    ) -> anyhow::Result<R::Response> {
+        let address = &self.addresses[cluster.await_leader()? - 1];
+        await_port(cluster, address, true)?;
+        Connection::open(address)?.ask(version, request)
     }
 
     /// Joins as the only member, and assigns. Returns the first error.
     fn join(&mut self, cluster: &Cluster) -> anyhow::Result<i16> {
-        let subscription = Body(vec![0, 0]).int(1).text("default").0;
-        let body = self.named().int(600_000).text("").text("consumer").int(1).text("range");
-        let response = &mut self.ask(cluster, (Api::JoinGroup, 0), body.bytes(&subscription))?;
-        if let code @ 1.. = response.get_i16() {
-            return Ok(code);
+        let protocol = make!(join_group_request::JoinGroupRequestProtocol {
+            name: text("range"),
+            // A subscription in version 0, to one topic.
+            metadata: "\0\0\0\0\0\x01\0\x07default".into(),
+        });
+        let join = make!(JoinGroupRequest {
+            group_id: text(&self.group),
+            session_timeout_ms: 600_000,
+            protocol_type: text("consumer"),
+            protocols: vec![protocol],
+        });
+        let joined = self.ask(cluster, 0, &join)?;
+        if joined.error_code != NONE {
+            return Ok(joined.error_code);
         }
-        (self.generation, _, self.id) = (response.get_i32(), text(response), text(response));
-        let body = self.membership().int(1).text(&self.id).bytes(b"share");
-        Ok(self.ask(cluster, (Api::SyncGroup, 0), body)?.get_i16())
+        self.generation = joined.generation_id;
+        self.id = joined.leader.to_string();
+        let assignment = make!(sync_group_request::SyncGroupRequestAssignment {
+            member_id: text(&self.id),
+            assignment: "share".into(),
+        });
+        let sync = make!(SyncGroupRequest {
+            group_id: text(&self.group),
+            generation_id: self.generation,
+            member_id: text(&self.id),
+            assignments: vec![assignment],
+        });
+        Ok(self.ask(cluster, 0, &sync)?.error_code)
     }
 
     fn commit(&self, cluster: &Cluster, offset: i64, note: &str) -> anyhow::Result<i16> {
-        let body =
-            self.membership().long(-1).int(1).text("default").int(1).int(0).long(offset).text(note);
-        let response = self.ask(cluster, (Api::OffsetCommit, 2), body)?;
-        Ok(response.slice(response.len() - 2..).get_i16())
+        let request = kafka::commit(&self.group, &["default"], 1, offset, note)
+            .with_generation_id_or_member_epoch(self.generation)
+            .with_member_id(text(&self.id));
+        Ok(self.ask(cluster, 2, &request)?.topics[0].partitions[0].error_code)
     }
 
     /// Returns the codes of a heartbeat and of a commit.
     fn codes(&self, cluster: &Cluster) -> anyhow::Result<[i16; 2]> {
-        let heartbeat = self.ask(cluster, (Api::Heartbeat, 0), self.membership())?.get_i16();
-        Ok([heartbeat, self.commit(cluster, 0, "")?])
+        let heartbeat = make!(HeartbeatRequest {
+            group_id: text(&self.group),
+            generation_id: self.generation,
+            member_id: text(&self.id),
+        });
+        Ok([self.ask(cluster, 0, &heartbeat)?.error_code, self.commit(cluster, 0, "")?])
     }
 
+    /// Returns the offset and its note.
     fn committed(&self, cluster: &Cluster) -> anyhow::Result<(i64, String)> {
-        let body = self.named().int(1).text("default").int(1).int(0);
-        let response = &mut self.ask(cluster, (Api::OffsetFetch, 1), body)?.slice(21..);
-        Ok((response.get_i64(), text(response)))
+        let topic = make!(offset_fetch_request::OffsetFetchRequestTopic {
+            name: text("default"),
+            partition_indexes: vec![0],
+        });
+        let request =
+            make!(OffsetFetchRequest { group_id: text(&self.group), topics: Some(vec![topic]) });
+        let found = self.ask(cluster, 1, &request)?.topics[0].partitions.remove(0);
+        let note = found.metadata.context("the note is null")?;
+        Ok((found.committed_offset, note.to_string()))
     }
 
     fn leave(&self, cluster: &Cluster) -> anyhow::Result<i16> {
-        Ok(self.ask(cluster, (Api::LeaveGroup, 0), self.named().text(&self.id))?.get_i16())
+        let request =
+            make!(LeaveGroupRequest { group_id: text(&self.group), member_id: text(&self.id) });
+        Ok(self.ask(cluster, 0, &request)?.error_code)
     }
 
     fn delete(&self, cluster: &Cluster) -> anyhow::Result<i16> {
-        let response =
-            self.ask(cluster, (Api::DeleteGroups, 0), Body::default().int(1).text(&self.group))?;
-        Ok(response.slice(response.len() - 2..).get_i16())
+        let request = make!(DeleteGroupsRequest { groups_names: vec![text(&self.group)] });
+        Ok(self.ask(cluster, 0, &request)?.results[0].error_code)
     }
 
     /// Returns the state of the group, and whether it is listed.
     fn state(&self, cluster: &Cluster) -> anyhow::Result<(String, bool)> {
-        let list = &mut self.ask(cluster, (Api::ListGroups, 0), Body::default())?;
-        let described = &mut self.ask(
-            cluster,
-            (Api::DescribeGroups, 0),
-            Body::default().int(1).text(&self.group),
-        )?;
-        let (NONE, count, 1, NONE) =
-            (list.get_i16(), list.get_i32(), described.get_i32(), described.get_i16())
-        else {
-            bail!("the list or the description is refused");
-        };
-        let is_listed = (0..count).any(|_| (text(list), text(list)).0 == self.group);
-        Ok(((text(described), text(described)).1, is_listed))
+        let list = self.ask(cluster, 0, &make!(ListGroupsRequest {}))?;
+        ensure!(list.error_code == NONE, "the list is refused");
+        let is_listed = list.groups.iter().any(|group| group.group_id.as_str() == self.group);
+        let request = make!(DescribeGroupsRequest { groups: vec![text(&self.group)] });
+        let described = self.ask(cluster, 0, &request)?.groups;
+        ensure!(described.len() == 1 && described[0].error_code == NONE, "{described:?}");
+        Ok((described[0].group_state.to_string(), is_listed))
     }
 }
 

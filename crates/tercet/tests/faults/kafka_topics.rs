@@ -2,28 +2,24 @@
 //! versions that the nodes offer.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 
 use anyhow::{Context as _, ensure};
-use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
-use kafka_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{self as k, BrokerId};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use tercet_kafka::admin::{Edit, Resource, Source};
 use tercet_kafka::{Api, Code};
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::{Connection, Request, new_topic, text};
 
-use crate::{PATIENCE, await_logged, on_three, on_three_with};
+use crate::kafka_frames::start_empty;
+use crate::{await_logged, on_three, on_three_with};
 
 /// Settings by name, each with its value and its source.
 type Settings = BTreeMap<String, (String, i8)>;
@@ -31,51 +27,8 @@ type Settings = BTreeMap<String, (String, i8)>;
 const OF_TOPIC: i8 = 1;
 const DEFAULT: i8 = 5;
 
-/// The other codec has such a trait only if it is also built for brokers.
-trait Request: Encodable + HeaderVersion {
-    const API: Api;
-    type Response: Decodable + HeaderVersion;
-}
-
-macro_rules! requests {
-    ($($api:ident: $request:ident, $response:ident;)*) => {$(
-        impl Request for k::$request {
-            const API: Api = Api::$api;
-            type Response = k::$response;
-        }
-    )*};
-}
-
-requests! {
-    AlterConfigs: AlterConfigsRequest, AlterConfigsResponse;
-    CreatePartitions: CreatePartitionsRequest, CreatePartitionsResponse;
-    CreateTopics: CreateTopicsRequest, CreateTopicsResponse;
-    DeleteRecords: DeleteRecordsRequest, DeleteRecordsResponse;
-    DeleteTopics: DeleteTopicsRequest, DeleteTopicsResponse;
-    DescribeCluster: DescribeClusterRequest, DescribeClusterResponse;
-    DescribeConfigs: DescribeConfigsRequest, DescribeConfigsResponse;
-    DescribeLogDirs: DescribeLogDirsRequest, DescribeLogDirsResponse;
-    ElectLeaders: ElectLeadersRequest, ElectLeadersResponse;
-    IncrementalAlterConfigs: IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse;
-    Metadata: MetadataRequest, MetadataResponse;
-}
-
-fn text<T: From<StrBytes>>(text: &str) -> T {
-    StrBytes::from_string(text.to_owned()).into()
-}
-
 fn brokers(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
-}
-
-fn new_topic(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreatableTopic {
-    let config = |(name, value): &(&str, &str)| {
-        CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
-    };
-    (CreatableTopic::default().with_name(text(name)))
-        .with_num_partitions(partitions)
-        .with_replication_factor(-1)
-        .with_configs(configs.iter().map(config).collect())
 }
 
 fn named(name: &str) -> MetadataRequestTopic {
@@ -85,47 +38,25 @@ fn named(name: &str) -> MetadataRequestTopic {
 /// A connection to a follower, which must forward each change.
 struct Admin {
     node: usize,
-    socket: TcpStream,
+    connection: Connection,
 }
 
 impl Admin {
     fn start(cluster: &mut Cluster) -> anyhow::Result<Self> {
-        let addresses = cluster.enable_kafka()?;
-        crate::start_with_stable_leader(cluster)?;
-        cluster.await_healed()?;
-        let node = cluster.await_leader()? % 3 + 1;
-        cluster.await_statuses("the port opens", |_| {
-            TcpStream::connect(&addresses[node - 1]).is_ok()
-        })?;
-        let socket = TcpStream::connect(&addresses[node - 1])?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { node, socket })
+        let (leader, addresses) = start_empty(cluster)?;
+        let node = leader % 3 + 1;
+        Ok(Self { node, connection: Connection::open(&addresses[node - 1])? })
     }
 
     /// Opens a further connection to the same node.
     fn another(&self) -> anyhow::Result<Self> {
-        let socket = TcpStream::connect(self.socket.peer_addr()?)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { node: self.node, socket })
+        Ok(Self { node: self.node, connection: self.connection.another()? })
     }
 
     fn ask<R: Request>(&mut self, request: &R) -> anyhow::Result<R::Response> {
-        let (_, versions) =
-            Api::ALL.into_iter().find(|it| it.0 == R::API).context("it is offered")?;
-        let (version, mut frame) = (*versions.end(), Vec::new());
-        let header = k::RequestHeader::default()
-            .with_request_api_key(R::API as i16)
-            .with_request_api_version(version);
-        header.encode(&mut frame, R::header_version(version))?;
-        request.encode(&mut frame, version)?;
-        let mut length = u32::try_from(frame.len())?.to_be_bytes();
-        self.socket.write_all(&[&length[..], &frame].concat())?;
-        self.socket.read_exact(&mut length)?;
-        frame.resize(u32::from_be_bytes(length) as usize, 0);
-        self.socket.read_exact(&mut frame)?;
-        let mut frame = Bytes::from(frame);
-        k::ResponseHeader::decode(&mut frame, R::Response::header_version(version))?;
-        R::Response::decode(&mut frame, version)
+        let offered = Api::ALL.into_iter().find(|(api, _)| *api as i16 == R::KEY);
+        let (_, versions) = offered.context("it is offered")?;
+        self.connection.ask(*versions.end(), request)
     }
 
     fn create(

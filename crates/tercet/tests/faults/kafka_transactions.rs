@@ -1,7 +1,6 @@
 //! Transactions of Kafka's clients on real processes. Their scripts are in `tests/kafka`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -9,10 +8,11 @@ use rustix::process::Signal;
 use serde_json::json;
 use tercet_client::Start;
 use tercet_testkit::Cluster;
+use tercet_testkit::kafka::messages::describe_producers_response::ProducerState;
+use tercet_testkit::kafka::{Connection, make, text};
 
 use crate::backups::restore;
 use crate::kafka::{Script, TIMEOUT, Target, has_clients};
-use crate::kafka_frames::send;
 use crate::operator::{at, says, soon};
 use crate::releases::install;
 use crate::secrets::{init, told};
@@ -28,10 +28,10 @@ impl Session {
     }
 
     /// Runs a line, and checks that its outcome has a text.
-    fn gets(&mut self, line: &str, text: &str) -> anyhow::Result<()> {
+    fn gets(&mut self, line: &str, part: &str) -> anyhow::Result<()> {
         self.0.send(line)?;
         let said = self.0.lines.recv_timeout(TIMEOUT).with_context(|| line.to_owned())?;
-        ensure!(if text == "ok" { said == text } else { said.contains(text) }, "{line}: {said}");
+        ensure!(if part == "ok" { said == part } else { said.contains(part) }, "{line}: {said}");
         Ok(())
     }
 
@@ -57,21 +57,24 @@ async fn values(cluster: &Cluster, stream: &str) -> anyhow::Result<Vec<String>> 
     Ok(values)
 }
 
-/// Sends a request with tagged fields, and returns the response as text.
-fn ask(
-    cluster: &Cluster,
-    node: usize,
-    (key, version): (u8, u8),
-    body: &[u8],
-) -> anyhow::Result<String> {
-    let request = [&[0, key, 0, version, 0, 0, 0, 7, 0xff, 0xff, 0], body].concat();
-    let frame = [&u32::try_from(request.len())?.to_be_bytes()[..], &request].concat();
-    let mut socket = send(&cluster.status(node).context("it runs")?.kafka_address, &[frame])?;
-    let mut size = [0; 4];
-    socket.read_exact(&mut size)?;
-    let mut response = vec![0; u32::from_be_bytes(size).try_into()?];
-    socket.read_exact(&mut response)?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
+fn connect(cluster: &Cluster, node: usize) -> anyhow::Result<Connection> {
+    Connection::open(&cluster.status(node).context("it runs")?.kafka_address)
+}
+
+/// Describes the one producer of the topic `a`, which has one partition.
+fn only_producer(cluster: &Cluster) -> anyhow::Result<ProducerState> {
+    let topic = make!(describe_producers_request::TopicRequest {
+        name: text("a"),
+        partition_indexes: vec![0]
+    });
+    let request = make!(DescribeProducersRequest { topics: vec![topic] });
+    let topic = connect(cluster, cluster.await_leader()?)?.ask(0, &request)?.topics.remove(0);
+    ensure!(topic.name.as_str() == "a" && topic.partitions.len() == 1, "{topic:?}");
+    let partition = &topic.partitions[0];
+    let has_error = partition.error_code != 0 || partition.error_message.is_some();
+    ensure!(partition.partition_index == 0 && !has_error, "{partition:?}");
+    ensure!(partition.active_producers.len() == 1, "{partition:?}");
+    Ok(partition.active_producers[0].clone())
 }
 
 /// Starts a session with a token, for which it takes the arguments of `tercet token`.
@@ -163,16 +166,22 @@ fn an_operator_sees_and_aborts_a_transaction() {
         s.gets("commit(q)", "_FENCED")?;
         cluster.run(cluster.client().stream("a").append(["native"]))?;
         says(&format!("transactions {nodes}"), 0, "a from 1")?;
-        // `ListTransactions` of those that are open, and `DescribeTransactions` of one.
-        let listed = ask(cluster, leader, (66, 0), b"\x02\x08Ongoing\x01\0")?;
-        ensure!(listed.contains("\x02p") && !listed.contains("Abort"), "{listed:?}");
-        let described = ask(cluster, leader, (65, 0), b"\x02\x02p\0")?;
-        ensure!(described.contains("\x02p\x08Ongoing"), "{described:?}");
-        ensure!(described.contains("\x02a\x02\0\0\0\0"), "partition 0 of a: {described:?}");
-        // `DescribeProducers` of that partition: one producer, whose transaction is open from offset 0.
-        let producers = ask(cluster, leader, (61, 0), b"\x02\x02a\x02\0\0\0\0\0\0")?;
-        ensure!(producers.contains("\x02a\x02\0\0\0\0\0\0\0\x02"), "{producers:?}");
-        ensure!(producers.ends_with(&"\0".repeat(8 + 4)), "{producers:?}");
+        let mut connection = connect(cluster, leader)?;
+        let list = make!(ListTransactionsRequest { state_filters: vec![text("Ongoing")] });
+        let listed = connection.ask(0, &list)?.transaction_states;
+        ensure!(listed.len() == 1 && listed[0].transactional_id.as_str() == "p", "{listed:?}");
+        ensure!(listed[0].transaction_state.as_str() == "Ongoing", "{listed:?}");
+        let describe = make!(DescribeTransactionsRequest { transactional_ids: vec![text("p")] });
+        let described = connection.ask(0, &describe)?.transaction_states.remove(0);
+        ensure!(described.transactional_id.as_str() == "p", "{described:?}");
+        ensure!(described.transaction_state.as_str() == "Ongoing", "{described:?}");
+        let written = make!(describe_transactions_response::TopicData {
+            topic: text("a"),
+            partitions: vec![0]
+        });
+        ensure!(described.topics == [written], "{described:?}");
+        let producer = only_producer(cluster)?;
+        ensure!(producer.current_txn_start_offset == 0, "{producer:?}");
         soon(|| says(&format!("explain {nodes}"), 0, "The transaction of \"p\" has been open"))?;
         says(&format!("transactions abort q {nodes}"), 1, "has no open transaction")?;
         says(&format!("transactions abort p {nodes}"), 0, "is aborted")?;
@@ -190,23 +199,18 @@ fn an_operator_sees_and_aborts_a_transaction() {
 #[ignore = "run by cargo xtask test"]
 fn a_producer_is_described_with_the_time_of_its_last_record() {
     with_session("a_producer_is_described_with_the_time_of_its_last_record", |cluster, s| {
-        let describe = |cluster: &Cluster| {
-            ask(cluster, cluster.await_leader()?, (61, 0), b"\x02\x02a\x02\0\0\0\0\0\0")
-        };
-        // The bytes of this timestamp spell "time".
-        s.run("begin(p, 'one', 'a'); p.produce('a', 'two', timestamp=0x74696d65); commit(p)")?;
+        s.run("begin(p, 'one', 'a'); p.produce('a', 'two', timestamp=1234); commit(p)")?;
         s.run("begin(p, 'elsewhere', 'b'); commit(p)")?;
-        let before = describe(cluster)?;
-        ensure!(before.contains("\0\0\0\0time"), "{before:?}");
+        let before = only_producer(cluster)?;
+        ensure!(before.last_timestamp == 1234, "{before:?}");
         (1..=3).try_for_each(|id| cluster.kill(id))?;
         cluster.start_all()?;
         cluster.await_healed()?;
-        ensure!(describe(cluster)? == before, "a restart changes the description");
+        ensure!(only_producer(cluster)? == before, "a restart changes the description");
         cluster.run(cluster.client().stream("a").append(["native"]))?;
         says(&format!("trim --stream=a --keep=1 {}", at(cluster, &[1, 2, 3])), 0, "a begins with")?;
-        // The time is now -1, whose bytes are no text.
-        let unknown = before.replace("\0\0\0\0time", &"\u{fffd}".repeat(8));
-        ensure!(describe(cluster)? == unknown, "a trimmed record has a time");
+        let unknown = before.with_last_timestamp(-1);
+        ensure!(only_producer(cluster)? == unknown, "a trimmed record has a time");
         Ok(())
     });
 }
@@ -358,14 +362,13 @@ fn a_new_leader_ends_the_connections_on_which_it_would_refuse_a_commit() {
     let name = "a_new_leader_ends_the_connections_on_which_it_would_refuse_a_commit";
     with_session(name, |cluster, s| {
         let next = cluster.await_leader()? % 3 + 1;
-        let address = cluster.status(next).context("it runs")?.kafka_address;
-        // A `Metadata` of version 0, without a client id, for all topics.
-        let metadata = [b"\0\0\0\x0e\0\x03\0\0\0\0\0\x07\xff\xff\0\0\0\0".to_vec()];
-        let mut old = send(&address, &metadata)?;
-        old.read_exact(&mut [0])?;
+        let mut old = connect(cluster, next)?;
+        // In version 0, no topics mean all.
+        old.ask(0, &make!(MetadataRequest { topics: Some(Vec::new()) }))?;
         s.run("begin(p, 'one', 'a')")?;
         says(&format!("transfer {next} {}", at(cluster, &[1, 2, 3])), 0, "leads")?;
-        old.read_to_end(&mut Vec::new()).context("the connection stays open")?;
+        let after = old.receive_bytes().context("the connection stays open")?;
+        ensure!(after.is_none(), "{after:?}");
         s.run("commit(p)")?;
         s.reads(cluster, "a", "one")
     });
@@ -521,10 +524,14 @@ fn each_transfer_of_a_bank_counts_once() {
 fn the_greatest_producer_id_stops_no_cluster() {
     on_three("the_greatest_producer_id_stops_no_cluster", 1, |cluster, _| {
         Target::start(cluster)?;
-        let init =
-            [b"\x02t", &60_000_i32.to_be_bytes()[..], &i64::MAX.to_be_bytes(), &[0; 3]].concat();
-        let response = ask(cluster, cluster.await_leader()?, (22, 3), &init)?;
-        ensure!(response.as_bytes()[9..11] == [0, 0], "InitProducerId fails: {response:?}");
+        let init = make!(InitProducerIdRequest {
+            transactional_id: Some(text("t")),
+            transaction_timeout_ms: 60_000,
+            producer_id: i64::MAX.into(),
+            producer_epoch: 0,
+        });
+        let response = connect(cluster, cluster.await_leader()?)?.ask(3, &init)?;
+        ensure!(response.error_code == 0, "InitProducerId fails: {response:?}");
         cluster.run(cluster.client().stream("a").append(["after"]))?;
         Ok(())
     });

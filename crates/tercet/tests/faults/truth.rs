@@ -3,9 +3,10 @@
 use anyhow::ensure;
 use tercet_kafka::{Code, encode_batch};
 use tercet_replica::StreamRecord;
+use tercet_testkit::kafka::sealed;
 
 use crate::foreign::{appended, expect_of, repeated};
-use crate::kafka_frames::{next_code, produce, sealed, send, start_empty, with_sequence};
+use crate::kafka_frames::{next_code, produce, send, start_empty, with_sequence};
 use crate::operator::{Running, soon};
 use crate::{has, metrics, not_run, on_three};
 
@@ -13,7 +14,7 @@ use crate::{has, metrics, not_run, on_three};
 const FIRST_TIME_AT: usize = 27;
 
 /// Returns Kafka's batch of one record with the key `k`.
-fn batch_of(value: &'static str, time_ms: i64) -> anyhow::Result<Vec<u8>> {
+fn batch_of(value: &'static str, time_ms: i64) -> Vec<u8> {
     let record = StreamRecord {
         seq: 1,
         time_ms: 0,
@@ -84,11 +85,11 @@ fn a_reused_sequence_is_refused_after_a_compaction() {
         let (leader, addresses) = start_empty(cluster)?;
         let address = &addresses[leader - 1];
         expect_of(cluster, &[("tercet stream create t --compact", "[...]")])?;
-        expect_code(address, &with_sequence(batch_of("first", 1)?, 0)?, &[Code::None])?;
-        expect_code(address, &with_sequence(batch_of("second", 1)?, 1)?, &[Code::None])?;
+        expect_code(address, &with_sequence(batch_of("first", 1), 0), &[Code::None])?;
+        expect_code(address, &with_sequence(batch_of("second", 1), 1), &[Code::None])?;
         expect_of(cluster, &[("tercet stream compact t", "t is compacted to 1 record [..]\n")])?;
 
-        let reused = with_sequence(batch_of("other", 1)?, 0)?;
+        let reused = with_sequence(batch_of("other", 1), 0);
         expect_code(
             address,
             &reused,
@@ -96,7 +97,7 @@ fn a_reused_sequence_is_refused_after_a_compaction() {
         )?;
         expect_code(address, &reused, &[Code::OutOfOrderSequenceNumber])?;
         // A true retry may have another time.
-        expect_code(address, &with_sequence(batch_of("first", 2)?, 0)?, &[Code::None])?;
+        expect_code(address, &with_sequence(batch_of("first", 2), 0), &[Code::None])?;
         expect_of(cluster, &[("tercet read --stream t", "second\n")])
     });
 }
@@ -108,9 +109,9 @@ fn a_time_before_1970_is_refused() {
         let (leader, addresses) = start_empty(cluster)?;
         let address = &addresses[leader - 1];
         expect_of(cluster, &[("tercet stream create t", "[...]")])?;
-        expect_code(address, &batch_of("1969", -2)?, &[Code::InvalidTimestamp])?;
-        expect_code(address, &batch_of("without a time", -1)?, &[Code::None])?;
-        expect_code(address, &batch_of("1970", 0)?, &[Code::None])?;
+        expect_code(address, &batch_of("1969", -2), &[Code::InvalidTimestamp])?;
+        expect_code(address, &batch_of("without a time", -1), &[Code::None])?;
+        expect_code(address, &batch_of("1970", 0), &[Code::None])?;
         expect_of(cluster, &[("tercet read --stream t", "without a time\n1970\n")])
     });
 }

@@ -2,22 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use kafka_protocol::messages as k;
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tercet_kafka::admin::Resource;
-use tercet_kafka::{Api, Code, encode_batch};
+use tercet_kafka::{Code, encode_batch};
 use tercet_replica::StreamRecord;
+use tercet_testkit::kafka::{Connection, Request, make, text};
 
 use super::*;
-use crate::PATIENCE;
 use crate::operator::soon;
 
 const REFUSALS: [Code; 4] = [
@@ -27,25 +23,11 @@ const REFUSALS: [Code; 4] = [
     Code::TransactionalIdAuthorizationFailed,
 ];
 
-/// Makes a structure of the other codec, which allows no literals. The other fields have their defaults.
-macro_rules! make {
-    ($($path:ident)::+ { $($field:ident: $value:expr),* }) => {{
-        #[allow(unused_mut, reason = "some have only defaults")]
-        let mut structure = k::$($path)::+::default();
-        $(structure.$field = $value;)*
-        structure
-    }};
-}
-
 /// Makes the row of a request in a version.
 macro_rules! row {
-    ($api:ident $version:literal -> $response:ident, $allowed:expr, $($request:tt)*) => {
-        row::<_, k::$response>(Api::$api, $version, $allowed, make!($($request)*))
+    ($version:literal, $allowed:expr, $($request:tt)*) => {
+        row($version, $allowed, make!($($request)*))
     };
-}
-
-fn text<T: From<StrBytes>>(text: &'static str) -> T {
-    StrBytes::from_static_str(text).into()
 }
 
 /// What a client needs to connect. Each request gets a connection of its own, because some end theirs.
@@ -55,71 +37,40 @@ pub(super) struct Login {
     pub(super) token: String,
 }
 
-struct Connection(StreamOwned<ClientConnection, TcpStream>);
-
-impl Connection {
-    fn new(Login { address, authority, token }: &Login) -> anyhow::Result<Self> {
+impl Login {
+    fn connect(&self) -> anyhow::Result<Connection<StreamOwned<ClientConnection, TcpStream>>> {
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
+        roots.add(CertificateDer::from_pem_slice(self.authority.as_bytes())?)?;
         let tls = ClientConfig::builder_with_provider(tercet_client::tls_provider())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let socket = soon(|| Ok(TcpStream::connect(address)?))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_nodelay(true)?;
         let session = ClientConnection::new(Arc::new(tls), "localhost".try_into()?)?;
-        let mut connection = Self(StreamOwned::new(session, socket));
-        let handshake = make!(SaslHandshakeRequest { mechanism: text("PLAIN") });
-        let _: k::SaslHandshakeResponse = connection.call(Api::SaslHandshake, 1, &handshake)?;
-        let login = make!(SaslAuthenticateRequest { auth_bytes: format!("\0me\0{token}").into() });
-        let answer: k::SaslAuthenticateResponse =
-            connection.call(Api::SaslAuthenticate, 1, &login)?;
+        let plain = soon(|| Connection::open(&self.address))?;
+        let mut connection = plain.wrap(|socket| StreamOwned::new(session, socket));
+        connection.ask(1, &make!(SaslHandshakeRequest { mechanism: text("PLAIN") }))?;
+        let auth_bytes = format!("\0me\0{}", self.token).into();
+        let answer = connection.ask(1, &make!(SaslAuthenticateRequest { auth_bytes }))?;
         ensure!(answer.error_code == 0, "{answer:?}");
         Ok(connection)
     }
-
-    fn call<Q: Encodable + HeaderVersion, A: Decodable + HeaderVersion>(
-        &mut self,
-        api: Api,
-        version: i16,
-        request: &Q,
-    ) -> anyhow::Result<A> {
-        let header =
-            make!(RequestHeader { request_api_key: api as i16, request_api_version: version });
-        let mut frame = Vec::new();
-        header.encode(&mut frame, Q::header_version(version))?;
-        request.encode(&mut frame, version)?;
-        self.0.write_all(&[&u32::try_from(frame.len())?.to_be_bytes()[..], &frame].concat())?;
-        let mut length = [0; 4];
-        self.0.read_exact(&mut length)?;
-        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut frame)?;
-        let mut frame = Bytes::from(frame);
-        k::ResponseHeader::decode(&mut frame, A::header_version(version))?;
-        A::decode(&mut frame, version)
-    }
 }
 
-fn row<Q, A>(api: Api, version: i16, allowed: &'static str, request: Q) -> Row
+fn row<R>(version: i16, allowed: &'static str, request: R) -> Row
 where
-    Q: Encodable + HeaderVersion + Debug + 'static,
-    A: Decodable + HeaderVersion + Debug,
+    R: Request<Response: Debug> + Debug + 'static,
 {
     let text = format!("{request:?}");
     let send = move |_: &Cluster, caller: &mut Caller| {
-        let text =
-            format!("{:?}", Connection::new(&caller.kafka)?.call::<Q, A>(api, version, &request)?);
+        let text = format!("{:?}", caller.kafka.connect()?.ask(version, &request)?);
         let has = |code: &Code| text.contains(&format!("error_code: {},", *code as i16));
         Ok(Answer { is_refused: REFUSALS.iter().any(has), text })
     };
-    Row { name: format!("Kafka's request {}", api as i16), allowed, text, send: Box::new(send) }
+    Row { name: format!("Kafka's request {}", R::KEY), allowed, text, send: Box::new(send) }
 }
 
 pub(super) fn offered(caller: &mut Caller) -> anyhow::Result<BTreeSet<String>> {
-    let request = make!(ApiVersionsRequest {});
-    let versions: k::ApiVersionsResponse =
-        Connection::new(&caller.kafka)?.call(Api::ApiVersions, 0, &request)?;
+    let versions = caller.kafka.connect()?.ask(0, &make!(ApiVersionsRequest {}))?;
     Ok(versions.api_keys.iter().map(|api| format!("Kafka's request {}", api.api_key)).collect())
 }
 
@@ -141,23 +92,23 @@ fn of_cluster() -> Vec<Row> {
     let partition = make!(describe_quorum_request::PartitionData {});
     let quorum = make!(describe_quorum_request::TopicData { topic_name: text("__cluster_metadata"), partitions: vec![partition] });
     vec![
-        row!(ApiVersions 0 -> ApiVersionsResponse, ANYONE, ApiVersionsRequest {}),
-        row!(SaslHandshake 1 -> SaslHandshakeResponse, ANYONE, SaslHandshakeRequest { mechanism: text("PLAIN") }),
-        row!(SaslAuthenticate 1 -> SaslAuthenticateResponse, ANYONE, SaslAuthenticateRequest { auth_bytes: "\0me\0no".into() }),
-        row!(DescribeCluster 0 -> DescribeClusterResponse, ANYONE, DescribeClusterRequest {}),
-        row!(FindCoordinator 3 -> FindCoordinatorResponse, ANYONE, FindCoordinatorRequest { key: text("g") }),
-        row!(DescribeQuorum 0 -> DescribeQuorumResponse, READ_ALL, DescribeQuorumRequest { topics: vec![quorum] }),
-        row!(DescribeLogDirs 2 -> DescribeLogDirsResponse, ANYONE, DescribeLogDirsRequest { topics: None }),
-        row!(DescribeLogDirs 3 -> DescribeLogDirsResponse, READ_SOME, DescribeLogDirsRequest { topics: None }),
-        row!(ElectLeaders 1 -> ElectLeadersResponse, OPERATE, ElectLeadersRequest { topic_partitions: None }),
-        row!(ListPartitionReassignments 0 -> ListPartitionReassignmentsResponse, READ_SOME, ListPartitionReassignmentsRequest {}),
-        row!(DescribeAcls 1 -> DescribeAclsResponse, ANYONE, DescribeAclsRequest {}),
-        row!(CreateAcls 1 -> CreateAclsResponse, ANYONE, CreateAclsRequest {}),
-        row!(DeleteAcls 1 -> DeleteAclsResponse, ANYONE, DeleteAclsRequest {}),
-        row!(DescribeClientQuotas 0 -> DescribeClientQuotasResponse, ANYONE, DescribeClientQuotasRequest {}),
-        row!(AlterClientQuotas 0 -> AlterClientQuotasResponse, ANYONE, AlterClientQuotasRequest {}),
-        row!(DescribeUserScramCredentials 0 -> DescribeUserScramCredentialsResponse, ANYONE, DescribeUserScramCredentialsRequest {}),
-        row!(AlterUserScramCredentials 0 -> AlterUserScramCredentialsResponse, ANYONE, AlterUserScramCredentialsRequest {}),
+        row!(0, ANYONE, ApiVersionsRequest {}),
+        row!(1, ANYONE, SaslHandshakeRequest { mechanism: text("PLAIN") }),
+        row!(1, ANYONE, SaslAuthenticateRequest { auth_bytes: "\0me\0no".into() }),
+        row!(0, ANYONE, DescribeClusterRequest {}),
+        row!(3, ANYONE, FindCoordinatorRequest { key: text("g") }),
+        row!(0, READ_ALL, DescribeQuorumRequest { topics: vec![quorum] }),
+        row!(2, ANYONE, DescribeLogDirsRequest { topics: None }),
+        row!(3, READ_SOME, DescribeLogDirsRequest { topics: None }),
+        row!(1, OPERATE, ElectLeadersRequest { topic_partitions: None }),
+        row!(0, READ_SOME, ListPartitionReassignmentsRequest {}),
+        row!(1, ANYONE, DescribeAclsRequest {}),
+        row!(1, ANYONE, CreateAclsRequest {}),
+        row!(1, ANYONE, DeleteAclsRequest {}),
+        row!(0, ANYONE, DescribeClientQuotasRequest {}),
+        row!(0, ANYONE, AlterClientQuotasRequest {}),
+        row!(0, ANYONE, DescribeUserScramCredentialsRequest {}),
+        row!(0, ANYONE, AlterUserScramCredentialsRequest {}),
     ]
 }
 
@@ -179,19 +130,19 @@ fn of_topics() -> Vec<Row> {
     let trim = make!(delete_records_request::DeleteRecordsTopic { name: text("a.t"), partitions: vec![nothing] });
     let producers = make!(describe_producers_request::TopicRequest { name: text("a.t"), partition_indexes: vec![0] });
     vec![
-        row!(Produce 8 -> ProduceResponse, APPEND_TOPIC, ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: vec![produce] }),
-        row!(Fetch 11 -> FetchResponse, READ_TOPIC, FetchRequest { topics: vec![fetch] }),
-        row!(ListOffsets 5 -> ListOffsetsResponse, READ_TOPIC, ListOffsetsRequest { replica_id: (-1).into(), topics: vec![seek] }),
-        row!(Metadata 9 -> MetadataResponse, ANYONE, MetadataRequest { topics: None }),
-        row!(Metadata 9 -> MetadataResponse, USE_TOPIC, MetadataRequest { topics: named("a.t") }),
+        row!(8, APPEND_TOPIC, ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: vec![produce] }),
+        row!(11, READ_TOPIC, FetchRequest { topics: vec![fetch] }),
+        row!(5, READ_TOPIC, ListOffsetsRequest { replica_id: (-1).into(), topics: vec![seek] }),
+        row!(9, ANYONE, MetadataRequest { topics: None }),
+        row!(9, USE_TOPIC, MetadataRequest { topics: named("a.t") }),
         // It creates the topic only for those who may append.
-        row!(Metadata 9 -> MetadataResponse, USE_TOPIC, MetadataRequest { topics: named("a.t3"), allow_auto_topic_creation: true }),
-        row!(DescribeTopicPartitions 0 -> DescribeTopicPartitionsResponse, USE_TOPIC, DescribeTopicPartitionsRequest { topics: vec![described] }),
-        row!(DescribeProducers 0 -> DescribeProducersResponse, READ_TOPIC, DescribeProducersRequest { topics: vec![producers] }),
-        row!(CreateTopics 5 -> CreateTopicsResponse, OPERATE_TOPIC, CreateTopicsRequest { topics: vec![new] }),
-        row!(CreatePartitions 2 -> CreatePartitionsResponse, OPERATE_TOPIC, CreatePartitionsRequest { topics: vec![wider] }),
-        row!(DeleteRecords 1 -> DeleteRecordsResponse, OPERATE_TOPIC, DeleteRecordsRequest { topics: vec![trim] }),
-        row!(DeleteTopics 4 -> DeleteTopicsResponse, OPERATE_TOPIC, DeleteTopicsRequest { topic_names: vec![text("a.t2")] }),
+        row!(9, USE_TOPIC, MetadataRequest { topics: named("a.t3"), allow_auto_topic_creation: true }),
+        row!(0, USE_TOPIC, DescribeTopicPartitionsRequest { topics: vec![described] }),
+        row!(0, READ_TOPIC, DescribeProducersRequest { topics: vec![producers] }),
+        row!(5, OPERATE_TOPIC, CreateTopicsRequest { topics: vec![new] }),
+        row!(2, OPERATE_TOPIC, CreatePartitionsRequest { topics: vec![wider] }),
+        row!(1, OPERATE_TOPIC, DeleteRecordsRequest { topics: vec![trim] }),
+        row!(4, OPERATE_TOPIC, DeleteTopicsRequest { topic_names: vec![text("a.t2")] }),
     ]
 }
 
@@ -204,21 +155,21 @@ fn of_groups() -> Vec<Row> {
     let deleted = make!(offset_delete_request::OffsetDeleteRequestTopic { name: text("a.t"), partitions: vec![partition] });
     let protocol = make!(join_group_request::JoinGroupRequestProtocol { name: text("range") });
     vec![
-        row!(OffsetCommit 7 -> OffsetCommitResponse, USE_GROUP, OffsetCommitRequest { group_id: text("g"), topics: vec![commit] }),
-        row!(OffsetFetch 5 -> OffsetFetchResponse, READ_TOPIC, OffsetFetchRequest { group_id: text("g"), topics: Some(vec![wanted]) }),
-        row!(OffsetFetch 5 -> OffsetFetchResponse, READ_SOME, OffsetFetchRequest { group_id: text("g"), topics: None }),
-        row!(ListGroups 3 -> ListGroupsResponse, READ_SOME, ListGroupsRequest {}),
-        row!(DescribeGroups 4 -> DescribeGroupsResponse, READ_SOME, DescribeGroupsRequest { groups: vec![text("unknown")] }),
-        row!(ConsumerGroupDescribe 0 -> ConsumerGroupDescribeResponse, READ_SOME, ConsumerGroupDescribeRequest { group_ids: vec![text("unknown")] }),
-        row!(OffsetDelete 0 -> OffsetDeleteResponse, USE_GROUP, OffsetDeleteRequest { group_id: text("g"), topics: vec![deleted] }),
-        row!(DeleteGroups 1 -> DeleteGroupsResponse, USE_GROUP, DeleteGroupsRequest { groups_names: vec![text("g")] }),
-        row!(JoinGroup 5 -> JoinGroupResponse, USE_GROUP, JoinGroupRequest {
+        row!(7, USE_GROUP, OffsetCommitRequest { group_id: text("g"), topics: vec![commit] }),
+        row!(5, READ_TOPIC, OffsetFetchRequest { group_id: text("g"), topics: Some(vec![wanted]) }),
+        row!(5, READ_SOME, OffsetFetchRequest { group_id: text("g"), topics: None }),
+        row!(3, READ_SOME, ListGroupsRequest {}),
+        row!(4, READ_SOME, DescribeGroupsRequest { groups: vec![text("unknown")] }),
+        row!(0, READ_SOME, ConsumerGroupDescribeRequest { group_ids: vec![text("unknown")] }),
+        row!(0, USE_GROUP, OffsetDeleteRequest { group_id: text("g"), topics: vec![deleted] }),
+        row!(1, USE_GROUP, DeleteGroupsRequest { groups_names: vec![text("g")] }),
+        row!(5, USE_GROUP, JoinGroupRequest {
             group_id: text("g"), session_timeout_ms: 10_000, protocol_type: text("other"), protocols: vec![protocol]
         }),
-        row!(SyncGroup 3 -> SyncGroupResponse, USE_GROUP, SyncGroupRequest { group_id: text("g"), member_id: text("x") }),
-        row!(Heartbeat 3 -> HeartbeatResponse, USE_GROUP, HeartbeatRequest { group_id: text("g"), member_id: text("x") }),
-        row!(LeaveGroup 2 -> LeaveGroupResponse, USE_GROUP, LeaveGroupRequest { group_id: text("g"), member_id: text("x") }),
-        row!(ConsumerGroupHeartbeat 1 -> ConsumerGroupHeartbeatResponse, USE_GROUP, ConsumerGroupHeartbeatRequest {
+        row!(3, USE_GROUP, SyncGroupRequest { group_id: text("g"), member_id: text("x") }),
+        row!(3, USE_GROUP, HeartbeatRequest { group_id: text("g"), member_id: text("x") }),
+        row!(2, USE_GROUP, LeaveGroupRequest { group_id: text("g"), member_id: text("x") }),
+        row!(1, USE_GROUP, ConsumerGroupHeartbeatRequest {
             group_id: text("q-group"), member_id: text("x"), rebalance_timeout_ms: 10_000,
             subscribed_topic_names: Some(vec![text("a.t")]), topic_partitions: Some(Vec::new())
         }),
@@ -233,19 +184,19 @@ fn of_share_groups() -> Vec<Row> {
     let moved = make!(alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic { topic_name: text("a.t"), partitions: vec![start] });
     let deleted = make!(delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic { topic_name: text("a.t") });
     vec![
-        row!(ShareGroupDescribe 1 -> ShareGroupDescribeResponse, READ_TOPIC, ShareGroupDescribeRequest { group_ids: vec![text("q")] }),
-        row!(DescribeShareGroupOffsets 0 -> DescribeShareGroupOffsetsResponse, READ_TOPIC, DescribeShareGroupOffsetsRequest { groups: vec![described] }),
-        row!(AlterShareGroupOffsets 0 -> AlterShareGroupOffsetsResponse, OPERATE_GROUP, AlterShareGroupOffsetsRequest { group_id: text("q"), topics: vec![moved.clone()] }),
-        row!(AlterShareGroupOffsets 0 -> AlterShareGroupOffsetsResponse, USE_GROUP, AlterShareGroupOffsetsRequest { group_id: text("q-own"), topics: vec![moved] }),
-        row!(DeleteShareGroupOffsets 0 -> DeleteShareGroupOffsetsResponse, OPERATE_GROUP, DeleteShareGroupOffsetsRequest { group_id: text("q"), topics: vec![deleted] }),
-        row!(ShareGroupHeartbeat 1 -> ShareGroupHeartbeatResponse, USE_GROUP, ShareGroupHeartbeatRequest {
+        row!(1, READ_TOPIC, ShareGroupDescribeRequest { group_ids: vec![text("q")] }),
+        row!(0, READ_TOPIC, DescribeShareGroupOffsetsRequest { groups: vec![described] }),
+        row!(0, OPERATE_GROUP, AlterShareGroupOffsetsRequest { group_id: text("q"), topics: vec![moved.clone()] }),
+        row!(0, USE_GROUP, AlterShareGroupOffsetsRequest { group_id: text("q-own"), topics: vec![moved] }),
+        row!(0, OPERATE_GROUP, DeleteShareGroupOffsetsRequest { group_id: text("q"), topics: vec![deleted] }),
+        row!(1, USE_GROUP, ShareGroupHeartbeatRequest {
             group_id: text("q"), member_id: text("x"), subscribed_topic_names: Some(vec![text("a.t")])
         }),
-        row!(ShareFetch 1 -> ShareFetchResponse, USE_GROUP, ShareFetchRequest { group_id: Some(text("q")), member_id: Some(text("x")) }),
-        row!(ShareAcknowledge 1 -> ShareAcknowledgeResponse, USE_GROUP, ShareAcknowledgeRequest {
+        row!(1, USE_GROUP, ShareFetchRequest { group_id: Some(text("q")), member_id: Some(text("x")) }),
+        row!(1, USE_GROUP, ShareAcknowledgeRequest {
             group_id: Some(text("q")), member_id: Some(text("x")), share_session_epoch: -1
         }),
-        row!(DeleteGroups 1 -> DeleteGroupsResponse, OPERATE_GROUP, DeleteGroupsRequest { groups_names: vec![text("q")] }),
+        row!(1, OPERATE_GROUP, DeleteGroupsRequest { groups_names: vec![text("q")] }),
     ]
 }
 
@@ -259,14 +210,14 @@ fn of_transactions() -> Vec<Row> {
     let offset = make!(txn_offset_commit_request::TxnOffsetCommitRequestPartition { committed_offset: 1 });
     let commit = make!(txn_offset_commit_request::TxnOffsetCommitRequestTopic { name: text("a.t"), partitions: vec![offset] });
     vec![
-        row!(InitProducerId 2 -> InitProducerIdResponse, APPEND_SOME, InitProducerIdRequest { transactional_id: None }),
-        row!(InitProducerId 2 -> InitProducerIdResponse, APPEND_SOME, InitProducerIdRequest { transactional_id: Some(text("x")), transaction_timeout_ms: 10_000 }),
-        row::<_, k::AddPartitionsToTxnResponse>(Api::AddPartitionsToTxn, 3, APPEND_TOPIC, add),
-        row!(AddOffsetsToTxn 3 -> AddOffsetsToTxnResponse, APPEND_WITH_GROUP, AddOffsetsToTxnRequest { transactional_id: text("x"), group_id: text("g") }),
-        row!(TxnOffsetCommit 3 -> TxnOffsetCommitResponse, APPEND_WITH_GROUP, TxnOffsetCommitRequest { transactional_id: text("x"), group_id: text("g"), topics: vec![commit] }),
-        row!(EndTxn 3 -> EndTxnResponse, APPEND_SOME, EndTxnRequest { transactional_id: text("x") }),
-        row!(ListTransactions 0 -> ListTransactionsResponse, ANYONE, ListTransactionsRequest {}),
-        row!(DescribeTransactions 0 -> DescribeTransactionsResponse, ANYONE, DescribeTransactionsRequest { transactional_ids: vec![text("x")] }),
+        row!(2, APPEND_SOME, InitProducerIdRequest { transactional_id: None }),
+        row!(2, APPEND_SOME, InitProducerIdRequest { transactional_id: Some(text("x")), transaction_timeout_ms: 10_000 }),
+        row(3, APPEND_TOPIC, add),
+        row!(3, APPEND_WITH_GROUP, AddOffsetsToTxnRequest { transactional_id: text("x"), group_id: text("g") }),
+        row!(3, APPEND_WITH_GROUP, TxnOffsetCommitRequest { transactional_id: text("x"), group_id: text("g"), topics: vec![commit] }),
+        row!(3, APPEND_SOME, EndTxnRequest { transactional_id: text("x") }),
+        row!(0, ANYONE, ListTransactionsRequest {}),
+        row!(0, ANYONE, DescribeTransactionsRequest { transactional_ids: vec![text("x")] }),
     ]
 }
 
@@ -274,19 +225,19 @@ fn of_transactions() -> Vec<Row> {
 fn of_settings() -> Vec<Row> {
     let describe = |allowed, kind, name| {
         let resource = make!(describe_configs_request::DescribeConfigsResource { resource_type: kind, resource_name: text(name) });
-        row!(DescribeConfigs 2 -> DescribeConfigsResponse, allowed, DescribeConfigsRequest { resources: vec![resource] })
+        row!(2, allowed, DescribeConfigsRequest { resources: vec![resource] })
     };
     let replace = |allowed, kind, name| {
         let resource = make!(alter_configs_request::AlterConfigsResource { resource_type: kind, resource_name: text(name) });
-        row!(AlterConfigs 1 -> AlterConfigsResponse, allowed, AlterConfigsRequest { resources: vec![resource] })
+        row!(1, allowed, AlterConfigsRequest { resources: vec![resource] })
     };
     let set = |allowed, kind, name, setting, value| {
         let edit = make!(incremental_alter_configs_request::AlterableConfig { name: text(setting), value: Some(text(value)) });
         let resource = make!(incremental_alter_configs_request::AlterConfigsResource { resource_type: kind, resource_name: text(name), configs: vec![edit] });
-        row!(IncrementalAlterConfigs 1 -> IncrementalAlterConfigsResponse, allowed, IncrementalAlterConfigsRequest { resources: vec![resource] })
+        row!(1, allowed, IncrementalAlterConfigsRequest { resources: vec![resource] })
     };
     vec![
-        row!(ListConfigResources 1 -> ListConfigResourcesResponse, READ_SOME, ListConfigResourcesRequest {}),
+        row!(1, READ_SOME, ListConfigResourcesRequest {}),
         describe(READ_TOPIC, Resource::TOPIC, "a.t"),
         describe("argwtpqnol", Resource::BROKER, "1"),
         describe(READ_TOPIC, Resource::GROUP, "q"),
