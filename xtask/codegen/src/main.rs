@@ -8,8 +8,8 @@ use prost_build::{Config, Service, ServiceGenerator};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The services that get a server besides their client. A node frames the calls of the others itself,
-/// within its memory budget. Only a mock in the tests serves `Log` this way.
-const SERVED: [&str; 4] = ["Cluster", "Lab", "LabAgent", "Log"];
+/// within its memory budget.
+const SERVED: [&str; 3] = ["Cluster", "Lab", "LabAgent"];
 /// The messages that the HTTP API sends, too.
 const SENT_AS_JSON: [&str; 40] = [
     "StreamTotals",
