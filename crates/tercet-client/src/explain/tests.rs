@@ -278,16 +278,15 @@ fn a_long_transaction_or_a_blocked_queue_is_named_once_whatever_its_name() {
 
 #[test]
 fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
-    for (address, version, says) in [
-        ("h3:9092", 3, None),
-        ("h3:9092", 2, Some("tercet upgrade")),
-        ("", 3, Some("n3 has no Kafka address")),
-        ("h1:9092", 3, Some("n3 has the Kafka address of n1")),
-        ("127.0.0.1:9092", 3, Some("only its machine")),
+    for (address, says) in [
+        ("h3:9092", None),
+        ("", Some("n3 has no Kafka address")),
+        ("h1:9092", Some("n3 has the Kafka address of n1")),
+        ("127.0.0.1:9092", Some("only its machine")),
     ] {
         let mut statuses = led(&["voter"; 3]);
         for (status, address) in statuses.iter_mut().zip(["h1:9092", "h2:9092", address]) {
-            (status.kafka_address, status.cluster_version) = (address.to_owned(), version);
+            status.kafka_address = address.to_owned();
         }
         let said = explain_up(statuses);
         assert_eq!((said.level, said.findings.len()), (HEALTHY, says.iter().len()), "{said:?}");

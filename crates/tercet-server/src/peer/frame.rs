@@ -53,7 +53,7 @@ pub(crate) enum Kind {
     Forward = 5,
     /// The answer to a forwarded submit.
     ForwardReply = 6,
-    /// A transfer of leadership that is forwarded to the leader. It needs protocol 5.
+    /// A transfer of leadership that is forwarded to the leader.
     Transfer = 7,
     /// The answer to a forwarded transfer.
     TransferReply = 8,

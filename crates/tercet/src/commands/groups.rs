@@ -286,9 +286,7 @@ async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {
     let idle = idle.or(is_named.then_some(Duration::ZERO));
     if let Some(idle) = idle {
         for group in list(&client, prefix, None).await? {
-            let why = "this cluster does not know since when a group is idle: install this program on all \
-                       nodes, and run tercet upgrade";
-            let so_far = Duration::from_millis(group.idle_ms.ok_or_else(|| Failure::new(1, why))?);
+            let so_far = Duration::from_millis(group.idle_ms.unwrap_or(0));
             match (group.state == "Empty" && so_far >= idle, group.kafka) {
                 (true, true) if !is_named && group.offsets.iter().any(has_records) => spared += 1,
                 (true, true) => names.push(group.name),

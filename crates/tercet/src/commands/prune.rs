@@ -66,10 +66,7 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
         for consumer in
             stream.consumers.iter().filter(|consumer| selection.contains(&consumer.name))
         {
-            let why = "this cluster does not know since when a consumer is idle: install this program \
-                       on all nodes, and run tercet upgrade";
-            let idle_ms = consumer.idle_ms.ok_or_else(|| Failure::new(1, why))?;
-            if Duration::from_millis(idle_ms) <= idle {
+            if Duration::from_millis(consumer.idle_ms.unwrap_or(0)) <= idle {
                 continue;
             }
             if needed.contains(consumer.name.as_str()) && selection.is_for_all() {

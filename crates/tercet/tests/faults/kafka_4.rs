@@ -1,4 +1,4 @@
-//! What cluster version 5 gives Kafka's clients, with librdkafka. `cargo xtask kafka java` has Java's client.
+//! What clients of Kafka 4 use, with librdkafka. `cargo xtask kafka java` has Java's client.
 
 use rustix::process::Signal;
 

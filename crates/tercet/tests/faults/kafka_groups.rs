@@ -12,7 +12,6 @@ use crate::backups::restore;
 use crate::kafka::{Script, Target, has_clients};
 use crate::kafka_frames::await_port;
 use crate::operator::{at, says, soon};
-use crate::releases::install;
 use crate::secrets::init;
 use crate::{await_logged_anywhere, on_three, on_three_with};
 
@@ -238,30 +237,6 @@ fn members_outlive_a_restart_of_all_nodes_but_no_restore() {
         ensure!(member.state(cluster)? == ("Empty".to_owned(), true));
         ensure!(member.committed(cluster)? == (1, "kept".to_owned()));
         ensure!((member.join(cluster)?, member.generation) == (NONE, 2));
-        Ok(())
-    });
-}
-
-#[test]
-#[ignore = "run by cargo xtask test"]
-fn an_upgrade_stores_the_running_groups() {
-    on_three("an_upgrade_stores_the_running_groups", 1, |cluster, _| {
-        install(cluster, "75e7340")?;
-        let mut member = Bare::start(cluster, "running")?;
-        let mut odd = member.stranger("my group");
-        ensure!(odd.join(cluster)? == Code::InvalidGroupId as i16);
-        await_logged_anywhere(cluster, "until you run tercet upgrade")?;
-        ensure!(member.join(cluster)? == NONE);
-        transfer(cluster)?;
-        ensure!(member.codes(cluster)?[0] == UNKNOWN_MEMBER, "version 3 stores no members");
-
-        ensure!(member.join(cluster)? == NONE);
-        ensure!(member.codes(cluster)? == [NONE; 2]);
-        says(&format!("upgrade {}", at(cluster, &[1, 2, 3])), 0, "the cluster has version")?;
-        ensure!(member.codes(cluster)? == [NONE; 2]);
-        cluster.kill(cluster.await_leader()?)?;
-        ensure!(member.codes(cluster)? == [NONE; 2]);
-        ensure!(odd.join(cluster)? == NONE);
         Ok(())
     });
 }

@@ -14,7 +14,6 @@ use tercet_testkit::kafka::{Connection, make, text};
 use crate::backups::restore;
 use crate::kafka::{Script, TIMEOUT, Target, has_clients};
 use crate::operator::{at, says, soon};
-use crate::releases::install;
 use crate::secrets::{init, told};
 use crate::streams_http::Port;
 use crate::{await_logged_anywhere, await_metric, on_three, on_three_with};
@@ -239,24 +238,6 @@ fn a_compaction_waits_for_a_transaction() {
         s.run("p.abort_transaction()")?;
         says(&compact, 0, "compacted")?;
         s.reads(cluster, "c", "kept")
-    });
-}
-
-#[test]
-#[ignore = "run by cargo xtask test"]
-fn transactions_need_an_upgrade() {
-    let name = "transactions_need_an_upgrade";
-    if !has_clients(name) {
-        return;
-    }
-    on_three(name, 1, |cluster, _| {
-        install(cluster, "75e7340")?;
-        let mut s = Session::new(&Target::start(cluster)?)?;
-        s.gets("producer('p')", "TRANSACTIONAL_ID_AUTH")?;
-        await_logged_anywhere(cluster, "transactions need cluster version 4")?;
-        says(&format!("upgrade {}", at(cluster, &[1, 2, 3])), 0, "the cluster has version")?;
-        s.run("p = producer('p'); begin(p, 'one', 'a'); commit(p)")?;
-        s.reads(cluster, "a", "one")
     });
 }
 
