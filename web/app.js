@@ -1,33 +1,33 @@
 /** The page: what it shows, and what it does when someone presses something. */
-import { advice } from './barrier.js'
-import { leaders } from './cluster.js'
-import { markPlayed, menu } from './course.js'
-import { byHand, diagnosis, help } from './dialogs.js'
-import { readFile } from './files.js'
-import { LIVE, OWN, RECORDED } from './frame.js'
-import { EMPTY_HAND } from './hands.js'
-import { findings } from './health.js'
-import { keyAction, wordAction } from './keys.js'
-import { legend } from './legend.js'
-import { fromFragment } from './link.js'
-import { clusterAt } from './play.js'
-import { Player, blankPlayer, waysOf } from './player.js'
-import { continued, hasFuture, prolonged, resumption, submission, withTimers } from './script.js'
-import { Screen, closeDialog, element, hasDialog, showDialog } from './screen.js'
-import { sentence } from './sentence.js'
-import { linkOf, liveScriptOf, scriptOf } from './share.js'
-import { findSource, module } from './source.js'
-import { store, stored } from './storage.js'
-import { plainError } from './trace.js'
-import { Visit } from './visit.js'
-import { shortLine } from './words.js'
-/** @import { Way } from './player.js' */
-/** @import { Actions, PageState } from './screen.js' */
-/** @import { Fault } from './script.js' */
-/** @import { Copy } from './share.js' */
-/** @import { Source } from './source.js' */
-/** @import { StreamsView } from './streams/view.js' */
-/** @import { ScriptError, Trace } from './trace.js' */
+import { advice } from './shared/barrier.js'
+import { leaders } from './shared/cluster.js'
+import { markPlayed, menu } from './course/course.js'
+import { byHand, diagnosis, help } from './shared/dialogs.js'
+import { readFile } from './playback/files.js'
+import { LIVE, OWN, RECORDED } from './page/frame.js'
+import { EMPTY_HAND } from './board/hands.js'
+import { findings } from './playback/health.js'
+import { keyAction, wordAction } from './page/keys.js'
+import { legend } from './board/legend.js'
+import { fromFragment } from './page/link.js'
+import { clusterAt } from './playback/play.js'
+import { Player, blankPlayer, waysOf } from './playback/player.js'
+import { continued, hasFuture, prolonged, resumption, submission, withTimers } from './playback/script.js'
+import { Screen, closeDialog, element, hasDialog, showDialog } from './page/screen.js'
+import { sentence } from './playback/sentence.js'
+import { linkOf, liveScriptOf, scriptOf } from './page/share.js'
+import { findSource, module } from './playback/source.js'
+import { store, stored } from './shared/storage.js'
+import { plainError } from './shared/trace.js'
+import { Visit } from './live/visit.js'
+import { shortLine } from './shared/words.js'
+/** @import { Way } from './playback/player.js' */
+/** @import { Actions, PageState } from './page/screen.js' */
+/** @import { Fault } from './playback/script.js' */
+/** @import { Copy } from './page/share.js' */
+/** @import { Source } from './playback/source.js' */
+/** @import { StreamsView } from './console/view.js' */
+/** @import { ScriptError, Trace } from './shared/trace.js' */
 
 /** A cluster for those who want to try something of their own. */
 const OWN_SCRIPT = `title "Your own cluster"
@@ -144,7 +144,7 @@ const showsConsole = visit => (visit.hasBoard ? wantsStreams() : visit.scope !==
 /** Shows the place in the console that the address names. Its code runs only now. */
 async function openStreams() {
   if (!state.visit) return
-  const { StreamsView } = await import('./streams/view.js')
+  const { StreamsView } = await import('./console/view.js')
   streams ??= await StreamsView.load(state.visit)
   streams.show()
   change({ showsStreams: true })
@@ -423,7 +423,7 @@ const actions = {
   },
 }
 
-/** @type {import('./visit.js').Observer} */
+/** @type {import('./live/visit.js').Observer} */
 const observer = {
   change() {
     change({})
@@ -604,7 +604,7 @@ async function findScenarios() {
 async function start() {
   element('now').replaceChildren(`Connecting to ${location.host} …`)
   // The console's stylesheet loads meanwhile.
-  if (wantsStreams() && !module) import('./streams/view.js')
+  if (wantsStreams() && !module) import('./console/view.js')
   const live = await visit()
   change({ hasLive: live !== null })
   // A node has no simulator. A cluster does not wait for one.

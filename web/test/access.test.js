@@ -1,12 +1,12 @@
 /** What a token gets of the page, and what the page says when it gets nothing. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { request, useToken } from '../access.js'
-import { newCluster, reduce, roleOf } from '../cluster.js'
-import { verdict } from '../health.js'
-import { lacksGroup, scopeOf } from '../permissions.js'
-import { sentence } from '../sentence.js'
-import { Watch } from '../watch.js'
+import { request, useToken } from '../shared/access.js'
+import { newCluster, reduce, roleOf } from '../shared/cluster.js'
+import { verdict } from '../playback/health.js'
+import { lacksGroup, scopeOf } from '../shared/permissions.js'
+import { sentence } from '../playback/sentence.js'
+import { Watch } from '../live/watch.js'
 import { state } from './items.js'
 
 const KEY = 'k'.repeat(43)

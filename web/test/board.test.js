@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { headers } from '../board.js'
-import { newCluster, reduce } from '../cluster.js'
-import { layout } from '../layout.js'
-import { Live } from '../live.js'
+import { headers } from '../board/board.js'
+import { newCluster, reduce } from '../shared/cluster.js'
+import { layout } from '../board/layout.js'
+import { Live } from '../live/live.js'
 import { entries, state } from './items.js'
 import { crowded } from './room.js'
 

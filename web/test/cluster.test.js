@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isRepaired, newCluster, reduce, sides } from '../cluster.js'
+import { isRepaired, newCluster, reduce, sides } from '../shared/cluster.js'
 import { entries, logged, state } from './items.js'
-/** @import { Cluster } from '../cluster.js' */
-/** @import { Item } from '../trace.js' */
+/** @import { Cluster } from '../shared/cluster.js' */
+/** @import { Item } from '../shared/trace.js' */
 
 /** @param {Cluster} cluster */
 const values = ({ members: [{ log }] }) =>

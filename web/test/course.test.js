@@ -1,8 +1,8 @@
 /** The course: its search, its next lesson, and the marks of played lessons. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ahead, markPlayed, played, search } from '../course.js'
-import { simulator } from '../simulator.js'
+import { ahead, markPlayed, played, search } from '../course/course.js'
+import { simulator } from '../playback/simulator.js'
 import { simulatorBytes } from './module.js'
 
 const scenarios = await (await simulator(await simulatorBytes())).scenarios()

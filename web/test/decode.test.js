@@ -1,9 +1,9 @@
 /** Keys and values in the formats that a reader chooses. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decode, keyBytes, typedKey, withGuesses } from '../streams/decode.js'
-import { bytesOf, utf8, visible } from '../streams/format.js'
-import { DEPTH_MAX, rawProtobuf } from '../streams/protobuf.js'
+import { decode, keyBytes, typedKey, withGuesses } from '../console/decode.js'
+import { bytesOf, utf8, visible } from '../console/format.js'
+import { DEPTH_MAX, rawProtobuf } from '../console/protobuf.js'
 import { random, range } from './random.js'
 
 /** Returns bytes as a node sends them. */

@@ -1,23 +1,23 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { board } from '../board.js'
-import { flights, timers } from '../flights.js'
-import { lanePlace, lanes } from '../lanes.js'
-import { LOWEST_ROW, boardHeight, layout } from '../layout.js'
-import { legend } from '../legend.js'
-import { Live } from '../live.js'
-import { pausedFlights, spotsOf } from '../paused.js'
-import { clusterAt } from '../play.js'
-import { LivePlayer, Player, waysOf } from '../player.js'
-import { simulator } from '../simulator.js'
-import { flying } from '../stops.js'
-import { table } from '../table.js'
-import { asItem } from '../trace.js'
+import { board } from '../board/board.js'
+import { flights, timers } from '../board/flights.js'
+import { lanePlace, lanes } from '../board/lanes.js'
+import { LOWEST_ROW, boardHeight, layout } from '../board/layout.js'
+import { legend } from '../board/legend.js'
+import { Live } from '../live/live.js'
+import { pausedFlights, spotsOf } from '../board/paused.js'
+import { clusterAt } from '../playback/play.js'
+import { LivePlayer, Player, waysOf } from '../playback/player.js'
+import { simulator } from '../playback/simulator.js'
+import { flying } from '../playback/stops.js'
+import { table } from '../board/table.js'
+import { asItem } from '../shared/trace.js'
 import { simulatorBytes } from './module.js'
 import { recorded } from './recorded.js'
 import { crowded } from './room.js'
 /** @import { ComponentChildren, VNode } from 'preact' */
-/** @import { Size } from '../layout.js' */
+/** @import { Size } from '../board/layout.js' */
 
 /** How many moments of each play are drawn. */
 const MOMENTS = 10

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Player, waysOf } from '../player.js'
-import { continued } from '../script.js'
-import { simulator } from '../simulator.js'
+import { Player, waysOf } from '../playback/player.js'
+import { continued } from '../playback/script.js'
+import { simulator } from '../playback/simulator.js'
 import { simulatorBytes } from './module.js'
 
 const source = await simulator(await simulatorBytes())

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readFile } from '../files.js'
-import { answers } from '../simulator.js'
+import { readFile } from '../playback/files.js'
+import { answers } from '../playback/simulator.js'
 import { simulatorBytes } from './module.js'
 
 const module = await answers(await simulatorBytes())

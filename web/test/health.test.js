@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findings, verdict } from '../health.js'
-import { sentence } from '../sentence.js'
+import { findings, verdict } from '../playback/health.js'
+import { sentence } from '../playback/sentence.js'
 import { cluster, logged, state } from './items.js'
 
 const leader = { role: 'leader', term: 2 }

@@ -1,6 +1,6 @@
 /** Short ways to write the items of a trace. */
-/** @import { Branch, Entry, Item, StateItem } from '../trace.js' */
-import { newCluster, reduce } from '../cluster.js'
+/** @import { Branch, Entry, Item, StateItem } from '../shared/trace.js' */
+import { newCluster, reduce } from '../shared/cluster.js'
 
 /**
  * A node that follows and has nothing, but for the given fields.

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LIVE_MEMORY, Live } from '../live.js'
-import { clusterAt } from '../play.js'
-import { LivePlayer } from '../player.js'
-import { pageTime } from '../watch.js'
+import { LIVE_MEMORY, Live } from '../live/live.js'
+import { clusterAt } from '../playback/play.js'
+import { LivePlayer } from '../playback/player.js'
+import { pageTime } from '../live/watch.js'
 import { entries, logged, state } from './items.js'
-/** @import { Member } from '../cluster.js' */
-/** @import { Item, MessageItem } from '../trace.js' */
+/** @import { Member } from '../shared/cluster.js' */
+/** @import { Item, MessageItem } from '../shared/trace.js' */
 
 /**
  * Returns a play that began at this moment, and what puts items into it. Their times are in seconds.

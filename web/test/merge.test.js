@@ -1,10 +1,10 @@
 /** Paging, searching and following over the partitions of a topic. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TopicReader } from '../streams/merge.js'
-import { Failure } from '../streams/nodes.js'
-import { SHOWN_MAX } from '../streams/reader.js'
-import { FOUND_MAX, Search } from '../streams/search.js'
+import { TopicReader } from '../console/merge.js'
+import { Failure } from '../console/nodes.js'
+import { SHOWN_MAX } from '../console/reader.js'
+import { FOUND_MAX, Search } from '../console/search.js'
 import { random, range } from './random.js'
 
 const numbers = ({ records }) => records.map(({ seq }) => seq)

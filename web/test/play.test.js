@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { clusterAt, stage } from '../play.js'
+import { clusterAt, stage } from '../playback/play.js'
 import { branch, logged, state, step } from './items.js'
-/** @import { Item, MessageItem } from '../trace.js' */
+/** @import { Item, MessageItem } from '../shared/trace.js' */
 
 /** @type {(fields: Partial<MessageItem>) => MessageItem} */
 const message = fields => ({ kind: 'message', at: 0, from: 1, to: 2, term: 1, type: 'Vote', ...fields })

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Player, waysOf } from '../player.js'
-import { folded } from '../story.js'
+import { Player, waysOf } from '../playback/player.js'
+import { folded } from '../page/story.js'
 import { branch, state, step } from './items.js'
-/** @import { Effect } from '../play.js' */
-/** @import { AskItem, Item } from '../trace.js' */
+/** @import { Effect } from '../playback/play.js' */
+/** @import { AskItem, Item } from '../shared/trace.js' */
 
 /** @type {AskItem} */
 const ask = { kind: 'ask', at: 500, question: 'Is c lost?', options: ['yes', 'no'], answer: 'no' }

@@ -1,6 +1,6 @@
 /** A stream as live nodes send it, made from a run of the simulator: for tests without a cluster. */
-import { newCluster, reduce } from '../cluster.js'
-import { simulator } from '../simulator.js'
+import { newCluster, reduce } from '../shared/cluster.js'
+import { simulator } from '../playback/simulator.js'
 import { simulatorBytes } from './module.js'
 
 /** At most one state of a node in this time, in microseconds. */

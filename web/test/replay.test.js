@@ -1,10 +1,10 @@
 /** The script of live nodes, run in the simulator. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { newCluster } from '../cluster.js'
-import { stage } from '../play.js'
-import { replayOf } from '../replay.js'
-import { simulator } from '../simulator.js'
+import { newCluster } from '../shared/cluster.js'
+import { stage } from '../playback/play.js'
+import { replayOf } from '../live/replay.js'
+import { simulator } from '../playback/simulator.js'
 import { cluster, state } from './items.js'
 import { simulatorBytes } from './module.js'
 

@@ -1,5 +1,5 @@
 /** Finds texts of a drawing that have too little room. */
-import { textWidth } from '../widths.js'
+import { textWidth } from '../board/widths.js'
 /** @import { ComponentChildren, VNode } from 'preact' */
 
 /** The room that a text, a cell or a disc takes. @typedef {{text?: string, left: number, right: number, top: number, bottom: number}} Box */

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fromFragment, toFragment } from '../link.js'
-import { stage } from '../play.js'
-import { continued, gestures, hasFuture, prolonged, submission, valuesOf } from '../script.js'
+import { fromFragment, toFragment } from '../page/link.js'
+import { stage } from '../playback/play.js'
+import { continued, gestures, hasFuture, prolonged, submission, valuesOf } from '../playback/script.js'
 import { branch, cluster, state, step } from './items.js'
-/** @import { Item } from '../trace.js' */
+/** @import { Item } from '../shared/trace.js' */
 
 const head = 'title "T"\ncluster n1 n2'
 const play = stage({

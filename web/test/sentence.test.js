@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { inGroups, sentence } from '../sentence.js'
+import { inGroups, sentence } from '../playback/sentence.js'
 import { cluster, logged, state } from './items.js'
-/** @import { Item } from '../trace.js' */
+/** @import { Item } from '../shared/trace.js' */
 
 /**
  * @param {number} nodes

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { simulator } from '../simulator.js'
+import { simulator } from '../playback/simulator.js'
 import { simulatorBytes } from './module.js'
 
 test('a script may be longer than the memory of the module', async () => {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { readFile, readdir } from 'node:fs/promises'
 import { test } from 'node:test'
-import { withCode } from '../errors.js'
-import { linked } from '../headline.js'
-import { wordAction } from '../keys.js'
-import { Player, waysOf } from '../player.js'
-import { simulator } from '../simulator.js'
-import { folded, unquoted } from '../story.js'
+import { withCode } from '../shared/errors.js'
+import { linked } from '../page/headline.js'
+import { wordAction } from '../page/keys.js'
+import { Player, waysOf } from '../playback/player.js'
+import { simulator } from '../playback/simulator.js'
+import { folded, unquoted } from '../page/story.js'
 import { simulatorBytes } from './module.js'
 
 const source = await simulator(await simulatorBytes())

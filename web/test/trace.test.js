@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseTrace } from '../trace.js'
+import { parseTrace } from '../shared/trace.js'
 
 /** @param {object[]} items */
 const text = (...items) => items.map(item => `${JSON.stringify(item)}\n`).join('')

@@ -1,9 +1,9 @@
 /** Each sentence about a message is checked against what the nodes did, in every lesson. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { entriesOf, meaning } from '../fields.js'
-import { stage } from '../play.js'
-import { simulator } from '../simulator.js'
+import { entriesOf, meaning } from '../board/fields.js'
+import { stage } from '../playback/play.js'
+import { simulator } from '../playback/simulator.js'
 import { simulatorBytes } from './module.js'
 
 const source = await simulator(await simulatorBytes())

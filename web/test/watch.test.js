@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { createServer } from 'node:http'
 import { test } from 'node:test'
-import { Watch } from '../watch.js'
-/** @import { Item } from '../trace.js' */
+import { Watch } from '../live/watch.js'
+/** @import { Item } from '../shared/trace.js' */
 
 /**
  * Serves lines on a free port, and goes on until it is ended.

@@ -140,7 +140,7 @@ fn playground(module: &Path) -> anyhow::Result<()> {
     let mut esbuild = Command::new(ESBUILD);
     esbuild.args(["web/app.js", "web/page.css", "--bundle", "--minify", "--format=esm"]);
     esbuild
-        .args(["--external:*.woff2", "--external:./streams/view.js", "--log-level=warning"])
+        .args(["--external:*.woff2", "--external:./console/view.js", "--log-level=warning"])
         .arg(format!("--outdir={PLAYGROUND}"));
     step("playground", &mut esbuild)?;
     fs::create_dir(folder.join("fonts"))?;
@@ -185,7 +185,7 @@ fn one_file() -> anyhow::Result<String> {
 fn sizes() -> anyhow::Result<()> {
     let page = ["!", "-name", "*.wasm", "!", "-name", "*.txt"];
     let mut esbuild = Command::new(ESBUILD);
-    esbuild.args(["web/app.js", "web/streams/view.css", "--bundle", "--minify", "--format=esm"]);
+    esbuild.args(["web/app.js", "web/console/view.css", "--bundle", "--minify", "--format=esm"]);
     // This leaves in view.js only what the page has not loaded before.
     esbuild.args(["--splitting", "--chunk-names=[name]", "--log-level=warning"]);
     step("view of the streams", esbuild.arg(format!("--outdir={STREAMS}")))?;

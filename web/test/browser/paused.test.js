@@ -1,7 +1,7 @@
 /** Every step of a scenario, measured as the browser draws it. The nightly takes all scenarios. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { simulator } from '../../simulator.js'
+import { simulator } from '../../playback/simulator.js'
 import { simulatorBytes } from '../module.js'
 import { open } from './browser.js'
 import { servePage } from './server.js'

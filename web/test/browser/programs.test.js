@@ -1,7 +1,7 @@
 /** The page of `tercet lab -- PROGRAM`, against a server that changes the simulator's traces to fit. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { answers } from '../../simulator.js'
+import { answers } from '../../playback/simulator.js'
 import { simulatorBytes } from '../module.js'
 import { choose, enter, open, says, stepTo } from './browser.js'
 import { serveLab } from './server.js'

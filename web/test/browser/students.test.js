@@ -4,7 +4,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { parseTrace } from '../../trace.js'
+import { parseTrace } from '../../shared/trace.js'
 import { enter, frame, open, says, sentence, stepTo } from './browser.js'
 import { runPage, startLab, startNodes } from './nodes.js'
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { after, test } from 'node:test'
-import { answers } from '../../simulator.js'
+import { answers } from '../../playback/simulator.js'
 import { simulatorBytes } from '../module.js'
 
 const SEED = 7

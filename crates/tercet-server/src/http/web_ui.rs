@@ -4,16 +4,20 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 
 macro_rules! files {
-    ($($name:literal $(in $folder:literal)?,)*) => {
+    ($($name:literal $(in $folder:literal)? $(at $prefix:literal)?,)*) => {
         &[$(
             #[cfg(feature = "page")]
-            ($name, include_bytes!(concat!("../../../../web/", $($folder,)? $name))),
+            (
+                concat!($($prefix,)? $name),
+                include_bytes!(concat!("../../../../web/", $($folder,)? $name)),
+            ),
         )*]
     };
 }
 
 /// The files in `web/`; none without the feature `page`. `npm run bundle` joins the modules,
 /// because a browser takes a second to load them one by one.
+/// `in` precedes the folder of a file, and `at` the beginning of its address.
 static FILES: &[(&str, &[u8])] = files![
     "app.js" in "bundle/",
     "course.css",
@@ -23,7 +27,7 @@ static FILES: &[(&str, &[u8])] = files![
     "icon.svg",
     "index.html",
     "page.css",
-    "streams/view.css",
+    "view.css" in "console/" at "streams/",
     "vendor/preact.LICENSE.txt",
 ];
 
@@ -78,9 +82,10 @@ mod tests {
     #[test]
     fn every_file_of_the_page_is_served() {
         let mut served = 0;
-        for folder in ["", "fonts/", "streams/", "vendor/"] {
+        for folder in ["", "console/", "fonts/", "vendor/"] {
+            let prefix = if folder == "console/" { "streams/" } else { folder };
             for file in std::fs::read_dir(format!("../../web/{folder}")).unwrap() {
-                let name = format!("{folder}{}", file.unwrap().file_name().display());
+                let name = format!("{prefix}{}", file.unwrap().file_name().display());
                 if content_type(&name).is_some() && (name == "app.js" || !name.ends_with(".js")) {
                     assert!(find(&name).is_some(), "add {name} to FILES");
                     served += 1;
