@@ -80,7 +80,7 @@ const UNDESCRIBED = {
 /** The fields of a place that say which records it shows, on any page. @type {(keyof Place)[]} */
 const WHICH = ['tab', 'partition', 'find', 'letters', 'key', 'as', 'latest']
 
-/** The stylesheet. It loads while the page still waits for the nodes. */
+/** The stylesheet, at the address that `web_ui.rs` gives it. It loads while the page waits for the nodes. */
 const style = new Promise(resolve => {
   const link = {
     rel: 'stylesheet',
