@@ -8,7 +8,8 @@ use tercet_raft::NodeId;
 use tercet_replica::prepare::{identities, prepare};
 use tercet_replica::{ClientName, Identity, LoggedContent, LoggedEntry, records_body};
 use tercet_wal::{
-    Batch, CrashSurvival, Disk, DiskFile, Entry, EntryHeader, HardState, MemDisk, Wal, WalOptions,
+    CrashSurvival, Disk, DiskFile, Entry, EntryHeader, MemDisk, StoredHardState, Wal, WalBatch,
+    WalOptions,
 };
 
 use crate::bytes_of::{Input, mend_entries, noise, put, put_checksum, u32_at};
@@ -39,13 +40,13 @@ pub(crate) fn node(slot: u8) -> NodeId {
 /// The expected content of a log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Content {
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Content {
     /// Returns the content after a batch.
-    fn after(&self, batch: &Batch) -> Self {
+    fn after(&self, batch: &WalBatch) -> Self {
         let mut after = self.clone();
         after.hard_state = batch.hard_state.unwrap_or(after.hard_state);
         if let Some(from) = batch.truncate_from {
@@ -75,7 +76,7 @@ impl Content {
 /// The content that was found in a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Found {
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     pub(crate) entries: Vec<FoundEntry>,
 }
 
@@ -143,11 +144,11 @@ impl History {
         let nodes: Vec<NodeId> = (1..=3).map(node).collect();
         let identity = identities("fuzz", &nodes, 1).swap_remove(0);
         let mut disk = MemDisk::new();
-        prepare(&mut disk, &identity, HardState { term: 1, vote: None }, &[], options())
+        prepare(&mut disk, &identity, StoredHardState { term: 1, vote: None }, &[], options())
             .expect("an empty disk");
         let (mut wal, _) = Wal::open(&mut disk, options()).expect("it was just made");
         let mut content =
-            Content { hard_state: HardState { term: 1, vote: None }, entries: vec![] };
+            Content { hard_state: StoredHardState { term: 1, vote: None }, entries: vec![] };
         let count = input.u8() % BATCHES;
         let crash = input.u8();
         let mut in_flight = None;
@@ -188,23 +189,23 @@ thread_local! {
 }
 
 /// Returns the next batch. Its kind and sizes follow from the three bytes.
-fn batch(content: &Content, kind: u8, a: u8, b: u8) -> Batch {
-    let mut batch = Batch::default();
-    let HardState { term, vote } = content.hard_state;
+fn batch(content: &Content, kind: u8, a: u8, b: u8) -> WalBatch {
+    let mut batch = WalBatch::default();
+    let StoredHardState { term, vote } = content.hard_state;
     let mut last = content.entries.len() as u64;
     match kind % 8 {
         0 => {
             let vote = Some(b % 4).filter(|slot| *slot > 0);
-            batch.hard_state = Some(HardState { term: term + u64::from(a % 3) + 1, vote });
+            batch.hard_state = Some(StoredHardState { term: term + u64::from(a % 3) + 1, vote });
             return batch;
         }
         1 if last > 0 => {
             let from = 1 + u64::from(a) % last;
             batch.truncate_from = Some(from);
-            batch.hard_state = Some(HardState { term: term + 1, vote });
+            batch.hard_state = Some(StoredHardState { term: term + 1, vote });
             last = from - 1;
         }
-        2 => batch.hard_state = Some(HardState { term: term + 1, vote: None }),
+        2 => batch.hard_state = Some(StoredHardState { term: term + 1, vote: None }),
         _ => {}
     }
     let term = batch.hard_state.map_or(term, |state| state.term);

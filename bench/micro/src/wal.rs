@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use tercet_wal::{Batch, MemDisk, Wal, WalOptions};
+use tercet_wal::{MemDisk, Wal, WalBatch, WalOptions};
 
 use crate::Bench;
 
@@ -48,8 +48,8 @@ fn options(tail_bytes: usize) -> WalOptions {
     WalOptions { segment_bytes: 1 << 20, tail_bytes, ..WalOptions::default() }
 }
 
-fn batch(first: u64, count: u64) -> Batch {
-    Batch { entries: (first..first + count).map(crate::entry).collect(), ..Batch::default() }
+fn batch(first: u64, count: u64) -> WalBatch {
+    WalBatch { entries: (first..first + count).map(crate::entry).collect(), ..WalBatch::default() }
 }
 
 fn filled(tail_bytes: usize) -> (MemDisk, Wal<MemDisk>) {
@@ -67,7 +67,7 @@ fn commit(count: u64) -> Box<dyn FnMut()> {
     let mut disk = MemDisk::new();
     let options = WalOptions { segment_bytes: 4 << 20, ..WalOptions::default() };
     let mut wal = Wal::create(&mut disk, options).expect("memory does not fail");
-    let mut batches: Vec<Batch> =
+    let mut batches: Vec<WalBatch> =
         (0..=TIMES).map(|round| batch(1 + round * count, count)).rev().collect();
     let mut round = move || {
         wal.stage(batches.pop().expect("it is run once"));

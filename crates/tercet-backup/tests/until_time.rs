@@ -3,7 +3,7 @@
 use bytes::{BufMut as _, Bytes};
 use tercet_backup::{BackupFile, Error, History, RestoreOptions, RestoreReport, Until, restore};
 use tercet_replica::{ClientName, RequestId, Unlisted, records_body};
-use tercet_streams::Replay;
+use tercet_streams::CatalogReplay;
 use tercet_streams::format::{KIND_CATALOG, put_text};
 use tercet_wal::{Entry, EntryHeader, KIND_APPEND, KIND_RECORDS};
 
@@ -81,7 +81,7 @@ fn restore_cleaned(rest: &[(u64, u64, Made)], until: u64) -> Result<RestoreRepor
 
 /// Returns a head that trims the entries up to `index`, and whose catalog has seen all of these.
 fn head_after(index: u64, entries: &[Entry]) -> Entry {
-    let (mut replay, mut body) = (Replay::default(), vec![0; 8]);
+    let (mut replay, mut body) = (CatalogReplay::default(), vec![0; 8]);
     entries.iter().for_each(|entry| replay.take(entry));
     replay.catalog().expect("it has begun").encode(&mut body);
     // The next record; then no log time, lost disks or revoked names; then one voter.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tercet_lab::backend::{GateChange, HeldView};
 use tercet_raft::{NodeId, Random};
 use tercet_replica::gate::{Gate, Gated, MessageKind, ReleasedMessage};
-use tercet_replica::report::{self, Slot, micros};
+use tercet_replica::report::{self, SlotNumber, micros};
 use tercet_sim::WorldConfig;
 
 use crate::protocol::{Body, Message, Origin};
@@ -42,7 +42,7 @@ pub(crate) struct Network {
     /// The latest arrival on each link. Only a delay of the lab lets messages overtake.
     latest: BTreeMap<(NodeId, NodeId), Duration>,
     /// All messages so far, if the run is recorded.
-    reports: Option<Vec<report::Message>>,
+    reports: Option<Vec<report::ReportedMessage>>,
 }
 
 impl Network {
@@ -148,18 +148,18 @@ impl Network {
         });
     }
 
-    fn update(&mut self, packet: &Packet, change: impl FnOnce(&mut report::Message)) {
+    fn update(&mut self, packet: &Packet, change: impl FnOnce(&mut report::ReportedMessage)) {
         if let (Some(reports), Some(place)) = (&mut self.reports, packet.origin.report) {
             change(&mut reports[place]);
         }
     }
 
-    pub(crate) fn reports(&self) -> &[report::Message] {
+    pub(crate) fn reports(&self) -> &[report::ReportedMessage] {
         self.reports.as_deref().unwrap_or_default()
     }
 
     /// Returns the cut links, as sender and receiver.
-    pub(crate) fn cut(&self) -> Vec<(Slot, Slot)> {
+    pub(crate) fn cut(&self) -> Vec<(SlotNumber, SlotNumber)> {
         let gates = self.gates.iter();
         gates.flat_map(|(from, gate)| gate.cut.iter().map(|to| (from.slot(), to.slot()))).collect()
     }
@@ -175,14 +175,14 @@ impl Network {
     }
 }
 
-fn report_of(now: Duration, message: &Message, refusal: Option<&str>) -> report::Message {
-    let mut report = report::Message {
+fn report_of(now: Duration, message: &Message, refusal: Option<&str>) -> report::ReportedMessage {
+    let mut report = report::ReportedMessage {
         at: micros(now),
         from: message.from.slot(),
         to: message.to.slot(),
         term: message.term,
         of_type: message.body.kind().name().to_owned(),
-        ..report::Message::default()
+        ..report::ReportedMessage::default()
     };
     match &message.body {
         Body::Vote { last } => {

@@ -15,7 +15,7 @@ use tercet_lab::backend::{Done, WorldError};
 use tercet_raft::{Incarnation, NodeId};
 use tercet_replica::WAS_REMOVED;
 use tercet_replica::prepare::{Forget, PreparedEntry, forget, identities, prepare, tear};
-use tercet_wal::{FileDisk, HardState, WalOptions};
+use tercet_wal::{FileDisk, StoredHardState, WalOptions};
 
 use crate::processes::{Plan, Processes, StartOptions};
 
@@ -123,7 +123,7 @@ impl LabNodes {
             .find(|identity| identity.node == node)
             .ok_or_else(|| WorldError(format!("there is no {node} in the cluster")))?;
         let vote = u8::try_from(given.voted).ok().filter(|slot| *slot > 0);
-        let hard_state = HardState { term: given.term, vote };
+        let hard_state = StoredHardState { term: given.term, vote };
         let entry = |entry: v1::AgentEntry| PreparedEntry {
             term: entry.term,
             value: Some(Bytes::from(entry.value)),

@@ -15,8 +15,8 @@ use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Access, Channel, Outcome, Reason, from_status, v1};
 use tercet_lab::ast::{Change, DiskState, Recovery, Script, Timers, Wipe};
 use tercet_lab::backend::{
-    Backend, CHANGE_WITHIN, ClientAnswer, Done, GateChange, HeldView, LabEvent, Members, NodeView,
-    PeerView, Ticket, ViewContent, ViewEntry, WorldError, members_of,
+    Backend, CHANGE_WITHIN, ClientAnswer, Done, GateChange, HeldView, LabEvent, NodeView, PeerView,
+    ReportedMembers, Ticket, ViewContent, ViewEntry, WorldError, members_of,
 };
 use tercet_lab::{given_of, interrupt, names_of, rules_of};
 use tercet_raft::{NodeId, Profile, RoleKind, Rules};
@@ -693,12 +693,12 @@ fn role_of(name: &str) -> RoleKind {
     }
 }
 
-fn table_of(members: &[v1::Member]) -> Members {
+fn table_of(members: &[v1::Member]) -> ReportedMembers {
     let slots = |states: &[&str]| {
         let members = members.iter().filter(|member| states.contains(&member.state.as_str()));
         members.filter_map(|member| u8::try_from(member.id).ok()).collect()
     };
-    Members {
+    ReportedMembers {
         voters: slots(&["voter", "vacant"]),
         joining: slots(&["joining"]),
         learners: slots(&["learner"]),

@@ -45,7 +45,7 @@ impl Resource {
 
 /// A change of one setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Edit {
+pub struct SettingEdit {
     /// The name of the setting.
     pub name: String,
     /// The operation, such as [`Self::SET`].
@@ -54,7 +54,7 @@ pub struct Edit {
     pub value: Option<String>,
 }
 
-impl Edit {
+impl SettingEdit {
     /// Replaces the value.
     pub const SET: i8 = 0;
     /// Returns to the default.
@@ -65,17 +65,18 @@ impl Edit {
     pub const SUBTRACT: i8 = 3;
 }
 
-pub(crate) fn decode_edits(r: &mut Reader, is_incremental: bool) -> Option<Vec<Edit>> {
+pub(crate) fn decode_edits(r: &mut Reader, is_incremental: bool) -> Option<Vec<SettingEdit>> {
     r.structs(|r| {
-        let (name, operation) = (r.string()?, if is_incremental { r.i8()? } else { Edit::SET });
-        Some(Edit { name, operation, value: r.nullable_string()? })
+        let (name, operation) =
+            (r.string()?, if is_incremental { r.i8()? } else { SettingEdit::SET });
+        Some(SettingEdit { name, operation, value: r.nullable_string()? })
     })
 }
 
 /// The origin of the value of a setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
-pub enum Source {
+pub enum SettingSource {
     /// It was set for the topic.
     Topic = 1,
     /// A client has set it for this broker.
@@ -113,11 +114,11 @@ pub struct Setting {
     /// Its type.
     pub value_type: ValueType,
     /// Its origin.
-    pub source: Source,
+    pub source: SettingSource,
     /// Whether no client can change it.
     pub is_read_only: bool,
     /// The names and values from which it could come. The first one counts.
-    pub synonyms: Vec<(&'static str, String, Source)>,
+    pub synonyms: Vec<(&'static str, String, SettingSource)>,
 }
 
 impl Setting {
@@ -125,7 +126,7 @@ impl Setting {
     pub(crate) fn encode<'w>(&self, w: &'w mut Writer) -> &'w mut Writer {
         w.string(self.name).string(&self.value).bool(self.is_read_only);
         if w.version == 0 {
-            w.bool(self.source == Source::Default)
+            w.bool(self.source == SettingSource::Default)
         } else {
             w.i8(self.source as i8)
         }

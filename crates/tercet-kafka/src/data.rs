@@ -6,7 +6,7 @@ use tercet_streams::Isolation;
 
 pub use crate::fetch_session::FetchSession;
 pub use crate::requests::fetch::{Answers, Fetch, Fetched};
-pub use crate::requests::list_offsets::{Found, Seek};
+pub use crate::requests::list_offsets::{FoundOffset, Seek};
 pub use crate::requests::produce::{Produce, Produced};
 use crate::wire::Reader;
 

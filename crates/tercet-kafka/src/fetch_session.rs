@@ -5,7 +5,7 @@
 //! its partitions again.
 
 use crate::data::{Answers, Fetch};
-use crate::{Code, ELEMENTS_MAX, Topic, Topics};
+use crate::{ByPartition, Code, ELEMENTS_MAX, TopicRef};
 
 /// A consumer of fewer partitions gets no session. It would save little.
 const PARTITIONS_MIN: usize = 32;
@@ -17,7 +17,7 @@ pub struct FetchSession {
     /// The epoch of the next request.
     epoch: i32,
     /// Sorted by topic and by number.
-    topics: Topics<Cached, Topic>,
+    topics: ByPartition<Cached, TopicRef>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ fn find<'a, K: Ord, V>(list: &'a mut [(K, V)], key: &K) -> Option<&'a mut V> {
     Some(&mut list[at].1)
 }
 
-fn count<T>(topics: &Topics<T, Topic>) -> usize {
+fn count<T>(topics: &ByPartition<T, TopicRef>) -> usize {
     topics.iter().map(|(_, partitions)| partitions.len()).sum()
 }
 
@@ -62,7 +62,7 @@ impl FetchSession {
         }
         session.forget(&request.forgotten);
         session.update(std::mem::take(&mut request.from));
-        let is_id = |(topic, _): &(Topic, _)| matches!(topic, Topic::Id(_));
+        let is_id = |(topic, _): &(TopicRef, _)| matches!(topic, TopicRef::Id(_));
         if count(&session.topics) > ELEMENTS_MAX
             || session.topics.iter().any(|it| is_id(it) != request.has_ids)
         {
@@ -74,7 +74,7 @@ impl FetchSession {
         Ok(Some(session))
     }
 
-    fn forget(&mut self, topics: &Topics<(), Topic>) {
+    fn forget(&mut self, topics: &ByPartition<(), TopicRef>) {
         for (topic, numbers) in topics {
             let Some(partitions) = find(&mut self.topics, topic) else { continue };
             for (number, ()) in numbers {
@@ -86,7 +86,7 @@ impl FetchSession {
         self.topics.retain(|(_, partitions)| !partitions.is_empty());
     }
 
-    fn update(&mut self, topics: Topics<(i64, usize), Topic>) {
+    fn update(&mut self, topics: ByPartition<(i64, usize), TopicRef>) {
         let mut new = Vec::new();
         for (topic, partitions) in topics {
             let known = find(&mut self.topics, &topic).map(Vec::as_mut_slice).unwrap_or_default();
@@ -149,22 +149,22 @@ mod tests {
     use super::*;
     use crate::data::Fetched;
 
-    type Partitions<T> = BTreeMap<(Topic, i32), T>;
+    type Partitions<T> = BTreeMap<(TopicRef, i32), T>;
 
     /// Names the topic again for each partition, as Java's client may.
-    fn listed<T>(all: Partitions<T>) -> Topics<T, Topic> {
+    fn listed<T>(all: Partitions<T>) -> ByPartition<T, TopicRef> {
         all.into_iter().rev().map(|((topic, number), it)| (topic, vec![(number, it)])).collect()
     }
 
-    fn mapped<T>(topics: Topics<T, Topic>) -> Partitions<T> {
+    fn mapped<T>(topics: ByPartition<T, TopicRef>) -> Partitions<T> {
         topics
             .into_iter()
             .flat_map(|(topic, all)| all.into_iter().map(move |(n, it)| ((topic.clone(), n), it)))
             .collect()
     }
 
-    fn key(at: u64) -> (Topic, i32) {
-        (Topic::Name((at % 3).to_string()), (at / 3).try_into().unwrap())
+    fn key(at: u64) -> (TopicRef, i32) {
+        (TopicRef::Name((at % 3).to_string()), (at / 3).try_into().unwrap())
     }
 
     fn request((session_id, session_epoch): (i32, i32), from: Partitions<(i64, usize)>) -> Fetch {

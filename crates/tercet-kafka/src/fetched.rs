@@ -5,7 +5,8 @@
 //! compaction has left around it. Only a marker takes a consumer past numbers that it must not see.
 
 use tercet_streams::format::kafka::{
-    APPEND_TIME, BatchWriter, CONTROL, HEAD_BYTES, Head, Record, TRANSACTIONAL, join_batches,
+    APPEND_TIME, BatchHead, BatchWriter, BorrowedRecord, CONTROL, HEAD_BYTES, TRANSACTIONAL,
+    join_batches,
 };
 use tercet_streams::{StoredBatch, StreamRecord};
 
@@ -57,8 +58,8 @@ pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
     writer.push(out, (seq, 0), [key, value], std::iter::empty());
     writer.end(out, seq + 1, TRANSACTIONAL | CONTROL);
     // Some clients look for a marker only in a batch that has a producer.
-    let head = Head::of(&out[start..]).expect("it was just encoded");
-    Head { producer: (0, 0, -1), ..head }.seal(&mut out[start..]);
+    let head = BatchHead::of(&out[start..]).expect("it was just encoded");
+    BatchHead { producer: (0, 0, -1), ..head }.seal(&mut out[start..]);
 }
 
 fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
@@ -75,7 +76,7 @@ fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
 /// that are left, if any are.
 pub fn cut_batches(batches: &mut Vec<u8>, bytes_max: usize, keeps_first: bool) -> Option<u64> {
     let (mut start, mut next_seq) = (0, None);
-    while let Some(head) = Head::of(&batches[start..]) {
+    while let Some(head) = BatchHead::of(&batches[start..]) {
         let (end, keeps_first) = (start + head.bytes, keeps_first && start == 0);
         let kept = match head.is_compressed() {
             _ if end <= bytes_max => Some(head),
@@ -98,9 +99,15 @@ pub fn cut_batches(batches: &mut Vec<u8>, bytes_max: usize, keeps_first: bool) -
 }
 
 /// Makes a batch of the first records of this one, and returns its head.
-fn cut_batch(head: Head, batch: &mut [u8], bytes_max: usize, keeps_first: bool) -> Option<Head> {
-    let (mut rest, mut kept) = (&batch[HEAD_BYTES..], Head { count: 0, greatest_ms: 0, ..head });
-    while let Some(record) = Record::decode(&mut rest)
+fn cut_batch(
+    head: BatchHead,
+    batch: &mut [u8],
+    bytes_max: usize,
+    keeps_first: bool,
+) -> Option<BatchHead> {
+    let (mut rest, mut kept) =
+        (&batch[HEAD_BYTES..], BatchHead { count: 0, greatest_ms: 0, ..head });
+    while let Some(record) = BorrowedRecord::decode(&mut rest)
         && (batch.len() - rest.len() <= bytes_max || keeps_first && kept.count == 0)
     {
         (kept.bytes, kept.count) = (batch.len() - rest.len(), kept.count + 1);

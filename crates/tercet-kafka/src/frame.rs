@@ -20,7 +20,7 @@ impl Api {
 
 /// The header of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Header {
+pub struct RequestHeader {
     /// The kind of the request.
     pub api: Api,
     /// Its version, which the response has, too.
@@ -56,7 +56,7 @@ pub enum DecodeError {
 ///
 /// # Errors
 /// Returns an error if it is no request that [`Api::ALL`] lists.
-pub fn decode(frame: Bytes) -> Result<(Header, Request), DecodeError> {
+pub fn decode(frame: Bytes) -> Result<(RequestHeader, Request), DecodeError> {
     let r = &mut Reader::new(frame);
     let mut fields = || Some((r.i16()?, r.i16()?, r.i32()?, r.string()?));
     let (key, version, correlation_id, client_id) = fields().ok_or(DecodeError::Header)?;
@@ -69,18 +69,18 @@ pub fn decode(frame: Bytes) -> Result<(Header, Request), DecodeError> {
     (r.version, r.is_flexible) = (version, api.is_flexible(version));
     r.tags().ok_or(DecodeError::Header)?;
     let request = api.decode_body(r).ok_or(DecodeError::Body(api))?;
-    Ok((Header { api, version, correlation_id, client_id }, request))
+    Ok((RequestHeader { api, version, correlation_id, client_id }, request))
 }
 
 impl Response {
     /// Returns the frame that answers the request with this header, with its length.
-    pub fn encode(&self, to: &Header) -> Vec<u8> {
+    pub fn encode(&self, to: &RequestHeader) -> Vec<u8> {
         self.encode_in_pieces(to).concat()
     }
 
     /// Returns the same frame in pieces, which share the memory of large batches.
-    pub fn encode_in_pieces(&self, to: &Header) -> Vec<Bytes> {
-        let Header { api, version, correlation_id, .. } = *to;
+    pub fn encode_in_pieces(&self, to: &RequestHeader) -> Vec<Bytes> {
+        let RequestHeader { api, version, correlation_id, .. } = *to;
         let mut w = Writer::new(api, version, api.is_flexible(version));
         w.i32(0).i32(correlation_id);
         // A client reads this header before it knows which versions the node has. The body has its own tagged fields.

@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 pub use crate::requests::consumer_group_describe::{ConsumerDescription, ConsumerGroupDescription};
 pub use crate::requests::consumer_group_heartbeat::{Assigned, ConsumerHeartbeat};
-pub use crate::requests::describe_groups::{Description, MemberDescription};
+pub use crate::requests::describe_groups::{GroupDescription, MemberDescription};
 pub use crate::requests::join_group::{Join, Joined, NotJoined};
-pub use crate::requests::list_groups::{Filter, Listed};
+pub use crate::requests::list_groups::{GroupFilter, ListedGroup};
 pub use crate::requests::offset_fetch::Offsets;
-pub use crate::requests::sync_group::{SyncRequest, Synced};
+pub use crate::requests::sync_group::{SyncRequest, SyncResponse};
 use crate::wire::{Reader, Writer};
 
 /// The type of the protocol that consumers speak in their groups.
@@ -82,7 +82,7 @@ pub type Partitions = Vec<(u64, Vec<i32>)>;
 
 /// The offset of a group in a partition.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The next offset to read, if there is one. A negative one is only stored: kafkajs means "earliest" by -2.
     pub offset: Option<i64>,
     /// The leader epoch that the client has given. It means nothing here.

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use bytes::{Buf as _, Bytes};
 use tercet_streams::ImportError;
 use tercet_streams::format::kafka::{
-    CONTROL, HEAD_BYTES, Head, Record, TRANSACTIONAL, VERSION, VERSION_AT, has_checksum,
+    BatchHead, BorrowedRecord, CONTROL, HEAD_BYTES, TRANSACTIONAL, VERSION, VERSION_AT,
+    has_checksum,
 };
 
 /// The bytes before those that the length of a batch counts, in all formats.
@@ -21,7 +22,7 @@ const PREFIX_BYTES: usize = 12;
 
 /// The committed records in the answer for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Committed {
+pub struct CommittedRecords {
     /// The batches that have them, one after the other. The first may begin before the offset that was asked for.
     pub batches: Bytes,
     /// The offset of the next fetch. Only a batch moves it: an empty answer proves no gap.
@@ -32,7 +33,7 @@ pub struct Committed {
     pub obstacle: Option<(u64, ImportError)>,
 }
 
-impl Committed {
+impl CommittedRecords {
     /// Filters the records of an answer to a fetch from `offset`. `aborted` has the producer and the first offset of
     /// each aborted transaction in it.
     pub fn of(mut records: Bytes, offset: u64, stable_offset: u64, aborted: &[(i64, i64)]) -> Self {
@@ -97,19 +98,21 @@ fn length_of(batches: &[u8]) -> Option<usize> {
 pub fn split_batch(batches: &mut Bytes) -> (u64, u64, Bytes) {
     let batch = batches.split_to(length_of(batches).unwrap_or(usize::MAX).min(batches.len()));
     let offset = (&batch[..]).try_get_u64().unwrap_or(0);
-    (offset, Head::of(&batch).map_or(0, |head| head.next_seq()), batch)
+    (offset, BatchHead::of(&batch).map_or(0, |head| head.next_seq()), batch)
 }
 
 /// Checks the head of a batch. A flipped bit there could otherwise drop records.
-fn check(batch: &[u8]) -> Result<Head, ImportError> {
+fn check(batch: &[u8]) -> Result<BatchHead, ImportError> {
     if batch.get(VERSION_AT).is_some_and(|version| *version < VERSION) {
         return Err(ImportError::OldFormat);
     }
-    Head::of(batch).filter(|it| it.has_offsets() && has_checksum(batch)).ok_or(ImportError::Corrupt)
+    BatchHead::of(batch)
+        .filter(|it| it.has_offsets() && has_checksum(batch))
+        .ok_or(ImportError::Corrupt)
 }
 
 /// The key of a marker has a version, and then 0 for an abort. Compaction may have left an empty batch.
 fn is_abort(marker: &[u8]) -> bool {
-    let key = Record::decode(&mut &marker[HEAD_BYTES..]).and_then(|record| record.key);
+    let key = BorrowedRecord::decode(&mut &marker[HEAD_BYTES..]).and_then(|record| record.key);
     matches!(key, Some([_, _, 0, 0, ..]))
 }

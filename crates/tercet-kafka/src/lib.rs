@@ -37,12 +37,12 @@ mod wire;
 pub use code::{Code, Refusal};
 pub use failure::{Failure, OLD_CONNECTION};
 pub use fetched::{cut_batches, encode_batch, encode_marker, encode_page};
-pub use frame::{DecodeError, Header, decode};
+pub use frame::{DecodeError, RequestHeader, decode};
 pub use pattern::Pattern;
-pub use records::{Batch, BatchLimits, RawBatch};
+pub use records::{BatchLimits, CheckedBatch, RawBatch};
 pub use requests::{Api, Request, Response};
 pub use tercet_streams::format::kafka::{
     HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN, is_padded,
 };
 pub use topic_id::TopicIds;
-pub use wire::{ELEMENTS_MAX, PIECE_BYTES_MIN, Reader, Topic, TopicId, Topics, Writer};
+pub use wire::{ByPartition, ELEMENTS_MAX, PIECE_BYTES_MIN, Reader, TopicId, TopicRef, Writer};

@@ -22,15 +22,15 @@ const REMEMBERED_MAX: usize = 1024;
 pub struct Pipeline {
     connection: u64,
     next_number: u64,
-    /// Each [`Placed`] holds a clone.
+    /// Each [`PlacedBatch`] holds a clone.
     has_failed: Arc<AtomicBool>,
 }
 
 /// A batch that has its place in a [`Pipeline`], and no answer yet.
 #[derive(Debug)]
-pub struct Placed {
+pub struct PlacedBatch {
     has_failed: Arc<AtomicBool>,
-    attempt: Option<Attempt>,
+    attempt: Option<SubmittedBatch>,
     /// The records to name if the stream turns out to be compacted.
     keyless: Vec<i32>,
 }
@@ -51,7 +51,7 @@ pub struct NotProduced {
 
 /// A batch of an idempotent producer, with the term in which it was submitted.
 #[derive(PartialEq, Eq, Debug)]
-struct Attempt {
+struct SubmittedBatch {
     term: u64,
     sequence: Sequence,
     stream: Name,
@@ -62,11 +62,11 @@ struct Attempt {
 /// A librdkafka that hears of a gap raises its epoch, and sends the batches whose outcome it does not know as new
 /// ones. It doubles those that were written. So only a gap that no retry closes is reported.
 #[derive(Default, Debug)]
-pub struct Gaps(Mutex<VecDeque<Attempt>>);
+pub struct Gaps(Mutex<VecDeque<SubmittedBatch>>);
 
 impl Gaps {
     /// Remembers an attempt, and returns whether it was made before.
-    fn is_repeated(&self, attempt: Attempt) -> bool {
+    fn is_repeated(&self, attempt: SubmittedBatch) -> bool {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if latest.contains(&attempt) {
             return true;
@@ -84,7 +84,7 @@ impl Pipeline {
     }
 
     /// Gives the request of a batch the next place. Submit it before the next call. `term` is that of the node.
-    pub fn place(&mut self, request: &mut Request, term: u64) -> Placed {
+    pub fn place(&mut self, request: &mut Request, term: u64) -> PlacedBatch {
         if self.has_failed.load(Ordering::Relaxed) {
             // No leader admits a batch after a number that is left out.
             self.next_number += 1;
@@ -100,15 +100,19 @@ impl Pipeline {
             unreachable!("the request is one batch");
         };
         let attempt = if let RequestName::Producer(sequence) = request.name {
-            Some(Attempt { term, sequence, stream: stream.clone() })
+            Some(SubmittedBatch { term, sequence, stream: stream.clone() })
         } else {
             None
         };
-        Placed { has_failed: Arc::clone(&self.has_failed), attempt, keyless: batch.keyless.clone() }
+        PlacedBatch {
+            has_failed: Arc::clone(&self.has_failed),
+            attempt,
+            keyless: batch.keyless.clone(),
+        }
     }
 }
 
-impl Placed {
+impl PlacedBatch {
     /// Returns the answer to the batch. Call it in the order of the batches.
     ///
     /// # Errors

@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use tercet_streams::format::kafka::{
-    BatchError, CONTROL, Head, RECORD_BYTES_MIN, TRANSACTIONAL, VERSION, VERSION_AT, has_checksum,
+    BatchError, BatchHead, CONTROL, RECORD_BYTES_MIN, TRANSACTIONAL, VERSION, VERSION_AT,
+    has_checksum,
 };
 use tercet_streams::{RecordBatch, Sequence};
 
@@ -47,7 +48,7 @@ pub struct RawBatch {
 
 /// The checked batch of a producer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Batch {
+pub struct CheckedBatch {
     /// Its name, if the producer is idempotent.
     pub sequence: Option<Sequence>,
     /// Whether it belongs to a transaction. It then has a sequence.
@@ -72,7 +73,7 @@ impl RawBatch {
             let why = "records need the format of Kafka 0.11 or later: do not fix the client's API version";
             return Err(Code::UnsupportedForMessageFormat.because(why));
         }
-        let head = Head::of(bytes).ok_or_else(|| invalid("the batch is cut short"))?;
+        let head = BatchHead::of(bytes).ok_or_else(|| invalid("the batch is cut short"))?;
         if head.bytes != bytes.len() {
             return Err(invalid("a request has exactly one batch for each of its partitions"));
         }
@@ -128,7 +129,7 @@ impl RawBatch {
     ///
     /// # Errors
     /// Returns a refusal if they exceed the limits, or do not match their count or lengths.
-    pub fn check(self, may_stay_compressed: bool) -> Result<Batch, Refusal> {
+    pub fn check(self, may_stay_compressed: bool) -> Result<CheckedBatch, Refusal> {
         let (bytes_max, plain_bytes_max) = (self.limits.bytes_max, self.plain_bytes_max());
         let records = RecordBatch::check(self.bytes, plain_bytes_max, may_stay_compressed);
         let records = records.map_err(|why| match why {
@@ -147,7 +148,7 @@ impl RawBatch {
             return Err(Code::MessageTooLarge.because(why));
         }
         let memory = if records.is_rewritten { records.bytes() } else { 0 };
-        Ok(Batch {
+        Ok(CheckedBatch {
             sequence: self.sequence,
             is_transactional: self.is_transactional,
             records,

@@ -2,9 +2,9 @@
 
 use tercet_streams::ProducerEpoch;
 
-pub use crate::requests::describe_transactions::Description;
+pub use crate::requests::describe_transactions::TransactionDescription;
 pub use crate::requests::init_producer_id::Init;
-pub use crate::requests::list_transactions::{Filter, Listed};
+pub use crate::requests::list_transactions::{ListedTransactions, TransactionFilter};
 use crate::wire::{Reader, Writer};
 
 /// The states of a transactional id that Kafka has. Tercet ends a transaction in one step, so it has only four.

@@ -14,7 +14,7 @@ use crate::requests::Api;
 pub const ELEMENTS_MAX: usize = 1 << 16;
 
 /// Something for each partition, by topic and by the number of the partition.
-pub type Topics<T, N = String> = Vec<(N, Vec<(i32, T)>)>;
+pub type ByPartition<T, N = String> = Vec<(N, Vec<(i32, T)>)>;
 
 /// The longest string, in bytes.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
@@ -37,14 +37,14 @@ impl TopicId {
 
 /// A topic, as a client names it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Topic {
+pub enum TopicRef {
     /// By its name.
     Name(String),
     /// By its id.
     Id(TopicId),
 }
 
-impl From<&str> for Topic {
+impl From<&str> for TopicRef {
     fn from(name: &str) -> Self {
         Self::Name(name.to_owned())
     }
@@ -201,16 +201,16 @@ impl Reader {
         self.structs(|r| Some((r.i32()?, fields(r)?)))
     }
 
-    pub fn topics<T>(&mut self, fields: fn(&mut Self) -> Option<T>) -> Option<Topics<T>> {
+    pub fn topics<T>(&mut self, fields: fn(&mut Self) -> Option<T>) -> Option<ByPartition<T>> {
         self.structs(|r| Some((r.string()?, r.partitions(fields)?)))
     }
 
     /// Takes the name of a topic, or from a version on its id.
-    pub(crate) fn topic(&mut self, id_since: i16) -> Option<Topic> {
+    pub(crate) fn topic(&mut self, id_since: i16) -> Option<TopicRef> {
         if self.version >= id_since {
-            self.topic_id().map(Topic::Id)
+            self.topic_id().map(TopicRef::Id)
         } else {
-            self.string().map(Topic::Name)
+            self.string().map(TopicRef::Name)
         }
     }
 
@@ -218,12 +218,12 @@ impl Reader {
         &mut self,
         id_since: i16,
         fields: fn(&mut Self) -> Option<T>,
-    ) -> Option<Topics<T, Topic>> {
+    ) -> Option<ByPartition<T, TopicRef>> {
         self.structs(|r| Some((r.topic(id_since)?, r.partitions(fields)?)))
     }
 
     /// Takes topics with the bare numbers of partitions. Null stands for all.
-    pub(crate) fn selection(&mut self) -> Option<Option<Topics<()>>> {
+    pub(crate) fn selection(&mut self) -> Option<Option<ByPartition<()>>> {
         self.nullable_structs(|r| Some((r.string()?, r.array(|r| Some((r.i32()?, ())))?)))
     }
 }
@@ -470,7 +470,7 @@ impl Writer {
 
     pub fn topics<T>(
         &mut self,
-        topics: &Topics<T>,
+        topics: &ByPartition<T>,
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
     ) -> &mut Self {
         self.structs(topics, |w, (name, partitions)| w.string(name).partitions(partitions, &put))
@@ -479,13 +479,13 @@ impl Writer {
     /// Does the same for topics that are named as in the request.
     pub fn topics_or_ids<T>(
         &mut self,
-        topics: &[(Topic, Vec<(i32, T)>)],
+        topics: &[(TopicRef, Vec<(i32, T)>)],
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
     ) -> &mut Self {
         self.structs(topics, |w, (topic, partitions)| {
             let w = match topic {
-                Topic::Name(name) => w.string(name),
-                Topic::Id(id) => w.topic_id(*id),
+                TopicRef::Name(name) => w.string(name),
+                TopicRef::Id(id) => w.topic_id(*id),
             };
             w.partitions(partitions, &put)
         })

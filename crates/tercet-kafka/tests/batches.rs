@@ -10,8 +10,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, cut_batches, encode_batch, encode_page};
-use tercet_streams::format::kafka::{Head, join_batches};
+use tercet_kafka::{
+    BatchLimits, CheckedBatch, Code, RawBatch, cut_batches, encode_batch, encode_page,
+};
+use tercet_streams::format::kafka::{BatchHead, join_batches};
 use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 
 use crate::seeded;
@@ -127,7 +129,7 @@ fn compressed(batch: &[u8], codec: u8, compress: impl Fn(&[u8]) -> Vec<u8>) -> V
     patched([&batch[..RECORDS], &compress(&batch[RECORDS..])].concat(), ATTRIBUTES, &[0, codec])
 }
 
-fn decode_within(batch: &[u8], limits: BatchLimits) -> Result<Batch, Code> {
+fn decode_within(batch: &[u8], limits: BatchLimits) -> Result<CheckedBatch, Code> {
     let raw = RawBatch::new(&Bytes::copy_from_slice(batch), limits);
     raw.and_then(|raw| raw.check(true)).map_err(|refusal| refusal.code)
 }
@@ -582,7 +584,7 @@ fn joined_batches_have_the_same_records() {
             records.iter_mut().zip(seq..).for_each(|(record, seq)| record.seq = seq);
             let mut batch = encoded(&records);
             let attributes = if matches!(change, 5 | 6) { 8 << (change - 5) } else { 0 };
-            let head = Head { attributes, producer, ..Head::of(&batch).unwrap() };
+            let head = BatchHead { attributes, producer, ..BatchHead::of(&batch).unwrap() };
             head.seal(&mut batch);
             (seq, producer.2) = (head.next_seq(), producer.2 + head.count);
             batches.push(batch);

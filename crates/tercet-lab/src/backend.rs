@@ -8,8 +8,8 @@ use std::time::Duration;
 use tercet_raft::{NodeId, RoleKind, Rules};
 pub use tercet_replica::gate::GateChange;
 use tercet_replica::gate::MessageKind;
-use tercet_replica::report::Event;
-pub use tercet_replica::report::Members;
+use tercet_replica::report::ReportedEvent;
+pub use tercet_replica::report::ReportedMembers;
 
 use crate::ast::{Change, DiskState, Wipe};
 
@@ -51,7 +51,7 @@ pub struct NodeView {
     /// The leader's knowledge of its peers' logs. Empty if the node does not lead.
     pub peers: Vec<PeerView>,
     /// The members, by this node's log.
-    pub table: Members,
+    pub table: ReportedMembers,
     /// The time until the election timer fires; `None` if the timer does not run.
     pub election_in: Option<Duration>,
     /// The index of the last trimmed entry, or 0.
@@ -63,7 +63,7 @@ pub struct NodeView {
 }
 
 /// Returns the members by the log of the leader, or else by the newest log.
-pub fn members_of<'a>(views: impl IntoIterator<Item = &'a NodeView>) -> Members {
+pub fn members_of<'a>(views: impl IntoIterator<Item = &'a NodeView>) -> ReportedMembers {
     let rank = |view: &&NodeView| {
         let last_term = view.log.last().map(|entry| entry.term);
         (view.is_leader().then_some(view.term), last_term, view.last())
@@ -97,7 +97,7 @@ impl NodeView {
             commit: 0,
             durable: 0,
             peers: Vec::new(),
-            table: Members::default(),
+            table: ReportedMembers::default(),
             election_in: None,
             base: 0,
             log: Vec::new(),
@@ -227,7 +227,7 @@ impl LabEvent {
     pub const WIPED: &str = "wiped";
 
     /// Converts an event of a trace. Returns `None` if no node can have its number.
-    pub fn of(event: &Event) -> Option<Self> {
+    pub fn of(event: &ReportedEvent) -> Option<Self> {
         Some(Self {
             at: Duration::from_micros(event.at),
             node: NodeId::new(event.node)?,

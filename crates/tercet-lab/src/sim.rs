@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, PeerStatus, RoleKind, Rules, Time};
 use tercet_replica::gate::describe;
 use tercet_replica::prepare::{Forget, PreparedEntry, forget, prepare, tear};
-use tercet_replica::report::{Message, micros};
+use tercet_replica::report::{ReportedMessage, micros};
 use tercet_replica::{
     Fatal, LabInput, Level, LoggedContent, LoggedEntry, MemberError, MemberRequest, Replica,
     SubmitError,
@@ -15,7 +15,7 @@ use tercet_replica::{
 use tercet_sim::{
     Answer, Flight, FlightFate, LossReason, OpId, What, World, WorldConfig, WorldEvent,
 };
-use tercet_wal::{CrashSurvival, Disk, HardState};
+use tercet_wal::{CrashSurvival, Disk, StoredHardState};
 
 use crate::ast::{Change, DiskState, MOST_NODES, Recovery, Script, Timers, Wipe};
 use crate::backend::{
@@ -96,7 +96,8 @@ impl SimBackend {
         let options = world.config().wal();
         for identity in world.identities() {
             let given = given_of(script, identity.node);
-            let hard_state = HardState { term: given.term, vote: given.voted.map(NodeId::slot) };
+            let hard_state =
+                StoredHardState { term: given.term, vote: given.voted.map(NodeId::slot) };
             let log: Vec<PreparedEntry> = given
                 .log
                 .into_iter()
@@ -314,11 +315,12 @@ pub fn lab_event(begun: Time, happened: &WorldEvent) -> LabEvent {
 }
 
 /// Converts a message with its present fate. `earlier` are the messages that were sent before it.
-fn message(flight: &Flight, earlier: &[Flight], started: Time) -> Message {
+fn message(flight: &Flight, earlier: &[Flight], started: Time) -> ReportedMessage {
     let at = |time: Time| micros(time.since(started));
     let has_led =
         |term| earlier.iter().rev().any(|it| it.from == flight.to && it.is_append_of(term));
-    let mut item = Message::new(at(flight.sent), flight.from, flight.to, &flight.message, has_led);
+    let mut item =
+        ReportedMessage::new(at(flight.sent), flight.from, flight.to, &flight.message, has_led);
     (item.held, item.released) = (flight.held, flight.released.map(at));
     match flight.fate {
         Some(FlightFate::Arrives(time)) => item.arrives = Some(at(time)),

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 
 use tercet_lab::ast::Script;
 use tercet_lab::library::{SCENARIOS, find};
-use tercet_lab::trace::{Entry, Event, Item, Message, Micros, Slot, State, simulate, to_text};
+use tercet_lab::trace::{
+    Item, Micros, ReportedEntry, ReportedEvent, ReportedMessage, ReportedState, SlotNumber,
+    simulate, to_text,
+};
 use tercet_lab::{Lab as _, Path, Runner, SimBackend, parse, paths};
 
 /// The items of one branch.
@@ -29,9 +32,9 @@ fn branches(trace: Vec<Item>) -> Vec<Branch> {
 
 fn time_of(item: &Item) -> Micros {
     match item {
-        Item::State(State { at, .. })
-        | Item::Message(Message { at, .. })
-        | Item::Event(Event { at, .. })
+        Item::State(ReportedState { at, .. })
+        | Item::Message(ReportedMessage { at, .. })
+        | Item::Event(ReportedEvent { at, .. })
         | Item::Link { at, .. }
         | Item::Step { at, .. }
         | Item::Say { at, .. }
@@ -47,14 +50,14 @@ fn time_of(item: &Item) -> Micros {
 }
 
 /// The entries of a log, by index.
-type Log = BTreeMap<u64, Entry>;
+type Log = BTreeMap<u64, ReportedEntry>;
 
 /// The nodes as a page sees them that reads a trace from the beginning.
 #[derive(Default)]
-struct Board(BTreeMap<Slot, (State, Log)>);
+struct Board(BTreeMap<SlotNumber, (ReportedState, Log)>);
 
 impl Board {
-    fn read(&mut self, state: &State) {
+    fn read(&mut self, state: &ReportedState) {
         let (known, log) = self.0.entry(state.node).or_insert_with(|| (state.clone(), Log::new()));
         known.clone_from(state);
         if let (Some(from), Some(entries)) = (state.from, &state.log) {
@@ -71,7 +74,7 @@ impl Board {
 }
 
 /// The final logs of the nodes after the steps of a path, from the simulator itself.
-fn final_logs(script: &Script, path: &Path<'_>, seed: u64) -> BTreeMap<Slot, Log> {
+fn final_logs(script: &Script, path: &Path<'_>, seed: u64) -> BTreeMap<SlotNumber, Log> {
     let mut runner = Runner::new(script, SimBackend::new(script, seed).unwrap(), |_| {});
     for step in &path.steps {
         if runner.run_line(step).is_err() {
@@ -87,7 +90,7 @@ fn final_logs(script: &Script, path: &Path<'_>, seed: u64) -> BTreeMap<Slot, Log
 
 /// Checks that the states of the nodes agree with the events at the same time. Of the events that
 /// are about the same part of a state, only the last one must agree.
-fn check_events(board: &Board, events: &[&Event]) {
+fn check_events(board: &Board, events: &[&ReportedEvent]) {
     const PARTS: [&[&str]; 6] = [
         &["commit"],
         &["term"],
@@ -98,7 +101,8 @@ fn check_events(board: &Board, events: &[&Event]) {
     ];
     for (node, (state, _)) in &board.0 {
         for part in PARTS {
-            let is_about = |event: &&&Event| event.node == *node && part.contains(&&*event.kind);
+            let is_about =
+                |event: &&&ReportedEvent| event.node == *node && part.contains(&&*event.kind);
             let Some(event) = events.iter().rfind(is_about) else { continue };
             if event.kind == "crashed" && part[0] != "crashed" {
                 // The last state before a crash stays.
@@ -150,7 +154,7 @@ fn traces_agree_with_the_simulator() {
                     Item::Message(message) => check_message(name, message),
                     Item::End { .. } => {
                         ends += 1;
-                        let shown: BTreeMap<Slot, Log> =
+                        let shown: BTreeMap<SlotNumber, Log> =
                             board.0.iter().map(|(node, (_, log))| (*node, log.clone())).collect();
                         assert_eq!(shown, final_logs(&script, path, 3), "{name}");
                     }
@@ -173,8 +177,8 @@ fn traces_agree_with_the_simulator() {
     }
 }
 
-fn check_message(name: &str, message: &Message) {
-    let Message { at, held, released, arrives, lost, why, .. } = message;
+fn check_message(name: &str, message: &ReportedMessage) {
+    let ReportedMessage { at, held, released, arrives, lost, why, .. } = message;
     let left = released.unwrap_or(*at);
     assert!(left >= *at, "{name}: {message:?}");
     assert_eq!(lost.is_some(), why.is_some(), "{name}: {message:?}");

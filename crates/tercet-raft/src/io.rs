@@ -217,7 +217,7 @@ pub enum Input {
         /// Whether the disk in the slot is to be out.
         fresh: bool,
         /// Whether a majority must first reply to a new heartbeat round, if the change can cost one.
-        /// Until then the reply is [`Refusal::Unconfirmed`].
+        /// Until then the reply is [`ProposalRefusal::Unconfirmed`].
         confirm: bool,
     },
     /// Sends a [`Message::Head`](crate::Message::Head) to a peer that cannot store the entries up to
@@ -282,7 +282,7 @@ pub enum Output {
     /// The core has not appended a proposal, and never will.
     Refused {
         /// The reason for the refusal.
-        reason: Refusal,
+        reason: ProposalRefusal,
     },
     /// A read barrier is confirmed. A read is linearizable once `index` is applied on this node.
     BarrierReady {
@@ -345,7 +345,7 @@ pub struct Write {
 
 /// The reason why a proposal was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Refusal {
+pub enum ProposalRefusal {
     /// This node does not lead.
     NotLeader {
         /// The leader, if this node knows it.

@@ -76,8 +76,8 @@ mod violation;
 
 pub use event::{DropReason, Event};
 pub use io::{
-    BarrierId, Config, FaultyEntry, Input, Output, PeerStatus, Profile, ProgressKind, Recovered,
-    Refusal, RoleKind, Status, TransferError, Write,
+    BarrierId, Config, FaultyEntry, Input, Output, PeerStatus, Profile, ProgressKind,
+    ProposalRefusal, Recovered, RoleKind, Status, TransferError, Write,
 };
 pub use members::{Slot, SlotState, Table, quorum};
 pub use message::{AppendOutcome, ConflictHint, DenyReason, Envelope, FetchOutcome, Message};

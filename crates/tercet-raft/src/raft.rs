@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::event::{DropReason, Event};
 use crate::io::{
-    BarrierId, Config, Input, Output, Profile, Recovered, Refusal, RoleKind, Status, TransferError,
-    Write,
+    BarrierId, Config, Input, Output, Profile, ProposalRefusal, Recovered, RoleKind, Status,
+    TransferError, Write,
 };
 use crate::leader::Leader;
 use crate::members::{Members, Table};
@@ -232,7 +232,7 @@ impl Raft {
                 if let Role::Leader(_) = self.role {
                     self.lead_propose(&sizes);
                 } else {
-                    let reason = Refusal::NotLeader { leader: self.leader };
+                    let reason = ProposalRefusal::NotLeader { leader: self.leader };
                     self.outputs.extend(sizes.iter().map(|_| Output::Refused { reason }));
                 }
             }

@@ -1,7 +1,7 @@
 //! The errors that keep a directory from being opened, and those that stop a replica.
 
 pub(crate) use tercet_streams::Unsupported;
-use tercet_streams::{Failure, InconsistentEntry};
+use tercet_streams::{InconsistentEntry, MachineFailure};
 use tercet_wal::WalError;
 
 use crate::identity::IdentityError;
@@ -38,12 +38,12 @@ pub enum Fatal {
     Inconsistent(InconsistentEntry),
 }
 
-impl From<Failure> for Fatal {
-    fn from(failure: Failure) -> Self {
+impl From<MachineFailure> for Fatal {
+    fn from(failure: MachineFailure) -> Self {
         match failure {
-            Failure::Wal(error) => fatal(error),
-            Failure::Unsupported(what) => Self::Unsupported(what),
-            Failure::Inconsistent(entry) => Self::Inconsistent(entry),
+            MachineFailure::Wal(error) => fatal(error),
+            MachineFailure::Unsupported(what) => Self::Unsupported(what),
+            MachineFailure::Inconsistent(entry) => Self::Inconsistent(entry),
         }
     }
 }

@@ -30,13 +30,13 @@ const SMALL_BYTES: usize = 128 << 10;
 
 /// The tables of a head that a node has already, and need not decode.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct KnownTables {
     /// The index of its own catalog, or 0.
     pub(crate) catalog: u64,
     pub(crate) requests: bool,
 }
 
-impl Seen {
+impl KnownTables {
     const NOTHING: Self = Self { catalog: 0, requests: false };
 }
 
@@ -126,12 +126,12 @@ impl LogHead {
     /// Decodes the head in an entry. Returns `None` if the entry trims nothing, or if no leader can
     /// have made it.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
-        Self::unless_seen(entry, Seen::NOTHING)
+        Self::unless_seen(entry, KnownTables::NOTHING)
     }
 
     /// Decodes a head that was checked before, without its requests, and perhaps without its catalog.
     pub(crate) fn outline(entry: &Entry) -> Option<Self> {
-        Self::unless_seen(entry, Seen { catalog: u64::MAX, requests: true })
+        Self::unless_seen(entry, KnownTables { catalog: u64::MAX, requests: true })
     }
 
     /// Checks a head as far as the driver has time for. The leader has decoded the whole catalog of a large one.
@@ -140,7 +140,7 @@ impl LogHead {
     }
 
     /// Decodes a head without the tables that the caller has already.
-    fn unless_seen(entry: &Entry, seen: Seen) -> Option<Self> {
+    fn unless_seen(entry: &Entry, seen: KnownTables) -> Option<Self> {
         if entry.header.kind != KIND_TRIM || entry.header.record_count > 0 {
             return None;
         }
@@ -203,13 +203,13 @@ impl LogHead {
 /// # Errors
 /// Returns [`WalError::Corrupt`] if the stored head is not one. The node has lost its state.
 pub(crate) fn trimmed_head<D: Disk>(wal: &Wal<D>) -> Result<Option<LogHead>, WalError> {
-    trimmed_head_unless_seen(wal, Seen::NOTHING)
+    trimmed_head_unless_seen(wal, KnownTables::NOTHING)
 }
 
 /// Does the same with [`LogHead::unless_seen`].
 pub(crate) fn trimmed_head_unless_seen<D: Disk>(
     wal: &Wal<D>,
-    seen: Seen,
+    seen: KnownTables,
 ) -> Result<Option<LogHead>, WalError> {
     let Some(stored) = wal.head() else { return Ok(None) };
     let entry = Entry::parse(stored.content.clone()).ok();

@@ -9,13 +9,13 @@ use crate::log_head::{LogHead, first_seq_after};
 
 /// Follows consecutive entries as a node does, for the tools that read a directory or a backup.
 #[derive(Clone, Default, Debug)]
-pub struct Replay(tercet_streams::Replay);
+pub struct Replay(tercet_streams::CatalogReplay);
 
 impl Replay {
     /// Begins after the entries that a trim has removed.
     pub fn after(head: &Entry) -> Self {
         let Some(head) = LogHead::of(head) else { return Self::default() };
-        Self(tercet_streams::Replay::with_head(head.to().index.0, head.catalog))
+        Self(tercet_streams::CatalogReplay::with_head(head.to().index.0, head.catalog))
     }
 
     /// Takes the next entry. One that the catalog of the head has seen may be left out.

@@ -16,15 +16,15 @@ use crate::message_kind::MessageKind;
 pub type Micros = u64;
 
 /// A node's slot: 1 stands for `n1`.
-pub type Slot = u8;
+pub type SlotNumber = u8;
 
 /// The state of a node. The log is missing if it has not changed.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct State {
+pub struct ReportedState {
     /// When it changed.
     pub at: Micros,
     /// The node.
-    pub node: Slot,
+    pub node: SlotNumber,
     /// Whether the node's process exists. If not, the other fields are those of its last state.
     pub up: bool,
     /// Whether the process is paused.
@@ -34,9 +34,9 @@ pub struct State {
     /// The current term.
     pub term: u64,
     /// The node that got this node's vote in the current term.
-    pub voted: Option<Slot>,
+    pub voted: Option<SlotNumber>,
     /// The node that this node believes to lead.
-    pub leader: Option<Slot>,
+    pub leader: Option<SlotNumber>,
     /// The commit index, as this node knows it.
     pub commit: u64,
     /// The last index that is durable on this node.
@@ -46,8 +46,8 @@ pub struct State {
     /// A leader's knowledge of its peers' logs, by the peers' slots.
     pub peers: BTreeMap<String, Peer>,
     /// The members, by this node's log. A node that has not found its cluster knows none.
-    #[serde(default, skip_serializing_if = "Members::is_empty")]
-    pub table: Members,
+    #[serde(default, skip_serializing_if = "ReportedMembers::is_empty")]
+    pub table: ReportedMembers,
     /// The first index of the log, if earlier entries were trimmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<u64>,
@@ -56,13 +56,13 @@ pub struct State {
     pub from: Option<u64>,
     /// The entries from `from` on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<Vec<Entry>>,
+    pub log: Option<Vec<ReportedEntry>>,
     /// The longest sync of a running node's disk since its last state, in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<Micros>,
     /// The peers to which the lab lets no message of a running node through.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub cut: Vec<Slot>,
+    pub cut: Vec<SlotNumber>,
     /// The diagnosis of a running node, unless it is "healthy".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
@@ -79,21 +79,21 @@ pub struct Health {
 
 /// The members of a cluster, by the log of one node.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Members {
+pub struct ReportedMembers {
     /// The slots that vote. A majority is more than half of them.
-    pub voters: Vec<Slot>,
+    pub voters: Vec<SlotNumber>,
     /// The members that get their vote when they have the whole log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub joining: Vec<Slot>,
+    pub joining: Vec<SlotNumber>,
     /// The members that get the log, and no vote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub learners: Vec<Slot>,
+    pub learners: Vec<SlotNumber>,
     /// The slots of `voters` that wait for a new disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub vacant: Vec<Slot>,
+    pub vacant: Vec<SlotNumber>,
 }
 
-impl Members {
+impl ReportedMembers {
     /// Returns whether no member is known.
     pub const fn is_empty(&self) -> bool {
         self.voters.is_empty()
@@ -113,7 +113,7 @@ impl Members {
     }
 }
 
-impl From<&Table> for Members {
+impl From<&Table> for ReportedMembers {
     fn from(table: &Table) -> Self {
         let with = |state| table.slots.iter().filter(move |(_, slot)| slot.state == state);
         let slots = |state| with(state).map(|(node, _)| node.slot()).collect();
@@ -139,7 +139,7 @@ pub struct Peer {
 
 /// A log entry. With a term alone, it is an entry whose value the script does not name.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Entry {
+pub struct ReportedEntry {
     /// The term.
     pub term: u64,
     /// The value.
@@ -157,17 +157,17 @@ pub struct Entry {
     pub streams: Vec<(String, u64)>,
     /// The node that this entry readmits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub readmit: Option<Slot>,
+    pub readmit: Option<SlotNumber>,
     /// The member that this entry changes, and how ([`crate::MemberChange::word`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub member: Option<(Slot, String)>,
+    pub member: Option<(SlotNumber, String)>,
     /// Whether the entry is corrupt on this node.
     #[serde(default, skip_serializing_if = "is_false")]
     pub damaged: bool,
 }
 
 /// Writes the entry in the notation of scripts.
-impl std::fmt::Display for Entry {
+impl std::fmt::Display for ReportedEntry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.term)?;
         if let Some((node, change)) = &self.member {
@@ -183,7 +183,7 @@ impl std::fmt::Display for Entry {
     }
 }
 
-impl From<&LoggedEntry> for Entry {
+impl From<&LoggedEntry> for ReportedEntry {
     fn from(entry: &LoggedEntry) -> Self {
         let empty = Self { term: entry.term, ..Self::default() };
         match &entry.content {
@@ -208,13 +208,13 @@ impl From<&LoggedEntry> for Entry {
 /// A message from one node to another. Which of the optional fields it has depends on its type.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Message {
+pub struct ReportedMessage {
     /// When it was sent.
     pub at: Micros,
     /// The sender.
-    pub from: Slot,
+    pub from: SlotNumber,
     /// The receiver.
-    pub to: Slot,
+    pub to: SlotNumber,
     /// The sender's term.
     pub term: u64,
     /// The type, as scripts write it: `Append`.
@@ -274,7 +274,7 @@ pub const TOO_SHORT: &str = "too-short";
 /// The reason of a refusal: the entry that the request builds on has another term in this log.
 pub const OTHER_TERM: &str = "other-term";
 
-impl Message {
+impl ReportedMessage {
     /// Describes a message that is sent at this time. Its fate is not known yet.
     ///
     /// `has_led` says whether the receiver has led a term. A reply has no field that says "your term
@@ -366,13 +366,13 @@ fn refuses_old_term(content: &Content, is_to_leader: impl FnOnce() -> bool) -> b
 
 /// An event on a node.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Event {
+pub struct ReportedEvent {
     /// The kind.
     pub kind: String,
     /// When it happened.
     pub at: Micros,
     /// The node.
-    pub node: Slot,
+    pub node: SlotNumber,
     /// The node's term at that time.
     pub term: u64,
     /// The names and values of its fields.

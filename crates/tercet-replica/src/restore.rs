@@ -16,8 +16,8 @@ use tercet_raft::{Incarnation, LogPos, NodeId};
 use tercet_streams::Streams;
 use tercet_streams::format::{self, KIND_CATALOG};
 use tercet_wal::{
-    Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, KIND_APPEND, KIND_RELOCATE,
-    Wal, WalError, WalOptions,
+    Disk, DiskFile as _, Entry, EntryHeader, Head, KIND_APPEND, KIND_RELOCATE, StoredHardState,
+    Wal, WalBatch, WalError, WalOptions,
 };
 
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
@@ -263,7 +263,7 @@ impl<D: Disk> Restoring<D> {
         self.replay.inconsistent().map_or(Ok(()), |it| Err(RestoreError::Entry(it.to_string())))?;
         let trims = LogHead::of(&entry).filter(|head| head.to().index.0 >= self.wal.first_index());
         let content = trims.as_ref().map(|_| entry.frame.clone());
-        self.wal.stage(Batch { hard_state, entries: vec![entry], ..Batch::default() });
+        self.wal.stage(WalBatch { hard_state, entries: vec![entry], ..WalBatch::default() });
         if self.wal.staged_bytes() >= FRAME_BYTES || trims.is_some() {
             self.wal.commit(&mut self.disk)?;
         }
@@ -318,8 +318,8 @@ impl<D: Disk> Restoring<D> {
         (self.replay, self.catalog_mark) = (Replay::after(head), None);
         self.requests = LogHead::of(head).expect("it was checked").requests.table;
         let new_head = Some(Head { index: index.0, term: term.0, content: head.frame.clone() });
-        let hard_state = Some(HardState { term: term.0, vote: None });
-        self.wal.stage(Batch { hard_state, new_head, ..Batch::default() });
+        let hard_state = Some(StoredHardState { term: term.0, vote: None });
+        self.wal.stage(WalBatch { hard_state, new_head, ..WalBatch::default() });
         Ok(self.wal.commit(&mut self.disk)?)
     }
 
@@ -388,8 +388,8 @@ impl<D: Disk> Restoring<D> {
     }
 
     /// Returns the hard state for an entry of this term, if it is a new one.
-    fn enter(&self, term: u64) -> Option<HardState> {
-        (term > self.end.last.term.0).then_some(HardState { term, vote: None })
+    fn enter(&self, term: u64) -> Option<StoredHardState> {
+        (term > self.end.last.term.0).then_some(StoredHardState { term, vote: None })
     }
 
     fn note(&mut self, entry: &Entry) {

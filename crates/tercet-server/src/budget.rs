@@ -54,7 +54,7 @@ struct Total {
     /// The part of `taken` that is in large reservations. It changes only while `queue` is locked.
     large: AtomicU64,
     bytes_max: u64,
-    queue: Mutex<VecDeque<Waiter>>,
+    queue: Mutex<VecDeque<MemoryWaiter>>,
     /// The number of waiters that the queue has admitted.
     admitted_count: AtomicU64,
     overdraft: Arc<Semaphore>,
@@ -67,7 +67,7 @@ struct Total {
 /// A place in the queue. Whoever frees memory reserves it for the waiter: a task whose client does not
 /// read is not polled, and must not block the others.
 #[derive(Debug)]
-struct Waiter {
+struct MemoryWaiter {
     own: Option<Arc<AtomicU64>>,
     bytes: u64,
     grant: oneshot::Sender<Reservation>,
@@ -138,7 +138,7 @@ impl Budget {
 
     async fn wait_in_queue(&self, bytes: usize) -> Reservation {
         let (grant, mut granted) = oneshot::channel();
-        self.enqueue(Waiter { own: self.own.clone(), bytes: bytes as u64, grant });
+        self.enqueue(MemoryWaiter { own: self.own.clone(), bytes: bytes as u64, grant });
         loop {
             let admitted_count = self.all.admitted_count.load(Relaxed);
             if let Ok(taken) = tokio::time::timeout(STALL, &mut granted).await {
@@ -167,20 +167,20 @@ impl Budget {
         taken.change(bytes, |it, bytes, _| it.budget.fits(0, 2 * bytes)).then_some(taken)
     }
 
-    fn enqueue(&self, waiter: Waiter) {
+    fn enqueue(&self, waiter: MemoryWaiter) {
         let mut queue = self.queue();
         queue.push_back(waiter);
         self.serve(queue);
     }
 
-    fn queue(&self) -> MutexGuard<'_, VecDeque<Waiter>> {
+    fn queue(&self) -> MutexGuard<'_, VecDeque<MemoryWaiter>> {
         self.all.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Admits waiters in order. Only those of a client that has its share are overtaken.
-    fn serve(&self, mut queue: MutexGuard<'_, VecDeque<Waiter>>) {
+    fn serve(&self, mut queue: MutexGuard<'_, VecDeque<MemoryWaiter>>) {
         let (mut at, mut at_share, mut granted) = (0, Vec::new(), Vec::new());
-        while let Some(Waiter { own, bytes, grant }) = queue.get(at) {
+        while let Some(MemoryWaiter { own, bytes, grant }) = queue.get(at) {
             let (client, bytes) = (own.as_ref().map(Arc::as_ptr), *bytes);
             if grant.is_closed() {
                 queue.remove(at);

@@ -22,14 +22,14 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
 
-use crate::command::{Command, Page, Progress, View, forward};
+use crate::command::{CatalogView, DriverCommand, NodeProgress, Page, forward};
 use crate::config::Limits;
 use crate::lab::LabAccess;
-use crate::peer::frame::{self, Kind};
+use crate::peer::frame::{self, FrameKind};
 use crate::peer::hello::{Channel, Local};
-use crate::peer::link::{self, Body as LinkBody, LinkEvent};
+use crate::peer::link::{self, LinkEvent, MessageBody};
 use crate::peer::wire;
-use crate::port::{Origins, Routes};
+use crate::port::{Origins, PortRoutes};
 use crate::service::{Context, NodeHandle};
 
 /// How often the runtime is polled before a missing answer is given up. A stream that follows the
@@ -62,7 +62,7 @@ async fn within_turns<T>(future: impl Future<Output = T>) -> Option<T> {
 
 /// A client's request, as it looks after HTTP parsing.
 #[derive(Clone, Debug)]
-pub struct Request<'a> {
+pub struct HttpRequest<'a> {
     /// The HTTP method.
     pub method: &'a str,
     /// The path and the query.
@@ -75,7 +75,7 @@ pub struct Request<'a> {
 
 /// The answer to a client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Answer {
+pub struct HttpAnswer {
     /// The HTTP status code.
     pub status: u16,
     /// The content type; empty if there is none.
@@ -90,7 +90,7 @@ pub struct ClientPort {
     runtime: Runtime,
     router: axum::Router,
     /// Kept, because streams that follow the log end when it is dropped.
-    _progress: watch::Sender<Progress>,
+    _progress: watch::Sender<NodeProgress>,
 }
 
 impl Default for ClientPort {
@@ -104,7 +104,7 @@ impl ClientPort {
     pub fn new() -> Self {
         let runtime = runtime();
         let (commands, mut inbox) = mpsc::unbounded_channel();
-        let state = Progress {
+        let state = NodeProgress {
             first_seq: 1,
             next_seq: NEXT_SEQ,
             term: 2,
@@ -124,7 +124,7 @@ impl ClientPort {
             let _entered = runtime.enter();
             // A compressed body may grow up to this limit.
             let limits = Limits { request_bytes_max: 256 << 10, ..Limits::default() };
-            let routes = Routes::new(&Context::new(node, limits), Origins::default());
+            let routes = PortRoutes::new(&Context::new(node, limits), Origins::default());
             let [routes, _] = routes.expect("the schema is whole");
             axum::Router::new().fallback(move |request| routes.call(request))
         };
@@ -133,7 +133,7 @@ impl ClientPort {
 
     /// Answers a request. Returns `None` if the request cannot be expressed in HTTP, or if no
     /// answer comes.
-    pub fn answer(&self, request: &Request<'_>) -> Option<Answer> {
+    pub fn answer(&self, request: &HttpRequest<'_>) -> Option<HttpAnswer> {
         let mut builder = axum::http::Request::builder().method(request.method).uri(request.target);
         for (name, value) in &request.headers {
             builder = builder.header(*name, HeaderValue::from_bytes(value).ok()?);
@@ -153,16 +153,17 @@ impl ClientPort {
             {
                 body.extend_from_slice(&piece);
             }
-            Some(Answer { status, kind, body })
+            Some(HttpAnswer { status, kind, body })
         })
     }
 }
 
 /// Answers a command in place of the driver.
-pub(crate) fn answer(command: Command) {
+pub(crate) fn answer(command: DriverCommand) {
     // The caller may have gone away, so errors of `send` are ignored.
     match command {
-        Command::Submit { request, reply, .. } | Command::Forward { request, reply, .. } => {
+        DriverCommand::Submit { request, reply, .. }
+        | DriverCommand::Forward { request, reply, .. } => {
             let result = match plain::as_append(request.operations()).and_then(|(_, it)| it) {
                 Some(seq) if seq != NEXT_SEQ => {
                     let mut error = ApiError::new(Reason::Conflict, "another number is next");
@@ -182,10 +183,10 @@ pub(crate) fn answer(command: Command) {
             };
             let _ = reply.send(result.into());
         }
-        Command::Audit { .. } => {}
-        Command::FirstSince { reply, .. } => drop(reply.send(Ok(1))),
-        Command::Barrier { reply } => drop(reply.send(Ok(()))),
-        Command::Read { range, reply, .. } => {
+        DriverCommand::Audit { .. } => {}
+        DriverCommand::FirstSince { reply, .. } => drop(reply.send(Ok(1))),
+        DriverCommand::Barrier { reply } => drop(reply.send(Ok(()))),
+        DriverCommand::Read { range, reply, .. } => {
             let value = |seq| match seq {
                 1 => Bytes::from_static(b"44"),
                 2 => Bytes::from_static(b"\xff\0"),
@@ -193,7 +194,7 @@ pub(crate) fn answer(command: Command) {
             };
             reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
         }
-        Command::View { reply, .. } => {
+        DriverCommand::View { reply, .. } => {
             let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned(), purged_seq: None };
             let default = StreamInfo {
                 stable_seq: NEXT_SEQ,
@@ -209,10 +210,10 @@ pub(crate) fn answer(command: Command) {
                 consumers: vec![("c".parse().expect("it is a name"), position)],
                 compaction: None,
             };
-            let _ = reply.send(Ok(View::of_stand_in(NEXT_SEQ, Some(default))));
+            let _ = reply.send(Ok(CatalogView::of_stand_in(NEXT_SEQ, Some(default))));
         }
-        Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
-        Command::Status { reply } => {
+        DriverCommand::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
+        DriverCommand::Status { reply } => {
             let status = v1::StatusResponse {
                 node: 1,
                 role: "leader".to_owned(),
@@ -229,22 +230,22 @@ pub(crate) fn answer(command: Command) {
             };
             let _ = reply.send(status);
         }
-        Command::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
-        Command::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
-        Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
-        Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
-        Command::Clean { reply, .. } => drop(reply.send(Ok(v1::CleanResponse::default()))),
-        Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
-        Command::Form { reply, .. } => {
+        DriverCommand::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
+        DriverCommand::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
+        DriverCommand::Interfere { reply, .. } => drop(reply.send(Ok(()))),
+        DriverCommand::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
+        DriverCommand::Clean { reply, .. } => drop(reply.send(Ok(v1::CleanResponse::default()))),
+        DriverCommand::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
+        DriverCommand::Form { reply, .. } => {
             drop(reply.send(tercet_replica::Formation::Refused(String::new())));
         }
-        Command::SubmitHere { .. }
-        | Command::Suspect { .. }
-        | Command::Watch { .. }
-        | Command::Topology { .. }
-        | Command::ReadMany { .. }
-        | Command::Partitions { .. } => {}
-        Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
+        DriverCommand::SubmitHere { .. }
+        | DriverCommand::Suspect { .. }
+        | DriverCommand::Watch { .. }
+        | DriverCommand::Topology { .. }
+        | DriverCommand::ReadMany { .. }
+        | DriverCommand::Partitions { .. } => {}
+        DriverCommand::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }
 
@@ -259,7 +260,7 @@ pub enum Said {
 
 /// The course of a connection that a peer made.
 #[derive(Debug)]
-pub struct Connection {
+pub struct PeerExchange {
     /// The messages that reached the node, in order.
     pub said: Vec<Said>,
     /// Why the peer was refused or the connection closed; `None` if the peer closed it between two
@@ -297,7 +298,7 @@ fn local(node: u8) -> Local {
     }
 }
 
-fn frame_of(kind: Kind, message: &impl prost::Message) -> Vec<u8> {
+fn frame_of(kind: FrameKind, message: &impl prost::Message) -> Vec<u8> {
     let mut pieces = Vec::new();
     frame::encode(kind, message, &[], &mut pieces);
     pieces.concat()
@@ -305,13 +306,13 @@ fn frame_of(kind: Kind, message: &impl prost::Message) -> Vec<u8> {
 
 /// Returns the first frame of node 2, which node 1 accepts.
 pub fn peer_hello() -> Vec<u8> {
-    frame_of(Kind::Hello, &local(2).hello(slot(1), Channel::Bulk))
+    frame_of(FrameKind::Hello, &local(2).hello(slot(1), Channel::Bulk))
 }
 
 /// Returns the frame with which node 2 answers the HELLO of node 1.
 pub fn peer_hello_reply() -> Vec<u8> {
     let (reply, _) = local(2).answer(&local(1).hello(slot(2), Channel::Control), None);
-    frame_of(Kind::HelloReply, &reply)
+    frame_of(FrameKind::HelloReply, &reply)
 }
 
 /// Returns the frame of a message.
@@ -344,7 +345,7 @@ pub fn decode_peer(bytes: &[u8]) -> Result<Vec<PeerMessage>, String> {
 pub fn peer_operations() -> Vec<u8> {
     let request =
         tercet_replica::Request::with_label(7.into(), crate::command::steps::of_each_kind());
-    frame_of(Kind::Forward, &forward::encode_submit(1, &request, std::time::Instant::now()))
+    frame_of(FrameKind::Forward, &forward::encode_submit(1, &request, std::time::Instant::now()))
 }
 
 /// Returns a frame with a submit that node 2 forwards, and one with an answer.
@@ -356,32 +357,35 @@ pub fn peer_forwards() -> [Vec<u8>; 2] {
     };
     let error = ApiError::new(Reason::Conflict, "no").with_leader(Some("h3:8".to_owned()));
     [
-        frame_of(Kind::Forward, &forward::encode_submit(1, &request, std::time::Instant::now())),
-        frame_of(Kind::ForwardReply, &forward::encode_reply(1, &Err(error))),
+        frame_of(
+            FrameKind::Forward,
+            &forward::encode_submit(1, &request, std::time::Instant::now()),
+        ),
+        frame_of(FrameKind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]
 }
 
 /// Lets node 1 accept a connection on which these bytes arrive.
-pub fn accept(bytes: &[u8]) -> Connection {
+pub fn accept(bytes: &[u8]) -> PeerExchange {
     let (arrived, event) = runtime().block_on(link::receive_bytes(bytes, &local(1)));
     let said = |arrived: link::ReceivedMessage| match arrived.body {
-        LinkBody::Replica(message, _) => Some(Said::Message(message)),
-        LinkBody::Forward(frame) if frame.kind == Kind::Forward => {
+        MessageBody::Replica(message, _) => Some(Said::Message(message)),
+        MessageBody::Forward(frame) if frame.kind == FrameKind::Forward => {
             let (_, request) = forward::decode_submit(frame.message);
             Some(Said::Forward(request.map(drop).map_err(|error| error.message)))
         }
         // Each answer ends the wait of its request, also one that cannot be read.
-        LinkBody::Forward(frame) => {
+        MessageBody::Forward(frame) => {
             drop(forward::decode_reply(frame.message));
             Some(Said::Forward(Ok(())))
         }
-        LinkBody::Ended => None,
+        MessageBody::Ended => None,
     };
     let refused = match event {
         Some(LinkEvent::Refused { why, .. }) => Some(why),
         Some(LinkEvent::Up(_) | LinkEvent::Down { .. } | LinkEvent::Called(_)) | None => None,
     };
-    Connection { said: arrived.into_iter().filter_map(said).collect(), refused }
+    PeerExchange { said: arrived.into_iter().filter_map(said).collect(), refused }
 }
 
 /// Lets node 1 dial node 2 and receive these bytes as the answer.

@@ -11,7 +11,8 @@ use serde::Serialize;
 use tercet_raft::{Event as CoreEvent, NodeId, RoleKind, Status};
 use tercet_replica::MessageKind;
 use tercet_replica::report::{
-    Entry, Event, Health, Message, Micros, Peer, State, is_worth_telling, micros,
+    Health, Micros, Peer, ReportedEntry, ReportedEvent, ReportedMessage, ReportedState,
+    is_worth_telling, micros,
 };
 use tercet_replica::{ClientName, LoggedEntry, PeerMessage};
 use tokio::sync::Notify;
@@ -35,12 +36,12 @@ const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub(crate) enum Report {
     /// The state of the node has changed.
-    State(State),
+    State(ReportedState),
     /// A message has arrived at the node.
-    Message(Message),
+    Message(ReportedMessage),
     /// Something happened on the node.
     #[serde(untagged)]
-    Event(Event),
+    Event(ReportedEvent),
 }
 
 /// Returns whether a stream of reports can have items of this kind.
@@ -67,15 +68,17 @@ impl Report {
     pub(crate) const fn seq(&self) -> Option<u64> {
         match self {
             Self::State(_) => None,
-            Self::Message(Message { seq, .. }) | Self::Event(Event { seq, .. }) => *seq,
+            Self::Message(ReportedMessage { seq, .. }) | Self::Event(ReportedEvent { seq, .. }) => {
+                *seq
+            }
         }
     }
 
     const fn at(&self) -> Micros {
         match self {
-            Self::State(State { at, .. })
-            | Self::Message(Message { at, .. })
-            | Self::Event(Event { at, .. }) => *at,
+            Self::State(ReportedState { at, .. })
+            | Self::Message(ReportedMessage { at, .. })
+            | Self::Event(ReportedEvent { at, .. }) => *at,
         }
     }
 }
@@ -98,14 +101,14 @@ struct Kept {
     /// The number of the next report.
     next: u64,
     /// The state before the first report.
-    before: Option<State>,
+    before: Option<ReportedState>,
     /// Whether the last report is a state in which only the deadline differs from the one before.
     is_last_idle: bool,
 }
 
 /// The place of a reader in the history.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum HistoryPlace {
     /// This long ago.
     Back(Duration),
     /// Before the report with this number.
@@ -126,13 +129,13 @@ impl History {
     }
 
     /// Returns the place before the next report.
-    pub(crate) fn end(&self) -> Place {
-        Place::Before(self.lock().next)
+    pub(crate) fn end(&self) -> HistoryPlace {
+        HistoryPlace::Before(self.lock().next)
     }
 
     /// Waits for reports from a place on. Returns them, oldest first, and moves the place behind
     /// them. The first report at a new place is the whole state of the node.
-    pub(crate) async fn read(&self, place: &mut Place) -> Vec<Report> {
+    pub(crate) async fn read(&self, place: &mut HistoryPlace) -> Vec<Report> {
         loop {
             let news = self.news.notified();
             let reports = self.lock().read(place, self.now());
@@ -171,17 +174,17 @@ impl Kept {
         }
     }
 
-    fn read(&self, place: &mut Place, now: Micros) -> Vec<Report> {
+    fn read(&self, place: &mut HistoryPlace, now: Micros) -> Vec<Report> {
         let first = self.reports.front().map_or(self.next, |(number, _)| *number);
         let from = match place {
-            Place::Before(number) if *number >= first => {
+            HistoryPlace::Before(number) if *number >= first => {
                 let from = self.reports.partition_point(|(held, _)| held < number);
-                *place = Place::Before(self.next);
+                *place = HistoryPlace::Before(self.next);
                 return self.reports.range(from..).map(|(_, report)| report.clone()).collect();
             }
             // The reader was too slow.
-            Place::Before(_) => 0,
-            Place::Back(back) => {
+            HistoryPlace::Before(_) => 0,
+            HistoryPlace::Back(back) => {
                 let since = now.saturating_sub(micros(*back));
                 self.reports.partition_point(|(_, report)| report.at() < since)
             }
@@ -192,17 +195,17 @@ impl Kept {
                 state = Some(after(state, next.clone()));
             }
         }
-        *place = Place::Before(self.next);
+        *place = HistoryPlace::Before(self.next);
         let reports = self.reports.range(from..).map(|(_, report)| report.clone());
         state.map(Report::State).into_iter().chain(reports).collect()
     }
 }
 
 /// Adds what is known about the log from the states before this one.
-fn after(before: Option<State>, mut state: State) -> State {
+fn after(before: Option<ReportedState>, mut state: ReportedState) -> ReportedState {
     let Some(before) = before else { return state };
     let Some(from) = state.from else {
-        return State { from: before.from, log: before.log, ..state };
+        return ReportedState { from: before.from, log: before.log, ..state };
     };
     if let (Some(first), Some(mut log)) = (before.from, before.log)
         && let Some(kept) = from.checked_sub(first)
@@ -225,7 +228,7 @@ pub(crate) struct Reporter {
     /// The number of the latest event or message.
     seq: u64,
     /// The last reported state, without its log.
-    shown: Option<State>,
+    shown: Option<ReportedState>,
     /// When it was reported.
     shown_at: Instant,
     /// The last index that the node had then.
@@ -303,7 +306,7 @@ impl Reporter {
     }
 
     fn push_event(&mut self, term: u64, kind: &str, fields: Vec<(String, String)>, text: String) {
-        let event = Event {
+        let event = ReportedEvent {
             kind: kind.to_owned(),
             at: self.history.now(),
             node: self.node.slot(),
@@ -337,7 +340,8 @@ impl Reporter {
             }
             *last = at;
         }
-        let mut message = Message::new(at, from, self.node, message, |term| self.led == Some(term));
+        let mut message =
+            ReportedMessage::new(at, from, self.node, message, |term| self.led == Some(term));
         message.arrives = Some(at);
         message.seq = (!changes_nothing).then(|| self.next_seq());
         self.history.push(Report::Message(message), changes_nothing);
@@ -394,20 +398,22 @@ impl Reporter {
         let last = status.map_or(0, |status| status.last.index.0);
         let sync = self.sync.take().map(micros);
         let health = self.health.clone();
-        let mut state = State { cut, sync, health, first: self.first, ..self.state_of(at, status) };
+        let mut state =
+            ReportedState { cut, sync, health, first: self.first, ..self.state_of(at, status) };
         let shown = self.shown.replace(state.clone());
         if self.changed_from <= last || last < self.shown_last {
             let from = if self.is_busy {
                 // The values would be out of date before anybody has read them. The next calm state
                 // has the whole end of the log.
-                state.log = Some(vec![Entry { term: state.term, ..Entry::default() }]);
+                state.log =
+                    Some(vec![ReportedEntry { term: state.term, ..ReportedEntry::default() }]);
                 self.changed_from = 0;
                 last
             } else {
                 let first = (last + 1).saturating_sub(ENTRIES_MAX as u64).max(1);
                 let from = self.changed_from.clamp(first, last + 1);
                 let log = read(from);
-                state.log = Some(log.iter().map(Entry::from).collect());
+                state.log = Some(log.iter().map(ReportedEntry::from).collect());
                 self.changed_from = last + 1;
                 // Earlier entries may have been trimmed.
                 log.first().map_or(from, |entry| entry.index)
@@ -418,23 +424,24 @@ impl Reporter {
         // A follower's deadline moves with every heartbeat.
         let deadline = state.deadline;
         let was = shown.as_ref().and_then(|shown| shown.deadline);
-        let is_idle = shown.is_some_and(|shown| State { at, deadline, ..shown } == state);
+        let is_idle = shown.is_some_and(|shown| ReportedState { at, deadline, ..shown } == state);
         if !is_idle || was != deadline {
             self.history.push(Report::State(state), is_idle);
         }
     }
 
     /// Describes the node without its log. A node whose cluster is not formed yet has no status.
-    fn state_of(&self, at: Micros, status: Option<&Status>) -> State {
-        let empty = State { at, node: self.node.slot(), up: true, ..State::default() };
+    fn state_of(&self, at: Micros, status: Option<&Status>) -> ReportedState {
+        let empty =
+            ReportedState { at, node: self.node.slot(), up: true, ..ReportedState::default() };
         let Some(status) = status else {
-            return State { role: "forming".to_owned(), ..empty };
+            return ReportedState { role: "forming".to_owned(), ..empty };
         };
         let peers = status.peers.iter().map(|peer| {
             let progress = Peer { matched: peer.matched.0, next: peer.next.0 };
             (peer.node.slot().to_string(), progress)
         });
-        State {
+        ReportedState {
             role: status.role.to_string(),
             term: status.hard_state.term.0,
             voted: status.hard_state.vote.map(NodeId::slot),
@@ -489,7 +496,7 @@ mod tests {
     }
 
     /// The first index and the number of entries of each state that a reader gets.
-    fn logs(history: &History, place: &mut Place) -> Vec<Option<(u64, usize)>> {
+    fn logs(history: &History, place: &mut HistoryPlace) -> Vec<Option<(u64, usize)>> {
         let reports = history.lock().read(place, history.now());
         let states = reports.into_iter().filter_map(|report| match report {
             Report::State(state) => Some(state.from.zip(state.log.map(|log| log.len()))),
@@ -501,7 +508,7 @@ mod tests {
     #[test]
     fn a_new_reader_gets_the_whole_end_of_the_log_first() {
         let (mut reporter, history) = reporter();
-        let mut old = Place::Back(KEPT_FOR);
+        let mut old = HistoryPlace::Back(KEPT_FOR);
         for last in [2, 3, 40] {
             reporter.state(Some(&status(last)), Vec::new(), entries(last));
         }
@@ -511,7 +518,7 @@ mod tests {
         reporter.event(1, &CoreEvent::Truncated { from: Index(38), to: Index(40) });
         reporter.state(Some(&status(38)), Vec::new(), entries(38));
         assert_eq!(logs(&history, &mut old), [Some((38, 1))]);
-        assert_eq!(logs(&history, &mut Place::Back(Duration::ZERO)), [Some((25, 14))]);
+        assert_eq!(logs(&history, &mut HistoryPlace::Back(Duration::ZERO)), [Some((25, 14))]);
         // It loses its log.
         reporter.state(Some(&status(0)), Vec::new(), entries(0));
         assert_eq!(logs(&history, &mut old), [Some((1, 0))]);
@@ -520,7 +527,7 @@ mod tests {
     #[test]
     fn a_busy_node_reports_decisions_and_states_only() {
         let (mut reporter, history) = reporter();
-        let mut place = Place::Back(KEPT_FOR);
+        let mut place = HistoryPlace::Back(KEPT_FOR);
         let committed = CoreEvent::Committed { from: Index(1), to: Index(2), leads: true };
         let mut round = |reporter: &mut Reporter, last| {
             for _ in 0..1000 {
@@ -544,7 +551,7 @@ mod tests {
     #[test]
     fn idle_states_replace_each_other() {
         let (mut reporter, history) = reporter();
-        let mut place = Place::Back(KEPT_FOR);
+        let mut place = HistoryPlace::Back(KEPT_FOR);
         for election_at in 1..=100 {
             let election_at = Some(tercet_raft::Time(election_at));
             reporter.state(Some(&Status { election_at, ..status(1) }), Vec::new(), entries(1));
@@ -556,7 +563,7 @@ mod tests {
     fn a_reader_that_is_too_slow_gets_the_state_again() {
         let (mut reporter, history) = reporter();
         reporter.state(Some(&status(5)), Vec::new(), entries(5));
-        let mut place = Place::Back(KEPT_FOR);
+        let mut place = HistoryPlace::Back(KEPT_FOR);
         assert_eq!(logs(&history, &mut place), [Some((1, 5))]);
         for _ in 0..=REPORTS_MAX {
             reporter.notice(1, "notice", "the disk is slow".to_owned());

@@ -64,7 +64,7 @@ mod xmlrpc;
 
 /// A running node as the client API sees it.
 pub mod node {
-    pub use crate::command::{Progress, Submit};
+    pub use crate::command::{NodeProgress, Submit};
     pub use crate::service::{NodeHandle, Shared};
 }
 

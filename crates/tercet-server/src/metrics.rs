@@ -29,7 +29,7 @@ const KEY_BYTES: usize = 200;
 /// The stages of a submit. Each begins where the previous one ends. The leader writes its own disk
 /// while it waits for the followers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stage {
+pub(crate) enum SubmitStage {
     /// From the arrival of the submit until the driver takes it.
     Queue,
     /// Until it is in the log's memory and sent to the followers.
@@ -42,7 +42,7 @@ pub(crate) enum Stage {
     Answer,
 }
 
-impl Stage {
+impl SubmitStage {
     /// The names of the stages, in the order of the variants.
     const NAMES: [&'static str; 5] = ["queue", "append", "quorum", "apply", "answer"];
 }
@@ -79,8 +79,8 @@ pub struct Metrics {
     turn: Histogram,
     /// Seconds from the arrival of a submit at this node to its answer.
     submit_seconds: Histogram,
-    /// Seconds that one submit of each batch spent in each [`Stage`].
-    stage_seconds: [Histogram; Stage::NAMES.len()],
+    /// Seconds that one submit of each batch spent in each [`SubmitStage`].
+    stage_seconds: [Histogram; SubmitStage::NAMES.len()],
     term: Gauge<i64, AtomicI64>,
     is_leader: Gauge<i64, AtomicI64>,
     role_changes: Counter,
@@ -104,8 +104,8 @@ pub struct Metrics {
     ready: Gauge<i64, AtomicI64>,
     cluster_version: Gauge<i64, AtomicI64>,
     cluster_version_max: Gauge<i64, AtomicI64>,
-    memory: Memory,
-    space: Space,
+    memory: MemoryGauges,
+    space: SpaceGauges,
     certificates: Certificates,
     /// When a backup last reported that it is durable, in seconds since 1970.
     backup_stored: Gauge<u64, AtomicU64>,
@@ -138,7 +138,7 @@ impl Default for Metrics {
             sync: seconds(),
             turn: seconds(),
             submit_seconds: seconds(),
-            stage_seconds: Stage::NAMES
+            stage_seconds: SubmitStage::NAMES
                 .map(|stage| stages.get_or_create_owned(&StageLabel { stage })),
             term: Gauge::default(),
             is_leader: Gauge::default(),
@@ -161,8 +161,8 @@ impl Default for Metrics {
             ready: Gauge::default(),
             cluster_version: Gauge::default(),
             cluster_version_max: Gauge::default(),
-            memory: Memory::default(),
-            space: Space::default(),
+            memory: MemoryGauges::default(),
+            space: SpaceGauges::default(),
             certificates: Certificates::default(),
             backup_stored: Gauge::default(),
             was_scraped: AtomicBool::new(false),
@@ -254,7 +254,7 @@ impl Default for Metrics {
 
 /// Gauges of the memory that grows with a node's work, and of its limits: in bytes, or in requests.
 #[derive(Debug, Default)]
-struct Memory {
+struct MemoryGauges {
     tail: Gauge<u64, AtomicU64>,
     tail_max: Gauge<u64, AtomicU64>,
     inflight: Gauge<u64, AtomicU64>,
@@ -267,7 +267,7 @@ struct Memory {
     requests_max: Gauge<u64, AtomicU64>,
 }
 
-impl Memory {
+impl MemoryGauges {
     fn register(&self, registry: &mut Registry) {
         for (name, help, gauge) in [
             ("tail", "Latest entries kept in memory", &self.tail),
@@ -304,7 +304,7 @@ impl Memory {
 
 /// The use of the disk, in bytes.
 #[derive(Debug, Default)]
-struct Space {
+struct SpaceGauges {
     free: Gauge<u64, AtomicU64>,
     disk_reserve: Gauge<u64, AtomicU64>,
     used: Gauge<u64, AtomicU64>,
@@ -319,7 +319,7 @@ struct Space {
     passes: Counter,
 }
 
-impl Space {
+impl SpaceGauges {
     fn register(&self, registry: &mut Registry) {
         for (name, help, gauge) in [
             ("disk_free", "Free space on the disk with the data directory", &self.free),
@@ -555,7 +555,7 @@ impl Metrics {
         self.submit_seconds.observe(took.as_secs_f64());
     }
 
-    pub(crate) fn observe_stage(&self, stage: Stage, took: Duration) {
+    pub(crate) fn observe_stage(&self, stage: SubmitStage, took: Duration) {
         self.stage_seconds[stage as usize].observe(took.as_secs_f64());
     }
 

@@ -15,9 +15,9 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::command::{Condition, Progress};
+use crate::command::{Condition, NodeProgress};
 use crate::config::{ServerConfig, ServerOptions};
-use crate::driver::{self, DriverChannels, DriverError, Ended};
+use crate::driver::{self, DriverChannels, DriverEnd, DriverError};
 use crate::history::{History, Reporter};
 use crate::lab;
 use crate::metrics::Metrics;
@@ -184,7 +184,7 @@ fn run_boxed(
 
     let (commands_tx, commands) = mpsc::unbounded_channel();
     let (progress, progress_rx) =
-        watch::channel(Progress { first_seq: 1, next_seq: 1, ..Progress::default() });
+        watch::channel(NodeProgress { first_seq: 1, next_seq: 1, ..NodeProgress::default() });
     let (condition, condition_rx) = watch::channel(Condition::starting());
     let started = Instant::now();
     let history = Arc::new(History::new(started));
@@ -333,13 +333,13 @@ async fn own(
         let owner =
             driver::run(config, desk, Rc::clone(&listener), lost.take(), &mut random, on_open);
         match tasks.run_until(owner).await {
-            Ok(Ended::Stopped) => return Ok(()),
-            Ok(Ended::Fenced) => {}
-            Ok(Ended::Removed(why)) => return Err(ServeError::Removed(why)),
+            Ok(DriverEnd::Stopped) => return Ok(()),
+            Ok(DriverEnd::Fenced) => {}
+            Ok(DriverEnd::Removed(why)) => return Err(ServeError::Removed(why)),
             Err(DriverError::Open { source: source @ OpenError::Removed { .. }, .. }) => {
                 return Err(ServeError::Removed(source.to_string()));
             }
-            Ok(Ended::StateLost(why)) => {
+            Ok(DriverEnd::StateLost(why)) => {
                 // The next driver logs the reason.
                 lost = Some(why);
                 losses.retain(|at| at.elapsed() < LOSSES_IN);

@@ -13,7 +13,9 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use tercet_kafka::Failure;
 use tercet_kafka::coordinator::{Leadership, Rights};
-use tercet_kafka::host::{BARRIER_TIMEOUT, Client, Event, Host, InFlight, Node, Unavailable};
+use tercet_kafka::host::{
+    BARRIER_TIMEOUT, Host, HostEvent, HostNode, RequestSender, SubmittedRequest, Unavailable,
+};
 use tercet_raft::{NodeId, RoleKind, Violation};
 use tercet_replica::{
     Catalog, ClientName, Name, Reading, Replica, Request, Start, SubmitError, Submitted,
@@ -32,7 +34,7 @@ pub type Observer<'a> = dyn FnMut(&World, Step<'_>) -> Result<(), Violation> + '
 #[derive(Debug)]
 pub struct Anonymous;
 
-impl Client for Anonymous {
+impl RequestSender for Anonymous {
     fn rights(&self) -> Rights {
         Rights::anonymous()
     }
@@ -48,7 +50,7 @@ impl Client for Anonymous {
 #[derive(Debug)]
 pub enum Step<'a> {
     /// Its coordinator takes an input, or gives an output.
-    Event(Event),
+    Event(HostEvent),
     /// It is about to submit a request. The observer may name another client.
     Submits(&'a mut Request),
     /// A request has got its answer, or has timed out.
@@ -68,7 +70,7 @@ struct Shared {
 
 enum Need {
     Spawn(Task),
-    Observe(Event),
+    Observe(HostEvent),
     Submit { request: Box<Request>, deadline: Duration, reply: Reply },
     Read { is_linearizable: bool, look: Look },
 }
@@ -107,7 +109,7 @@ impl SimNode {
     }
 }
 
-impl Node for SimNode {
+impl HostNode for SimNode {
     fn now(&self) -> Duration {
         self.shared().now
     }
@@ -149,7 +151,7 @@ impl Node for SimNode {
         self.read(false, |replica| replica.read_page(reading).ok()?.records.pop()?.value).await
     }
 
-    fn submit(&self, request: Request, deadline: Duration) -> InFlight {
+    fn submit(&self, request: Request, deadline: Duration) -> SubmittedRequest {
         let (reply, outcome) = oneshot::channel();
         self.shared().needs.push_back(Need::Submit { request: Box::new(request), deadline, reply });
         Box::pin(async { outcome.await.unwrap_or(Err(Failure::TimedOut)) })
@@ -157,7 +159,7 @@ impl Node for SimNode {
 
     fn warn(&self, _: &dyn Display) {}
 
-    fn observe(&self, event: impl FnOnce() -> Event) {
+    fn observe(&self, event: impl FnOnce() -> HostEvent) {
         self.shared().needs.push_back(Need::Observe(event()));
     }
 }

@@ -6,10 +6,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use tercet_kafka::import::{Committed, split_batch};
+use tercet_kafka::import::{CommittedRecords, split_batch};
 use tercet_raft::Random;
 use tercet_streams::format::kafka::{
-    APPEND_TIME, BatchWriter, CONTROL, HEAD_BYTES, Head, TRANSACTIONAL,
+    APPEND_TIME, BatchHead, BatchWriter, CONTROL, HEAD_BYTES, TRANSACTIONAL,
 };
 use tercet_streams::{Header, ImportLimits, ImportedBatch, ImportedPart, StreamRecord};
 
@@ -130,9 +130,13 @@ impl Source {
             | append_ms.map_or(0, |_| APPEND_TIME)
             | if has_horizon { DELETE_HORIZON } else { 0 };
         writer.end(&mut bytes, seqs.end, attributes);
-        let head = Head::of(&bytes).expect("it was just encoded");
+        let head = BatchHead::of(&bytes).expect("it was just encoded");
         let greatest_ms = append_ms.map_or(head.greatest_ms, u64::cast_signed);
-        self.push(random, Head { count, greatest_ms, producer: (producer, 3, 7), ..head }, bytes);
+        self.push(
+            random,
+            BatchHead { count, greatest_ms, producer: (producer, 3, 7), ..head },
+            bytes,
+        );
     }
 
     fn push_marker(&mut self, random: &mut Random, ended: Transaction) {
@@ -144,12 +148,12 @@ impl Source {
             writer.push(&mut bytes, (seq, 0), parts.map(Some), std::iter::empty());
         }
         writer.end(&mut bytes, seq + 1, TRANSACTIONAL | CONTROL);
-        let head = Head::of(&bytes).expect("it was just encoded");
-        self.push(random, Head { producer: (ended.producer, 3, -1), ..head }, bytes);
+        let head = BatchHead::of(&bytes).expect("it was just encoded");
+        self.push(random, BatchHead { producer: (ended.producer, 3, -1), ..head }, bytes);
     }
 
     /// Adds a batch. Compaction keeps only some of the empty ones.
-    fn push(&mut self, random: &mut Random, head: Head, mut bytes: Vec<u8>) {
+    fn push(&mut self, random: &mut Random, head: BatchHead, mut bytes: Vec<u8>) {
         head.seal(&mut bytes);
         let offsets = self.end..head.next_seq() - 1;
         self.end = offsets.end;
@@ -184,8 +188,8 @@ impl Fetched {
     /// # Panics
     /// Panics if a batch is refused.
     pub fn import(&self, offset: u64) -> (ImportedPart, Vec<StreamRecord>) {
-        let Committed { batches: mut rest, next_offset, obstacle, .. } =
-            Committed::of(self.bytes.clone(), offset, self.stable_offset, &self.aborted);
+        let CommittedRecords { batches: mut rest, next_offset, obstacle, .. } =
+            CommittedRecords::of(self.bytes.clone(), offset, self.stable_offset, &self.aborted);
         assert_eq!(obstacle, None, "the source is sound");
         let (mut batches, mut records) = (Vec::new(), Vec::new());
         while !rest.is_empty() {

@@ -8,7 +8,7 @@ use tercet_replica::{
 };
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::{
-    Batch, CrashSurvival, Disk, Entry, EntryHeader, HardState, MemDisk, Wal, WalOptions,
+    CrashSurvival, Disk, Entry, EntryHeader, MemDisk, StoredHardState, Wal, WalBatch, WalOptions,
 };
 
 use crate::support::{
@@ -16,7 +16,7 @@ use crate::support::{
     values,
 };
 
-const HARD_STATE: HardState = HardState { term: 4, vote: Some(2) };
+const HARD_STATE: StoredHardState = StoredHardState { term: 4, vote: Some(2) };
 
 fn record(index: u64) -> Bytes {
     value(format!("{index:04}").repeat(2000))
@@ -41,7 +41,7 @@ fn write_old(disk: &mut MemDisk, identity: &Identity, count: u64, options: WalOp
         let (id, record) = (request_id_of_key(&format!("key-{index}")), record(index));
         let length = u32::try_from(record.len()).unwrap().to_le_bytes();
         let entries = vec![Entry::new(&header, &[&id.to_le_bytes(), &length, &record])];
-        wal.stage(Batch { hard_state: Some(HARD_STATE), entries, ..Batch::default() });
+        wal.stage(WalBatch { hard_state: Some(HARD_STATE), entries, ..WalBatch::default() });
         wal.commit(disk).unwrap();
     }
     Identity { migration: Migration::Due, version: 1, ..identity.clone() }.store(disk, 1).unwrap();

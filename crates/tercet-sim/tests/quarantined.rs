@@ -11,7 +11,7 @@ use tercet_replica::gate::GateChange;
 use tercet_replica::prepare::prepare;
 use tercet_sim::swarm::Watch;
 use tercet_sim::{Answer, OpId, World, WorldConfig};
-use tercet_wal::{CrashSurvival, HardState};
+use tercet_wal::{CrashSurvival, StoredHardState};
 
 const WIPES: [Wipe; 3] = [Wipe::Directory, Wipe::Log, Wipe::Identity];
 
@@ -177,7 +177,7 @@ fn dying_while_the_old_log_is_set_aside() {
         // The node had a higher term than the others, and had voted for itself.
         let term = world.status(id).unwrap().hard_state.term.0 + 5;
         world.crash(id, CrashSurvival::None);
-        let hard_state = HardState { term, vote: Some(id.slot()) };
+        let hard_state = StoredHardState { term, vote: Some(id.slot()) };
         let (had, options) = (identity(&mut world, id).unwrap(), world.config().wal());
         prepare(world.disk(id), &had, hard_state, &[], options).unwrap();
         wipe(&mut world, id, Wipe::Identity);

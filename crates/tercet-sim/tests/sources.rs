@@ -1,11 +1,11 @@
 //! The two parsers of what an import fetches, on generated logs of Kafka.
 
 use bytes::Bytes;
-use tercet_kafka::import::{Committed, split_batch};
+use tercet_kafka::import::{CommittedRecords, split_batch};
 use tercet_raft::Random;
 use tercet_sim::source::{LIMITS, Source};
 use tercet_streams::ImportedBatch;
-use tercet_streams::format::kafka::Head;
+use tercet_streams::format::kafka::BatchHead;
 
 use crate::support::for_seeds;
 
@@ -47,10 +47,11 @@ fn a_damaged_batch_is_refused_or_has_the_records_that_it_states() {
             let (mut bytes, at) = (sound.to_vec(), below(random, sound.len()));
             bytes[at] ^= [1 << random.below(8), 0x7f, 0xff][below(random, 3)];
             // With a right checksum, the damage reaches the code behind it.
-            let head = Head::of(&bytes).filter(|_| random.chance(80));
+            let head = BatchHead::of(&bytes).filter(|_| random.chance(80));
             head.inspect(|head| head.seal(&mut bytes));
             let (bytes, from) = (Bytes::from(bytes), offsets.start + random.below(3));
-            let mut found = Committed::of(bytes.clone(), from, u64::MAX, &[(0, i64::MAX), (1, -1)]);
+            let mut found =
+                CommittedRecords::of(bytes.clone(), from, u64::MAX, &[(0, i64::MAX), (1, -1)]);
             // The checksum begins after the offset, the length and the leader's epoch.
             assert!(head.is_some() || at < 16 || found.next_offset == from, "byte {at}");
             for bytes in [bytes, split_batch(&mut found.batches).2] {

@@ -6,7 +6,7 @@ use tercet_replica::{
     UpgradeError, VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions, meta_of,
 };
 use tercet_sim::{Answer, World, WorldConfig};
-use tercet_wal::{Batch, CrashSurvival, Entry, EntryHeader, MemDisk, Wal};
+use tercet_wal::{CrashSurvival, Entry, EntryHeader, MemDisk, Wal, WalBatch};
 
 use crate::support::{
     Wipe, await_answer, await_leader, converged, for_seeds, formed, identity, node, restart_wiped,
@@ -210,7 +210,7 @@ fn an_unknown_entry_in_the_log_stops_the_start() {
         let (mut disk, EntryHeader { index, kind, .. }) =
             (disk.after_crash(CrashSurvival::All), entry.header);
         let (mut wal, _) = Wal::open(&mut disk, config.wal.clone()).unwrap();
-        wal.stage(Batch { entries: vec![entry], ..Batch::default() });
+        wal.stage(WalBatch { entries: vec![entry], ..WalBatch::default() });
         wal.commit(&mut disk).unwrap();
         let error =
             Replica::open(disk.clone(), config.clone(), None, &mut || 9, Time(0)).unwrap_err();

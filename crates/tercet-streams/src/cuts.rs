@@ -1,5 +1,5 @@
 //! Finds where a trim cuts a stream. Clients and retention name a number, an age or a size, such as "keep the
-//! last hour". Each becomes [`Bounds`], and the cut is at the first batch that reaches them.
+//! last hour". Each becomes [`LookupBounds`], and the cut is at the first batch that reaches them.
 //!
 //! ```text
 //!  entries   ├─ plain ─┼──── applied ────┼─ not applied yet ─┤
@@ -9,8 +9,8 @@
 use tercet_wal::{Disk, DiskFile, EntryHeader, Wal};
 
 use crate::catalog::{Catalog, Cut, Extent};
-use crate::format::{Body, Span, millis};
-use crate::index::{Bounds, Index};
+use crate::format::{EntryBody, Span, millis};
+use crate::index::{LookupBounds, StreamIndex};
 use crate::{DEFAULT_ID, Isolation, Reading, Start, Streams, TrimTo};
 
 /// The headers of a log's entries. A test can supply them without a disk.
@@ -57,10 +57,14 @@ impl<D: Disk> LogHeaders for Wal<D> {
 pub(crate) struct Unknown;
 
 /// The first batch that reaches some bounds, if there is one.
-pub(crate) type Found = Result<Option<Span>, Unknown>;
+pub(crate) type FoundBatch = Result<Option<Span>, Unknown>;
 
 /// Searches the plain entries that the catalog has seen.
-pub(crate) fn find_plain(catalog: &Catalog, log: &dyn LogHeaders, bounds: Bounds) -> Found {
+pub(crate) fn find_plain(
+    catalog: &Catalog,
+    log: &dyn LogHeaders,
+    bounds: LookupBounds,
+) -> FoundBatch {
     let last = catalog.index().min(catalog.since.unwrap_or(u64::MAX));
     let (mut low, mut high, mut found) = (log.first_index(), last + 1, None);
     while bounds.stream == DEFAULT_ID && low < high {
@@ -86,7 +90,7 @@ pub(crate) fn earliest(a: Option<Span>, b: Option<Span>) -> Option<Span> {
 }
 
 /// Returns the cut for the first batch that reaches the bounds. Without one, all records go.
-pub(crate) fn cut_at(span: Option<Span>, bounds: Bounds, extent: &Extent) -> Cut {
+pub(crate) fn cut_at(span: Option<Span>, bounds: LookupBounds, extent: &Extent) -> Cut {
     // The entries that a head's catalog has seen are indexed unchecked, so a row may lie outside.
     let is_inside =
         |span: &Span| span.next_seq() <= extent.next_seq && span.bytes_before <= extent.total_bytes;
@@ -103,12 +107,12 @@ pub(crate) fn cut_at(span: Option<Span>, bounds: Bounds, extent: &Extent) -> Cut
 pub(crate) struct Batches<'a, F> {
     pub(crate) catalog: &'a Catalog,
     /// `None` while the node lacks entries that its catalog has seen.
-    pub(crate) index: Option<&'a Index<F>>,
+    pub(crate) index: Option<&'a StreamIndex<F>>,
 }
 
 impl<F: DiskFile> Batches<'_, F> {
     /// Searches the batches that the catalog has seen.
-    pub(crate) fn find_applied(&self, log: &dyn LogHeaders, bounds: Bounds) -> Found {
+    pub(crate) fn find_applied(&self, log: &dyn LogHeaders, bounds: LookupBounds) -> FoundBatch {
         let (index, plain) = (self.index.ok_or(Unknown)?, find_plain(self.catalog, log, bounds)?);
         if self.catalog.is_plain() {
             return Ok(plain);
@@ -140,7 +144,8 @@ impl<F: DiskFile> Batches<'_, F> {
         if seq <= extent.cut.first_seq && log_ms <= extent.cut.oldest_ms {
             return Ok(extent.cut);
         }
-        let bounds = Bounds { stream, seq: seq.max(extent.cut.first_seq), log_ms, bytes_before: 0 };
+        let bounds =
+            LookupBounds { stream, seq: seq.max(extent.cut.first_seq), log_ms, bytes_before: 0 };
         let mut span = self.find_applied(wal, bounds)?;
         if span.is_none() {
             let next = self.catalog.index() + 1;
@@ -148,7 +153,7 @@ impl<F: DiskFile> Batches<'_, F> {
             if next + entries.len() as u64 <= wal.last_index() {
                 return Err(Unknown);
             }
-            let batches = entries.iter().filter_map(Body::of).flat_map(Body::new_batches);
+            let batches = entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
             span = batches.map(|batch| batch.span).find(|span| bounds.are_reached(span));
         }
         Ok(cut_at(span, bounds, extent))

@@ -20,7 +20,7 @@ use crate::leader::census::CensusJob;
 use crate::leader::compactor::Pass;
 use crate::leader::counts::CountJob;
 use crate::leader::expiry::ExpiryJob;
-use crate::{Failure, Lead, Proposal, Streams};
+use crate::{Lead, MachineFailure, Proposal, Streams};
 
 /// The most bytes and entries that one job reads. The driver handles them in one piece.
 pub(crate) const SLICE: (u64, u64) = (2 << 20, 8192);
@@ -31,23 +31,23 @@ const DELETION_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_mins(1));
 
 /// The kinds of jobs, in the order of their turns. The catalog has several, because all readers wait for it.
-const TURNS: [Turn; 11] = [
-    Turn::Load(Purpose::Catalog),
-    Turn::Load(Purpose::Catalog),
-    Turn::Load(Purpose::Catalog),
-    Turn::Load(Purpose::Catalog),
-    Turn::Index,
-    Turn::Load(Purpose::Gap),
-    Turn::Expiry,
-    Turn::Count,
-    Turn::Census,
-    Turn::Load(Purpose::Cleaning),
-    Turn::Compaction,
+const TURNS: [JobTurn; 11] = [
+    JobTurn::Load(LoadPurpose::Catalog),
+    JobTurn::Load(LoadPurpose::Catalog),
+    JobTurn::Load(LoadPurpose::Catalog),
+    JobTurn::Load(LoadPurpose::Catalog),
+    JobTurn::Index,
+    JobTurn::Load(LoadPurpose::Gap),
+    JobTurn::Expiry,
+    JobTurn::Count,
+    JobTurn::Census,
+    JobTurn::Load(LoadPurpose::Cleaning),
+    JobTurn::Compaction,
 ];
 
 #[derive(Clone, Copy, Debug)]
-enum Turn {
-    Load(Purpose),
+enum JobTurn {
+    Load(LoadPurpose),
     Index,
     Expiry,
     Count,
@@ -57,7 +57,7 @@ enum Turn {
 
 /// Who needs the entries that a job reads.
 #[derive(Clone, Copy, Debug)]
-enum Purpose {
+enum LoadPurpose {
     Catalog,
     Gap,
     Cleaning,
@@ -95,12 +95,12 @@ impl EarlyCheckpoint {
 
 /// A job from [`Streams::begin_job`]. Run it on any thread, and pass it to [`Streams::end_job`].
 #[derive(Debug)]
-pub struct Job<F>(Work<F>);
+pub struct StreamsJob<F>(JobWork<F>);
 
 #[derive(Debug)]
-enum Work<F> {
+enum JobWork<F> {
     Load {
-        purpose: Purpose,
+        purpose: LoadPurpose,
         parts: Vec<Result<StoredEntries<F>, WalError>>,
         read: Result<Vec<Entry>, WalError>,
     },
@@ -111,16 +111,16 @@ enum Work<F> {
     Compaction(Box<Pass<F>>),
 }
 
-impl<F: DiskFile> Job<F> {
+impl<F: DiskFile> StreamsJob<F> {
     /// Does the job in the node's directory.
     pub fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
         match &mut self.0 {
-            Work::Load { parts, read, .. } => *read = load(std::mem::take(parts)),
-            Work::Index(job) => job.run(disk),
-            Work::Expiry(job) => job.run(),
-            Work::Count(job) => job.run(),
-            Work::Census(job) => job.run(),
-            Work::Compaction(pass) => pass.run(disk),
+            JobWork::Load { parts, read, .. } => *read = load(std::mem::take(parts)),
+            JobWork::Index(job) => job.run(disk),
+            JobWork::Expiry(job) => job.run(),
+            JobWork::Count(job) => job.run(),
+            JobWork::Census(job) => job.run(),
+            JobWork::Compaction(pass) => pass.run(disk),
         }
     }
 }
@@ -160,38 +160,42 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         now: Duration,
         lead: Option<Lead>,
-    ) -> Option<Job<F>> {
+    ) -> Option<StreamsJob<F>> {
         self.keep_leader(lead.map(|lead| lead.term));
         let turns = (self.schedule.turn..).map(|turn| turn % TURNS.len());
         turns.take(if self.has_catalog() { TURNS.len() } else { 0 }).find_map(|turn| {
             let work = match TURNS[turn] {
-                Turn::Load(purpose) => self.plan_load(wal, purpose)?,
-                Turn::Index if self.schedule.failure.as_ref().is_some_and(|it| now < it.1) => {
+                JobTurn::Load(purpose) => self.plan_load(wal, purpose)?,
+                JobTurn::Index if self.schedule.failure.as_ref().is_some_and(|it| now < it.1) => {
                     return None;
                 }
-                Turn::Index => {
+                JobTurn::Index => {
                     let job = self.index.begin_job(wal.spare_bytes());
                     // A checkpoint that failed is not written again, so no success may follow.
                     self.schedule.failure.take_if(|_| job.is_none());
-                    Work::Index(job?)
+                    JobWork::Index(job?)
                 }
-                Turn::Expiry => Work::Expiry(self.leader.as_mut()?.expiry.take_job()?),
-                Turn::Count => Work::Count(self.begin_count_job(wal, now)?),
-                Turn::Census => Work::Census(self.leader.as_mut()?.census.take_job()?),
-                Turn::Compaction => Work::Compaction(self.begin_compaction_job(wal, now)?),
+                JobTurn::Expiry => JobWork::Expiry(self.leader.as_mut()?.expiry.take_job()?),
+                JobTurn::Count => JobWork::Count(self.begin_count_job(wal, now)?),
+                JobTurn::Census => JobWork::Census(self.leader.as_mut()?.census.take_job()?),
+                JobTurn::Compaction => JobWork::Compaction(self.begin_compaction_job(wal, now)?),
             };
             self.schedule.turn = turn + 1;
-            Some(Job(work))
+            Some(StreamsJob(work))
         })
     }
 
     /// Plans to read the next applied entries for a purpose, unless the first one waits for its repair.
-    fn plan_load<D: Disk<File = F>>(&self, wal: &Wal<D>, purpose: Purpose) -> Option<Work<F>> {
+    fn plan_load<D: Disk<File = F>>(
+        &self,
+        wal: &Wal<D>,
+        purpose: LoadPurpose,
+    ) -> Option<JobWork<F>> {
         let (first, last) = match purpose {
-            Purpose::Catalog => (self.catalog.index + 1, self.applied),
-            Purpose::Gap if self.index.is_congested() => return None,
-            Purpose::Gap => self.index.gap().map(|gap| (gap.start, gap.end - 1))?,
-            Purpose::Cleaning => {
+            LoadPurpose::Catalog => (self.catalog.index + 1, self.applied),
+            LoadPurpose::Gap if self.index.is_congested() => return None,
+            LoadPurpose::Gap => self.index.gap().map(|gap| (gap.start, gap.end - 1))?,
+            LoadPurpose::Cleaning => {
                 self.leader.as_ref()?.cleaner.next_slice(&self.catalog, wal.first_index())?
             }
         };
@@ -206,61 +210,61 @@ impl<F: DiskFile> Streams<F> {
             (next, left) = (next + count, left.saturating_sub(bytes));
             parts.push(part);
         }
-        Some(Work::Load { purpose, parts, read: Ok(Vec::new()) })
+        Some(JobWork::Load { purpose, parts, read: Ok(Vec::new()) })
     }
 
     /// Takes the result of a job, and returns what a leader proposes because of it.
     ///
     /// # Errors
-    /// Returns a [`Failure`] if the job has read an entry that cannot be used.
+    /// Returns a [`MachineFailure`] if the job has read an entry that cannot be used.
     pub fn end_job<D: Disk<File = F>>(
         &mut self,
         wal: &Wal<D>,
         now: Duration,
         lead: Option<Lead>,
-        job: Job<F>,
-    ) -> Result<Vec<Proposal>, Failure> {
+        job: StreamsJob<F>,
+    ) -> Result<Vec<Proposal>, MachineFailure> {
         self.keep_leader(lead.map(|lead| lead.term));
         match job.0 {
             _ if !self.has_catalog() => {}
-            Work::Load { purpose, read, .. } => {
+            JobWork::Load { purpose, read, .. } => {
                 let entries = read?;
                 entries.iter().try_for_each(check_kind)?;
                 let bytes = entries.iter().map(|it| it.frame.len() as u64).sum();
                 match (purpose, &mut self.leader) {
-                    (Purpose::Catalog, leader) => {
+                    (LoadPurpose::Catalog, leader) => {
                         leader.iter_mut().for_each(|it| it.throttle.note_catalog(bytes));
                         self.take(wal, &entries)?;
                     }
-                    (Purpose::Gap, _) => {
+                    (LoadPurpose::Gap, _) => {
                         for (entry, place) in entries.iter().zip(places_of(wal, &entries)?) {
                             self.index.fill(entry, place, wal.segment_bytes());
                         }
                     }
-                    (Purpose::Cleaning, Some(leader)) => {
+                    (LoadPurpose::Cleaning, Some(leader)) => {
                         leader.throttle.note_cleaning(bytes);
                         return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), &entries));
                     }
-                    (Purpose::Cleaning, None) => {}
+                    (LoadPurpose::Cleaning, None) => {}
                 }
             }
-            Work::Index(job) => {
+            JobWork::Index(job) => {
                 let failure = self.index.end_job(job).err();
                 self.schedule.failure = failure.map(|error| (error.to_string(), now + BACKOFF));
             }
-            Work::Expiry(job) => {
+            JobWork::Expiry(job) => {
                 return Ok(Vec::from_iter(lead.and_then(|it| self.expire(wal, &it, job))));
             }
-            Work::Count(job) => {
+            JobWork::Count(job) => {
                 if let Some(leader) = &mut self.leader {
                     leader.expiry.counts.end_job(job);
                 }
             }
-            Work::Compaction(pass) => {
+            JobWork::Compaction(pass) => {
                 let Some(lead) = lead else { return Ok(Vec::new()) };
                 return self.end_compaction_job(wal, now, &lead, pass).map(Vec::from_iter);
             }
-            Work::Census(job) => {
+            JobWork::Census(job) => {
                 if let Some(leader) = &mut self.leader {
                     leader.census.end_job(now, job);
                 }
@@ -303,13 +307,13 @@ impl<F: DiskFile> Streams<F> {
     /// Reads a log that is all committed, and stores the index and the checkpoint, on the calling thread.
     ///
     /// # Errors
-    /// Returns a [`Failure`] if an entry cannot be used. A file that cannot be written is made by the first start.
+    /// Returns a [`MachineFailure`] if an entry cannot be used. A file that cannot be written is made by the first start.
     pub fn index_all<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
         wal: &Wal<D>,
         next_seq: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), MachineFailure> {
         if !self.has_catalog() || wal.last_index() <= self.applied {
             return Ok(());
         }

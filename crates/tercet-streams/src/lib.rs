@@ -41,7 +41,7 @@
 //!            decide(request), plan(view)                         Proposal: an entry, or a trim
 //! ```
 //! The crate knows no role of Raft, no waiting client, no socket and no clock. It only reads the log.
-//! Whatever waits for the disk is a [`Job`], which the caller may run on any thread.
+//! Whatever waits for the disk is a [`StreamsJob`], which the caller may run on any thread.
 //!
 //! # What must stay true
 //! 1. The catalog is a function of the log. An entry that does not fit it stops the node
@@ -72,20 +72,20 @@ pub use format::kafka::{
 };
 pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
-pub use jobs::Job;
+pub use jobs::StreamsJob;
 pub use leader::{
-    Backlog, CleaningStatus, Followers, Hold, KEYS_MAX, LEASE_GRACE, Lead, NewEntry, NodeView,
-    Obstacle, Origin, PassReport, Proposal, Refusal, Write,
+    Backlog, CleaningStatus, Followers, Hold, KEYS_MAX, LEASE_GRACE, Lead, NewEntry, NoEntry,
+    NodeView, Obstacle, Origin, PassReport, Proposal, StreamWrite,
 };
-pub use machine::{Failure, Streams, Ticked};
+pub use machine::{MachineFailure, Streams, Ticked};
 pub use model::*;
 pub use offline::{
-    EntryEffects, Replay, StreamLoss, batches_of, copied_values, salvage, swept_groups,
+    CatalogReplay, EntryEffects, StreamLoss, batches_of, copied_values, salvage, swept_groups,
 };
 pub use queues::*;
 pub use read::{
-    AppendTime, EncodedRecords, Encoder, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan,
-    Reading, RecordPage, Start, StoredBatch, Undecoded,
+    AppendTime, EncodedRecords, FoundRecords, Needs, PendingRecords, ReadError, ReadPlan, Reading,
+    RecordEncoder, RecordPage, Start, StoredBatch, Undecoded,
 };
 
 /// The id of the stream `default`.

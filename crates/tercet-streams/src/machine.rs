@@ -20,9 +20,9 @@ use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 use crate::catalog::{Catalog, Touched};
 use crate::cuts::Batches;
 use crate::format::{KIND_CATALOG, millis};
-use crate::index::{Bounds, Index, checkpoint};
+use crate::index::{LookupBounds, StreamIndex, checkpoint};
 use crate::jobs::{SLICE, Schedule};
-use crate::leader::Leader;
+use crate::leader::Leading;
 use crate::leader::account::Account;
 use crate::leader::view::MemberWait;
 use crate::read::bookmarks::Bookmarks;
@@ -33,14 +33,14 @@ use crate::{DEFAULT_ID, Ends, InconsistentEntry, Lead, ReadError, StreamInfo, Un
 #[derive(Debug)]
 pub struct Streams<F> {
     pub(crate) catalog: Catalog,
-    pub(crate) index: Index<F>,
+    pub(crate) index: StreamIndex<F>,
     /// The last applied index.
     pub(crate) applied: u64,
     /// The first record of `default` whose own entry is not trimmed.
     pub(crate) first_seq: u64,
     /// The record of `default` after the applied entries. Their headers say so, even if the catalog is behind.
     pub(crate) next_seq: u64,
-    pub(crate) leader: Option<Leader<F>>,
+    pub(crate) leader: Option<Leading<F>>,
     /// These two outlive a term, so that elections neither repeat a check nor prolong a wait.
     pub(crate) member_wait: MemberWait,
     pub(crate) plain_check_at: Duration,
@@ -58,7 +58,7 @@ pub struct Streams<F> {
 
 /// The reason why the streams cannot follow the log.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum MachineFailure {
     /// The log cannot be read. After [`WalError::Faulty`], the caller repairs the entry and goes on.
     #[error(transparent)]
     Wal(#[from] WalError),
@@ -78,7 +78,7 @@ pub struct Ticked {
     /// Whether the catalog gets an early checkpoint. The caller should store its own, too.
     pub has_checkpoint: bool,
     /// Whether this node leads, and can decide on requests.
-    pub is_ready: Result<bool, Failure>,
+    pub is_ready: Result<bool, MachineFailure>,
 }
 
 impl<F: DiskFile> Streams<F> {
@@ -87,7 +87,7 @@ impl<F: DiskFile> Streams<F> {
     pub fn new(incarnation: u128, base: u64, first_seq: u64) -> Self {
         let catalog = Catalog::plain(base, first_seq);
         Self {
-            index: Index::new(incarnation, base),
+            index: StreamIndex::new(incarnation, base),
             schedule: Schedule::new(&catalog),
             catalog,
             applied: base,
@@ -132,7 +132,7 @@ impl<F: DiskFile> Streams<F> {
     /// Goes on from a catalog with an empty index.
     fn restart(&mut self, catalog: Catalog) {
         let last_plain = catalog.since.map_or(0, |since| since - 1);
-        self.index = Index::new(self.incarnation, catalog.index.max(last_plain));
+        self.index = StreamIndex::new(self.incarnation, catalog.index.max(last_plain));
         (self.schedule, self.leader, self.catalog) = (Schedule::new(&catalog), None, catalog);
     }
 
@@ -160,7 +160,7 @@ impl<F: DiskFile> Streams<F> {
         self.account.note_appended(entry);
         if entry.header.kind == KIND_CATALOG && self.catalog.since.is_none() {
             self.catalog.since = Some(entry.header.index);
-            self.index = Index::new(self.incarnation, entry.header.index - 1);
+            self.index = StreamIndex::new(self.incarnation, entry.header.index - 1);
         }
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == entry.header.term)
         {
@@ -213,13 +213,13 @@ impl<F: DiskFile> Streams<F> {
     /// Records that the entries up to `last` are committed and durable, and that `next_seq` follows them.
     ///
     /// # Errors
-    /// Returns a [`Failure`] after which the node must stop.
+    /// Returns a [`MachineFailure`] after which the node must stop.
     pub fn apply<D: Disk>(
         &mut self,
         wal: &Wal<D>,
         last: u64,
         next_seq: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), MachineFailure> {
         assert!(last > self.applied, "entry {last} is applied once");
         (self.applied, self.next_seq) = (last, next_seq);
         if self.catalog.is_plain() && self.catalog.index < last {
@@ -238,7 +238,11 @@ impl<F: DiskFile> Streams<F> {
     }
 
     /// Applies those of these consecutive entries that the catalog waits for.
-    pub(crate) fn take<D: Disk>(&mut self, wal: &Wal<D>, entries: &[Entry]) -> Result<(), Failure> {
+    pub(crate) fn take<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        entries: &[Entry],
+    ) -> Result<(), MachineFailure> {
         for (entry, place) in entries.iter().zip(crate::jobs::places_of(wal, entries)?) {
             if place.index == self.catalog.index + 1 {
                 self.catalog.apply_noting(entry, &mut self.touched)?;
@@ -367,7 +371,7 @@ impl<F: DiskFile> Streams<F> {
     ) -> Result<u64, ReadError> {
         let (catalog, seqs) = (self.complete_catalog()?, self.catalog.default_seqs());
         let log_ms = log_ms.saturating_sub(millis(age));
-        let bounds = Bounds { seq: seqs.start, log_ms, ..Bounds::default() };
+        let bounds = LookupBounds { seq: seqs.start, log_ms, ..LookupBounds::default() };
         let found = Batches { catalog, index: Some(&self.index) }.find_applied(wal, bounds);
         Ok(found.map_err(|_| ReadError::Repairing)?.map_or(seqs.end, |span| span.first_seq))
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use tercet_wal::Entry;
 
-use crate::format::{Body, Span};
+use crate::format::{EntryBody, Span};
 
 /// Consecutive batches of a stream.
 #[derive(Clone, Copy, Debug)]
@@ -28,13 +28,13 @@ impl Runs {
         plain_bytes: u64,
         is_wanted: impl Fn(&Span) -> bool,
     ) {
-        let body = Body::of(entry);
+        let body = EntryBody::of(entry);
         let plain = Some(Span::plain(&entry.header, plain_bytes))
             .filter(|span| body.is_none() && span.count > 0);
         let plain = plain.map(|span| (span, span.next_seq().saturating_mul(plain_bytes)));
         let batches = body
             .into_iter()
-            .flat_map(Body::batches)
+            .flat_map(EntryBody::batches)
             .map(|batch| (batch.span, batch.span.bytes_before.saturating_add(batch.size())));
         for (first, bytes_after) in batches.chain(plain).filter(|(span, _)| is_wanted(span)) {
             self.add(Run { first, next_seq: first.next_seq(), bytes_after });

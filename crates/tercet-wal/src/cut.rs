@@ -9,7 +9,7 @@ use crate::format::{SEAL_OFFSET, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::head::Head;
 use crate::recover::segment_numbers;
 use crate::wal::{
-    Batch, FOLDER, Wal, WalError, WalOptions, io_error, segment_name, to_usize, write_over,
+    FOLDER, Wal, WalBatch, WalError, WalOptions, io_error, segment_name, to_usize, write_over,
 };
 
 /// The size of the entries that are read at a time, in bytes.
@@ -55,7 +55,7 @@ fn cut_entries<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<Option<Str
     while next <= last {
         match wal.read(next, last, READ_BYTES) {
             Err(WalError::Faulty { index, .. }) => {
-                wal.stage(Batch { truncate_from: Some(index), ..Batch::default() });
+                wal.stage(WalBatch { truncate_from: Some(index), ..WalBatch::default() });
                 wal.commit(disk)?;
                 return Ok(Some(format!("entry {index} of {last} is corrupt")));
             }

@@ -26,7 +26,7 @@ const ID_ENTRY: u8 = 2;
 
 /// The current term and the vote, which a node must store before it acts on them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct HardState {
+pub struct StoredHardState {
     /// The latest term that the node has seen.
     pub term: u64,
     /// The slot that the node voted for in that term, from 1; `None` if it has not voted.
@@ -44,7 +44,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) first_frame: u64,
     /// The last index of the log when the segment was begun.
     pub(crate) last_index: u64,
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
 }
 
 /// A mark in a segment that it is complete and that the log continues in the next one. The seal is
@@ -68,7 +68,7 @@ pub(crate) struct FrameHeader {
     pub(crate) seq: u64,
     pub(crate) segment: u32,
     pub(crate) log_id: u16,
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     /// The index from which the log is truncated before the entries of this frame are appended.
     pub(crate) truncate_from: Option<u64>,
     /// The index of the first entry. Without entries, the index after the last entry of the log.
@@ -94,7 +94,7 @@ pub(crate) enum Descriptor {
 pub(crate) struct FrameDescriptor {
     pub(crate) seq: u64,
     pub(crate) offset: u32,
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     pub(crate) truncate_from: Option<u64>,
     pub(crate) first_index: u64,
     pub(crate) body_bytes: u32,
@@ -241,7 +241,7 @@ impl SegmentHeader {
         let vote = vote_of(rest.get_u8());
         rest.advance(1);
         let bytes = rest.get_u64_le();
-        let hard_state = HardState { term, vote };
+        let hard_state = StoredHardState { term, vote };
         Ok(Self { log_id, number, bytes, first_frame, last_index, hard_state })
     }
 }
@@ -310,7 +310,7 @@ impl FrameHeader {
             seq,
             segment,
             log_id,
-            hard_state: HardState { term, vote },
+            hard_state: StoredHardState { term, vote },
             truncate_from: truncates.then_some(truncate_from),
             first_index: rest.get_u64_le(),
             entry_count: rest.get_u32_le(),
@@ -382,7 +382,7 @@ impl Descriptor {
                 let truncate_from = rest.get_u64_le();
                 Some(Self::Frame(FrameDescriptor {
                     seq,
-                    hard_state: HardState { term, vote },
+                    hard_state: StoredHardState { term, vote },
                     truncate_from: cuts.then_some(truncate_from),
                     first_index: rest.get_u64_le(),
                     offset: rest.get_u32_le(),

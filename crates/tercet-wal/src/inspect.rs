@@ -8,9 +8,11 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::entry::Entry;
-use crate::format::{HardState, HeaderError, SEAL_OFFSET, Seal, SegmentHeader};
+use crate::format::{HeaderError, SEAL_OFFSET, Seal, SegmentHeader, StoredHardState};
 use crate::head::{FILE as HEAD_FILE, Head};
-use crate::recover::{FoundEntry, FoundFrame, Next, may_be_unused, read_segment_file, scan_of};
+use crate::recover::{
+    FoundEntry, FoundFrame, NextFrame, may_be_unused, read_segment_file, scan_of,
+};
 use crate::wal::{WalError, io_error};
 
 /// A part of the log, as [`walk`] reports it.
@@ -33,7 +35,7 @@ pub enum InspectedItem {
         /// The index of the last entry before this segment.
         last_index: u64,
         /// The hard state when the segment was begun.
-        hard_state: HardState,
+        hard_state: StoredHardState,
     },
     /// A valid frame. Some of its entries may be corrupt.
     Frame {
@@ -42,7 +44,7 @@ pub enum InspectedItem {
         /// The sequence number of the frame.
         seq: u64,
         /// The hard state after this frame.
-        hard_state: HardState,
+        hard_state: StoredHardState,
         /// The index from which the frame truncates the log.
         truncate_from: Option<u64>,
         /// The intact entries.
@@ -98,7 +100,7 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
     names.sort();
     // The values that the header of the next segment should have.
     let (mut next_frame, mut log_id) = (1, 0);
-    let (mut last_index, mut hard_state) = (0, HardState::default());
+    let (mut last_index, mut hard_state) = (0, StoredHardState::default());
     let mut first_number = 1;
     match std::fs::read(dir.join(HEAD_FILE)).map(|bytes| Head::decode(bytes.into())) {
         Ok(Some((head, first))) => {
@@ -152,14 +154,14 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
                     hard_state,
                 };
                 match scan_of(&header, &bytes, &unreadable).look() {
-                    Next::Frame(_) => {}
-                    Next::End | Next::Torn { .. }
+                    NextFrame::Frame(_) => {}
+                    NextFrame::End | NextFrame::Torn { .. }
                         if may_be_unused(&bytes, position == 0, sealed.is_some()) =>
                     {
                         found(InspectedItem::Unused { name });
                         continue;
                     }
-                    Next::End | Next::Torn { .. } | Next::Corrupt { .. } => {
+                    NextFrame::End | NextFrame::Torn { .. } | NextFrame::Corrupt { .. } => {
                         found(fault(0, "the segment's header is damaged".to_owned()));
                         continue;
                     }
@@ -203,7 +205,7 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
         }
         loop {
             match scan.look() {
-                Next::Frame(frame) => {
+                NextFrame::Frame(frame) => {
                     let entries = entries_of(&frame, &bytes);
                     let bad = frame.entries.iter().filter(|entry| !entry.is_whole);
                     let faulty = bad.map(|entry| (entry.header.index, entry.header.term)).collect();
@@ -222,20 +224,20 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
                         has_ids: frame.has_ids,
                     });
                 }
-                Next::End => break,
-                Next::Torn { .. } if has_other_length => {
+                NextFrame::End => break,
+                NextFrame::Torn { .. } if has_other_length => {
                     found(fault(scan.end, "a frame is damaged in mid-log".to_owned()));
                     break;
                 }
-                Next::Torn { .. } if is_sealed => {
+                NextFrame::Torn { .. } if is_sealed => {
                     unclear = Some((name.clone(), scan.end));
                     break;
                 }
-                Next::Torn { .. } => {
+                NextFrame::Torn { .. } => {
                     found(InspectedItem::TornTail { segment: name.clone(), offset: scan.end });
                     break;
                 }
-                Next::Corrupt { offset, what } => {
+                NextFrame::Corrupt { offset, what } => {
                     found(fault(offset, what));
                     break;
                 }

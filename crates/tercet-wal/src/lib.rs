@@ -46,12 +46,12 @@ pub use entry::{
 pub use entry_range::{EntryRange, StoredEntries};
 #[cfg(unix)]
 pub use file_disk::{FileDisk, OpenDirError, RealFile};
-pub use format::HardState;
+pub use format::StoredHardState;
 pub use head::Head;
 #[cfg(feature = "lab")]
 pub use mem_disk::{CrashSurvival, MemDisk, MemFile};
 pub use wal::{
-    Batch, CompletedWrite, EntryPlace, Extent, FreeSpace, LoadedExtent, LoadedScrub, PendingScrub,
-    PendingSync, PendingWrite, Recovered, Room, SegmentEnd, SegmentFiles, TornEntries, TornTail,
-    Wal, WalError, WalOptions, Written,
+    CompletedWrite, DiskRoom, EntryPlace, EntrySpan, FreeSpace, LoadedExtent, LoadedScrub,
+    PendingScrub, PendingSync, PlannedWrite, RecoveredLog, SegmentEnd, SegmentFiles, TornEntries,
+    TornTail, Wal, WalBatch, WalError, WalOptions, WriteResult,
 };

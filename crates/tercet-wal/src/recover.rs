@@ -30,7 +30,7 @@ use crate::segment_index::{
     EntryLocation, SUMMARY_OFFSET, SegmentContents, SegmentIndex, SparseIndex, cut_lists,
 };
 use crate::wal::{
-    FOLDER, Recovered, Segment, TornEntries, TornTail, Wal, WalError, io_error, segment_name,
+    FOLDER, RecoveredLog, Segment, TornEntries, TornTail, Wal, WalError, io_error, segment_name,
     to_usize, write_over,
 };
 
@@ -55,7 +55,7 @@ pub(crate) struct FoundEntry {
 }
 
 /// The bytes of a segment and the position of the scan through them.
-pub(crate) struct Scan<'a> {
+pub(crate) struct SegmentScan<'a> {
     pub(crate) bytes: &'a [u8],
     /// The ranges that could not be read. They are zeros in `bytes`.
     pub(crate) unreadable: &'a [Range<u64>],
@@ -69,7 +69,7 @@ pub(crate) struct Scan<'a> {
 }
 
 /// The result of a look at the place where the next frame is expected.
-pub(crate) enum Next {
+pub(crate) enum NextFrame {
     /// A valid frame.
     Frame(FoundFrame),
     /// Only zeros: the frames end here.
@@ -104,7 +104,7 @@ const BOTH_DAMAGED: FrameDefect =
 const CONTRADICTION: FrameDefect =
     FrameDefect::Damage("a frame and its identifiers contradict each other");
 
-impl Scan<'_> {
+impl SegmentScan<'_> {
     fn slice(&self, from: u64, to: u64) -> Option<&[u8]> {
         self.bytes.get(usize::try_from(from).ok()?..usize::try_from(to).ok()?)
     }
@@ -141,9 +141,9 @@ impl Scan<'_> {
     }
 
     /// Returns what is at the position of the scan, without moving on.
-    pub(crate) fn look(&self) -> Next {
+    pub(crate) fn look(&self) -> NextFrame {
         let broken = match self.frame() {
-            Ok(frame) => return Next::Frame(frame),
+            Ok(frame) => return NextFrame::Frame(frame),
             Err(broken) => broken,
         };
         if let FrameDefect::Damage(what) = broken {
@@ -153,16 +153,16 @@ impl Scan<'_> {
         // descriptor.
         let rest = self.slice(self.end, self.ids).unwrap_or(&[]);
         let Some(last) = last_nonzero(rest) else {
-            return Next::End;
+            return NextFrame::End;
         };
         if let Some(seq) = self.later(last) {
             return self.corrupt(&format!("a frame is not there, but frame {seq} follows it"));
         }
-        Next::Torn { to: self.end + last as u64 + 1 }
+        NextFrame::Torn { to: self.end + last as u64 + 1 }
     }
 
-    fn corrupt(&self, what: &str) -> Next {
-        Next::Corrupt { offset: self.end, what: what.to_owned() }
+    fn corrupt(&self, what: &str) -> NextFrame {
+        NextFrame::Corrupt { offset: self.end, what: what.to_owned() }
     }
 
     /// Moves the scan to the end of this frame.
@@ -373,8 +373,8 @@ fn is_zero(bytes: &[u8]) -> bool {
 pub(crate) fn open<D: Disk>(
     disk: &mut D,
     mut wal: Wal<D>,
-) -> Result<(Wal<D>, Recovered), WalError> {
-    let mut recovered = Recovered::default();
+) -> Result<(Wal<D>, RecoveredLog), WalError> {
+    let mut recovered = RecoveredLog::default();
     if let Some((head, first)) = Head::load(disk)? {
         // The log begins as the frames before its first segment left it.
         (wal.head, wal.first_segment) = (Some(head), first.number);
@@ -449,14 +449,14 @@ pub(crate) fn open<D: Disk>(
                 // shows that this is the expected segment.
                 let header = header_of_next(&wal, &bytes);
                 match scan_of(&header, &bytes, &unreadable).look() {
-                    Next::Frame(_) => {}
-                    Next::End | Next::Torn { .. }
+                    NextFrame::Frame(_) => {}
+                    NextFrame::End | NextFrame::Torn { .. }
                         if may_be_unused(&bytes, position == 0, !is_zero(&seal)) =>
                     {
                         unused.push(name);
                         continue;
                     }
-                    Next::End | Next::Torn { .. } | Next::Corrupt { .. } => {
+                    NextFrame::End | NextFrame::Torn { .. } | NextFrame::Corrupt { .. } => {
                         return Err(missing_header(&name));
                     }
                 }
@@ -523,17 +523,17 @@ fn is_unused_beginning<D: Disk>(
     (header.number, header.log_id) == (number, wal.options().log_id)
         && header.first_frame == wal.next_frame
         && header.last_index != wal.last_on_disk
-        && matches!(scan_of(header, bytes, unreadable).look(), Next::End)
+        && matches!(scan_of(header, bytes, unreadable).look(), NextFrame::End)
 }
 
 /// Forgets the entries of the first segment that were trimmed.
-fn forget_trimmed<D: Disk>(wal: &mut Wal<D>, recovered: &mut Recovered) -> Result<(), WalError> {
+fn forget_trimmed<D: Disk>(wal: &mut Wal<D>, recovered: &mut RecoveredLog) -> Result<(), WalError> {
     let first = wal.first_index();
     if wal.last_on_disk + 1 < first {
         let what = format!("it ends with entry {}, and begins with {first}", wal.last_on_disk);
         return Err(WalError::Missing { what: format!("the log lacks its beginning: {what}") });
     }
-    let Recovered { runs, marks, .. } = recovered;
+    let RecoveredLog { runs, marks, .. } = recovered;
     // The last run that begins at or before the first entry also has that entry.
     let before = runs.partition_point(|(_, from)| *from <= first);
     runs.drain(..before.saturating_sub(1));
@@ -550,7 +550,7 @@ fn forget_trimmed<D: Disk>(wal: &mut Wal<D>, recovered: &mut Recovered) -> Resul
 /// The segment need not be read then.
 fn summary_of<D: Disk>(
     wal: &Wal<D>,
-    recovered: &Recovered,
+    recovered: &RecoveredLog,
     number: u32,
     file: &D::File,
 ) -> Option<(SegmentHeader, SegmentIndex)> {
@@ -576,7 +576,7 @@ fn summary_of<D: Disk>(
 /// Adds a segment with the content that its summary describes.
 fn adopt<D: Disk>(
     wal: &mut Wal<D>,
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredLog,
     header: &SegmentHeader,
     summary: SegmentIndex,
     file: D::File,
@@ -599,7 +599,7 @@ fn adopt<D: Disk>(
 }
 
 /// Truncates the log read so far from the index `from`.
-fn cut<D: Disk>(wal: &mut Wal<D>, recovered: &mut Recovered, from: u64) {
+fn cut<D: Disk>(wal: &mut Wal<D>, recovered: &mut RecoveredLog, from: u64) {
     wal.cut(from);
     wal.faulty.split_off(&from);
     cut_lists(&mut recovered.runs, &mut recovered.marks, from);
@@ -639,7 +639,7 @@ pub(crate) fn scan_sealed<F: DiskFile>(
     if (bytes.len() as u64) < segment.bytes {
         return Err(WalError::Lost { path: segment.name.clone() });
     }
-    let mut scan = Scan {
+    let mut scan = SegmentScan {
         bytes: &bytes,
         unreadable: &unreadable,
         number: segment.number,
@@ -652,9 +652,9 @@ pub(crate) fn scan_sealed<F: DiskFile>(
     let mut repairs = Vec::new();
     while scan.end < segment.end {
         let frame = match scan.look() {
-            Next::Frame(frame) => frame,
-            Next::Corrupt { offset, what } => return Err(corrupt(offset, what)),
-            Next::End | Next::Torn { .. } => {
+            NextFrame::Frame(frame) => frame,
+            NextFrame::Corrupt { offset, what } => return Err(corrupt(offset, what)),
+            NextFrame::End | NextFrame::Torn { .. } => {
                 let what = "a frame is missing, but the segment continues".to_owned();
                 return Err(corrupt(scan.end, what));
             }
@@ -705,7 +705,7 @@ fn frame_repairs(frame: &FoundFrame, ids: u64) -> Rewrites {
         repairs.push((frame.offset, frame.header.encode().to_vec()));
     }
     if !frame.has_ids {
-        let found = Scan::expected_ids(frame);
+        let found = SegmentScan::expected_ids(frame);
         repairs.push((ids, found.iter().rev().flat_map(Descriptor::encode).collect()));
     }
     repairs
@@ -770,8 +770,8 @@ pub(crate) fn scan_of<'a>(
     header: &SegmentHeader,
     bytes: &'a [u8],
     unreadable: &'a [Range<u64>],
-) -> Scan<'a> {
-    Scan {
+) -> SegmentScan<'a> {
+    SegmentScan {
         bytes,
         unreadable,
         number: header.number,
@@ -801,7 +801,7 @@ pub(crate) fn segment_numbers<D: Disk>(disk: &mut D) -> Result<Vec<u32>, WalErro
 
 fn read_segment<D: Disk>(
     wal: &mut Wal<D>,
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredLog,
     repairs: &mut Vec<PendingRepair>,
     header: SegmentHeader,
     file: D::File,
@@ -841,7 +841,7 @@ fn read_segment<D: Disk>(
     let segment = wal.segments.len() - 1;
     loop {
         match scan.look() {
-            Next::Frame(frame) => {
+            NextFrame::Frame(frame) => {
                 apply(wal, recovered, &frame, scan.ids)
                     .map_err(|what| corrupt(frame.offset, what))?;
                 recovered.torn_entries = scan.torn_entries(&frame);
@@ -850,8 +850,8 @@ fn read_segment<D: Disk>(
                     repairs.push(PendingRepair { segment, offset, bytes });
                 }
             }
-            Next::End => break,
-            Next::Torn { to } => {
+            NextFrame::End => break,
+            NextFrame::Torn { to } => {
                 // Overwrite the interrupted write with zeros. Otherwise its remains could be
                 // mistaken for a part of a later frame.
                 let (offset, length) = (scan.end, to - scan.end);
@@ -862,7 +862,7 @@ fn read_segment<D: Disk>(
                     Some(TornTail { segment: name.clone(), offset, bytes: length });
                 break;
             }
-            Next::Corrupt { offset, what } => return Err(corrupt(offset, what)),
+            NextFrame::Corrupt { offset, what } => return Err(corrupt(offset, what)),
         }
     }
     wal.next_frame = scan.next_frame;
@@ -875,7 +875,7 @@ fn read_segment<D: Disk>(
 /// this frame.
 fn apply<D: Disk>(
     wal: &mut Wal<D>,
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredLog,
     frame: &FoundFrame,
     ids: u64,
 ) -> Result<(), String> {

@@ -21,8 +21,8 @@ use bytes::{Buf, BufMut};
 
 use crate::entry::{ENTRY_BODY_BYTES_MAX, EntryHeader};
 use crate::format::{
-    Descriptor, FRAME_HEADER_BYTES, FrameDescriptor, HardState, ID_BYTES, SEGMENT_HEADER_BYTES,
-    Seal, SegmentHeader,
+    Descriptor, FRAME_HEADER_BYTES, FrameDescriptor, ID_BYTES, SEGMENT_HEADER_BYTES, Seal,
+    SegmentHeader, StoredHardState,
 };
 
 /// The offset of a summary. It is in other sectors than the header and the seal.
@@ -174,7 +174,7 @@ pub(crate) struct SegmentIndex {
     pub(crate) segment: u32,
     pub(crate) log_id: u16,
     /// The hard state after the segment's last frame.
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     /// The sequence number of the next segment's first frame.
     pub(crate) next_frame: u64,
     /// The offset at which the frames end.
@@ -192,7 +192,7 @@ impl SegmentIndex {
     pub(crate) fn of(
         segment: u32,
         log_id: u16,
-        hard_state: HardState,
+        hard_state: StoredHardState,
         next_frame: u64,
         (end, ids): (u64, u64),
         contents: &SegmentContents,
@@ -285,7 +285,7 @@ impl SegmentIndex {
         let marks = (0..marks).map(|_| (rest.get_u64_le(), rest.get_u8())).collect();
         let at = (0..points).map(|_| (rest.get_u32_le(), rest.get_u32_le())).collect();
         let points = SparseIndex { first, count, step: step.max(1), at };
-        let hard_state = HardState { term, vote: (vote != 0).then_some(vote) };
+        let hard_state = StoredHardState { term, vote: (vote != 0).then_some(vote) };
         Some(Self { segment, log_id, hard_state, next_frame, end, ids, runs, marks, points })
     }
 

@@ -3,7 +3,7 @@
 
 use crate::support::made::{FRAME_HEADER, ID, Made, two_segments};
 use crate::support::{append, crc_by_bits, disk_of, entry, image, segment, small, state};
-use tercet_wal::{Batch, Wal, WalError};
+use tercet_wal::{Wal, WalBatch, WalError};
 
 /// Asserts that a log with these files is refused because of corruption at this offset, and that
 /// the files stay unchanged.
@@ -24,8 +24,8 @@ fn assert_corrupt(files: &crate::support::Image, number: u32, at: usize, words: 
 #[test]
 fn a_whole_frame_that_cannot_follow() {
     let mut made = Made::new();
-    made.write(Batch { entries: vec![entry(5, 1, b"a"), entry(5, 2, b"b")], ..state(5, 1) });
-    made.write(Batch { truncate_from: Some(2), ..append(vec![entry(5, 2, b"c")]) });
+    made.write(WalBatch { entries: vec![entry(5, 1, b"a"), entry(5, 2, b"b")], ..state(5, 1) });
+    made.write(WalBatch { truncate_from: Some(2), ..append(vec![entry(5, 2, b"c")]) });
     let frame = made.last();
     // Changes fields of the frame's header, given as (offset, value), and the index of the entry
     // after it.

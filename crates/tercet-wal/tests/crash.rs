@@ -7,13 +7,15 @@ use std::ops::Range;
 
 use crate::support::made::parts_of;
 use crate::support::{Image, Model, Rng, append, entry, image, open_all, open_known, small, state};
-use tercet_wal::{Batch, CrashSurvival, Disk as _, DiskFile as _, Entry, MemDisk, Wal, WalError};
+use tercet_wal::{
+    CrashSurvival, Disk as _, DiskFile as _, Entry, MemDisk, Wal, WalBatch, WalError,
+};
 
 /// One step of a workload.
 #[derive(Clone, Debug)]
 enum Op {
     /// Stages these batches in order and writes them as one frame.
-    Commit(Vec<Batch>),
+    Commit(Vec<WalBatch>),
     /// Restarts the process without a crash of the machine.
     Reopen,
 }
@@ -33,7 +35,7 @@ fn script(seed: u64) -> Vec<Op> {
         }
         let mut batches = Vec::new();
         for _ in 0..=rng.below(3) {
-            let mut batch = Batch::default();
+            let mut batch = WalBatch::default();
             if rng.one_in(3) || model.hard_state.term == 0 {
                 let term = model.hard_state.term + 1;
                 batch.hard_state = state(term, u8::try_from(rng.below(4)).unwrap()).hard_state;
@@ -236,7 +238,7 @@ fn go_on(mut wal: Wal<MemDisk>, disk: MemDisk, model: &Model, faulty: &[u64], la
     assert_eq!(wal.repair(&model.entries).unwrap(), faulty, "{label}");
     if let Some(first) = faulty.first() {
         let mut model = model.clone();
-        let batch = Batch { truncate_from: Some(*first), ..Batch::default() };
+        let batch = WalBatch { truncate_from: Some(*first), ..WalBatch::default() };
         model.apply(&batch);
         crate::support::write(&mut cut, &mut again, batch);
         assert_eq!(cut.faulty().next(), None, "{label}: nothing is left of what was cut");
@@ -245,7 +247,7 @@ fn go_on(mut wal: Wal<MemDisk>, disk: MemDisk, model: &Model, faulty: &[u64], la
     }
     let mut disk = disk;
     let next = append(vec![entry(model.hard_state.term + 1, model.last() + 1, b"afterwards")]);
-    let batch = Batch { hard_state: state(model.hard_state.term + 1, 2).hard_state, ..next };
+    let batch = WalBatch { hard_state: state(model.hard_state.term + 1, 2).hard_state, ..next };
     model.apply(&batch);
     crate::support::write(&mut wal, &mut disk, batch);
     let mut again = disk.after_crash(CrashSurvival::None);
@@ -358,10 +360,10 @@ fn a_cut_that_begins_a_segment_is_recovered() {
         crate::support::write(&mut wal, &mut disk, batch);
     }
     let before = image(&disk).len();
-    let batch = Batch {
+    let batch = WalBatch {
         truncate_from: Some(2),
         entries: vec![entry(2, 2, &[8; 60_000])],
-        ..Batch::default()
+        ..WalBatch::default()
     };
     model.apply(&batch);
     crate::support::write(&mut wal, &mut disk, batch);
@@ -378,7 +380,7 @@ fn what_is_found_in_memory_only_is_made_durable() {
     let mut wal = Wal::create(&mut disk, small()).unwrap();
     let mut model = Model::default();
     crate::support::write(&mut wal, &mut disk, state(1, 1));
-    let batch = Batch { entries: vec![entry(1, 1, b"in memory")], ..state(1, 1) };
+    let batch = WalBatch { entries: vec![entry(1, 1, b"in memory")], ..state(1, 1) };
     model.apply(&batch);
     wal.stage(batch);
     // The machine stops after the two writes and before their sync.
@@ -399,7 +401,7 @@ fn a_sync_that_failed_is_not_made_good_by_another() {
     let mut disk = MemDisk::new();
     let mut wal = Wal::create(&mut disk, small()).unwrap();
     crate::support::write(&mut wal, &mut disk, state(1, 1));
-    wal.stage(Batch { entries: vec![entry(1, 1, b"looks clean")], ..state(1, 1) });
+    wal.stage(WalBatch { entries: vec![entry(1, 1, b"looks clean")], ..state(1, 1) });
     disk.fail_sync(1);
     assert!(matches!(wal.commit(&mut disk), Err(WalError::Io { op: "sync", .. })));
     disk.open("wal/00000001.seg").unwrap().unwrap().sync().unwrap();

@@ -9,7 +9,7 @@ use crate::support::{
 };
 use proptest::prelude::*;
 use tercet_wal::inspect::{InspectedItem, walk};
-use tercet_wal::{Batch, Disk, DiskFile, Entry, MemDisk, Wal, WalError};
+use tercet_wal::{Disk, DiskFile, Entry, MemDisk, Wal, WalBatch, WalError};
 
 fn zero(bytes: &mut [u8]) {
     bytes.fill(0);
@@ -281,7 +281,7 @@ fn random_log(rng: &mut Rng) -> Made {
     let mut made = Made::new();
     let (count_max, body_max) = [(3, 20_000), (60, 60), (6, 2_000)][rng.index(3)];
     for _ in 0..5 + rng.below(20) {
-        let mut batch = Batch::default();
+        let mut batch = WalBatch::default();
         if rng.one_in(3) || made.model.hard_state.term == 0 {
             batch = state(made.model.hard_state.term + 1, 1);
         }
@@ -681,7 +681,7 @@ fn an_entry_of_term_0_is_corruption() {
 #[test]
 fn a_frame_that_contradicts_the_log_is_corruption() {
     let mut made = Made::new();
-    made.write(Batch { entries: vec![entry(5, 1, b"a"), entry(5, 2, b"b")], ..state(5, 1) });
+    made.write(WalBatch { entries: vec![entry(5, 1, b"a"), entry(5, 2, b"b")], ..state(5, 1) });
     let before = made.image()[&segment(1)].len();
     made.write(append(vec![entry(5, 3, b"c")]));
     let frame = made.last();

@@ -5,7 +5,7 @@ use crate::support::made::{FRAME_HEADER, HEADER, Made, two_segments};
 use crate::support::{append, crc_by_bits, disk_of, entry, image, segment, small, write};
 use bytes::Bytes;
 use tercet_wal::{
-    Batch, CrashSurvival, ENTRY_BODY_BYTES_MAX, Entry, EntryError, MemDisk, Wal, WalError,
+    CrashSurvival, ENTRY_BODY_BYTES_MAX, Entry, EntryError, MemDisk, Wal, WalBatch, WalError,
 };
 
 /// An unreadable block affects the entries in it and not those that only touch it.
@@ -151,10 +151,10 @@ fn a_body_that_looks_like_a_header_is_a_body() {
 fn a_cut_where_a_term_begins() {
     let mut made = Made::new();
     made.write(append(vec![entry(1, 1, b"a"), entry(1, 2, b"b"), entry(2, 3, b"c")]));
-    made.write(Batch { truncate_from: Some(3), ..append(vec![entry(3, 3, b"d")]) });
+    made.write(WalBatch { truncate_from: Some(3), ..append(vec![entry(3, 3, b"d")]) });
     let (_, recovered) = Wal::open(&mut disk_of(&made.image()), small()).unwrap();
     assert_eq!(recovered.runs, [(1, 1), (3, 3)]);
-    made.write(Batch { truncate_from: Some(1), ..Batch::default() });
+    made.write(WalBatch { truncate_from: Some(1), ..WalBatch::default() });
     let (_, recovered) = Wal::open(&mut disk_of(&made.image()), small()).unwrap();
     assert_eq!((recovered.runs, recovered.last_index), (vec![], 0));
 }

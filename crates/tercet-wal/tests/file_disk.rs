@@ -13,8 +13,8 @@ use std::rc::Rc;
 use crate::support::{Model, Rng, append, entry, open_all, segment, small, state, write};
 use tempfile::TempDir;
 use tercet_wal::{
-    Batch, CrashSurvival, Disk, DiskFile, FileDisk, MemDisk, MemFile, OpenDirError, Room, Wal,
-    WalError, WalOptions,
+    CrashSurvival, Disk, DiskFile, DiskRoom, FileDisk, MemDisk, MemFile, OpenDirError, Wal,
+    WalBatch, WalError, WalOptions,
 };
 
 fn open_dir(dir: &TempDir) -> FileDisk {
@@ -37,7 +37,7 @@ fn write_log<D: Disk>(disk: &mut D) -> (Wal<D>, Model) {
         let from = (term == 4).then_some(3);
         let kept = from.map_or(model.last(), |from| from - 1);
         let entries = (kept + 1..=kept + 3).map(|index| entry(term, index, &rng.bytes(12_000)));
-        let batch = Batch {
+        let batch = WalBatch {
             hard_state: state(term, 1).hard_state,
             new_head: None,
             truncate_from: from,
@@ -575,7 +575,7 @@ fn after_any_failed_change_nothing_more_is_written() {
         for index in 1..=8 {
             // One entry is large, so that its frame needs a larger segment.
             let body = vec![3; if index == 4 { 700_000 } else { 20_000 }];
-            let batch = Batch { entries: vec![entry(index, index, &body)], ..state(index, 1) };
+            let batch = WalBatch { entries: vec![entry(index, index, &body)], ..state(index, 1) };
             let mut next = synced.clone();
             next.apply(&batch);
             wal.stage(batch);
@@ -712,12 +712,12 @@ fn room_is_what_is_left_above_the_reserve() {
     let mut disk = MemDisk::new();
     let options = WalOptions { reserve_bytes: 1000, ..small() };
     let mut wal = Wal::create(&mut disk, options).unwrap();
-    for (free, room) in [(999, Room::Full), (1000, Room::Enough), (0, Room::Full)] {
+    for (free, room) in [(999, DiskRoom::Full), (1000, DiskRoom::Enough), (0, DiskRoom::Full)] {
         disk.set_free_bytes(free);
         assert_eq!(wal.room(&disk), room, "{free} bytes are free");
     }
     wal.set_reserve_bytes(0);
-    assert_eq!(wal.room(&disk), Room::Enough);
+    assert_eq!(wal.room(&disk), DiskRoom::Enough);
     wal.set_reserve_bytes(1);
-    assert_eq!(wal.room(&disk), Room::Full);
+    assert_eq!(wal.room(&disk), DiskRoom::Full);
 }

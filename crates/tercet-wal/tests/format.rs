@@ -7,7 +7,8 @@ use crate::support::{
 use bytes::Bytes;
 use proptest::prelude::*;
 use tercet_wal::{
-    Batch, ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, MemDisk, Wal,
+    ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, MemDisk, Wal,
+    WalBatch,
 };
 
 /// Little-endian numbers of a given width, and raw bytes.
@@ -202,7 +203,7 @@ fn a_log_is_what_the_document_says() {
     let third = [entry(3, 2, &[2; 70_000]), entry(3, 3, b"")];
     write(&mut wal, &mut disk, state(1, 2));
     write(&mut wal, &mut disk, append(first.to_vec()));
-    let cut = Batch {
+    let cut = WalBatch {
         hard_state: state(2, 0).hard_state,
         new_head: None,
         truncate_from: Some(3),
@@ -212,8 +213,8 @@ fn a_log_is_what_the_document_says() {
     // This truncation is staged in several parts, and its frame begins a segment. The log has three
     // entries before it.
     wal.stage(state(3, 1));
-    wal.stage(Batch { truncate_from: Some(3), ..Batch::default() });
-    wal.stage(Batch { truncate_from: Some(2), entries: third.to_vec(), ..Batch::default() });
+    wal.stage(WalBatch { truncate_from: Some(3), ..WalBatch::default() });
+    wal.stage(WalBatch { truncate_from: Some(2), entries: third.to_vec(), ..WalBatch::default() });
     wal.commit(&mut disk).unwrap();
     let frame = |seq, segment, term, vote, truncate_from, first_index, entries| FrameFields {
         seq,

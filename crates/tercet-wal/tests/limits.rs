@@ -7,7 +7,7 @@ use crate::support::made::{FRAME_HEADER, HEADER, ID};
 use crate::support::{
     Model, append, disk_of, entry, image, open_all, segment, small, state, write,
 };
-use tercet_wal::{Batch, Disk, Entry, MemDisk, MemFile, Wal, WalError, WalOptions, Written};
+use tercet_wal::{Disk, Entry, MemDisk, MemFile, Wal, WalBatch, WalError, WalOptions, WriteResult};
 
 /// The length of each entry on disk.
 const FRAME: usize = 200;
@@ -109,7 +109,11 @@ fn the_tail_in_memory_is_as_long_as_it_may_be() {
     assert_eq!(in_memory(&wal, &disk), (11..=20).collect::<Vec<_>>());
     // Truncated entries make room for others.
     let entries = (15..=18).map(even).collect();
-    write(&mut wal, &mut disk, Batch { truncate_from: Some(15), entries, ..Batch::default() });
+    write(
+        &mut wal,
+        &mut disk,
+        WalBatch { truncate_from: Some(15), entries, ..WalBatch::default() },
+    );
     assert_eq!(in_memory(&wal, &disk), (11..=18).collect::<Vec<_>>());
     write(&mut wal, &mut disk, append((19..=20).map(even).collect()));
     assert_eq!(in_memory(&wal, &disk), (11..=20).collect::<Vec<_>>());
@@ -308,10 +312,10 @@ fn no_zeros_are_written_ahead_of_large_frames() {
 
 /// Stages an entry that needs a new segment, and `later` while that is made. Returns the log after
 /// each further write as a power failure would leave it, and whether that write had all that was staged.
-fn stage_while_a_segment_is_made(later: Batch) -> (MemDisk, Vec<(Model, bool)>) {
+fn stage_while_a_segment_is_made(later: WalBatch) -> (MemDisk, Vec<(Model, bool)>) {
     let mut disk = MemDisk::new();
     let mut wal = Wal::create(&mut disk, small()).unwrap();
-    wal.stage(Batch { entries: vec![entry(1, 1, &vec![1; 200_000])], ..state(1, 0) });
+    wal.stage(WalBatch { entries: vec![entry(1, 1, &vec![1; 200_000])], ..state(1, 0) });
     let (mut later, mut steps) = (Some(later), Vec::new());
     while let Some(pending) = wal.begin_write().unwrap() {
         let is_frame = pending.is_frame();
@@ -319,7 +323,7 @@ fn stage_while_a_segment_is_made(later: Batch) -> (MemDisk, Vec<(Model, bool)>) 
             wal.stage(batch);
         }
         let written = wal.end_write(pending.write(&mut disk).sync()).unwrap();
-        assert_eq!(written == Written::Frame, is_frame);
+        assert_eq!(written == WriteResult::Frame, is_frame);
         steps.push((open_all(&mut disk_of(&image(&disk)), small()).unwrap().2, is_frame));
     }
     (disk, steps)
@@ -338,8 +342,8 @@ fn a_new_segment_takes_the_entries_for_which_it_was_made() {
 #[test]
 fn a_new_segment_takes_no_part_of_a_batch() {
     let large = |index| entry(2, index, &vec![2; 200_000]);
-    let of_new_term = Batch { entries: vec![large(2)], ..state(2, 0) };
-    let replacing = Batch { truncate_from: Some(1), ..append(vec![large(1), large(2)]) };
+    let of_new_term = WalBatch { entries: vec![large(2)], ..state(2, 0) };
+    let replacing = WalBatch { truncate_from: Some(1), ..append(vec![large(1), large(2)]) };
     for later in [of_new_term, replacing] {
         let (_, steps) = stage_while_a_segment_is_made(later);
         let (last, before) = steps.split_last().unwrap();
@@ -359,7 +363,11 @@ fn a_large_batch_fills_one_segment_after_the_other() {
     let mut partial_writes = Vec::new();
     while let Some(pending) = wal.begin_write().unwrap() {
         let written = wal.end_write(pending.write(&mut disk).sync()).unwrap();
-        assert_eq!(written == Written::Frame, !wal.is_staged(), "only the last write acknowledges");
+        assert_eq!(
+            written == WriteResult::Frame,
+            !wal.is_staged(),
+            "only the last write acknowledges"
+        );
         partial_writes.push(wal.partial_writes());
     }
     partial_writes.dedup();

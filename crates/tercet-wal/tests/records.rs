@@ -1,7 +1,7 @@
 //! Lookups of records by their sequence numbers, in logs of many segments that were truncated.
 
 use crate::support::{Rng, read_all, small};
-use tercet_wal::{Batch, Entry, EntryHeader, MemDisk, Wal, WalOptions};
+use tercet_wal::{Entry, EntryHeader, MemDisk, Wal, WalBatch, WalOptions};
 
 fn entry(index: u64, first_seq: u64, record_count: u32, body: &[u8]) -> Entry {
     let header = EntryHeader {
@@ -51,7 +51,7 @@ fn every_record_is_found() {
         // The first sequence number of each index, including the next one.
         let mut begins = vec![1];
         for _ in 0..400 {
-            let mut batch = Batch::default();
+            let mut batch = WalBatch::default();
             let last = begins.len() as u64 - 1;
             if last > 0 && rng.one_in(12) {
                 let from = last + 1 - rng.below(last.min(60)).max(1);
@@ -84,7 +84,10 @@ fn neighbouring_records_share_one_search() {
     let mut disk = MemDisk::new();
     let mut wal = Wal::create(&mut disk, WalOptions { tail_bytes: 0, ..small() }).unwrap();
     for index in 1..=3000 {
-        wal.stage(Batch { entries: vec![entry(index, index, 1, b"value")], ..Batch::default() });
+        wal.stage(WalBatch {
+            entries: vec![entry(index, index, 1, b"value")],
+            ..WalBatch::default()
+        });
         wal.commit(&mut disk).unwrap();
     }
     let searches = (1..=1000).filter(|seq| {

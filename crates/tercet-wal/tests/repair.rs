@@ -6,7 +6,7 @@ use crate::support::made::{FRAME_HEADER, HEADER, Made, two_segments};
 use crate::support::{
     Rng, append, disk_of, entry, image, open_known, read_all, segment, small, state, write,
 };
-use tercet_wal::{Batch, CrashSurvival, Entry, MemDisk, Wal, WalError};
+use tercet_wal::{CrashSurvival, Entry, MemDisk, Wal, WalBatch, WalError};
 
 /// Creates a log with many entries in several segments and opens it, so that no entries are in
 /// memory.
@@ -261,7 +261,7 @@ fn a_faulty_entry_is_cut_like_any_other() {
         disk.damage(&name, at + 20, &[1]);
         assert!(wal.note_faulty(index).unwrap());
     }
-    let batch = Batch {
+    let batch = WalBatch {
         hard_state: state(2, 2).hard_state,
         new_head: None,
         truncate_from: Some(70),

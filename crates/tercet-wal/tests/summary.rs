@@ -8,7 +8,7 @@ use crate::support::{
     open_known, read_all, segment, small, state, write,
 };
 use tercet_wal::{
-    Batch, CrashSurvival, Disk, DiskFile, Entry, EntryHeader, MemDisk, Wal, WalError, WalOptions,
+    CrashSurvival, Disk, DiskFile, Entry, EntryHeader, MemDisk, Wal, WalBatch, WalError, WalOptions,
 };
 
 const SUMMARY: std::ops::Range<usize> = 1024..4096;
@@ -20,7 +20,7 @@ fn dense(seed: u64) -> Made {
     let mut rng = Rng::new(seed);
     made.write(state(1, 1));
     while made.last().segment < 4 {
-        let mut batch = Batch::default();
+        let mut batch = WalBatch::default();
         if rng.one_in(9) {
             batch = state(made.model.hard_state.term + 1, 1);
         }
@@ -347,7 +347,7 @@ fn a_cut_that_is_cut_short_forgets_no_damage() {
         made.disk.damage(&segment(1), made.last().parts()[2].start + 60, &[1]);
         let (mut wal, _, known) = open_known(&mut made.disk, &made.model, "").unwrap();
         assert_eq!(known, [2]);
-        let batch = Batch {
+        let batch = WalBatch {
             truncate_from: Some(2),
             entries: vec![entry(2, 2, &[8; 70_000])],
             ..state(2, 1)
@@ -435,7 +435,7 @@ fn any_stretch_between_points_is_read() {
     let mut rng = Rng::new(3);
     let mut model = Model::default();
     while image(&disk).len() < 4 {
-        let mut batch = Batch::default();
+        let mut batch = WalBatch::default();
         if model.last() > 50 && rng.one_in(40) {
             batch.truncate_from = Some(model.last() - rng.below(50));
         }
@@ -487,7 +487,7 @@ fn any_stretch_between_points_is_read() {
 fn what_does_not_fit_into_a_summary_is_read() {
     let mut made = Made::new();
     for term in 1..=200 {
-        made.write(Batch { entries: vec![entry(term, term, b"x")], ..state(term, 1) });
+        made.write(WalBatch { entries: vec![entry(term, term, b"x")], ..state(term, 1) });
     }
     made.write(append(vec![entry(200, 201, &[1; 70_000])]));
     assert_eq!(made.last().segment, 2);

@@ -1,12 +1,14 @@
 //! Logs whose beginning is trimmed, and logs that begin anew after a head.
 
 use crate::support::{Rng, append, entry, small, state};
-use tercet_wal::{Batch, CrashSurvival, Disk as _, Entry, HardState, Head, MemDisk, Wal, WalError};
+use tercet_wal::{
+    CrashSurvival, Disk as _, Entry, Head, MemDisk, StoredHardState, Wal, WalBatch, WalError,
+};
 
 /// The expected content of a log.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Model {
-    hard_state: HardState,
+    hard_state: StoredHardState,
     head: Option<Head>,
     entries: Vec<Entry>,
 }
@@ -52,7 +54,7 @@ impl Model {
 
 #[derive(Clone, Debug)]
 enum Op {
-    Commit(Batch),
+    Commit(WalBatch),
     Trim(Head),
 }
 
@@ -162,7 +164,7 @@ fn a_crash_leaves_the_log_before_or_after_a_trim() {
                 // A new log may begin without the frame that was to be its first. It has the new
                 // term all the same: no entry of a log may be of a later term than the node.
                 let begun = Model { entries: Vec::new(), ..model.clone() };
-                let is_new = matches!(op, Op::Commit(Batch { new_head: Some(_), .. }));
+                let is_new = matches!(op, Op::Commit(WalBatch { new_head: Some(_), .. }));
                 let models = [&before, &model, if is_new { &begun } else { &before }];
                 let coin = CrashSurvival::Random(seed << 32 | steps);
                 for survive in [CrashSurvival::None, CrashSurvival::All, coin] {

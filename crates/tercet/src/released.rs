@@ -11,7 +11,7 @@ use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 use serde_json::Value;
 use tercet_client::v1;
-use tercet_server::for_fuzzing::{ClientPort, Request};
+use tercet_server::for_fuzzing::{ClientPort, HttpRequest};
 
 use crate::args::{Args, ServeArgs};
 use crate::config::server_config;
@@ -102,7 +102,8 @@ fn keys(table: &str) -> Facts {
 /// Returns the answer of a node that has the lab.
 fn ask(method: &str, target: &str, header: (&str, &str), body: &str) -> String {
     let headers = vec![(header.0, header.1.as_bytes())];
-    let answer = ClientPort::new().answer(&Request { method, target, headers, body: body.into() });
+    let answer =
+        ClientPort::new().answer(&HttpRequest { method, target, headers, body: body.into() });
     String::from_utf8(answer.expect("an answer").body).unwrap()
 }
 

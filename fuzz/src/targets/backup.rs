@@ -7,7 +7,7 @@ use tercet_backup::{BackupFile, History};
 use tercet_raft::{NodeId, Time};
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
 use tercet_replica::{Replica, ReplicaConfig, RestoreError, Restoring};
-use tercet_wal::{HardState, MemDisk, Wal, WalOptions};
+use tercet_wal::{MemDisk, StoredHardState, Wal, WalOptions};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -65,7 +65,8 @@ fn seeds() -> Vec<Vec<u8>> {
     let mut disk = MemDisk::new();
     let log = ["1", "two"].map(|value| PreparedEntry { term: 1, value: Some(value.into()) });
     let identity = &identities("fuzz", &[node()], 1)[0];
-    prepare(&mut disk, identity, HardState { term: 1, vote: None }, &log, OPTIONS).expect("a log");
+    prepare(&mut disk, identity, StoredHardState { term: 1, vote: None }, &log, OPTIONS)
+        .expect("a log");
     let (wal, _) = Wal::open(&mut disk, OPTIONS).expect("it was just written");
     let entries = wal.read(1, 2, u64::MAX).expect("it was just written");
     let history =

@@ -7,7 +7,7 @@ use std::thread_local;
 
 use dxr::{FaultResponse, MethodResponse};
 use serde_json::Value;
-use tercet_server::for_fuzzing::{Answer, ClientPort, Request};
+use tercet_server::for_fuzzing::{ClientPort, HttpAnswer, HttpRequest};
 
 use super::{KIB, MIB};
 use crate::Target;
@@ -37,7 +37,7 @@ pub(super) const XML_RPC: Target = Target {
     memory_max: MIB,
 };
 
-fn answer(request: &Request<'_>) -> Option<Answer> {
+fn answer(request: &HttpRequest<'_>) -> Option<HttpAnswer> {
     PORT.with(|port| port.answer(request))
 }
 
@@ -59,7 +59,7 @@ fn requests(input: &[u8]) {
     } else {
         body.to_vec()
     };
-    let Some(answer) = answer(&Request { method, target, headers, body }) else { return };
+    let Some(answer) = answer(&HttpRequest { method, target, headers, body }) else { return };
     assert!((200..600).contains(&answer.status), "status {}", answer.status);
     // The answer to a HEAD request has no body, whatever its content type is.
     if answer.body.is_empty() {
@@ -84,7 +84,7 @@ fn requests(input: &[u8]) {
 
 fn xml_rpc(input: &[u8]) {
     let headers = vec![("content-type", &b"text/xml"[..])];
-    let request = Request { method: "POST", target: "/RPC2", headers, body: input.to_vec() };
+    let request = HttpRequest { method: "POST", target: "/RPC2", headers, body: input.to_vec() };
     let answer = answer(&request).expect("a call is answered");
     assert_eq!((answer.status, answer.kind.as_str()), (200, "text/xml; charset=utf-8"));
     check_xml(&answer.body);

@@ -5,7 +5,7 @@ use tercet_raft::{Incarnation, NodeId, Time};
 use tercet_replica::{
     Identity, IdentityState, LoggedContent, LoggedEntry, OpenError, Replica, ReplicaConfig,
 };
-use tercet_wal::{Disk, HardState, MemDisk};
+use tercet_wal::{Disk, MemDisk, StoredHardState};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -128,7 +128,7 @@ fn check_single(history: &History, disk: &MemDisk, is_damaged: bool) {
     let status = replica.raft().expect("a voter runs").status();
     let hard_state = status.hard_state;
     let vote = hard_state.vote.map(NodeId::slot);
-    let found = HardState { term: hard_state.term.0, vote };
+    let found = StoredHardState { term: hard_state.term.0, vote };
     let logged = match replica.logged(1, usize::MAX) {
         Ok(logged) => logged,
         Err(error) => {

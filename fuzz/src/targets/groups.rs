@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_kafka::coordinator::{
-    Assignment, Coordinator, Epochs, Leadership, Loaded, Output, Owner, Phase, Profile, Rights,
-    Slot, Snapshot, Stored, TICK,
+    Assignment, Coordinator, CoordinatorOutput, Epochs, GroupPhase, Leadership, Loaded,
+    MemberProfile, Owner, PartitionSlot, Rights, Snapshot, StoredGroup, TICK,
 };
 
 use super::{KIB, MIB, no_words};
@@ -31,21 +31,23 @@ fn run(input: &[u8]) {
         coordinator.tick(now, |()| false);
         while let Some(output) = coordinator.poll() {
             match output {
-                Output::Discover(ticket) => {
+                CoordinatorOutput::Discover(ticket) => {
                     coordinator.discovered(now, ticket, Some(vec!["g".to_owned()]));
                 }
-                Output::Load { ticket, group } => {
-                    let stored = Stored {
+                CoordinatorOutput::Load { ticket, group } => {
+                    let stored = StoredGroup {
                         members: Some(Bytes::copy_from_slice(input)),
-                        ..Stored::default()
+                        ..StoredGroup::default()
                     };
                     coordinator.loaded(now, ticket, &group, Loaded::Found(stored));
                 }
-                Output::Store { ticket, group, stored, .. } => {
+                CoordinatorOutput::Store { ticket, group, stored, .. } => {
                     assert!(stored.members.is_none_or(|bytes| Snapshot::decode(&bytes).is_some()));
                     coordinator.stored(now, ticket, &group, true);
                 }
-                Output::Respond(..) | Output::Write(..) | Output::MembersLost { .. } => {
+                CoordinatorOutput::Respond(..)
+                | CoordinatorOutput::Write(..)
+                | CoordinatorOutput::MembersLost { .. } => {
                     panic!("{output:?}")
                 }
             }
@@ -55,7 +57,7 @@ fn run(input: &[u8]) {
 
 fn seeds() -> Vec<Vec<u8>> {
     let member = |id: &str, instance: Option<&str>, ticks: u32| {
-        let profile = Profile {
+        let profile = MemberProfile {
             options: Default::default(),
             instance: instance.map(str::to_owned),
             client_id: "client".to_owned(),
@@ -74,18 +76,20 @@ fn seeds() -> Vec<Vec<u8>> {
         let (epochs, assignment) = Default::default();
         Snapshot { cluster_generation: 1, phase, protocol, leader, members, epochs, assignment }
     };
-    let mut mixed = seed(Phase::Reconciling);
+    let mut mixed = seed(GroupPhase::Reconciling);
     mixed.members[0].1.protocols.clear();
     mixed.members[0].1.options.pattern = Some(r"\Qo\E.*".to_owned());
     mixed.epochs = [("a", 0), ("b", 1)]
         .map(|(id, number)| (id.to_owned(), Epochs { number, ..Epochs::default() }))
         .into();
-    let slot =
-        Slot { target: Some(0), owner: Some(Owner { member: 1, since: 0, is_revoking: true }) };
+    let slot = PartitionSlot {
+        target: Some(0),
+        owner: Some(Owner { member: 1, since: 0, is_revoking: true }),
+    };
     mixed.assignment = Some(Assignment {
         epoch: 1,
         topics: [(7, ("orders".parse().expect("it is a name"), vec![slot]))].into(),
     });
-    let classic = [Phase::Preparing, Phase::Completing, Phase::Stable].map(seed);
+    let classic = [GroupPhase::Preparing, GroupPhase::Completing, GroupPhase::Stable].map(seed);
     classic.iter().chain([&mixed]).map(|snapshot| snapshot.encode().to_vec()).collect()
 }

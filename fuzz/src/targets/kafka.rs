@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use tercet_kafka::embedded::{assigned, owned};
-use tercet_kafka::import::{Committed, split_batch};
+use tercet_kafka::import::{CommittedRecords, split_batch};
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
 use tercet_replica::{Header, ImportLimits, ImportedBatch, NewRecord, StreamRecord};
-use tercet_streams::format::kafka::{Head, Record, Reshaping};
+use tercet_streams::format::kafka::{BatchHead, BorrowedRecord, Reshaping};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -52,12 +52,13 @@ fn records_of(batch: &[u8]) -> Option<Vec<NewRecord>> {
         |may_stay_compressed| RawBatch::new(&batch, LIMITS).ok()?.check(may_stay_compressed).ok();
     let (stored, unpacked) = (check(true)?.records, check(false).expect("the same check").records);
     // A consumer gets these bytes as they are, so all that they state must be true.
-    let (records, head) = (stored.to_records(), Head::of(&batch).expect("it was checked"));
+    let (records, head) = (stored.to_records(), BatchHead::of(&batch).expect("it was checked"));
     assert_eq!((head.bytes, head.last_delta + 1), (batch.len(), head.count));
     assert_eq!((Ok(records.len()), &records), (head.count.try_into(), &unpacked.to_records()));
     assert_eq!(stored.content_bytes, records.iter().map(NewRecord::bytes).sum::<usize>());
     let mut rest = if head.is_compressed() { &[] } else { &batch[RECORDS_AT..] };
-    let offsets = std::iter::from_fn(|| Record::decode(&mut rest)).map(|it| it.offset_delta);
+    let offsets =
+        std::iter::from_fn(|| BorrowedRecord::decode(&mut rest)).map(|it| it.offset_delta);
     assert!(offsets.eq(0..head.count) != stored.is_rewritten || head.is_compressed());
     Some(records)
 }
@@ -69,7 +70,7 @@ fn import(batch: &Bytes) {
         plain_bytes_max: 64 * KIB,
         zeroes_missing_times: true,
     };
-    let kept = Committed::of(batch.clone(), 1, u64::MAX, &[(0, 0)]).batches;
+    let kept = CommittedRecords::of(batch.clone(), 1, u64::MAX, &[(0, 0)]).batches;
     let reshaping = Reshaping {
         batch_bytes_max: 128,
         plain_bytes_max: limits.plain_bytes_max,

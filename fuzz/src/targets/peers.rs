@@ -17,7 +17,7 @@ use tercet_server::for_fuzzing::{
     PEER_INCARNATION, Said, accept, dial, peer_forwards, peer_frame, peer_hello, peer_hello_reply,
     peer_operations,
 };
-use tercet_wal::{CrashSurvival, Entry, EntryHeader, HardState, MemDisk, WalOptions};
+use tercet_wal::{CrashSurvival, Entry, EntryHeader, MemDisk, StoredHardState, WalOptions};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -317,7 +317,7 @@ fn directory(setup: u8) -> MemDisk {
             PreparedEntry { term: 1, value: value(b"1") },
             PreparedEntry { term: 1, value: value(b"2") },
         ];
-        let state = HardState { term: 3, vote: (setup % 4 == 2).then_some(2) };
+        let state = StoredHardState { term: 3, vote: (setup % 4 == 2).then_some(2) };
         prepare(&mut disk, &identity, state, &log, options()).expect("an empty disk");
     }
     disk

@@ -5,7 +5,7 @@ use std::thread_local;
 
 use tempfile::TempDir;
 use tercet_wal::inspect::walk;
-use tercet_wal::{Batch, HardState, MemDisk, Recovered, Wal, WalError};
+use tercet_wal::{MemDisk, RecoveredLog, StoredHardState, Wal, WalBatch, WalError};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -43,7 +43,7 @@ pub(super) const IDENTIFIERS: Target = Target {
 ///
 /// A segment with a summary is not read when the log is opened. If it turns out to be damaged
 /// beyond repair, this function returns the error.
-fn read_whole(wal: &mut Wal<MemDisk>, recovered: &Recovered) -> Result<Found, WalError> {
+fn read_whole(wal: &mut Wal<MemDisk>, recovered: &RecoveredLog) -> Result<Found, WalError> {
     let mut entries: Vec<FoundEntry> = Vec::new();
     assert_eq!(recovered.last_index, wal.last_index());
     while (entries.len() as u64) < wal.last_index() {
@@ -198,13 +198,13 @@ fn open_twice(disk: &mut MemDisk) {
     };
     let before = read_whole(&mut wal, &recovered).expect("all of it was read before");
     let term = before.entries.last().map_or(0, |entry| entry.header().term);
-    let hard_state = HardState { term: before.hard_state.term.max(term).max(1), vote: None };
+    let hard_state = StoredHardState { term: before.hard_state.term.max(term).max(1), vote: None };
     let last = before.entries.len() as u64;
     let next = entry(hard_state.term, last + 1, 1, 1, &bytes::Bytes::from_static(b"the next"));
-    wal.stage(Batch {
+    wal.stage(WalBatch {
         hard_state: Some(hard_state),
         entries: vec![next.clone()],
-        ..Batch::default()
+        ..WalBatch::default()
     });
     wal.commit(disk).expect("the disk is well");
     let (mut wal, recovered) = Wal::open(disk, options()).expect("what was written is opened");

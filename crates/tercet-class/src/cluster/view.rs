@@ -1,6 +1,6 @@
 //! Shows the cluster to the runner and to the recorder.
 
-use tercet_lab::backend::{Members, NodeView, PeerView, ViewContent, ViewEntry};
+use tercet_lab::backend::{NodeView, PeerView, ReportedMembers, ViewContent, ViewEntry};
 use tercet_lab::trace::Moment;
 use tercet_raft::NodeId;
 
@@ -38,7 +38,7 @@ impl Cluster<'_> {
             commit: node.commit as u64,
             durable: common(&state.log, &node.saved.log) as u64,
             peers: self.nodes.keys().filter(|peer| **peer != id).filter_map(peer).collect(),
-            table: Members { voters, ..Members::default() },
+            table: ReportedMembers { voters, ..ReportedMembers::default() },
             election_in: None,
             base: 0,
             log: state

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_kafka::{Reader, Topic as Named, TopicId, Topics, Writer};
+use tercet_kafka::{ByPartition, Reader, TopicId, TopicRef, Writer};
 
 use super::{
     Cause, Code, FetchLimits, Fetched, Group, GroupOffset, Led, Metadata, Partition, Position,
@@ -223,8 +223,8 @@ pub(crate) fn fetch(
     /// The first version that names topics by their ids.
     const BY_ID: i16 = 13;
     let named = |want: &Want, version| match version {
-        BY_ID.. => Named::Id(TopicId(u128::from_be_bytes(want.topic_id))),
-        _ => Named::Name(want.topic.clone()),
+        BY_ID.. => TopicRef::Id(TopicId(u128::from_be_bytes(want.topic_id))),
+        _ => TopicRef::Name(want.topic.clone()),
     };
     let capped = |number: u128| i32::try_from(number).unwrap_or(i32::MAX);
     let has_ids = wants.iter().all(|want| want.topic_id != [0; 16]);
@@ -295,7 +295,7 @@ pub(crate) fn describe_configs(topics: &[String]) -> Request<'_, Vec<Result<Vec<
 }
 
 /// Returns the bytes of all replicas on the broker.
-pub(crate) fn describe_log_dirs() -> Request<'static, Topics<u64>> {
+pub(crate) fn describe_log_dirs() -> Request<'static, ByPartition<u64>> {
     let replica = |r: &mut Reader| {
         let (bytes, _lag, _is_future) = (r.i64()?, r.i64()?, r.bool()?);
         Some(u64::try_from(bytes).unwrap_or(0))
@@ -421,8 +421,8 @@ fn code(r: &mut Reader) -> Taken<()> {
 }
 
 /// Joins neighbouring partitions of the same topic, and keeps the order.
-fn runs<N: PartialEq, T>(partitions: impl IntoIterator<Item = (N, i32, T)>) -> Topics<T, N> {
-    let mut topics: Topics<T, N> = Vec::new();
+fn runs<N: PartialEq, T>(partitions: impl IntoIterator<Item = (N, i32, T)>) -> ByPartition<T, N> {
+    let mut topics: ByPartition<T, N> = Vec::new();
     for (topic, number, value) in partitions {
         match topics.last_mut().filter(|(last, _)| *last == topic) {
             Some((_, run)) => run.push((number, value)),
@@ -432,7 +432,7 @@ fn runs<N: PartialEq, T>(partitions: impl IntoIterator<Item = (N, i32, T)>) -> T
     topics
 }
 
-fn by_partition<N: Ord, T>(topics: Topics<T, N>) -> BTreeMap<N, BTreeMap<i32, T>> {
+fn by_partition<N: Ord, T>(topics: ByPartition<T, N>) -> BTreeMap<N, BTreeMap<i32, T>> {
     let mut all: BTreeMap<N, BTreeMap<i32, T>> = BTreeMap::new();
     for (topic, partitions) in topics {
         all.entry(topic).or_default().extend(partitions);

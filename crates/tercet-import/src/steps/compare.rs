@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 use tercet_client::{ApiError, Reader, Reason, Start, v1};
-use tercet_kafka::import::{Committed, split_batch};
+use tercet_kafka::import::{CommittedRecords, split_batch};
 use tercet_streams::format::kafka::Reshaping;
 use tercet_streams::{ImportError, ImportLimits, ImportedBatch, StreamRecord};
 
@@ -60,7 +60,7 @@ pub(super) struct SourceRecords<'a> {
     fetch_bytes: usize,
     limits: ImportLimits,
     reshaping: Reshaping,
-    fetched: Option<Committed>,
+    fetched: Option<CommittedRecords>,
     decoded: VecDeque<StreamRecord>,
 }
 
@@ -111,14 +111,14 @@ impl<'a> SourceRecords<'a> {
         Ok(self.decoded.pop_front_if(|record| record.seq <= end))
     }
 
-    async fn fetch(&self) -> Result<Committed, Failure> {
+    async fn fetch(&self) -> Result<CommittedRecords, Failure> {
         let Self { import, partition, offset, fetch_bytes: bytes, .. } = *self;
         let limits = FetchLimits { bytes, partition_bytes: bytes, wait: OLD_RECORDS_WAIT };
         let fetched = import.fetch_one(partition, offset, limits).await?;
         if fetched.records.is_empty() && !import.with_end_gaps([partition]).await?.is_empty() {
             return Ok(gap_until(partition.stable.max(offset + 1)));
         }
-        let found = Committed::of(
+        let found = CommittedRecords::of(
             fetched.records,
             offset,
             fetched.stable_offset.cast_unsigned(),
@@ -132,7 +132,7 @@ impl<'a> SourceRecords<'a> {
     }
 
     /// Decodes the next batch of an answer.
-    fn decode(&mut self, mut fetched: Committed) -> Result<(), Failure> {
+    fn decode(&mut self, mut fetched: CommittedRecords) -> Result<(), Failure> {
         if fetched.batches.is_empty() {
             self.offset = fetched.next_offset;
             return Ok(());

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::SystemTime;
 
 use tercet_client::v1;
-use tercet_kafka::import::Committed;
+use tercet_kafka::import::CommittedRecords;
 
 use super::gaps::gap_until;
 use super::survey::Partition;
@@ -117,9 +117,9 @@ impl Cursor {
         let (Partition { topic, first, own, .. }, offset, from) =
             (&self.partition, self.offset, self.wanted());
         let stable = fetched.stable_offset.cast_unsigned();
-        let Committed { batches, next_offset, has_holes, obstacle } = match self.gap_end() {
+        let CommittedRecords { batches, next_offset, has_holes, obstacle } = match self.gap_end() {
             Some(end) if fetched.records.is_empty() && end <= stable => gap_until(end),
-            Some(_) | None => Committed::of(fetched.records, from, stable, &fetched.aborted),
+            Some(_) | None => CommittedRecords::of(fetched.records, from, stable, &fetched.aborted),
         };
         if let Some((offset, why)) = obstacle.filter(|_| next_offset == from) {
             return Err(self.partition.stops(offset, why));

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use tercet_kafka::import::Committed;
+use tercet_kafka::import::CommittedRecords;
 
 use super::cursor::Cursor;
 use super::survey::Partition;
@@ -27,8 +27,8 @@ const PROBE: FetchLimits =
     FetchLimits { bytes: 4 << 20, partition_bytes: 64 << 10, wait: OLD_RECORDS_WAIT };
 
 /// Returns what an empty answer stands for in a gap.
-pub(super) const fn gap_until(next_offset: u64) -> Committed {
-    Committed { batches: Bytes::new(), next_offset, has_holes: true, obstacle: None }
+pub(super) const fn gap_until(next_offset: u64) -> CommittedRecords {
+    CommittedRecords { batches: Bytes::new(), next_offset, has_holes: true, obstacle: None }
 }
 
 pub(super) fn has_no_records(answer: &Result<Fetched, Code>) -> bool {

@@ -12,11 +12,14 @@ use std::time::Duration;
 
 use tercet_streams::GroupKind;
 
-use super::consumer::Topics;
-use super::group::{Group, State};
-use super::io::{Answer, Ask, Call, Leadership, Loaded, Output, Permit, Stored, Ticket};
+use super::consumer::KnownTopics;
+use super::group::{GroupState, LiveGroup};
+use super::io::{
+    Ask, CoordinatorOutput, GroupAnswer, GroupCall, Leadership, Loaded, OutputTicket, Permit,
+    StoredGroup,
+};
 use super::join::Applicant;
-use super::memory::Memory;
+use super::memory::GroupMemory;
 use super::snapshot::Snapshot;
 use crate::code::Code;
 
@@ -38,38 +41,38 @@ const PACE_BURST: Duration = Duration::from_millis(250);
 
 /// The state that all groups share.
 #[derive(Debug)]
-pub(super) struct Shared<W> {
+pub(super) struct CommonState<W> {
     /// The coordinator's own time, which leaves out the pauses of the process.
     pub(super) now: Duration,
     pub(super) initial_delay: Duration,
-    pub(super) memory: Memory,
+    pub(super) memory: GroupMemory,
     /// `None` until a read barrier of this term has confirmed a catalog.
-    pub(super) topics: Option<Topics>,
-    pub(super) outputs: VecDeque<Output<W>>,
+    pub(super) topics: Option<KnownTopics>,
+    pub(super) outputs: VecDeque<CoordinatorOutput<W>>,
     pub(super) last_ticket: u64,
 }
 
 /// An operation of the caller that is repeated with backoff until it succeeds.
 #[derive(Default, Debug)]
 pub(super) struct Attempts {
-    in_flight: Option<Ticket>,
+    in_flight: Option<OutputTicket>,
     failures: u32,
     not_before: Duration,
 }
 
 impl Attempts {
     /// Returns the ticket of a new attempt, if one is due.
-    pub(super) fn begin<W>(&mut self, shared: &mut Shared<W>) -> Option<Ticket> {
+    pub(super) fn begin<W>(&mut self, shared: &mut CommonState<W>) -> Option<OutputTicket> {
         if self.in_flight.is_some() || shared.now < self.not_before {
             return None;
         }
         shared.last_ticket += 1;
-        self.in_flight = Some(Ticket(shared.last_ticket));
+        self.in_flight = Some(OutputTicket(shared.last_ticket));
         self.in_flight
     }
 
     /// Ends an attempt. Returns false if the ticket is stale.
-    pub(super) fn end(&mut self, now: Duration, ticket: Ticket, has_succeeded: bool) -> bool {
+    pub(super) fn end(&mut self, now: Duration, ticket: OutputTicket, has_succeeded: bool) -> bool {
         if self.in_flight.take_if(|own| *own == ticket).is_none() {
             return false;
         }
@@ -87,7 +90,7 @@ impl Attempts {
 #[derive(Debug)]
 pub(super) struct Durable<W> {
     /// `None` until it is loaded.
-    pub(super) group: Option<Group<W>>,
+    pub(super) group: Option<LiveGroup<W>>,
     /// The attempts to load the group, and after that the attempts to store it.
     attempts: Attempts,
     unreadable_since: Option<Duration>,
@@ -98,20 +101,20 @@ pub(super) struct Durable<W> {
     /// The fence of that store, and the time at which all stores so far are within the pace.
     sent_fence: Option<i32>,
     paced_until: Duration,
-    /// The group's [fence](Group::fence), and the revision that has set it.
+    /// The group's [fence](LiveGroup::fence), and the revision that has set it.
     fence: (Option<i32>, u64),
     /// The calls that wait for the load, or for the fence to be committed, with their deadlines.
-    deferred: Vec<(W, Call, Duration)>,
+    deferred: Vec<(W, GroupCall, Duration)>,
     /// The answers that wait for a revision, in order.
-    held: VecDeque<Held<W>>,
+    held: VecDeque<HeldAnswer<W>>,
     lingers_until: Duration,
 }
 
 #[derive(Debug)]
-struct Held<W> {
+struct HeldAnswer<W> {
     waiter: W,
     member: Option<String>,
-    answer: Answer,
+    answer: GroupAnswer,
     revision: u64,
     deadline: Duration,
 }
@@ -135,27 +138,27 @@ impl<W> Default for Durable<W> {
 }
 
 /// One group's view of the coordinator during a step.
-pub(super) struct Step<'a, W> {
+pub(super) struct GroupStep<'a, W> {
     pub(super) name: &'a str,
     pub(super) lead: Leadership,
-    pub(super) shared: &'a mut Shared<W>,
+    pub(super) shared: &'a mut CommonState<W>,
 }
 
 impl<W> Durable<W> {
     /// Carries out a call, or defers it until `deadline` at most.
     pub(super) fn call(
         &mut self,
-        step: &mut Step<'_, W>,
+        step: &mut GroupStep<'_, W>,
         waiter: W,
-        call: Call,
+        call: GroupCall,
         deadline: Duration,
     ) {
         let Some(group) = &mut self.group else {
             self.deferred.push((waiter, call, deadline));
             return self.settle(step);
         };
-        let (now, is_consumer) = (step.shared.now, group.state == State::Consumer);
-        let Call { rights, in_log, ask, .. } = &call;
+        let (now, is_consumer) = (step.shared.now, group.state == GroupState::Consumer);
+        let GroupCall { rights, in_log, ask, .. } = &call;
         let (client, topics) = ((rights, *in_log), step.shared.topics.as_ref());
         let allowed = match ask {
             _ if let Some(refusal) = group.refuse_kind(ask, *in_log) => Err(refusal),
@@ -167,20 +170,20 @@ impl<W> Durable<W> {
             Ask::Delete => group.allow_deletion(rights, *in_log),
             Ask::ConsumerHeartbeat(from) => Err(group
                 .consumer_heartbeat(from, client, step.shared)
-                .map_or_else(|refusal| refusal, Answer::Assigned)),
+                .map_or_else(|refusal| refusal, GroupAnswer::Assigned)),
             Ask::ShareHeartbeat(from) => Err(group
                 .share_heartbeat(from, client, step.shared)
-                .map_or_else(|refusal| refusal, Answer::Assigned)),
+                .map_or_else(|refusal| refusal, GroupAnswer::Assigned)),
             Ask::DescribeConsumers => {
                 Err(group.describe_consumers(client, GroupKind::Consumer, topics))
             }
             Ask::DescribeShare => Err(group.describe_consumers(client, GroupKind::Share, topics)),
             Ask::Heartbeat(of) if is_consumer => Err(group
                 .translate_heartbeat(of, step.shared)
-                .map_or_else(Answer::Refused, |()| Answer::Alive)),
-            Ask::Sync(request) if is_consumer => {
-                Err(group.translate_sync(now, request).map_or_else(Answer::Refused, Answer::Synced))
-            }
+                .map_or_else(GroupAnswer::Refused, |()| GroupAnswer::Alive)),
+            Ask::Sync(request) if is_consumer => Err(group
+                .translate_sync(now, request)
+                .map_or_else(GroupAnswer::Refused, GroupAnswer::Synced)),
             Ask::Heartbeat(of) => Err(group.heartbeat(now, of)),
             Ask::Leave(members) => {
                 Err(group.leave(now, members, group.is_open_to(rights, *in_log)))
@@ -217,19 +220,24 @@ impl<W> Durable<W> {
                     generation: fence_ahead.or(self.fence.0),
                     refused,
                 };
-                step.shared.outputs.push_back(Output::Write(waiter, permit));
+                step.shared.outputs.push_back(CoordinatorOutput::Write(waiter, permit));
             }
         }
         self.settle(step);
     }
 
-    pub(super) fn loaded(&mut self, step: &mut Step<'_, W>, ticket: Ticket, loaded: Loaded) {
+    pub(super) fn loaded(
+        &mut self,
+        step: &mut GroupStep<'_, W>,
+        ticket: OutputTicket,
+        loaded: Loaded,
+    ) {
         let now = step.shared.now;
         if self.group.is_some() || self.attempts.in_flight != Some(ticket) {
             return;
         }
         let found = match loaded {
-            Loaded::Missing => Some((Stored::default(), Ok(None))),
+            Loaded::Missing => Some((StoredGroup::default(), Ok(None))),
             Loaded::Found(stored) => {
                 let snapshot = stored.members.as_ref().map(|bytes| decode(bytes, step.lead));
                 Some((stored, snapshot.transpose()))
@@ -243,8 +251,11 @@ impl<W> Durable<W> {
         };
         self.attempts.end(now, ticket, found.is_some());
         let Some((stored, snapshot)) = found else { return };
-        let group =
-            self.group.insert(Group::empty(stored.generation, stored.kind, stored.protocol_type));
+        let group = self.group.insert(LiveGroup::empty(
+            stored.generation,
+            stored.kind,
+            stored.protocol_type,
+        ));
         match snapshot {
             Ok(None) => {}
             Ok(Some(snapshot)) => {
@@ -254,7 +265,7 @@ impl<W> Durable<W> {
             Err(why) => {
                 step.shared
                     .outputs
-                    .push_back(Output::MembersLost { group: step.name.to_owned(), why });
+                    .push_back(CoordinatorOutput::MembersLost { group: step.name.to_owned(), why });
                 self.store_again();
             }
         }
@@ -262,7 +273,12 @@ impl<W> Durable<W> {
         self.resume(step);
     }
 
-    pub(super) fn stored(&mut self, step: &mut Step<'_, W>, ticket: Ticket, is_committed: bool) {
+    pub(super) fn stored(
+        &mut self,
+        step: &mut GroupStep<'_, W>,
+        ticket: OutputTicket,
+        is_committed: bool,
+    ) {
         if self.group.is_some()
             && self.attempts.end(step.shared.now, ticket, is_committed)
             && is_committed
@@ -273,7 +289,7 @@ impl<W> Durable<W> {
         }
     }
 
-    pub(super) fn awaits(&self, ticket: Ticket) -> bool {
+    pub(super) fn awaits(&self, ticket: OutputTicket) -> bool {
         self.attempts.in_flight == Some(ticket)
     }
 
@@ -286,33 +302,37 @@ impl<W> Durable<W> {
     }
 
     /// Ends what has timed out. Returns whether the group must stay in memory.
-    pub(super) fn tick(&mut self, step: &mut Step<'_, W>, is_gone: &impl Fn(&W) -> bool) -> bool {
+    pub(super) fn tick(
+        &mut self,
+        step: &mut GroupStep<'_, W>,
+        is_gone: &impl Fn(&W) -> bool,
+    ) -> bool {
         let now = step.shared.now;
         let late: Vec<_> =
             self.deferred.extract_if(.., |(.., deadline)| now >= *deadline).collect();
         for (waiter, call, _) in late {
             let answer = match (&self.group, &call.ask) {
-                (Some(_), _) => Answer::Refused(Code::CoordinatorNotAvailable),
+                (Some(_), _) => GroupAnswer::Refused(Code::CoordinatorNotAvailable),
                 // Clients expect no code for a load in these two responses.
-                (None, Ask::Heartbeat(_)) => Answer::Alive,
-                (None, Ask::Sync(_)) => Answer::Refused(Code::RebalanceInProgress),
-                (None, _) => Answer::Refused(Code::CoordinatorLoadInProgress),
+                (None, Ask::Heartbeat(_)) => GroupAnswer::Alive,
+                (None, Ask::Sync(_)) => GroupAnswer::Refused(Code::RebalanceInProgress),
+                (None, _) => GroupAnswer::Refused(Code::CoordinatorLoadInProgress),
             };
             self.respond(step, waiter, call.ask.member(), answer);
         }
         while let Some(held) = self.held.pop_front_if(|held| now >= held.deadline) {
-            let answer = Answer::Refused(Code::CoordinatorNotAvailable);
+            let answer = GroupAnswer::Refused(Code::CoordinatorNotAvailable);
             self.respond(step, held.waiter, held.member.as_deref(), answer);
         }
         self.expire(step, is_gone);
         self.group.as_ref().is_none_or(|group| {
-            let is_idle = group.state == State::Empty && group.pending.is_empty();
+            let is_idle = group.state == GroupState::Empty && group.pending.is_empty();
             !is_idle || self.committed < group.revision || now < self.lingers_until
         })
     }
 
     /// Removes the members whose time is up.
-    pub(super) fn expire(&mut self, step: &mut Step<'_, W>, is_gone: &impl Fn(&W) -> bool) {
+    pub(super) fn expire(&mut self, step: &mut GroupStep<'_, W>, is_gone: &impl Fn(&W) -> bool) {
         if let Some(group) = &mut self.group {
             let owed = LazyCell::new(|| {
                 let held = self.held.iter().filter_map(|held| held.member.as_deref());
@@ -333,14 +353,14 @@ impl<W> Durable<W> {
     }
 
     /// Ends a step: begins the load or the store that is due, and sends the answers that need not wait.
-    pub(super) fn settle(&mut self, step: &mut Step<'_, W>) {
+    pub(super) fn settle(&mut self, step: &mut GroupStep<'_, W>) {
         let (now, name) = (step.shared.now, || step.name.to_owned());
         let Some(group) = &mut self.group else {
             let ticket = self.attempts.begin(step.shared);
             return step
                 .shared
                 .outputs
-                .extend(ticket.map(|ticket| Output::Load { ticket, group: name() }));
+                .extend(ticket.map(|ticket| CoordinatorOutput::Load { ticket, group: name() }));
         };
         group.advance(now);
         let revision = group.revision;
@@ -355,11 +375,11 @@ impl<W> Durable<W> {
             group.check_invariants();
             (self.sent, self.sent_fence) = (revision, self.fence.0);
             let stored = group.stored(step.lead.cluster_generation);
-            if let (State::Consumer, Some(members)) = (group.state, &stored.members) {
+            if let (GroupState::Consumer, Some(members)) = (group.state, &stored.members) {
                 let bytes = u32::try_from(members.len()).expect("the size of a group is limited");
                 self.paced_until = self.paced_until.max(now) + PACE_PER_BYTE * bytes;
             }
-            step.shared.outputs.push_back(Output::Store {
+            step.shared.outputs.push_back(CoordinatorOutput::Store {
                 ticket,
                 term: step.lead.term,
                 group: name(),
@@ -370,7 +390,8 @@ impl<W> Durable<W> {
         }
         assert!(self.committed <= self.sent && self.sent <= revision);
         let deadline = now + WAIT_MAX;
-        let hold = |(waiter, member, answer)| Held { waiter, member, answer, revision, deadline };
+        let hold =
+            |(waiter, member, answer)| HeldAnswer { waiter, member, answer, revision, deadline };
         self.held.extend(group.answers.drain(..).map(hold));
         while let Some(held) = self.held.pop_front_if(|held| held.revision <= self.committed) {
             // An answer that has not waited renews nothing: it may refuse a member of an old generation.
@@ -380,20 +401,26 @@ impl<W> Durable<W> {
     }
 
     /// Tries the deferred calls again.
-    fn resume(&mut self, step: &mut Step<'_, W>) {
+    fn resume(&mut self, step: &mut GroupStep<'_, W>) {
         for (waiter, call, deadline) in std::mem::take(&mut self.deferred) {
             self.call(step, waiter, call, deadline);
         }
     }
 
     /// Sends an answer. The time that a member has waited for it does not count towards its session.
-    fn respond(&mut self, step: &mut Step<'_, W>, waiter: W, member: Option<&str>, answer: Answer) {
+    fn respond(
+        &mut self,
+        step: &mut GroupStep<'_, W>,
+        waiter: W,
+        member: Option<&str>,
+        answer: GroupAnswer,
+    ) {
         if let Some(member) =
             self.group.as_mut().zip(member).and_then(|(it, id)| it.members.get_mut(id))
         {
             member.renew(step.shared.now);
         }
-        step.shared.outputs.push_back(Output::Respond(waiter, answer));
+        step.shared.outputs.push_back(CoordinatorOutput::Respond(waiter, answer));
     }
 }
 

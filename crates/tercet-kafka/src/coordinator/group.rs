@@ -18,20 +18,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_streams::GroupKind;
 
-use super::consumer::{Assignment, Epochs, Target};
-use super::io::{Answer, InLog, Rights, Stored};
-use super::memory::{Charge, Memory};
-use super::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
+use super::consumer::{Assignment, Epochs, TargetWork};
+use super::io::{GroupAnswer, InLog, Rights, StoredGroup};
+use super::memory::{GroupMemory, MemoryCharge};
+use super::snapshot::{GROUP_BYTES_MAX, GroupPhase, MemberProfile, Snapshot};
 use super::totals::Totals;
 use crate::code::Code;
-use crate::groups::{Description, MemberDescription, MemberId, Membership, SyncRequest, Synced};
+use crate::groups::{
+    GroupDescription, MemberDescription, MemberId, Membership, SyncRequest, SyncResponse,
+};
 
 /// A group that rebalances is stored when one in so many of its members has left, or after this delay.
 const DEPARTURE_SHARE: usize = 32;
 const DEPARTURE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum State {
+pub(super) enum GroupState {
     Empty,
     /// A group that was empty waits for further members until `earliest`.
     Preparing {
@@ -49,38 +51,38 @@ pub(super) enum State {
 /// - While it completes a rebalance or is stable, it has no newcomer, and its leader is a member that may read
 ///   the topics of all members.
 #[derive(Debug)]
-pub(super) struct Group<W> {
-    pub(super) state: State,
+pub(super) struct LiveGroup<W> {
+    pub(super) state: GroupState,
     pub(super) generation: i32,
     pub(super) kind: GroupKind,
     /// These two are empty, except in the state `Consumer`.
     pub(super) assignment: Assignment,
-    pub(super) target: Target,
+    pub(super) target: TargetWork,
     pub(super) protocol_type: String,
     pub(super) protocol: String,
     pub(super) leader: String,
     /// The name of the client that has joined last under this leader.
     pub(super) owner: String,
-    pub(super) members: BTreeMap<String, Member<W>>,
+    pub(super) members: BTreeMap<String, GroupMember<W>>,
     pub(super) totals: Totals,
     pub(super) next_rank: u64,
     /// How many members have left without a new revision, and when that is due.
     pub(super) departures: Option<(usize, Duration)>,
     /// The ids that were given to clients which have not joined with them yet, and when they expire. They are
     /// not stored: such a client just asks the next leader for another.
-    pub(super) pending: BTreeMap<String, (Duration, Charge)>,
+    pub(super) pending: BTreeMap<String, (Duration, MemoryCharge)>,
     /// The memory of the assignments.
-    pub(super) assignments: Option<Charge>,
+    pub(super) assignments: Option<MemoryCharge>,
     /// It grows with each change that must be stored.
     pub(super) revision: u64,
     /// The answers of the current step, each with the member that it is for.
-    pub(super) answers: Vec<(W, Option<String>, Answer)>,
+    pub(super) answers: Vec<(W, Option<String>, GroupAnswer)>,
 }
 
 #[derive(Debug)]
-pub(super) struct Member<W> {
-    pub(super) profile: Profile,
-    pub(super) charge: Charge,
+pub(super) struct GroupMember<W> {
+    pub(super) profile: MemberProfile,
+    pub(super) charge: MemoryCharge,
     /// Members that came earlier have lower ranks.
     pub(super) rank: u64,
     /// Whether it has been in no generation yet. A newcomer is not stored. Its client may not know its id, and
@@ -99,8 +101,8 @@ pub(super) struct Member<W> {
     pub(super) has_confirmed: bool,
 }
 
-pub(super) fn not_authorized() -> Answer {
-    Answer::Denied(Code::GroupAuthorizationFailed.because(
+pub(super) fn not_authorized() -> GroupAnswer {
+    GroupAnswer::Denied(Code::GroupAuthorizationFailed.because(
         "it has members or offsets on topics that this client may not read: use another name for the group",
     ))
 }
@@ -108,12 +110,17 @@ pub(super) fn not_authorized() -> Answer {
 pub(super) const OUT_OF_MEMORY: &str =
     "the members of consumer groups fill their memory, or this client's share of it";
 
-pub(super) fn out_of_memory(code: Code) -> Answer {
-    Answer::Denied(code.because(OUT_OF_MEMORY))
+pub(super) fn out_of_memory(code: Code) -> GroupAnswer {
+    GroupAnswer::Denied(code.because(OUT_OF_MEMORY))
 }
 
-impl<W> Member<W> {
-    pub(super) fn new(profile: Profile, charge: Charge, rank: u64, now: Duration) -> Self {
+impl<W> GroupMember<W> {
+    pub(super) fn new(
+        profile: MemberProfile,
+        charge: MemoryCharge,
+        rank: u64,
+        now: Duration,
+    ) -> Self {
         Self {
             expires: now + profile.session_timeout,
             profile,
@@ -139,14 +146,14 @@ impl<W> Member<W> {
     }
 }
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     pub(super) fn empty(generation: i32, kind: GroupKind, protocol_type: String) -> Self {
         Self {
-            state: State::Empty,
+            state: GroupState::Empty,
             generation,
             kind,
             assignment: Assignment::default(),
-            target: Target::default(),
+            target: TargetWork::default(),
             protocol_type,
             protocol: String::new(),
             leader: String::new(),
@@ -168,7 +175,7 @@ impl<W> Group<W> {
         now: Duration,
         name: &str,
         snapshot: Snapshot,
-        memory: &mut Memory,
+        memory: &mut GroupMemory,
     ) {
         let texts = name.len() + self.protocol_type.len();
         let Snapshot { phase, protocol, leader, members, epochs, assignment, .. } = snapshot;
@@ -177,7 +184,7 @@ impl<W> Group<W> {
             self.kind = if is_consumer { GroupKind::Consumer } else { GroupKind::Classic };
         }
         (self.assignment, self.target.is_outdated) =
-            (assignment.unwrap_or_default(), phase == Phase::Assigning);
+            (assignment.unwrap_or_default(), phase == GroupPhase::Assigning);
         (self.protocol, self.leader) = (protocol, leader);
         let assigned = members.iter().map(|(.., assignment)| assignment.len()).sum::<usize>()
             + self.assignment.bytes();
@@ -187,33 +194,37 @@ impl<W> Group<W> {
                 self.assignments = Some(memory.take_anyway(&profile.rights.name, assigned));
             }
             // A static member may have missed the generation, and then stays until its session ends.
-            let must_sync =
-                phase == Phase::Completing && (profile.instance.is_none() || id == self.leader);
+            let must_sync = phase == GroupPhase::Completing
+                && (profile.instance.is_none() || id == self.leader);
             let charge = memory.take_anyway(&profile.rights.name, texts + profile.bytes(&id));
-            let member = Member {
+            let member = GroupMember {
                 assignment,
                 sync_deadline: must_sync.then_some(now + timeout),
                 epochs: epochs.get(&id).copied(),
-                ..Member::new(profile, charge, rank, now)
+                ..GroupMember::new(profile, charge, rank, now)
             };
             self.insert(id, member);
         }
         self.state = match phase {
-            Phase::Preparing => State::Preparing { earliest: None, deadline: now + timeout },
-            Phase::Completing => State::Completing,
-            Phase::Stable if !is_consumer => State::Stable,
-            Phase::Stable | Phase::Assigning | Phase::Reconciling => State::Consumer,
+            GroupPhase::Preparing => {
+                GroupState::Preparing { earliest: None, deadline: now + timeout }
+            }
+            GroupPhase::Completing => GroupState::Completing,
+            GroupPhase::Stable if !is_consumer => GroupState::Stable,
+            GroupPhase::Stable | GroupPhase::Assigning | GroupPhase::Reconciling => {
+                GroupState::Consumer
+            }
         };
     }
 
     /// Returns what to store.
-    pub(super) fn stored(&self, cluster_generation: u64) -> Stored {
+    pub(super) fn stored(&self, cluster_generation: u64) -> StoredGroup {
         let mut members: Vec<_> = self.members.iter().filter(|(_, it)| !it.is_newcomer).collect();
         members.sort_by_key(|(_, member)| member.rank);
         let members = (!members.is_empty()).then(|| {
             let epochs =
                 members.iter().filter_map(|(id, it)| Some(((*id).clone(), it.epochs?))).collect();
-            let assignment = (self.state == State::Consumer).then(|| self.assignment.clone());
+            let assignment = (self.state == GroupState::Consumer).then(|| self.assignment.clone());
             let members = (members.into_iter())
                 .map(|(id, it)| (id.clone(), it.profile.clone(), it.assignment.clone()))
                 .collect();
@@ -229,7 +240,7 @@ impl<W> Group<W> {
             }
             .encode()
         });
-        Stored {
+        StoredGroup {
             generation: self.generation,
             kind: self.kind,
             protocol_type: self.protocol_type.clone(),
@@ -243,13 +254,13 @@ impl<W> Group<W> {
     }
 
     pub(super) fn check_invariants(&self) {
-        assert_eq!(self.state == State::Empty, self.members.is_empty());
+        assert_eq!(self.state == GroupState::Empty, self.members.is_empty());
         let mut totals = Totals::default();
         self.members.iter().for_each(|(id, member)| totals.add(id, member));
         assert_eq!(totals, self.totals);
-        if matches!(self.state, State::Completing | State::Stable) {
+        if matches!(self.state, GroupState::Completing | GroupState::Stable) {
             assert!(self.members.contains_key(&self.leader), "generation {}", self.generation);
-            let may_wait = self.state == State::Completing;
+            let may_wait = self.state == GroupState::Completing;
             assert!(
                 self.members
                     .values()
@@ -258,18 +269,18 @@ impl<W> Group<W> {
         }
     }
 
-    fn phase(&self) -> Phase {
+    fn phase(&self) -> GroupPhase {
         match self.state {
-            State::Empty | State::Preparing { .. } => Phase::Preparing,
-            State::Completing => Phase::Completing,
-            State::Stable => Phase::Stable,
-            State::Consumer if self.kind == GroupKind::Share => Phase::Stable,
-            State::Consumer => self.consumer_phase(),
+            GroupState::Empty | GroupState::Preparing { .. } => GroupPhase::Preparing,
+            GroupState::Completing => GroupPhase::Completing,
+            GroupState::Stable => GroupPhase::Stable,
+            GroupState::Consumer if self.kind == GroupKind::Share => GroupPhase::Stable,
+            GroupState::Consumer => self.consumer_phase(),
         }
     }
 
     pub(super) fn state_name(&self) -> &'static str {
-        if self.state == State::Empty { "Empty" } else { self.phase().name() }
+        if self.state == GroupState::Empty { "Empty" } else { self.phase().name() }
     }
 
     /// Returns the topics that its members name, and those that their patterns match.
@@ -288,7 +299,7 @@ impl<W> Group<W> {
 
     /// Returns whether the group is in Kafka's state `Dead`.
     pub(super) fn is_dead(&self, in_log: InLog) -> bool {
-        self.state == State::Empty && in_log == InLog::Missing
+        self.state == GroupState::Empty && in_log == InLog::Missing
     }
 
     pub(super) fn id_of_instance(&self, instance: Option<&String>) -> Option<&String> {
@@ -297,7 +308,7 @@ impl<W> Group<W> {
 
     /// Checks that these are the names of a member.
     pub(super) fn check_member(&self, MemberId { id, instance }: &MemberId) -> Result<(), Code> {
-        let is_named = |it: &Member<W>| instance.is_none() || it.profile.instance == *instance;
+        let is_named = |it: &GroupMember<W>| instance.is_none() || it.profile.instance == *instance;
         if self.members.get(id).is_some_and(is_named) {
             Ok(())
         } else if self.id_of_instance(instance.as_ref()).is_some() {
@@ -308,7 +319,11 @@ impl<W> Group<W> {
     }
 
     /// Checks that a member is in the current generation, and renews its session.
-    pub(super) fn hear(&mut self, now: Duration, of: &Membership) -> Result<&mut Member<W>, Code> {
+    pub(super) fn hear(
+        &mut self,
+        now: Duration,
+        of: &Membership,
+    ) -> Result<&mut GroupMember<W>, Code> {
         self.check_member(&of.member)?;
         let member = self.members.get_mut(&of.member.id).expect("it was checked");
         if !member.profile.is_classic() {
@@ -322,11 +337,11 @@ impl<W> Group<W> {
         Ok(member)
     }
 
-    pub(super) fn heartbeat(&mut self, now: Duration, of: &Membership) -> Answer {
+    pub(super) fn heartbeat(&mut self, now: Duration, of: &Membership) -> GroupAnswer {
         match self.hear(now, of).map(drop) {
-            Err(code) => Answer::Refused(code),
-            Ok(()) if self.is_preparing() => Answer::Refused(Code::RebalanceInProgress),
-            Ok(()) => Answer::Alive,
+            Err(code) => GroupAnswer::Refused(code),
+            Ok(()) if self.is_preparing() => GroupAnswer::Refused(Code::RebalanceInProgress),
+            Ok(()) => GroupAnswer::Alive,
         }
     }
 
@@ -336,16 +351,16 @@ impl<W> Group<W> {
         now: Duration,
         request: SyncRequest,
         waiter: W,
-        memory: &mut Memory,
+        memory: &mut GroupMemory,
     ) {
-        let (id, was_stable) = (request.of.member.id.clone(), self.state == State::Stable);
+        let (id, was_stable) = (request.of.member.id.clone(), self.state == GroupState::Stable);
         if let Err(refusal) = self.accept_sync(now, request, memory) {
             return self.answers.push((waiter, Some(id), refusal));
         }
-        self.answer(now, &id, Answer::Refused(Code::RebalanceInProgress));
+        self.answer(now, &id, GroupAnswer::Refused(Code::RebalanceInProgress));
         self.wait(&id, waiter);
-        let synced = |group: &Self, _: &str, member: &Member<W>| {
-            Answer::Synced(Synced {
+        let synced = |group: &Self, _: &str, member: &GroupMember<W>| {
+            GroupAnswer::Synced(SyncResponse {
                 protocol_type: group.protocol_type.clone(),
                 protocol: group.protocol.clone(),
                 assignment: member.assignment.clone(),
@@ -353,7 +368,7 @@ impl<W> Group<W> {
         };
         if was_stable {
             self.answer(now, &id, synced(self, &id, &self.members[&id]));
-        } else if self.state == State::Stable {
+        } else if self.state == GroupState::Stable {
             self.answer_all(now, synced);
         }
     }
@@ -363,28 +378,28 @@ impl<W> Group<W> {
         &mut self,
         now: Duration,
         request: SyncRequest,
-        memory: &mut Memory,
-    ) -> Result<(), Answer> {
+        memory: &mut GroupMemory,
+    ) -> Result<(), GroupAnswer> {
         let SyncRequest { of, protocol_type, protocol, mut assignments } = request;
-        let name = self.hear(now, &of).map_err(Answer::Refused)?.profile.rights.name.clone();
+        let name = self.hear(now, &of).map_err(GroupAnswer::Refused)?.profile.rights.name.clone();
         // In a consumer group it has joined with its own protocol.
         let was_translated = self.members[&of.member.id].epochs.is_some();
         if protocol_type.is_some_and(|it| it != self.protocol_type)
             || !was_translated && protocol.is_some_and(|it| it != self.protocol)
         {
-            return Err(Answer::Refused(Code::InconsistentGroupProtocol));
+            return Err(GroupAnswer::Refused(Code::InconsistentGroupProtocol));
         }
         if self.is_preparing() {
-            return Err(Answer::Refused(Code::RebalanceInProgress));
+            return Err(GroupAnswer::Refused(Code::RebalanceInProgress));
         }
-        if self.state == State::Stable || of.member.id != self.leader {
+        if self.state == GroupState::Stable || of.member.id != self.leader {
             return Ok(());
         }
         assignments.retain(|(id, _)| self.members.contains_key(id));
         let bytes = assignments.iter().map(|(_, assignment)| assignment.len()).sum();
         if bytes > GROUP_BYTES_MAX {
             self.rebalance(now);
-            return Err(Answer::Denied(Code::UnknownServerError.because(format!(
+            return Err(GroupAnswer::Denied(Code::UnknownServerError.because(format!(
                 "its assignments have {bytes} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
             ))));
         }
@@ -395,13 +410,18 @@ impl<W> Group<W> {
         for (id, assignment) in assignments {
             self.members.entry(id).and_modify(|member| member.assignment = assignment);
         }
-        self.state = State::Stable;
+        self.state = GroupState::Stable;
         self.revision += 1;
         Ok(())
     }
 
     /// Removes members. Whoever knows the id of a member may remove it, so a member can always leave.
-    pub(super) fn leave(&mut self, now: Duration, leavers: &[MemberId], is_open: bool) -> Answer {
+    pub(super) fn leave(
+        &mut self,
+        now: Duration,
+        leavers: &[MemberId],
+        is_open: bool,
+    ) -> GroupAnswer {
         if !is_open && leavers.iter().any(|leaver| leaver.id.is_empty()) {
             return not_authorized();
         }
@@ -416,7 +436,7 @@ impl<W> Group<W> {
             self.depart(now, &id);
             Ok(())
         };
-        Answer::Left(
+        GroupAnswer::Left(
             leavers.iter().map(leave).map(|left| left.err().unwrap_or(Code::None)).collect(),
         )
     }
@@ -439,16 +459,19 @@ impl<W> Group<W> {
     }
 
     /// As in Kafka, only a stable group shows its protocol, its subscriptions and its assignments.
-    pub(super) fn describe(&self, rights: &Rights, in_log: InLog) -> Answer {
+    pub(super) fn describe(&self, rights: &Rights, in_log: InLog) -> GroupAnswer {
         if !self.is_open_to(rights, in_log) {
             return not_authorized();
         }
         if self.is_dead(in_log) {
-            return Answer::Described(Description { state: "Dead", ..Description::default() });
+            return GroupAnswer::Described(GroupDescription {
+                state: "Dead",
+                ..GroupDescription::default()
+            });
         }
-        let protocol =
-            matches!(self.state, State::Stable | State::Consumer).then_some(&self.protocol);
-        let member = |(id, member): (&String, &Member<W>)| MemberDescription {
+        let protocol = matches!(self.state, GroupState::Stable | GroupState::Consumer)
+            .then_some(&self.protocol);
+        let member = |(id, member): (&String, &GroupMember<W>)| MemberDescription {
             member: member.named(id),
             client_id: member.profile.client_id.clone(),
             host: member.profile.host.clone(),
@@ -457,12 +480,12 @@ impl<W> Group<W> {
             assignment: member.assignment.clone(),
         };
         let mut members: Vec<_> = self.members.iter().map(member).collect();
-        if self.state == State::Consumer {
+        if self.state == GroupState::Consumer {
             for (member, translated) in members.iter_mut().zip(self.as_classic()) {
                 (member.subscription, member.assignment) = translated;
             }
         }
-        Answer::Described(Description {
+        GroupAnswer::Described(GroupDescription {
             state: self.state_name(),
             kind: self.kind,
             protocol_type: self.protocol_type.clone(),
@@ -502,7 +525,7 @@ impl<W> Group<W> {
     }
 
     pub(super) const fn is_preparing(&self) -> bool {
-        matches!(self.state, State::Preparing { .. })
+        matches!(self.state, GroupState::Preparing { .. })
     }
 
     pub(super) fn rebalance_timeout(&self) -> Duration {
@@ -512,27 +535,28 @@ impl<W> Group<W> {
 
     /// Makes all members join again, unless they are doing that.
     pub(super) fn rebalance(&mut self, now: Duration) {
-        if !matches!(self.state, State::Completing | State::Stable) {
+        if !matches!(self.state, GroupState::Completing | GroupState::Stable) {
             return;
         }
-        self.answer_all(now, |_, _, _| Answer::Refused(Code::RebalanceInProgress));
+        self.answer_all(now, |_, _, _| GroupAnswer::Refused(Code::RebalanceInProgress));
         for member in self.members.values_mut() {
             (member.assignment, member.sync_deadline) = (Bytes::new(), None);
         }
-        self.state = State::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
+        self.state =
+            GroupState::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
         self.assignments = None;
         self.revision += 1;
     }
 
-    pub(super) fn insert(&mut self, id: String, member: Member<W>) {
+    pub(super) fn insert(&mut self, id: String, member: GroupMember<W>) {
         self.totals.add(&id, &member);
         self.next_rank = self.next_rank.max(member.rank + 1);
         assert!(self.members.insert(id, member).is_none(), "the ids of members are unique");
     }
 
     /// Takes a member out of the table. If it waits, it gets this code.
-    pub(super) fn take_out(&mut self, now: Duration, id: &str, code: Code) -> Member<W> {
-        self.answer(now, id, Answer::Refused(code));
+    pub(super) fn take_out(&mut self, now: Duration, id: &str, code: Code) -> GroupMember<W> {
+        self.answer(now, id, GroupAnswer::Refused(code));
         let member = self.members.remove(id).expect("only members are removed");
         self.totals.subtract(id, &member);
         member
@@ -555,7 +579,7 @@ impl<W> Group<W> {
     }
 
     /// Answers a member if it waits. Its session begins again.
-    pub(super) fn answer(&mut self, now: Duration, id: &str, answer: Answer) {
+    pub(super) fn answer(&mut self, now: Duration, id: &str, answer: GroupAnswer) {
         let member = self.members.get_mut(id).expect("only members are answered");
         if let Some(waiter) = member.waiter.take() {
             self.totals.waiting -= 1;
@@ -567,7 +591,7 @@ impl<W> Group<W> {
     pub(super) fn answer_all(
         &mut self,
         now: Duration,
-        answer: impl Fn(&Self, &str, &Member<W>) -> Answer,
+        answer: impl Fn(&Self, &str, &GroupMember<W>) -> GroupAnswer,
     ) {
         let waiting = self.members.iter().filter(|(_, member)| member.waiter.is_some());
         let answers: Vec<_> = waiting.map(|(id, it)| (id.clone(), answer(self, id, it))).collect();

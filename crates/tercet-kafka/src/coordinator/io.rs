@@ -8,8 +8,8 @@ use tercet_streams::{GroupKind, Name};
 
 use crate::code::{Code, Refusal};
 use crate::groups::{
-    Assigned, ConsumerGroupDescription, ConsumerHeartbeat, Description, Join, Joined, MemberId,
-    Membership, SyncRequest, Synced,
+    Assigned, ConsumerGroupDescription, ConsumerHeartbeat, GroupDescription, Join, Joined,
+    MemberId, Membership, SyncRequest, SyncResponse,
 };
 
 /// The facts under which this node leads. All groups are forgotten when the term or the generation changes.
@@ -68,7 +68,7 @@ pub enum InLog {
 
 /// A client's request for one group.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct GroupCall {
     /// The name of the group.
     pub group: String,
     /// The client.
@@ -82,31 +82,31 @@ pub struct Call {
 /// The requests for a group.
 #[derive(Clone, Debug)]
 pub enum Ask {
-    /// Gets [`Answer::Joined`] or [`Answer::MemberIdRequired`].
+    /// Gets [`GroupAnswer::Joined`] or [`GroupAnswer::MemberIdRequired`].
     Join(Joiner),
-    /// Gets [`Answer::Synced`].
+    /// Gets [`GroupAnswer::Synced`].
     Sync(SyncRequest),
-    /// Gets [`Answer::Alive`].
+    /// Gets [`GroupAnswer::Alive`].
     Heartbeat(Membership),
-    /// Gets [`Answer::Left`]. A static member may be named by its instance alone.
+    /// Gets [`GroupAnswer::Left`]. A static member may be named by its instance alone.
     Leave(Vec<MemberId>),
-    /// Gets [`Answer::Described`].
+    /// Gets [`GroupAnswer::Described`].
     Describe,
-    /// Gets [`Answer::Assigned`].
+    /// Gets [`GroupAnswer::Assigned`].
     ConsumerHeartbeat(Heartbeater),
-    /// Gets [`Answer::ConsumersDescribed`].
+    /// Gets [`GroupAnswer::ConsumersDescribed`].
     DescribeConsumers,
-    /// Gets [`Answer::Assigned`].
+    /// Gets [`GroupAnswer::Assigned`].
     ShareHeartbeat(Heartbeater),
-    /// Gets [`Answer::ConsumersDescribed`].
+    /// Gets [`GroupAnswer::ConsumersDescribed`].
     DescribeShare,
-    /// Commits offsets. Gets [`Output::Write`].
+    /// Commits offsets. Gets [`CoordinatorOutput::Write`].
     Commit(Membership, Committing),
     /// Does the same in a transaction.
     CommitPending(Membership, Committing),
-    /// Deletes the offsets on these topics. Gets [`Output::Write`].
+    /// Deletes the offsets on these topics. Gets [`CoordinatorOutput::Write`].
     DeleteOffsets(Vec<String>),
-    /// Deletes the group. Gets [`Output::Write`].
+    /// Deletes the group. Gets [`CoordinatorOutput::Write`].
     Delete,
 }
 
@@ -150,21 +150,21 @@ pub struct Committing {
     pub streams: Vec<Name>,
 }
 
-/// The result of a [`Call`].
+/// The result of a [`GroupCall`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum GroupAnswer {
     /// The member is in this generation.
     Joined(Box<Joined>),
     /// The client must join again with this id.
     MemberIdRequired(String),
     /// The member's assignment.
-    Synced(Synced),
+    Synced(SyncResponse),
     /// The member need not join again.
     Alive,
     /// The result for each member that was to leave.
     Left(Vec<Code>),
     /// The group.
-    Described(Description),
+    Described(GroupDescription),
     /// The epoch and the partitions of a member of the consumer protocol.
     Assigned(Assigned),
     /// A group of that protocol.
@@ -175,13 +175,13 @@ pub enum Answer {
     Denied(Refusal),
 }
 
-/// Identifies an [`Output`], so that a late result of an earlier one is ignored.
+/// Identifies an [`CoordinatorOutput`], so that a late result of an earlier one is ignored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Ticket(pub(super) u64);
+pub struct OutputTicket(pub(super) u64);
 
 /// A group in the log.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Stored {
+pub struct StoredGroup {
     /// Its latest generation; 0 before the first.
     pub generation: i32,
     /// The protocol of its members, or of its last ones.
@@ -192,15 +192,15 @@ pub struct Stored {
     pub members: Option<Bytes>,
 }
 
-/// The result of an [`Output::Load`].
+/// The result of an [`CoordinatorOutput::Load`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Loaded {
     /// The log has no generation of this group.
     Missing,
     /// The group.
-    Found(Stored),
+    Found(StoredGroup),
     /// The group has members, but their record could not be read. `members` is ignored.
-    Unreadable(Stored),
+    Unreadable(StoredGroup),
     /// The read barrier has failed.
     Failed,
 }
@@ -219,16 +219,16 @@ pub struct Permit {
 /// Something that the caller must do. `Store` and `Write` must reach the log in the order in which they are
 /// polled. `W` is a client that waits.
 #[derive(Debug)]
-pub enum Output<W> {
+pub enum CoordinatorOutput<W> {
     /// Answer a client.
-    Respond(W, Answer),
+    Respond(W, GroupAnswer),
     /// Append the change that the client has asked for, and answer it with the result. If the log refuses it
     /// for its generation or for a topic's id, the call may be repeated.
     Write(W, Permit),
     /// Store a group, and report the outcome to [`Coordinator::stored`](super::Coordinator::stored).
     Store {
         /// It goes with the outcome.
-        ticket: Ticket,
+        ticket: OutputTicket,
         /// The group must be appended in this term, or not at all.
         term: u64,
         /// The name of the group.
@@ -236,20 +236,20 @@ pub enum Output<W> {
         /// The [name](Rights::name) of the client in whose share of the catalog a new group counts.
         owner: String,
         /// The state to store.
-        stored: Stored,
+        stored: StoredGroup,
         /// How many attempts in a row have failed before this one.
         failures: u32,
     },
     /// Read a group behind a read barrier, and give it to [`Coordinator::loaded`](super::Coordinator::loaded).
     Load {
         /// It goes with the result.
-        ticket: Ticket,
+        ticket: OutputTicket,
         /// The name of the group.
         group: String,
     },
     /// Find the groups with members behind a read barrier, and give their names to
     /// [`Coordinator::discovered`](super::Coordinator::discovered).
-    Discover(Ticket),
+    Discover(OutputTicket),
     /// Log that a stored group begins without its members.
     MembersLost {
         /// The name of the group.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tercet_streams::GroupKind;
 
-use super::durable::Shared;
-use super::group::{Group, Member, State, not_authorized, out_of_memory};
-use super::io::{Answer, InLog, Joiner, Rights};
-use super::memory::Memory;
-use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, Options, PROTOCOLS_MAX, Profile};
+use super::durable::CommonState;
+use super::group::{GroupMember, GroupState, LiveGroup, not_authorized, out_of_memory};
+use super::io::{GroupAnswer, InLog, Joiner, Rights};
+use super::memory::GroupMemory;
+use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, MemberProfile, Options, PROTOCOLS_MAX};
 use crate::code::Code;
 use crate::groups::{Join, Joined, MemberId, SESSION_TIMEOUTS};
 
@@ -25,7 +25,7 @@ pub(super) struct Applicant {
     /// The id that it has, or gets.
     id: String,
     protocol_type: String,
-    profile: Profile,
+    profile: MemberProfile,
     /// The bytes of the group's own texts. Each member is charged for them, because they may be long.
     group_bytes: usize,
     requires_known_id: bool,
@@ -33,7 +33,7 @@ pub(super) struct Applicant {
 }
 
 impl Applicant {
-    pub(super) fn new(joiner: Joiner, rights: Rights) -> Result<Self, Answer> {
+    pub(super) fn new(joiner: Joiner, rights: Rights) -> Result<Self, GroupAnswer> {
         let Joiner { request, new_id, client_id, host, topic_ids } = joiner;
         let topics = request.topics();
         let Join { requires_known_id, may_skip_assignment, .. } = request;
@@ -47,20 +47,20 @@ impl Applicant {
             ..
         } = request;
         if group.is_empty() {
-            return Err(Answer::Refused(Code::InvalidGroupId));
+            return Err(GroupAnswer::Refused(Code::InvalidGroupId));
         }
         if !SESSION_TIMEOUTS.contains(&session_timeout) {
-            return Err(Answer::Refused(Code::InvalidSessionTimeout));
+            return Err(GroupAnswer::Refused(Code::InvalidSessionTimeout));
         }
         if protocol_type.is_empty() || !(1..=PROTOCOLS_MAX).contains(&protocols.len()) {
-            return Err(Answer::Refused(Code::InconsistentGroupProtocol));
+            return Err(GroupAnswer::Refused(Code::InconsistentGroupProtocol));
         }
-        rights.check(&topics, Code::GroupAuthorizationFailed).map_err(Answer::Denied)?;
+        rights.check(&topics, Code::GroupAuthorizationFailed).map_err(GroupAnswer::Denied)?;
         let with_id = |topic: String| {
             let id = topic_ids.get(&topic).copied();
             (topic, id)
         };
-        let profile = Profile {
+        let profile = MemberProfile {
             instance: member.instance.clone(),
             client_id,
             host,
@@ -85,17 +85,17 @@ impl Applicant {
     }
 }
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     pub(super) fn join(
         &mut self,
         (applicant, in_log): (Applicant, InLog),
         waiter: W,
-        shared: &mut Shared<W>,
+        shared: &mut CommonState<W>,
     ) {
         let id = applicant.id.clone();
         match self.admit(shared.now, applicant, in_log, (&mut shared.memory, shared.initial_delay))
         {
-            Ok(()) if self.state == State::Consumer => {
+            Ok(()) if self.state == GroupState::Consumer => {
                 let answer = self.translate_join(&id, shared);
                 self.answers.push((waiter, Some(id), answer));
             }
@@ -110,8 +110,8 @@ impl<W> Group<W> {
         now: Duration,
         mut applicant: Applicant,
         in_log: InLog,
-        (memory, initial_delay): (&mut Memory, Duration),
-    ) -> Result<(), Answer> {
+        (memory, initial_delay): (&mut GroupMemory, Duration),
+    ) -> Result<(), GroupAnswer> {
         let old_id = self.check_applicant(&applicant, in_log)?;
         self.check_topics(now, &applicant)?;
         let old = old_id.as_ref().map(|id| &self.members[id]);
@@ -129,17 +129,17 @@ impl<W> Group<W> {
             may_skip_assignment,
         } = applicant;
         let is_known = !named.id.is_empty();
-        let is_unchanged = |old: &Member<W>| {
+        let is_unchanged = |old: &GroupMember<W>| {
             old.profile.protocols == profile.protocols
                 && old.profile.reads_like(&profile)
                 && protocol_type == self.protocol_type
         };
         // A stable group's leader joins again when the partitions have changed. Others have missed an answer.
-        let has_missed =
-            self.state == State::Completing || self.state == State::Stable && id != self.leader;
+        let has_missed = self.state == GroupState::Completing
+            || self.state == GroupState::Stable && id != self.leader;
         if is_known && has_missed && old.is_some_and(is_unchanged) {
             self.members.entry(id.clone()).and_modify(|member| member.renew(now));
-            return Err(Answer::Joined(self.joined(&id).into()));
+            return Err(GroupAnswer::Joined(self.joined(&id).into()));
         }
         self.check_size((&id, &profile), old_id.as_ref())?;
         let no_memory = || out_of_memory(Code::CoordinatorLoadInProgress);
@@ -147,7 +147,7 @@ impl<W> Group<W> {
             let bytes = group_bytes + 4 * ELEMENT_BYTES + id.len();
             let charge = memory.take(&profile.rights.name, bytes, None).ok_or_else(no_memory)?;
             self.pending.insert(id.clone(), (now + profile.session_timeout, charge));
-            return Err(Answer::MemberIdRequired(id));
+            return Err(GroupAnswer::MemberIdRequired(id));
         }
         let bytes = group_bytes + profile.bytes(&id);
         let charge = memory.take(&profile.rights.name, bytes, old.map(|old| &old.charge));
@@ -155,10 +155,12 @@ impl<W> Group<W> {
         let is_same_type = self.protocol_type == protocol_type;
         (self.protocol_type, self.owner) = (protocol_type, profile.rights.name.clone());
         let Some(old_id) = old_id else {
-            let member = Member::new(profile, charge, self.next_rank, now);
-            let member = match self.state == State::Consumer {
-                true => Member { epochs: Some(self.new_epochs()), ..member },
-                false => Member { is_newcomer: true, expires: now + NEWCOMER_TIMEOUT, ..member },
+            let member = GroupMember::new(profile, charge, self.next_rank, now);
+            let member = match self.state == GroupState::Consumer {
+                true => GroupMember { epochs: Some(self.new_epochs()), ..member },
+                false => {
+                    GroupMember { is_newcomer: true, expires: now + NEWCOMER_TIMEOUT, ..member }
+                }
             };
             self.add(now, id, member, initial_delay);
             return Ok(());
@@ -166,10 +168,10 @@ impl<W> Group<W> {
         let code = if is_known { Code::RebalanceInProgress } else { Code::FencedInstanceId };
         let old = self.take_out(now, &old_id, code);
         let keeps_topics = is_same_type && old.profile.reads_like(&profile);
-        let mut member = Member { profile, charge, sync_deadline: None, ..old };
+        let mut member = GroupMember { profile, charge, sync_deadline: None, ..old };
         member.renew(now);
         // The stored member is good enough until the next generation, unless its id or its topics have changed.
-        let has_changed = !is_known || !keeps_topics || self.state == State::Consumer;
+        let has_changed = !is_known || !keeps_topics || self.state == GroupState::Consumer;
         self.revision += u64::from(has_changed && !member.is_newcomer);
         self.insert(id.clone(), member);
         if !keeps_topics {
@@ -179,9 +181,14 @@ impl<W> Group<W> {
         if old_leader == old_id {
             self.leader.clone_from(&id);
         }
-        if !is_known && keeps_topics && self.state == State::Stable && self.vote() == self.protocol
+        if !is_known
+            && keeps_topics
+            && self.state == GroupState::Stable
+            && self.vote() == self.protocol
         {
-            return Err(Answer::Joined(self.resumed(&id, old_leader, may_skip_assignment).into()));
+            return Err(GroupAnswer::Joined(
+                self.resumed(&id, old_leader, may_skip_assignment).into(),
+            ));
         }
         self.rebalance(now);
         Ok(())
@@ -190,13 +197,13 @@ impl<W> Group<W> {
     /// Checks that the group has room for a member, which may replace another.
     pub(super) fn check_size(
         &self,
-        (id, profile): (&str, &Profile),
+        (id, profile): (&str, &MemberProfile),
         old_id: Option<&String>,
-    ) -> Result<(), Answer> {
+    ) -> Result<(), GroupAnswer> {
         let replaced = old_id.map_or(0, |id| self.members[id].profile.bytes(id));
         let size = self.totals.bytes - replaced + profile.bytes(id);
         if size > GROUP_BYTES_MAX {
-            return Err(Answer::Denied(Code::GroupMaxSizeReached.because(format!(
+            return Err(GroupAnswer::Denied(Code::GroupMaxSizeReached.because(format!(
                 "its members would have {size} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
             ))));
         }
@@ -208,7 +215,7 @@ impl<W> Group<W> {
         &self,
         applicant: &Applicant,
         in_log: InLog,
-    ) -> Result<Option<String>, Answer> {
+    ) -> Result<Option<String>, GroupAnswer> {
         let Applicant { named, profile, protocol_type, .. } = applicant;
         let found = if named.id.is_empty() {
             Ok(self.id_of_instance(named.instance.as_ref()))
@@ -223,22 +230,22 @@ impl<W> Group<W> {
         {
             return Err(not_authorized());
         }
-        let old_id = found.map_err(Answer::Refused)?;
+        let old_id = found.map_err(GroupAnswer::Refused)?;
         let old = old_id.map(|id| &self.members[id].profile);
-        let others = self.totals.classic - usize::from(old.is_some_and(Profile::is_classic));
+        let others = self.totals.classic - usize::from(old.is_some_and(MemberProfile::is_classic));
         let is_common = |name: &str| {
             let own = usize::from(old.is_some_and(|old| old.subscription(name).is_some()));
             self.totals.protocols.get(name).map_or(0, |count| count - own) == others
         };
         let agrees = (*protocol_type == self.protocol_type
-            || others == 0 && self.state != State::Consumer)
+            || others == 0 && self.state != GroupState::Consumer)
             && profile.protocols.iter().any(|(name, _)| is_common(name));
-        agrees.then(|| old_id.cloned()).ok_or(Answer::Refused(Code::InconsistentGroupProtocol))
+        agrees.then(|| old_id.cloned()).ok_or(GroupAnswer::Refused(Code::InconsistentGroupProtocol))
     }
 
     /// Removes a member that joins again after its topic was created again. A cooperative member would keep its
     /// old positions in the next generation, and skip records. As a new member, it drops them.
-    fn check_topics(&mut self, now: Duration, applicant: &Applicant) -> Result<(), Answer> {
+    fn check_topics(&mut self, now: Duration, applicant: &Applicant) -> Result<(), GroupAnswer> {
         let Some(member) = self.members.get(&applicant.named.id) else { return Ok(()) };
         let is_recreated = |(topic, id): &(&String, &Option<u64>)| {
             id.is_some_and(|id| member.profile.had_older(topic, id))
@@ -247,40 +254,41 @@ impl<W> Group<W> {
             return Ok(());
         };
         self.remove(now, &applicant.named.id);
-        Err(Answer::Denied(Code::UnknownMemberId.because(format!(
+        Err(GroupAnswer::Denied(Code::UnknownMemberId.because(format!(
             "the topic {topic} was created again, so a member must join as a new one"
         ))))
     }
 
     /// Adds a newcomer. In a group that was empty each one prolongs the wait, up to the rebalance timeout.
-    fn add(&mut self, now: Duration, id: String, member: Member<W>, initial_delay: Duration) {
+    fn add(&mut self, now: Duration, id: String, member: GroupMember<W>, initial_delay: Duration) {
         let timeout = member.profile.rebalance_timeout.max(initial_delay);
         self.pending.remove(&id);
         self.insert(id, member);
         let earliest = Some(now + initial_delay);
         match self.state {
-            State::Empty => {
+            GroupState::Empty => {
                 self.kind = GroupKind::Classic;
-                self.state = State::Preparing { earliest, deadline: now + timeout };
+                self.state = GroupState::Preparing { earliest, deadline: now + timeout };
             }
-            State::Consumer => self.outdate_target(),
-            State::Preparing { earliest: Some(_), deadline } => {
-                self.state = State::Preparing { earliest, deadline };
+            GroupState::Consumer => self.outdate_target(),
+            GroupState::Preparing { earliest: Some(_), deadline } => {
+                self.state = GroupState::Preparing { earliest, deadline };
             }
-            State::Preparing { earliest: None, .. } => {}
-            State::Completing | State::Stable => self.rebalance(now),
+            GroupState::Preparing { earliest: None, .. } => {}
+            GroupState::Completing | GroupState::Stable => self.rebalance(now),
         }
     }
 
     /// Begins the next generation if all members have joined it, or if the time is up.
     pub(super) fn advance(&mut self, now: Duration) {
         self.convert_to_classic(now);
-        let State::Preparing { earliest, deadline } = self.state else { return };
+        let GroupState::Preparing { earliest, deadline } = self.state else { return };
         let is_complete = self.totals.waiting == self.members.len()
             && earliest.map_or(self.pending.is_empty(), |earliest| now >= earliest);
         if now >= deadline {
             // A static member keeps its partitions until its session ends.
-            let is_late = |it: &Member<W>| it.waiter.is_none() && it.profile.instance.is_none();
+            let is_late =
+                |it: &GroupMember<W>| it.waiter.is_none() && it.profile.instance.is_none();
             let late = self.members.iter().filter(|(_, member)| is_late(member));
             for id in late.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
                 self.remove(now, &id);
@@ -289,23 +297,24 @@ impl<W> Group<W> {
             return;
         }
         if self.members.is_empty() {
-            (self.state, self.leader, self.protocol) = (State::Empty, String::new(), String::new());
+            (self.state, self.leader, self.protocol) =
+                (GroupState::Empty, String::new(), String::new());
             return self.raise_generation();
         }
         let timeout = self.rebalance_timeout();
         let Some(leader) = self.elect() else {
-            self.state = State::Preparing { earliest: None, deadline: now + timeout };
+            self.state = GroupState::Preparing { earliest: None, deadline: now + timeout };
             return;
         };
         self.leader = leader;
-        (self.state, self.protocol) = (State::Completing, self.vote());
+        (self.state, self.protocol) = (GroupState::Completing, self.vote());
         self.raise_generation();
         self.totals.newcomers = 0;
         for member in self.members.values_mut() {
             (member.is_newcomer, member.epochs) = (false, None);
             member.sync_deadline = member.waiter.is_some().then_some(now + timeout);
         }
-        self.answer_all(now, |group, id, _| Answer::Joined(group.joined(id).into()));
+        self.answer_all(now, |group, id, _| GroupAnswer::Joined(group.joined(id).into()));
     }
 
     fn raise_generation(&mut self) {
@@ -344,7 +353,7 @@ impl<W> Group<W> {
         let mut members =
             if id == self.leader { Vec::from_iter(&self.members) } else { Vec::new() };
         members.sort_by_key(|(_, member)| member.rank);
-        let member = |(id, member): (&String, &Member<W>)| {
+        let member = |(id, member): (&String, &GroupMember<W>)| {
             let subscription = member.profile.subscription(&self.protocol);
             (member.named(id), subscription.expect("all know the protocol").clone())
         };

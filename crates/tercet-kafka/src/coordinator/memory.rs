@@ -10,20 +10,20 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 pub const MEMORY_BYTES: usize = 16 << 20;
 
 #[derive(Default, Debug)]
-pub(crate) struct Memory {
+pub(crate) struct GroupMemory {
     total: Arc<AtomicUsize>,
     shares: BTreeMap<String, Arc<AtomicUsize>>,
 }
 
 /// Bytes that are counted until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub(crate) struct MemoryCharge {
     total: Arc<AtomicUsize>,
     share: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Memory {
+impl GroupMemory {
     pub(super) fn used(&self) -> usize {
         self.total.load(Relaxed)
     }
@@ -33,8 +33,8 @@ impl Memory {
         &mut self,
         name: &str,
         bytes: usize,
-        replaced: Option<&Charge>,
-    ) -> Option<Charge> {
+        replaced: Option<&MemoryCharge>,
+    ) -> Option<MemoryCharge> {
         let new = self.take_anyway(name, bytes);
         let freed = replaced.filter(|old| Arc::ptr_eq(&old.share, &new.share));
         let freed = freed.map_or(0, |old| old.bytes);
@@ -44,11 +44,11 @@ impl Memory {
     }
 
     /// Charges bytes that an earlier leader has admitted.
-    pub(super) fn take_anyway(&mut self, name: &str, bytes: usize) -> Charge {
+    pub(super) fn take_anyway(&mut self, name: &str, bytes: usize) -> MemoryCharge {
         let share = Arc::clone(self.shares.entry(name.to_owned()).or_default());
         self.total.fetch_add(bytes, Relaxed);
         share.fetch_add(bytes, Relaxed);
-        Charge { total: Arc::clone(&self.total), share, bytes }
+        MemoryCharge { total: Arc::clone(&self.total), share, bytes }
     }
 
     pub(crate) fn forget_idle_names(&mut self) {
@@ -56,7 +56,7 @@ impl Memory {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Relaxed);
         self.share.fetch_sub(self.bytes, Relaxed);

@@ -1,6 +1,6 @@
 //! The coordinator of consumer groups. It runs on the leader, and the groups outlive it in the log.
 //!
-//! It has no clock, no socket and no log. Its caller gives it inputs, and then polls its [`Output`]s:
+//! It has no clock, no socket and no log. Its caller gives it inputs, and then polls its [`CoordinatorOutput`]s:
 //!
 //! ```text
 //!  lead, tick ─────────────────────►┌─────────────┐─► Respond, Write            to a client
@@ -31,20 +31,20 @@ use std::time::Duration;
 
 use tercet_streams::{Catalog, GroupKind};
 
-use self::durable::{Attempts, Durable, Shared, Step};
-use self::group::State;
+use self::durable::{Attempts, CommonState, Durable, GroupStep};
+use self::group::GroupState;
 use crate::code::{Code, Refusal};
-use crate::groups::Listed;
+use crate::groups::ListedGroup;
 
-pub use self::consumer::{Assignment, Assignor, Epochs, Owner, Slot};
+pub use self::consumer::{Assignment, Assignor, Epochs, Owner, PartitionSlot};
 pub use self::durable::{UNREADABLE_MAX, WAIT_MAX};
 pub use self::io::{
-    Answer, Ask, Call, Committing, Heartbeater, InLog, Joiner, Leadership, Loaded, Output, Permit,
-    Rights, Stored, Ticket,
+    Ask, Committing, CoordinatorOutput, GroupAnswer, GroupCall, Heartbeater, InLog, Joiner,
+    Leadership, Loaded, OutputTicket, Permit, Rights, StoredGroup,
 };
 pub use self::memory::MEMORY_BYTES;
-pub(crate) use self::memory::{Charge, Memory};
-pub use self::snapshot::{GROUP_BYTES_MAX, Options, Phase, Profile, Snapshot};
+pub(crate) use self::memory::{GroupMemory, MemoryCharge};
+pub use self::snapshot::{GROUP_BYTES_MAX, GroupPhase, MemberProfile, Options, Snapshot};
 
 /// The interval at which [`Coordinator::tick`] should be called.
 pub const TICK: Duration = Duration::from_millis(50);
@@ -55,14 +55,14 @@ pub const GAP_MAX: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Coordinator<W> {
     /// `None` while this node does not lead.
-    term: Option<Term<W>>,
-    shared: Shared<W>,
+    term: Option<LeadingTerm<W>>,
+    shared: CommonState<W>,
     /// The caller's time at the last input.
     last_input: Duration,
 }
 
 #[derive(Debug)]
-struct Term<W> {
+struct LeadingTerm<W> {
     lead: Leadership,
     groups: BTreeMap<String, Durable<W>>,
     /// The search for the groups with members, until it has succeeded. Dead members of a group that nobody
@@ -76,13 +76,14 @@ impl<W> Coordinator<W> {
     /// Returns the coordinator of a node that does not lead. A group that was empty waits `initial_delay` for
     /// each further member, because a later one costs a generation and a heartbeat interval.
     pub fn new(initial_delay: Duration) -> Self {
-        let (now, memory, outputs) = (Duration::ZERO, Memory::default(), VecDeque::new());
-        let shared = Shared { now, initial_delay, memory, topics: None, outputs, last_ticket: 0 };
+        let (now, memory, outputs) = (Duration::ZERO, GroupMemory::default(), VecDeque::new());
+        let shared =
+            CommonState { now, initial_delay, memory, topics: None, outputs, last_ticket: 0 };
         Self { term: None, shared, last_input: Duration::ZERO }
     }
 
     /// Returns the next thing to do. Call it after each input until it returns `None`.
-    pub fn poll(&mut self) -> Option<Output<W>> {
+    pub fn poll(&mut self) -> Option<CoordinatorOutput<W>> {
         self.shared.outputs.pop_front()
     }
 
@@ -92,10 +93,11 @@ impl<W> Coordinator<W> {
         let ended = self.term.take_if(|term| Some(term.lead) != lead);
         self.shared.topics.take_if(|_| ended.is_some());
         let groups = ended.into_iter().flat_map(|term| term.groups.into_values());
-        let refuse = |waiter| Output::Respond(waiter, Answer::Refused(Code::NotCoordinator));
+        let refuse =
+            |waiter| CoordinatorOutput::Respond(waiter, GroupAnswer::Refused(Code::NotCoordinator));
         self.shared.outputs.extend(groups.flat_map(Durable::into_waiters).map(refuse));
         let Some(lead) = lead else { return };
-        let term = self.term.get_or_insert_with(|| Term {
+        let term = self.term.get_or_insert_with(|| LeadingTerm {
             lead,
             groups: BTreeMap::new(),
             discovery: Some(Attempts::default()),
@@ -119,16 +121,16 @@ impl<W> Coordinator<W> {
         }
     }
 
-    /// Takes a client's request. One [`Output::Respond`] or [`Output::Write`] returns the waiter, unless its
+    /// Takes a client's request. One [`CoordinatorOutput::Respond`] or [`CoordinatorOutput::Write`] returns the waiter, unless its
     /// client goes away.
-    pub fn call(&mut self, now: Duration, call: Call, waiter: W) {
+    pub fn call(&mut self, now: Duration, call: GroupCall, waiter: W) {
         self.pass_time(now);
         let Some(term) = &mut self.term else {
-            let answer = Answer::Refused(Code::NotCoordinator);
-            return self.shared.outputs.push_back(Output::Respond(waiter, answer));
+            let answer = GroupAnswer::Refused(Code::NotCoordinator);
+            return self.shared.outputs.push_back(CoordinatorOutput::Respond(waiter, answer));
         };
         let (name, deadline) = (call.group.clone(), self.shared.now + WAIT_MAX);
-        let step = &mut Step { name: &name, lead: term.lead, shared: &mut self.shared };
+        let step = &mut GroupStep { name: &name, lead: term.lead, shared: &mut self.shared };
         let durable = term.groups.entry(name.clone()).or_default();
         // A tool may wait for exactly one session timeout, so its answer must not lag by a tick.
         if matches!(
@@ -144,8 +146,8 @@ impl<W> Coordinator<W> {
         durable.call(step, waiter, call, deadline);
     }
 
-    /// Takes the result of an [`Output::Discover`]: the groups with members, or `None` if the barrier failed.
-    pub fn discovered(&mut self, now: Duration, ticket: Ticket, names: Option<Vec<String>>) {
+    /// Takes the result of an [`CoordinatorOutput::Discover`]: the groups with members, or `None` if the barrier failed.
+    pub fn discovered(&mut self, now: Duration, ticket: OutputTicket, names: Option<Vec<String>>) {
         self.pass_time(now);
         let (Some(term), now) = (&mut self.term, self.shared.now) else { return };
         let is_current =
@@ -154,18 +156,22 @@ impl<W> Coordinator<W> {
         term.discovery = None;
         for name in names {
             let durable = term.groups.entry(name.clone()).or_default();
-            durable.settle(&mut Step { name: &name, lead: term.lead, shared: &mut self.shared });
+            durable.settle(&mut GroupStep {
+                name: &name,
+                lead: term.lead,
+                shared: &mut self.shared,
+            });
             term.unloaded.extend(durable.group.is_none().then_some(name));
         }
     }
 
-    /// Takes the result of an [`Output::Load`].
-    pub fn loaded(&mut self, now: Duration, ticket: Ticket, name: &str, loaded: Loaded) {
+    /// Takes the result of an [`CoordinatorOutput::Load`].
+    pub fn loaded(&mut self, now: Duration, ticket: OutputTicket, name: &str, loaded: Loaded) {
         self.pass_time(now);
         let Some(term) = &mut self.term else { return };
         let Some(durable) = term.groups.get_mut(name) else { return };
         durable.loaded(
-            &mut Step { name, lead: term.lead, shared: &mut self.shared },
+            &mut GroupStep { name, lead: term.lead, shared: &mut self.shared },
             ticket,
             loaded,
         );
@@ -174,22 +180,23 @@ impl<W> Coordinator<W> {
         }
     }
 
-    /// Takes the outcome of an [`Output::Store`]. An unknown one counts as a failure.
-    pub fn stored(&mut self, now: Duration, ticket: Ticket, name: &str, is_committed: bool) {
+    /// Takes the outcome of an [`CoordinatorOutput::Store`]. An unknown one counts as a failure.
+    pub fn stored(&mut self, now: Duration, ticket: OutputTicket, name: &str, is_committed: bool) {
         self.pass_time(now);
         let Some(term) = &mut self.term else { return };
         let Some(durable) = term.groups.get_mut(name) else { return };
-        let step = &mut Step { name, lead: term.lead, shared: &mut self.shared };
+        let step = &mut GroupStep { name, lead: term.lead, shared: &mut self.shared };
         durable.stored(step, ticket, is_committed);
     }
 
-    /// Takes the outcome of an [`Output::Store`] that can never succeed, because the log has another kind of group
+    /// Takes the outcome of an [`CoordinatorOutput::Store`] that can never succeed, because the log has another kind of group
     /// with this name. The group is forgotten, and its clients get the refusal.
-    pub fn refused(&mut self, ticket: Ticket, name: &str, why: &Refusal) {
+    pub fn refused(&mut self, ticket: OutputTicket, name: &str, why: &Refusal) {
         let Some(term) = &mut self.term else { return };
         if term.groups.get(name).is_some_and(|durable| durable.awaits(ticket)) {
             let waiters = term.groups.remove(name).into_iter().flat_map(Durable::into_waiters);
-            let refuse = |waiter| Output::Respond(waiter, Answer::Denied(why.clone()));
+            let refuse =
+                |waiter| CoordinatorOutput::Respond(waiter, GroupAnswer::Denied(why.clone()));
             self.shared.outputs.extend(waiters.map(refuse));
         }
     }
@@ -201,7 +208,7 @@ impl<W> Coordinator<W> {
         term.discover(shared);
         let lead = term.lead;
         term.groups
-            .retain(|name, durable| durable.tick(&mut Step { name, lead, shared }, &is_gone));
+            .retain(|name, durable| durable.tick(&mut GroupStep { name, lead, shared }, &is_gone));
         shared.memory.forget_idle_names();
     }
 
@@ -214,7 +221,7 @@ impl<W> Coordinator<W> {
         &self,
         rights: &Rights,
         in_log: &BTreeMap<String, (InLog, String, GroupKind)>,
-    ) -> Result<Vec<Listed>, Code> {
+    ) -> Result<Vec<ListedGroup>, Code> {
         let Some(term) = &self.term else { return Ok(Vec::new()) };
         if term.discovery.is_some() || !term.unloaded.is_empty() {
             return Err(Code::CoordinatorLoadInProgress);
@@ -223,7 +230,7 @@ impl<W> Coordinator<W> {
             let stored = in_log.get(name);
             let group = term.groups.get(name).and_then(|durable| durable.group.as_ref());
             let (protocol_type, kind, state) = match group
-                .filter(|group| group.state != State::Empty)
+                .filter(|group| group.state != GroupState::Empty)
             {
                 Some(group) => (group.is_open_to(rights, stored.map_or(InLog::Missing, |it| it.0)))
                     .then(|| (&group.protocol_type, group.kind, group.state_name()))?,
@@ -231,7 +238,12 @@ impl<W> Coordinator<W> {
                     stored.filter(|it| it.0 == InLog::Visible).map(|it| (&it.1, it.2, "Empty"))?
                 }
             };
-            Some(Listed { group: name.clone(), protocol_type: protocol_type.clone(), kind, state })
+            Some(ListedGroup {
+                group: name.clone(),
+                protocol_type: protocol_type.clone(),
+                kind,
+                state,
+            })
         };
         let names: BTreeSet<_> = in_log.keys().chain(term.groups.keys()).collect();
         Ok(names.into_iter().filter_map(listed).collect())
@@ -264,9 +276,9 @@ impl<W> Coordinator<W> {
     }
 }
 
-impl<W> Term<W> {
-    fn discover(&mut self, shared: &mut Shared<W>) {
+impl<W> LeadingTerm<W> {
+    fn discover(&mut self, shared: &mut CommonState<W>) {
         let ticket = self.discovery.as_mut().and_then(|attempts| attempts.begin(shared));
-        shared.outputs.extend(ticket.map(Output::Discover));
+        shared.outputs.extend(ticket.map(CoordinatorOutput::Discover));
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::group::{Group, State, not_authorized};
-use super::io::{Answer, Committing, InLog, Rights};
+use super::group::{GroupState, LiveGroup, not_authorized};
+use super::io::{Committing, GroupAnswer, InLog, Rights};
 use crate::code::Code;
 use crate::groups::{CONSUMER, Membership};
 
-type Allowed = Result<BTreeMap<String, Code>, Answer>;
+type Allowed = Result<BTreeMap<String, Code>, GroupAnswer>;
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     /// A member may commit until its partitions can have gone to another. Others may commit to an empty group.
     /// In a transaction a producer that names neither a member nor an instance may commit to any, as in Kafka:
     /// older ones cannot name them.
@@ -25,16 +25,18 @@ impl<W> Group<W> {
             return Err(not_authorized());
         }
         let is_unnamed = is_pending && of.member.id.is_empty() && of.member.instance.is_none();
-        if of.generation < 0 && (self.state == State::Empty || is_unnamed) {
+        if of.generation < 0 && (self.state == GroupState::Empty || is_unnamed) {
             return Ok(BTreeMap::new());
         }
-        if self.state == State::Empty && self.generation == 0 {
-            return Err(Answer::Refused(Code::IllegalGeneration));
+        if self.state == GroupState::Empty && self.generation == 0 {
+            return Err(GroupAnswer::Refused(Code::IllegalGeneration));
         }
         if self.is_consumer(&of.member.id) {
-            return self.allow_consumer_commit(of, topic_ids, streams).map_err(Answer::Refused);
+            return self
+                .allow_consumer_commit(of, topic_ids, streams)
+                .map_err(GroupAnswer::Refused);
         }
-        let profile = &self.hear(now, of).map_err(Answer::Refused)?.profile;
+        let profile = &self.hear(now, of).map_err(GroupAnswer::Refused)?.profile;
         // An id that is too low comes from a catalog that lags, and the log refuses it.
         let is_recreated = |(topic, id): &(&String, &u64)| profile.had_older(topic, **id);
         // This code makes clients drop their positions and join again. After UNKNOWN_TOPIC_OR_PARTITION,
@@ -43,8 +45,8 @@ impl<W> Group<W> {
             .map(|(topic, _)| (topic.clone(), Code::IllegalGeneration))
             .collect();
         // Producers do not expect this code.
-        if self.state == State::Completing && !is_pending {
-            return Err(Answer::Refused(Code::RebalanceInProgress));
+        if self.state == GroupState::Completing && !is_pending {
+            return Err(GroupAnswer::Refused(Code::RebalanceInProgress));
         }
         if !refused.is_empty() {
             // The members then fetch their offsets again, and find none.
@@ -61,8 +63,8 @@ impl<W> Group<W> {
     ) -> Allowed {
         self.check_exists(rights, in_log)?;
         // Only the subscriptions of consumers say which topics are in use.
-        if self.state != State::Empty && self.protocol_type != CONSUMER {
-            return Err(Answer::Refused(Code::NonEmptyGroup));
+        if self.state != GroupState::Empty && self.protocol_type != CONSUMER {
+            return Err(GroupAnswer::Refused(Code::NonEmptyGroup));
         }
         let read = BTreeSet::from_iter(self.topics());
         let in_use = topics.iter().filter(|topic| read.contains(topic.as_str()));
@@ -71,14 +73,16 @@ impl<W> Group<W> {
 
     pub(super) fn allow_deletion(&self, rights: &Rights, in_log: InLog) -> Allowed {
         self.check_exists(rights, in_log)?;
-        (self.state == State::Empty).then(BTreeMap::new).ok_or(Answer::Refused(Code::NonEmptyGroup))
+        (self.state == GroupState::Empty)
+            .then(BTreeMap::new)
+            .ok_or(GroupAnswer::Refused(Code::NonEmptyGroup))
     }
 
-    fn check_exists(&self, rights: &Rights, in_log: InLog) -> Result<(), Answer> {
+    fn check_exists(&self, rights: &Rights, in_log: InLog) -> Result<(), GroupAnswer> {
         if !self.is_open_to(rights, in_log) {
             Err(not_authorized())
         } else if self.is_dead(in_log) {
-            Err(Answer::Refused(Code::GroupIdNotFound))
+            Err(GroupAnswer::Refused(Code::GroupIdNotFound))
         } else {
             Ok(())
         }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use super::consumer::{Assignment, Assignor, Epochs, Owner, Slot};
+use super::consumer::{Assignment, Assignor, Epochs, Owner, PartitionSlot};
 use super::io::Rights;
 use crate::Pattern;
 
@@ -42,13 +42,13 @@ pub struct Snapshot {
     /// The generation of the cluster that has stored it.
     pub cluster_generation: u64,
     /// The state of the group.
-    pub phase: Phase,
+    pub phase: GroupPhase,
     /// The protocol of the latest generation.
     pub protocol: String,
     /// The id of the member that assigns. While the group prepares a rebalance, that member may have left.
     pub leader: String,
     /// The members in the order in which they came, each with its id and its assignment. There is one at least.
-    pub members: Vec<(String, Profile, Bytes)>,
+    pub members: Vec<(String, MemberProfile, Bytes)>,
     /// The epochs of the members by their ids, in a group of the consumer protocol and on its way back.
     pub epochs: BTreeMap<String, Epochs>,
     /// The partitions, if the group has the consumer protocol. The assignments in `members` are then empty.
@@ -57,7 +57,7 @@ pub struct Snapshot {
 
 /// The states of a group with members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Phase {
+pub enum GroupPhase {
     /// The members must join again.
     Preparing = 1,
     /// The members have joined, and wait for the leader's assignments.
@@ -70,7 +70,7 @@ pub enum Phase {
     Reconciling = 5,
 }
 
-impl Phase {
+impl GroupPhase {
     /// Returns Kafka's word for it.
     pub const fn name(self) -> &'static str {
         match self {
@@ -85,7 +85,7 @@ impl Phase {
 
 /// The settings and subscriptions with which a member has joined.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Profile {
+pub struct MemberProfile {
     /// The name that a static member keeps when it is restarted.
     pub instance: Option<String>,
     /// The name that its client has given itself.
@@ -106,7 +106,7 @@ pub struct Profile {
     pub options: Options,
 }
 
-/// The part of a [`Profile`] that only the consumer protocol has.
+/// The part of a [`MemberProfile`] that only the consumer protocol has.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Options {
     /// It also reads the topics that match this.
@@ -117,7 +117,7 @@ pub struct Options {
     pub rack: Option<String>,
 }
 
-impl Profile {
+impl MemberProfile {
     /// Returns whether the member speaks the classic protocol.
     pub const fn is_classic(&self) -> bool {
         !self.protocols.is_empty()
@@ -243,7 +243,7 @@ impl Snapshot {
     }
 
     fn encode_consumers(&self, out: &mut Vec<u8>) {
-        for (id, Profile { options, .. }, _) in &self.members {
+        for (id, MemberProfile { options, .. }, _) in &self.members {
             put_option(out, options.pattern.as_ref(), put_bytes);
             put_option(out, options.assignor, |out, assignor| out.put_u8(assignor as u8));
             put_option(out, options.rack.as_ref(), put_bytes);
@@ -254,7 +254,7 @@ impl Snapshot {
                 out.put_u8(u8::from(epochs.is_waiting) | u8::from(epochs.has_left) << 1);
             });
         }
-        let put_slot = |out: &mut Vec<u8>, slot: &Slot| {
+        let put_slot = |out: &mut Vec<u8>, slot: &PartitionSlot| {
             put_option(out, slot.target, Vec::put_u16_le);
             put_option(out, slot.owner, |out, owner| {
                 out.put_u16_le(owner.member);
@@ -306,7 +306,10 @@ impl Snapshot {
             })
         };
         let slot = |rest: &mut &[u8]| {
-            Some(Slot { target: get_option(rest, number)?, owner: get_option(rest, owner)? })
+            Some(PartitionSlot {
+                target: get_option(rest, number)?,
+                owner: get_option(rest, owner)?,
+            })
         };
         let topic = |rest: &mut &[u8]| {
             Some((
@@ -329,14 +332,15 @@ impl Snapshot {
         let version = rest.try_get_u8().ok().filter(|version| (1..=2).contains(version))?;
         let (cluster_generation, phase) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
         let phases = [
-            Phase::Preparing,
-            Phase::Completing,
-            Phase::Stable,
-            Phase::Assigning,
-            Phase::Reconciling,
+            GroupPhase::Preparing,
+            GroupPhase::Completing,
+            GroupPhase::Stable,
+            GroupPhase::Assigning,
+            GroupPhase::Reconciling,
         ];
-        let member =
-            |rest: &mut &[u8]| Some((get_text(rest)?, Profile::decode(rest)?, get_bytes(rest)?));
+        let member = |rest: &mut &[u8]| {
+            Some((get_text(rest)?, MemberProfile::decode(rest)?, get_bytes(rest)?))
+        };
         let mut snapshot = Self {
             cluster_generation,
             phase: phases.into_iter().find(|it| *it as u8 == phase)?,
@@ -367,13 +371,14 @@ impl Snapshot {
             && profiles().flat_map(|it| &it.instance).all(|instance| instances.insert(instance))
             && profiles().all(|it| it.protocols.len() <= PROTOCOLS_MAX)
             && match (self.phase, &self.assignment) {
-                (Phase::Preparing, None) => is_classic,
-                (Phase::Completing | Phase::Stable, None) => {
+                (GroupPhase::Preparing, None) => is_classic,
+                (GroupPhase::Completing | GroupPhase::Stable, None) => {
                     is_classic && ids.contains(&self.leader) && is_common(&self.protocol)
                 }
-                (Phase::Assigning | Phase::Reconciling | Phase::Stable, Some(assignment)) => {
-                    !is_classic && self.fits(assignment)
-                }
+                (
+                    GroupPhase::Assigning | GroupPhase::Reconciling | GroupPhase::Stable,
+                    Some(assignment),
+                ) => !is_classic && self.fits(assignment),
                 _ => false,
             }
     }

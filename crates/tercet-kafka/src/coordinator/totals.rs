@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::group::Member;
+use super::group::GroupMember;
 
 #[derive(PartialEq, Eq, Default, Debug)]
 pub(super) struct Totals {
@@ -22,19 +22,19 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    pub(super) fn add<W>(&mut self, id: &str, member: &Member<W>) {
+    pub(super) fn add<W>(&mut self, id: &str, member: &GroupMember<W>) {
         self.instances.extend(member.profile.instance.clone().map(|it| (it, id.to_owned())));
         self.change(id, member, |total, part| total + part);
     }
 
-    pub(super) fn subtract<W>(&mut self, id: &str, member: &Member<W>) {
+    pub(super) fn subtract<W>(&mut self, id: &str, member: &GroupMember<W>) {
         if let Some(instance) = &member.profile.instance {
             self.instances.remove(instance);
         }
         self.change(id, member, |total, part| total - part);
     }
 
-    fn change<W>(&mut self, id: &str, member: &Member<W>, apply: fn(usize, usize) -> usize) {
+    fn change<W>(&mut self, id: &str, member: &GroupMember<W>, apply: fn(usize, usize) -> usize) {
         self.bytes = apply(self.bytes, member.profile.bytes(id));
         self.newcomers = apply(self.newcomers, member.is_newcomer.into());
         self.classic = apply(self.classic, member.profile.is_classic().into());

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use tercet_streams::{Catalog, ConsumerName, Name, StreamRefusal, seq_of_offset};
 
-use crate::groups::Committed;
+use crate::groups::CommittedOffset;
 
 /// The offsets of one entry, which the log has refused.
 #[derive(Debug)]
 pub(super) struct RefusedEntry {
     pub(super) group: ConsumerName,
-    pub(super) offsets: BTreeMap<Name, Committed>,
+    pub(super) offsets: BTreeMap<Name, CommittedOffset>,
     /// The stream that the log has named, and its reason.
     pub(super) named: Name,
     pub(super) why: StreamRefusal,
@@ -34,7 +34,7 @@ impl RefusedEntry {
         self.offsets.keys().cloned().collect()
     }
 
-    fn applies_to(&self, catalog: &Catalog, stream: &Name, new: &Committed) -> bool {
+    fn applies_to(&self, catalog: &Catalog, stream: &Name, new: &CommittedOffset) -> bool {
         if let StreamRefusal::Future { .. } = self.why {
             let end = catalog.id_of(stream.as_str()).and_then(|id| catalog.next_seq_of(id));
             return new.offset.filter(|offset| *offset >= 0).map(seq_of_offset) > end;
@@ -42,7 +42,7 @@ impl RefusedEntry {
         self.why == StreamRefusal::TooManyPositions && self.takes_more_room(catalog, stream, new)
     }
 
-    fn takes_more_room(&self, catalog: &Catalog, stream: &Name, new: &Committed) -> bool {
+    fn takes_more_room(&self, catalog: &Catalog, stream: &Name, new: &CommittedOffset) -> bool {
         let extra_bytes =
             |note: &str, epoch: Option<u32>| note.len() + epoch.map_or(0, |_| size_of::<u32>());
         let consumer = catalog.consumer(self.group.as_str());

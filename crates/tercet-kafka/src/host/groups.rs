@@ -8,11 +8,13 @@ use std::time::Duration;
 use tercet_streams::{Catalog, ConsumerInfo, GroupInfo, GroupKind, QueueSettings, SettingsReach};
 use tercet_text::shortened;
 
-use super::{Client, Host, Node, Outcome};
-use crate::coordinator::{Answer, Ask, Call, Heartbeater, InLog, Joiner, Rights, TICK, WAIT_MAX};
+use super::{CallOutcome, Host, HostNode, RequestSender};
+use crate::coordinator::{
+    Ask, GroupAnswer, GroupCall, Heartbeater, InLog, Joiner, Rights, TICK, WAIT_MAX,
+};
 use crate::groups::{
-    CONSUMER, ConsumerGroupDescription, ConsumerHeartbeat, Description, HEARTBEAT_INTERVAL, Listed,
-    SESSION_TIMEOUT, SHARE, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
+    CONSUMER, ConsumerGroupDescription, ConsumerHeartbeat, GroupDescription, HEARTBEAT_INTERVAL,
+    ListedGroup, SESSION_TIMEOUT, SHARE, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
 };
 use crate::{Code, Refusal};
 
@@ -59,34 +61,34 @@ fn kind(consumer: ConsumerInfo<'_>) -> GroupKind {
 }
 
 /// Returns the code of an answer that refuses, and logs it if a person must act.
-pub fn refusal_code(client: &dyn Client, group: &str, answer: Answer) -> Code {
+pub fn refusal_code(client: &dyn RequestSender, group: &str, answer: GroupAnswer) -> Code {
     match answer {
-        Answer::Refused(code) => code,
-        Answer::Denied(refusal) => {
+        GroupAnswer::Refused(code) => code,
+        GroupAnswer::Denied(refusal) => {
             client.log(&format_args!("the group {:?}: {refusal}", shortened(group)));
             refusal.code
         }
-        Answer::MemberIdRequired(_) => Code::MemberIdRequired,
-        Answer::Joined(_)
-        | Answer::Synced(_)
-        | Answer::Alive
-        | Answer::Left(_)
-        | Answer::Assigned(_)
-        | Answer::ConsumersDescribed(_)
-        | Answer::Described(_) => {
+        GroupAnswer::MemberIdRequired(_) => Code::MemberIdRequired,
+        GroupAnswer::Joined(_)
+        | GroupAnswer::Synced(_)
+        | GroupAnswer::Alive
+        | GroupAnswer::Left(_)
+        | GroupAnswer::Assigned(_)
+        | GroupAnswer::ConsumersDescribed(_)
+        | GroupAnswer::Described(_) => {
             unreachable!("each call gets its own kind of answer")
         }
     }
 }
 
-impl<N: Node> Host<N> {
+impl<N: HostNode> Host<N> {
     /// Returns what `look` finds in the catalog for a client.
     ///
     /// # Errors
     /// `NotCoordinator` if the catalog cannot be read now.
     pub async fn find<T: Send + 'static>(
         &self,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         is_linearizable: bool,
         look: impl Fn(&Catalog, &Rights) -> T + Send + Sync + 'static,
     ) -> Result<T, Code> {
@@ -98,18 +100,20 @@ impl<N: Node> Host<N> {
     /// Calls the coordinator, and again if this node turns out to lead the next term.
     async fn repeat(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         group: &str,
         in_log: InLog,
         mut ask: impl FnMut() -> Ask,
-    ) -> Answer {
+    ) -> GroupAnswer {
         loop {
             let call =
-                Call { group: group.to_owned(), rights: client.rights(), in_log, ask: ask() };
-            let Outcome::Answered(answer) = self.call(call, None).await else {
+                GroupCall { group: group.to_owned(), rights: client.rights(), in_log, ask: ask() };
+            let CallOutcome::Answered(answer) = self.call(call, None).await else {
                 unreachable!("the call has no change")
             };
-            if answer != Answer::Refused(Code::NotCoordinator) || !self.settles_as_leader().await {
+            if answer != GroupAnswer::Refused(Code::NotCoordinator)
+                || !self.settles_as_leader().await
+            {
                 return answer;
             }
         }
@@ -117,17 +121,22 @@ impl<N: Node> Host<N> {
 
     /// Carries out a sync, a heartbeat or a leave. These need nothing from the catalog: only a member knows its
     /// id, and the members' topics decide who may remove one.
-    pub async fn ask(self: &Arc<Self>, client: &dyn Client, group: &str, ask: Ask) -> Answer {
+    pub async fn ask(
+        self: &Arc<Self>,
+        client: &dyn RequestSender,
+        group: &str,
+        ask: Ask,
+    ) -> GroupAnswer {
         self.repeat(client, group, InLog::Visible, || ask.clone()).await
     }
 
     /// Lets a member join. This fills in [`Joiner::topic_ids`], and for each attempt [`Joiner::new_id`].
     pub async fn join(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         mut joiner: Joiner,
         mut new_id: impl FnMut() -> String,
-    ) -> Answer {
+    ) -> GroupAnswer {
         let in_log = match self.look_for_member(client, &joiner.request.group, true, false).await {
             Ok(catalog) => {
                 let ids = joiner
@@ -138,7 +147,7 @@ impl<N: Node> Host<N> {
                 joiner.topic_ids = ids.collect();
                 in_log(catalog.consumer(&joiner.request.group), &client.rights())
             }
-            Err(code) => return Answer::Refused(code),
+            Err(code) => return GroupAnswer::Refused(code),
         };
         let ask = || Ask::Join(Joiner { new_id: new_id(), ..joiner.clone() });
         self.repeat(client, &joiner.request.group, in_log, ask).await
@@ -148,7 +157,7 @@ impl<N: Node> Host<N> {
     /// consumer protocol.
     async fn look_for_member(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         group: &str,
         is_linearizable: bool,
         is_consumer: bool,
@@ -169,15 +178,15 @@ impl<N: Node> Host<N> {
     /// times in `from`.
     pub async fn consumer_heartbeat(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         kind: GroupKind,
         mut from: Heartbeater,
-    ) -> Answer {
+    ) -> GroupAnswer {
         let ConsumerHeartbeat { of, topics, pattern, .. } = &from.request;
         let subscribes = topics.is_some() || pattern.is_some();
         let catalog = match self.look_for_member(client, &of.group, subscribes, true).await {
             Ok(catalog) => catalog,
-            Err(code) => return Answer::Refused(code),
+            Err(code) => return GroupAnswer::Refused(code),
         };
         let stored = catalog.consumer(&of.group);
         let settings = stored.and_then(|it| it.group()).map(|it| it.settings).unwrap_or_default();
@@ -189,7 +198,7 @@ impl<N: Node> Host<N> {
         if kind == GroupKind::Share
             && let Some(topic) = topics.iter().flatten().find(|topic| !reach.has(topic))
         {
-            return Answer::Denied(out_of_reach(topic));
+            return GroupAnswer::Denied(out_of_reach(topic));
         }
         // The times that a neighbour has stored under this name are not for this member.
         let applies = reach.meets(&client.rights().prefixes);
@@ -206,7 +215,7 @@ impl<N: Node> Host<N> {
             && topics.iter().flatten().any(|topic| topic != own)
         {
             let why = format!("this queue is for the topic {own} alone: choose another group.id");
-            return Answer::Denied(Code::InvalidRequest.because(why));
+            return GroupAnswer::Denied(Code::InvalidRequest.because(why));
         }
         drop(catalog);
         self.repeat(client, &of.group, in_log, || ask(from.clone())).await
@@ -218,7 +227,7 @@ impl<N: Node> Host<N> {
     /// Returns the code for the client, which is `GroupIdNotFound` for a group of another kind.
     pub async fn describe_consumers(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         (group, kind): (&str, GroupKind),
     ) -> Result<ConsumerGroupDescription, Code> {
         let is_share = kind == GroupKind::Share;
@@ -227,7 +236,7 @@ impl<N: Node> Host<N> {
         drop(catalog);
         let ask = || if is_share { Ask::DescribeShare } else { Ask::DescribeConsumers };
         let answer = self.repeat(client, group, in_log, ask).await;
-        let Answer::ConsumersDescribed(found) = answer else {
+        let GroupAnswer::ConsumersDescribed(found) = answer else {
             return Err(refusal_code(client, group, answer));
         };
         Ok(found)
@@ -239,9 +248,9 @@ impl<N: Node> Host<N> {
     /// Returns the code for the client.
     pub async fn describe(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         group: &str,
-    ) -> Result<Description, Code> {
+    ) -> Result<GroupDescription, Code> {
         let name = group.to_owned();
         let look = move |catalog: &Catalog, rights: &Rights| {
             let consumer = catalog.consumer(&name);
@@ -249,17 +258,20 @@ impl<N: Node> Host<N> {
         };
         let (in_log, protocol_type) = self.find(client, true, look).await?;
         let answer = self.repeat(client, group, in_log, || Ask::Describe).await;
-        let Answer::Described(found) = answer else {
+        let GroupAnswer::Described(found) = answer else {
             return Err(refusal_code(client, group, answer));
         };
-        Ok(if found.state == "Empty" { Description { protocol_type, ..found } } else { found })
+        Ok(if found.state == "Empty" { GroupDescription { protocol_type, ..found } } else { found })
     }
 
     /// Lists the groups that a client may see. Clients ask all nodes, so only the leader has any.
     ///
     /// # Errors
     /// Returns the code for the client.
-    pub async fn list(self: &Arc<Self>, client: &dyn Client) -> Result<Vec<Listed>, Code> {
+    pub async fn list(
+        self: &Arc<Self>,
+        client: &dyn RequestSender,
+    ) -> Result<Vec<ListedGroup>, Code> {
         let leads = self.settles_as_leader().await;
         let look = move |catalog: &Catalog, rights: &Rights| {
             let entry = |consumer: ConsumerInfo<'_>| {

@@ -22,9 +22,14 @@ use tercet_streams::{Catalog, ClientName, GroupChange, GroupInfo, TransactionReq
 use tercet_text::shortened;
 
 pub use self::groups::{in_log, out_of_reach, refusal_code};
-pub use self::node::{BARRIER_TIMEOUT, Client, Event, InFlight, Node, Unavailable};
-pub use self::offsets::{InTransaction, OffsetChange, Purpose};
-use crate::coordinator::{Answer, Call, Coordinator, Loaded, Output, Permit, Stored, TICK, Ticket};
+pub use self::node::{
+    BARRIER_TIMEOUT, HostEvent, HostNode, RequestSender, SubmittedRequest, Unavailable,
+};
+pub use self::offsets::{InTransaction, OffsetChange, OffsetPurpose};
+use crate::coordinator::{
+    Coordinator, CoordinatorOutput, GroupAnswer, GroupCall, Loaded, OutputTicket, Permit,
+    StoredGroup, TICK,
+};
 use crate::{Code, Failure};
 
 /// The most groups that are read at once. A new leader may have thousands.
@@ -36,12 +41,12 @@ const LOGGED_FAILURES: u32 = 6;
 #[derive(Debug)]
 pub struct Host<N> {
     node: N,
-    state: Mutex<State>,
+    state: Mutex<HostState>,
 }
 
 #[derive(Debug)]
-struct State {
-    coordinator: Coordinator<Waiter>,
+struct HostState {
+    coordinator: Coordinator<CallWaiter>,
     calls: u64,
     /// The groups that wait to be read, and the number of those that are being read.
     loads: VecDeque<Load>,
@@ -50,33 +55,33 @@ struct State {
 
 #[derive(Debug)]
 struct Load {
-    ticket: Ticket,
+    ticket: OutputTicket,
     group: String,
     term: Option<u64>,
 }
 
 #[derive(Debug)]
-struct Waiter {
+struct CallWaiter {
     number: u64,
-    reply: oneshot::Sender<Outcome>,
-    write: Option<Box<offsets::Write>>,
+    reply: oneshot::Sender<CallOutcome>,
+    write: Option<Box<offsets::OffsetWrite>>,
 }
 
 /// The end of a call: an answer, or the requests of its write.
-enum Outcome {
-    Answered(Answer),
-    Written(Permit, Vec<InFlight>),
+enum CallOutcome {
+    Answered(GroupAnswer),
+    Written(Permit, Vec<SubmittedRequest>),
 }
 
 fn client_name(name: &str) -> ClientName {
     ClientName::new(name).unwrap_or(ClientName::ANONYMOUS)
 }
 
-impl<N: Node> Host<N> {
+impl<N: HostNode> Host<N> {
     /// Starts the host of a node. See [`Coordinator::new`] for the delay.
     pub fn start(node: N, initial_delay: Duration) -> Arc<Self> {
         let coordinator = Coordinator::new(initial_delay);
-        let state = State { coordinator, calls: 0, loads: VecDeque::new(), loading: 0 };
+        let state = HostState { coordinator, calls: 0, loads: VecDeque::new(), loading: 0 };
         let host = Arc::new(Self { node, state: Mutex::new(state) });
         host.node.spawn(Arc::clone(&host).keep_time());
         host
@@ -89,7 +94,7 @@ impl<N: Node> Host<N> {
     /// Returns a failure, whose [`Failure::coordinator_code`] the client gets.
     pub async fn transact(
         &self,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         owner: ClientName,
         request: TransactionRequest,
     ) -> Result<Submitted, Failure> {
@@ -103,7 +108,7 @@ impl<N: Node> Host<N> {
         outcome.inspect_err(|failure| log_transaction(client, &id, failure))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HostState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -125,7 +130,7 @@ impl<N: Node> Host<N> {
     }
 
     /// Gives the coordinator an input, and does what follows from it.
-    fn step<T>(self: &Arc<Self>, input: impl FnOnce(&mut State, Duration) -> T) -> T {
+    fn step<T>(self: &Arc<Self>, input: impl FnOnce(&mut HostState, Duration) -> T) -> T {
         let state = &mut *self.lock();
         let now = self.node.now();
         state.coordinator.lead(now, self.node.leadership());
@@ -142,14 +147,18 @@ impl<N: Node> Host<N> {
         result
     }
 
-    async fn call(self: &Arc<Self>, call: Call, write: Option<Box<offsets::Write>>) -> Outcome {
+    async fn call(
+        self: &Arc<Self>,
+        call: GroupCall,
+        write: Option<Box<offsets::OffsetWrite>>,
+    ) -> CallOutcome {
         let (reply, outcome) = oneshot::channel();
         self.step(|state, now| {
             state.calls += 1;
-            self.node.observe(|| Event::Called(state.calls, Box::new(call.clone())));
-            state.coordinator.call(now, call, Waiter { number: state.calls, reply, write });
+            self.node.observe(|| HostEvent::Called(state.calls, Box::new(call.clone())));
+            state.coordinator.call(now, call, CallWaiter { number: state.calls, reply, write });
         });
-        outcome.await.unwrap_or(Outcome::Answered(Answer::Refused(Code::NotCoordinator)))
+        outcome.await.unwrap_or(CallOutcome::Answered(GroupAnswer::Refused(Code::NotCoordinator)))
     }
 
     /// Returns whether this node leads. It says no only when another leader is confirmed, or none is found: a
@@ -162,39 +171,47 @@ impl<N: Node> Host<N> {
     }
 
     /// A client may have gone away, so nobody need take its outcome.
-    fn act(self: &Arc<Self>, state: &mut State, output: Output<Waiter>) {
+    fn act(self: &Arc<Self>, state: &mut HostState, output: CoordinatorOutput<CallWaiter>) {
         match output {
-            Output::Respond(waiter, answer) => {
-                self.node.observe(|| Event::Answered(waiter.number, answer.clone()));
-                drop(waiter.reply.send(Outcome::Answered(answer)));
+            CoordinatorOutput::Respond(waiter, answer) => {
+                self.node.observe(|| HostEvent::Answered(waiter.number, answer.clone()));
+                drop(waiter.reply.send(CallOutcome::Answered(answer)));
             }
-            Output::Write(Waiter { number, reply, write }, permit) => {
-                self.node.observe(|| Event::Permitted(number));
+            CoordinatorOutput::Write(CallWaiter { number, reply, write }, permit) => {
+                self.node.observe(|| HostEvent::Permitted(number));
                 let write = write.expect("such a call comes with its change");
                 let requests = write.submit(&self.node, &permit);
-                drop(reply.send(Outcome::Written(permit, requests)));
+                drop(reply.send(CallOutcome::Written(permit, requests)));
             }
-            Output::Store { ticket, term, group, owner, stored, failures } => {
-                self.node.observe(|| Event::Stores(group.clone(), stored.clone()));
+            CoordinatorOutput::Store { ticket, term, group, owner, stored, failures } => {
+                self.node.observe(|| HostEvent::Stores(group.clone(), stored.clone()));
                 let attempt = self.submit_group(term, &group, &owner, stored);
                 self.node.spawn(Arc::clone(self).await_store(ticket, group, attempt, failures));
             }
-            Output::Load { ticket, group } => {
+            CoordinatorOutput::Load { ticket, group } => {
                 state.loads.push_back(Load { ticket, group, term: self.term() });
             }
-            Output::Discover(ticket) => self.node.spawn(Arc::clone(self).discover(ticket)),
-            Output::MembersLost { group, why } => {
+            CoordinatorOutput::Discover(ticket) => {
+                self.node.spawn(Arc::clone(self).discover(ticket));
+            }
+            CoordinatorOutput::MembersLost { group, why } => {
                 self.node.warn(&format_args!(
                     "the members of the Kafka group {:?} must join again: {why}",
                     shortened(&group)
                 ));
-                self.node.observe(|| Event::MembersLost(group, why));
+                self.node.observe(|| HostEvent::MembersLost(group, why));
             }
         }
     }
 
-    fn submit_group(&self, term: u64, group: &str, owner: &str, stored: Stored) -> InFlight {
-        let Stored { generation, kind, protocol_type, members } = stored;
+    fn submit_group(
+        &self,
+        term: u64,
+        group: &str,
+        owner: &str,
+        stored: StoredGroup,
+    ) -> SubmittedRequest {
+        let StoredGroup { generation, kind, protocol_type, members } = stored;
         let group = group.parse().expect("its name was checked");
         let command =
             Command::Group(GroupChange::Store { group, generation, kind, protocol_type, members });
@@ -207,9 +224,9 @@ impl<N: Node> Host<N> {
 
     async fn await_store(
         self: Arc<Self>,
-        ticket: Ticket,
+        ticket: OutputTicket,
         group: String,
-        attempt: InFlight,
+        attempt: SubmittedRequest,
         failures: u32,
     ) {
         let result = attempt.await;
@@ -229,7 +246,7 @@ impl<N: Node> Host<N> {
         self.step(|state, now| state.coordinator.stored(now, ticket, &group, result.is_ok()));
     }
 
-    async fn discover(self: Arc<Self>, ticket: Ticket) {
+    async fn discover(self: Arc<Self>, ticket: OutputTicket) {
         let with_members = |catalog: &Catalog| {
             let has_members = |group: GroupInfo| group.members.is_some();
             let groups =
@@ -245,7 +262,7 @@ impl<N: Node> Host<N> {
         self.step(|state, now| {
             state.loading -= 1;
             if self.term() == term {
-                self.node.observe(|| Event::Loaded(group.clone(), loaded.clone()));
+                self.node.observe(|| HostEvent::Loaded(group.clone(), loaded.clone()));
             }
             state.coordinator.loaded(now, ticket, &group, loaded);
         });
@@ -258,16 +275,16 @@ impl<N: Node> Host<N> {
         let Some(GroupInfo { generation, kind, protocol_type, members, .. }) = found else {
             return Ok(Loaded::Missing);
         };
-        let stored = Stored { generation, kind, protocol_type, members: None };
+        let stored = StoredGroup { generation, kind, protocol_type, members: None };
         let Some(stream) = members else { return Ok(Loaded::Found(stored)) };
         Ok(match self.node.read_members(stream).await? {
-            Some(members) => Loaded::Found(Stored { members: Some(members), ..stored }),
+            Some(members) => Loaded::Found(StoredGroup { members: Some(members), ..stored }),
             None => Loaded::Unreadable(stored),
         })
     }
 }
 
-fn log_transaction(client: &dyn Client, id: &str, failure: &Failure) {
+fn log_transaction(client: &dyn RequestSender, id: &str, failure: &Failure) {
     if failure.is_lasting() {
         client.log(&format_args!("the transactional id {:?}: {failure}", shortened(id)));
     }

@@ -8,7 +8,7 @@ use tercet_replica::{Request, Submitted};
 use tercet_streams::{Catalog, ClientName, Name};
 
 use crate::Failure;
-use crate::coordinator::{Answer, Call, Leadership, Loaded, Rights, Stored};
+use crate::coordinator::{GroupAnswer, GroupCall, Leadership, Loaded, Rights, StoredGroup};
 
 /// How long a request waits for a leader to confirm a read. An election fits into it.
 pub const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -18,7 +18,7 @@ pub const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
 pub struct Unavailable;
 
 /// The clock, the tasks and the log of one node. Times count from any fixed start.
-pub trait Node: Send + Sync + 'static {
+pub trait HostNode: Send + Sync + 'static {
     /// Returns the time.
     fn now(&self) -> Duration;
 
@@ -59,20 +59,21 @@ pub trait Node: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<Bytes>, Unavailable>> + Send;
 
     /// Hands a request to this node's replica, in the order of the calls, and returns the wait for its outcome.
-    fn submit(&self, request: Request, deadline: Duration) -> InFlight;
+    fn submit(&self, request: Request, deadline: Duration) -> SubmittedRequest;
 
     /// Logs something that an operator should know.
     fn warn(&self, what: &dyn Display);
 
     /// Shows an event to the checks of the simulator.
-    fn observe(&self, _event: impl FnOnce() -> Event) {}
+    fn observe(&self, _event: impl FnOnce() -> HostEvent) {}
 }
 
 /// A request that the replica has got.
-pub type InFlight = std::pin::Pin<Box<dyn Future<Output = Result<Submitted, Failure>> + Send>>;
+pub type SubmittedRequest =
+    std::pin::Pin<Box<dyn Future<Output = Result<Submitted, Failure>> + Send>>;
 
 /// The sender of a request.
-pub trait Client: Sync {
+pub trait RequestSender: Sync {
     /// Returns its name, and the topics that it may read.
     fn rights(&self) -> Rights;
 
@@ -85,15 +86,15 @@ pub trait Client: Sync {
 
 /// An input or an output of the coordinator. Calls are numbered, and groups are named.
 #[derive(Debug)]
-pub enum Event {
+pub enum HostEvent {
     /// It takes a call.
-    Called(u64, Box<Call>),
+    Called(u64, Box<GroupCall>),
     /// It answers the call.
-    Answered(u64, Answer),
+    Answered(u64, GroupAnswer),
     /// It permits the change that the call asks for. The requests for that follow.
     Permitted(u64),
     /// It stores a group. The request for that follows.
-    Stores(String, Stored),
+    Stores(String, StoredGroup),
     /// It takes a group that it has asked for in this term.
     Loaded(String, Loaded),
     /// A stored group begins without its members, for this reason.

@@ -10,18 +10,19 @@ use std::time::Duration;
 
 use tercet_replica::{Command, Order, Request, SubmitError};
 use tercet_streams::{
-    Action, Catalog, Connection, ConsumerName, GroupChange, Name, OPERATIONS_MAX, Operation,
-    PendingOffset, PendingOffsets, ProducerEpoch, TransactionRequest, TransactionStep,
+    Action, Catalog, ConsumerName, GroupChange, Name, OPERATIONS_MAX, Operation, PendingOffset,
+    PendingOffsets, ProducerConnection, ProducerEpoch, TransactionRequest, TransactionStep,
     seq_of_offset,
 };
 use tercet_text::shortened;
 
 use super::culprits::RefusedEntry;
 use super::{
-    Client, Host, InFlight, Node, Outcome, client_name, in_log, log_transaction, refusal_code,
+    CallOutcome, Host, HostNode, RequestSender, SubmittedRequest, client_name, in_log,
+    log_transaction, refusal_code,
 };
-use crate::coordinator::{Ask, Call, Committing, InLog, Permit, Rights};
-use crate::groups::{Committed, Membership};
+use crate::coordinator::{Ask, Committing, GroupCall, InLog, Permit, Rights};
+use crate::groups::{CommittedOffset, Membership};
 use crate::{Code, Failure};
 
 /// The backoff before a change is repeated.
@@ -31,7 +32,7 @@ const NAMES_BYTES_MAX: usize = 16 << 20;
 
 /// The reason why offsets are changed.
 #[derive(Clone, Debug)]
-pub enum Purpose {
+pub enum OffsetPurpose {
     /// A client commits them.
     Commit(Membership),
     /// It does so in a transaction.
@@ -50,7 +51,7 @@ pub struct InTransaction {
     /// Its instance.
     pub by: ProducerEpoch,
     /// Its connection.
-    pub over: Connection,
+    pub over: ProducerConnection,
     /// Whether the offsets open the transaction, unless it is open.
     pub opens: bool,
 }
@@ -59,13 +60,13 @@ pub struct InTransaction {
 #[derive(Debug)]
 pub struct OffsetChange {
     group: ConsumerName,
-    purpose: Purpose,
-    left: BTreeMap<Name, Committed>,
+    purpose: OffsetPurpose,
+    left: BTreeMap<Name, CommittedOffset>,
     failed: BTreeMap<Name, Code>,
 }
 
 /// The facts from the catalog that a change depends on.
-struct Facts {
+struct CatalogFacts {
     in_log: InLog,
     /// The ids of the streams that exist, and of their topics.
     stream_ids: BTreeMap<Name, u64>,
@@ -76,10 +77,10 @@ struct Facts {
 
 /// One attempt of a change, while it waits for its permit.
 #[derive(Debug)]
-pub(super) struct Write {
+pub(super) struct OffsetWrite {
     group: ConsumerName,
     rights: Rights,
-    offsets: BTreeMap<Name, Committed>,
+    offsets: BTreeMap<Name, CommittedOffset>,
     stream_ids: BTreeMap<Name, u64>,
     transaction: Option<InTransaction>,
     deletes_group: bool,
@@ -87,7 +88,7 @@ pub(super) struct Write {
 }
 
 /// The end of an attempt.
-enum Attempt {
+enum AttemptEnd {
     Done,
     /// Some streams have failed, and with them the others in their entries.
     Partial,
@@ -99,16 +100,16 @@ impl OffsetChange {
     /// Returns the change of these offsets. For a deletion they have their default value.
     pub const fn new(
         group: ConsumerName,
-        purpose: Purpose,
-        offsets: BTreeMap<Name, Committed>,
+        purpose: OffsetPurpose,
+        offsets: BTreeMap<Name, CommittedOffset>,
     ) -> Self {
         Self { group, purpose, left: offsets, failed: BTreeMap::new() }
     }
 
     const fn membership(&self) -> Option<&Membership> {
         match &self.purpose {
-            Purpose::Commit(of) | Purpose::CommitPending(of, _) => Some(of),
-            Purpose::DeleteOffsets | Purpose::DeleteGroup => None,
+            OffsetPurpose::Commit(of) | OffsetPurpose::CommitPending(of, _) => Some(of),
+            OffsetPurpose::DeleteOffsets | OffsetPurpose::DeleteGroup => None,
         }
     }
 
@@ -119,9 +120,9 @@ impl OffsetChange {
     }
 
     /// Returns the function that finds the facts for the rest of it.
-    fn look(&self) -> impl Fn(&Catalog, &Rights) -> Facts + use<> {
+    fn look(&self) -> impl Fn(&Catalog, &Rights) -> CatalogFacts + use<> {
         let (group, streams) = (self.group.clone(), Vec::from_iter(self.left.keys().cloned()));
-        let deletes = matches!(self.purpose, Purpose::DeleteGroup);
+        let deletes = matches!(self.purpose, OffsetPurpose::DeleteGroup);
         move |catalog, rights| {
             let consumer = catalog.consumer(group.as_str());
             let stream_ids = streams
@@ -135,7 +136,7 @@ impl OffsetChange {
             let may_read = |stream: &Name| rights.may_read(stream.split().0);
             // A client deletes no offsets that it may not read.
             let is_piecewise = deletes && !(catalog.is_extended() && positions().all(may_read));
-            Facts {
+            CatalogFacts {
                 in_log: in_log(consumer, rights),
                 stream_ids: stream_ids.collect(),
                 topic_ids: topic_ids.collect(),
@@ -146,14 +147,18 @@ impl OffsetChange {
     }
 
     /// Says how the failure of an entry ends the attempt, and logs it. An error is for all that is left.
-    fn judge_failure(&self, client: &dyn Client, failure: &Failure) -> Result<Attempt, Code> {
+    fn judge_failure(
+        &self,
+        client: &dyn RequestSender,
+        failure: &Failure,
+    ) -> Result<AttemptEnd, Code> {
         let code = failure.coordinator_code();
         if matches!(code, Code::NotCoordinator | Code::UnknownTopicOrPartition)
             || failure.why() == Some(&SubmitError::LeadershipLost)
         {
-            return Ok(Attempt::Outdated);
+            return Ok(AttemptEnd::Outdated);
         }
-        if let Purpose::CommitPending(_, transaction) = &self.purpose {
+        if let OffsetPurpose::CommitPending(_, transaction) = &self.purpose {
             log_transaction(client, &transaction.id, failure);
             return Err(code);
         }
@@ -168,13 +173,13 @@ impl OffsetChange {
         }
         let names_own_stream =
             failure.stream().is_some_and(|stream| self.left.contains_key(stream));
-        if names_own_stream { Ok(Attempt::Partial) } else { Err(code) }
+        if names_own_stream { Ok(AttemptEnd::Partial) } else { Err(code) }
     }
 }
 
-impl Write {
+impl OffsetWrite {
     /// Submits what a permit allows, in as few entries as possible.
-    pub(super) fn submit(self, node: &impl Node, permit: &Permit) -> Vec<InFlight> {
+    pub(super) fn submit(self, node: &impl HostNode, permit: &Permit) -> Vec<SubmittedRequest> {
         let Self { group, rights, offsets, stream_ids, transaction, deletes_group, deadline } =
             self;
         let (order, generation) =
@@ -191,7 +196,7 @@ impl Write {
             .filter(|(stream, _)| !permit.refused.contains_key(stream.split().0));
         if let Some(InTransaction { id, by, over, opens }) = transaction {
             let offsets =
-                allowed.filter_map(|(stream, Committed { offset, leader_epoch, note })| {
+                allowed.filter_map(|(stream, CommittedOffset { offset, leader_epoch, note })| {
                     let (stream_id, next_seq) =
                         (stream_ids.get(&stream).copied(), seq_of_offset(offset?));
                     Some(PendingOffset { stream, stream_id, next_seq, note, leader_epoch })
@@ -200,7 +205,7 @@ impl Write {
             let step = TransactionStep::Offsets(by, over, offsets);
             return vec![submit(Command::Transaction(TransactionRequest { id, step }))];
         }
-        let operations = allowed.map(|(stream, Committed { offset, leader_epoch, note })| {
+        let operations = allowed.map(|(stream, CommittedOffset { offset, leader_epoch, note })| {
             let (group, next_seq) = (group.clone(), offset.map(seq_of_offset));
             let action = Action::Commit { group, generation, next_seq, note, leader_epoch };
             Operation {
@@ -216,14 +221,14 @@ impl Write {
     }
 }
 
-impl<N: Node> Host<N> {
+impl<N: HostNode> Host<N> {
     /// Makes a change, and returns the streams in which it has failed.
     ///
     /// # Errors
     /// Returns the code for a deletion that has failed as a whole. A commit fails stream by stream.
     pub async fn change_offsets(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         mut change: OffsetChange,
     ) -> Result<BTreeMap<Name, Code>, Code> {
         match self.carry_out(client, &mut change).await {
@@ -236,7 +241,7 @@ impl<N: Node> Host<N> {
     /// An error is for all that is left of the change.
     async fn carry_out(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         change: &mut OffsetChange,
     ) -> Result<(), Code> {
         if change.left.len() * change.group.as_str().len() > NAMES_BYTES_MAX {
@@ -255,11 +260,11 @@ impl<N: Node> Host<N> {
             {
                 continue;
             }
-            if let Purpose::DeleteGroup = change.purpose {
+            if let OffsetPurpose::DeleteGroup = change.purpose {
                 let streams = facts.own_streams.iter().flatten();
                 let untried = streams.filter(|stream| !change.failed.contains_key(*stream));
                 change.left =
-                    untried.map(|stream| (stream.clone(), Committed::default())).collect();
+                    untried.map(|stream| (stream.clone(), CommittedOffset::default())).collect();
             } else {
                 change.fail(|stream| {
                     (!facts.stream_ids.contains_key(stream))
@@ -270,12 +275,12 @@ impl<N: Node> Host<N> {
                 return Ok(());
             }
             match self.attempt(client, change, facts, deadline).await? {
-                Attempt::Done => return Ok(()),
-                Attempt::Partial => {}
-                Attempt::Outdated if self.node.now() >= deadline => {
+                AttemptEnd::Done => return Ok(()),
+                AttemptEnd::Partial => {}
+                AttemptEnd::Outdated if self.node.now() >= deadline => {
                     return Err(Code::NotCoordinator);
                 }
-                Attempt::Outdated => {
+                AttemptEnd::Outdated => {
                     self.node.sleep(BACKOFF).await;
                     is_linearizable = true;
                     if !self.settles_as_leader().await {
@@ -289,22 +294,22 @@ impl<N: Node> Host<N> {
     /// Tries the rest of a change once.
     async fn attempt(
         self: &Arc<Self>,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         change: &mut OffsetChange,
-        facts: Facts,
+        facts: CatalogFacts,
         deadline: Duration,
-    ) -> Result<Attempt, Code> {
-        let Facts { in_log, stream_ids, topic_ids, own_streams } = facts;
+    ) -> Result<AttemptEnd, Code> {
+        let CatalogFacts { in_log, stream_ids, topic_ids, own_streams } = facts;
         let partitions = Committing { topic_ids, streams: change.left.keys().cloned().collect() };
         let (ask, transaction) = match change.purpose.clone() {
-            Purpose::Commit(of) => (Ask::Commit(of, partitions), None),
-            Purpose::CommitPending(of, by) => (Ask::CommitPending(of, partitions), Some(by)),
-            Purpose::DeleteOffsets => {
+            OffsetPurpose::Commit(of) => (Ask::Commit(of, partitions), None),
+            OffsetPurpose::CommitPending(of, by) => (Ask::CommitPending(of, partitions), Some(by)),
+            OffsetPurpose::DeleteOffsets => {
                 (Ask::DeleteOffsets(partitions.topic_ids.into_keys().collect()), None)
             }
-            Purpose::DeleteGroup => (Ask::Delete, None),
+            OffsetPurpose::DeleteGroup => (Ask::Delete, None),
         };
-        let write = Write {
+        let write = OffsetWrite {
             group: change.group.clone(),
             rights: client.rights(),
             offsets: change.left.clone(),
@@ -313,13 +318,14 @@ impl<N: Node> Host<N> {
             deletes_group: matches!(ask, Ask::Delete) && own_streams.is_none(),
             deadline,
         };
-        let call = Call { group: change.group.to_string(), rights: client.rights(), in_log, ask };
+        let call =
+            GroupCall { group: change.group.to_string(), rights: client.rights(), in_log, ask };
         let (permit, requests) = match self.call(call, Some(Box::new(write))).await {
-            Outcome::Written(permit, requests) => (permit, requests),
-            Outcome::Answered(answer) => {
+            CallOutcome::Written(permit, requests) => (permit, requests),
+            CallOutcome::Answered(answer) => {
                 let code = refusal_code(client, change.group.as_str(), answer);
                 return if code == Code::NotCoordinator {
-                    Ok(Attempt::Outdated)
+                    Ok(AttemptEnd::Outdated)
                 } else {
                     Err(code)
                 };
@@ -339,10 +345,10 @@ impl<N: Node> Host<N> {
     /// Waits for all entries of an attempt. One that follows a refused one may be stored, and must not count as failed.
     async fn collect_outcomes(
         &self,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         change: &mut OffsetChange,
-        requests: Vec<InFlight>,
-    ) -> Result<Attempt, Code> {
+        requests: Vec<SubmittedRequest>,
+    ) -> Result<AttemptEnd, Code> {
         let streams = Vec::from_iter(change.left.keys().cloned());
         let mut entries = streams.chunks(OPERATIONS_MAX);
         let mut failures = Vec::new();
@@ -353,10 +359,10 @@ impl<N: Node> Host<N> {
                 Err(failure) => failures.push((entry, failure)),
             }
         }
-        let mut attempt = Attempt::Done;
+        let mut attempt = AttemptEnd::Done;
         for (entry, failure) in failures {
             attempt = change.judge_failure(client, &failure)?;
-            let Attempt::Partial = attempt else { break };
+            let AttemptEnd::Partial = attempt else { break };
             self.fail_culprits(client, change, entry, &failure).await?;
         }
         Ok(attempt)
@@ -365,7 +371,7 @@ impl<N: Node> Host<N> {
     /// Fails the streams of an entry for which a stream's refusal holds.
     async fn fail_culprits(
         &self,
-        client: &dyn Client,
+        client: &dyn RequestSender,
         change: &mut OffsetChange,
         entry: &[Name],
         failure: &Failure,

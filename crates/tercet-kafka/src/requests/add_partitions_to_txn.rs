@@ -4,7 +4,7 @@
 use super::Request;
 use crate::code::Code;
 use crate::transactions::Transactor;
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `TransactionManager`.
 pub(super) const CODES: &[Code] = &[
@@ -24,6 +24,6 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::AddPartitionsToTxn(Transactor::decode(r)?, r.selection()?.unwrap_or_default()))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code>) -> &'w mut Writer {
+pub(super) fn encode<'w>(w: &'w mut Writer, topics: &ByPartition<Code>) -> &'w mut Writer {
     w.throttle(0).topics(topics, |w, code| w.code(*code))
 }

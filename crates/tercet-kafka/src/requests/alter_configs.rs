@@ -1,7 +1,7 @@
 //! Changes settings, in either of the two ways. The response has the result for each resource.
 
 use super::Request;
-use crate::admin::{Changes, Edit, Resource, decode_edits};
+use crate::admin::{Changes, Resource, SettingEdit, decode_edits};
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
@@ -26,7 +26,7 @@ pub struct Alteration {
     /// The resource.
     pub resource: Resource,
     /// The changes.
-    pub edits: Vec<Edit>,
+    pub edits: Vec<SettingEdit>,
     /// Whether the other settings stay. Otherwise they get their defaults.
     pub is_incremental: bool,
 }

@@ -10,19 +10,19 @@ pub(super) const CODES: &[Code] = &[Code::UnsupportedVersion, Code::RebootstrapR
 
 /// A feature of the cluster, which has one of a range of levels.
 #[derive(Clone, Copy)]
-struct Feature {
+struct KafkaFeature {
     name: &'static str,
     lowest: i16,
     /// The level that is in force.
     highest: i16,
 }
 
-const FEATURES: [Feature; 4] = [
-    Feature { name: "group.version", lowest: 0, highest: 1 },
+const FEATURES: [KafkaFeature; 4] = [
+    KafkaFeature { name: "group.version", lowest: 0, highest: 1 },
     // Tools show these as the releases 3.3-IV3 and 4.4-IV2 of Kafka.
-    Feature { name: "metadata.version", lowest: 7, highest: 33 },
-    Feature { name: "share.version", lowest: 0, highest: 2 },
-    Feature { name: "transaction.version", lowest: 0, highest: 2 },
+    KafkaFeature { name: "metadata.version", lowest: 7, highest: 33 },
+    KafkaFeature { name: "share.version", lowest: 0, highest: 2 },
+    KafkaFeature { name: "transaction.version", lowest: 0, highest: 2 },
 ];
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
@@ -47,7 +47,7 @@ pub(super) fn encode<'w>(w: &'w mut Writer, code: &Code, cluster_version: &u32) 
         return w;
     }
     // Clients of version 3 fail at a range that begins with 0.
-    let is_understood = |feature: &Feature| w.version >= 4 || feature.lowest > 0;
+    let is_understood = |feature: &KafkaFeature| w.version >= 4 || feature.lowest > 0;
     let supported = Vec::from_iter(FEATURES.into_iter().filter(is_understood));
     w.i8(3)
         .tagged(0, |w| {

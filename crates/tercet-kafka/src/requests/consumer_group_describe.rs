@@ -20,7 +20,7 @@ pub(super) const CODES: &[Code] = &[
 ];
 
 /// The result for each group.
-pub type Described = Vec<(String, Result<ConsumerGroupDescription, Code>)>;
+pub type DescribedConsumerGroups = Vec<(String, Result<ConsumerGroupDescription, Code>)>;
 
 /// A group of the consumer protocol.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -74,7 +74,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 /// Appends a response. `put` appends a member.
 pub(super) fn put_groups<'w>(
     w: &'w mut Writer,
-    groups: &Described,
+    groups: &DescribedConsumerGroups,
     put: impl for<'a> Fn(&'a mut Writer, &ConsumerDescription) -> &'a mut Writer,
 ) -> &'w mut Writer {
     let none = ConsumerGroupDescription::default();
@@ -97,7 +97,11 @@ pub(super) fn put_partitions<'w>(
     .tags()
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, ids: &TopicIds, groups: &Described) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    ids: &TopicIds,
+    groups: &DescribedConsumerGroups,
+) -> &'w mut Writer {
     put_groups(w, groups, |w, it| {
         it.member.encode(w, 0).nullable_string(it.rack.as_deref()).i32(it.epoch);
         w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));

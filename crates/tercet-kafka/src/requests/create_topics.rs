@@ -1,7 +1,7 @@
 //! Creates topics. The response has the result for each topic.
 
 use super::Request;
-use crate::admin::{Changes, Edit, Setting, decode_edits};
+use crate::admin::{Changes, Setting, SettingEdit, decode_edits};
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, TopicId, Writer};
 
@@ -33,7 +33,7 @@ pub struct NewTopic {
     /// The nodes of each partition, if the client chooses them.
     pub assignments: Vec<(i32, Vec<i32>)>,
     /// The settings.
-    pub configs: Vec<Edit>,
+    pub configs: Vec<SettingEdit>,
 }
 
 fn decode_new_topics(r: &mut Reader) -> Option<Changes<NewTopic>> {

@@ -3,7 +3,7 @@
 
 use super::Request;
 use crate::code::{Code, Refusal};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `DeleteRecordsHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -22,7 +22,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<u64, Refusal>>,
+    topics: &ByPartition<Result<u64, Refusal>>,
 ) -> &'w mut Writer {
     w.throttle(0)
         .topics(topics, |w, result| w.number(result.as_ref().ok().copied()).code_of(result))

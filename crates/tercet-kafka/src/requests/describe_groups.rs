@@ -21,7 +21,7 @@ pub(super) const CODES: &[Code] = &[
 
 /// A group, for people and tools.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Description {
+pub struct GroupDescription {
     /// Kafka's word for its state, such as `Stable`.
     pub state: &'static str,
     /// Its kind. Only versions before 6 describe a group of the consumer protocol.
@@ -36,7 +36,7 @@ pub struct Description {
     pub operations: Option<Operations>,
 }
 
-/// A member in a [`Description`].
+/// A member in a [`GroupDescription`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberDescription {
     /// Its names.
@@ -60,16 +60,18 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    groups: &[(String, Result<Description, Code>)],
+    groups: &[(String, Result<GroupDescription, Code>)],
 ) -> &'w mut Writer {
-    let (none, dead) =
-        (Description::default(), Description { state: "Dead", ..Description::default() });
+    let (none, dead) = (
+        GroupDescription::default(),
+        GroupDescription { state: "Dead", ..GroupDescription::default() },
+    );
     w.throttle(1).structs(groups, |w, (name, result)| {
         // From version 6 on, Kafka refuses a group that is unknown or of another kind.
         let is_no_classic =
-            |it: &Description| it.state == dead.state || it.kind != GroupKind::Classic;
+            |it: &GroupDescription| it.state == dead.state || it.kind != GroupKind::Classic;
         let is_missing = w.version >= 6 && result.as_ref().is_ok_and(is_no_classic);
-        let Description { state, protocol_type, protocol, members, operations, .. } =
+        let GroupDescription { state, protocol_type, protocol, members, operations, .. } =
             if is_missing { &dead } else { result.as_ref().unwrap_or(&none) };
         // Older tools know only the states of classic groups.
         let state = if matches!(*state, "Assigning" | "Reconciling") {

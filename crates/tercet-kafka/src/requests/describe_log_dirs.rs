@@ -3,7 +3,7 @@
 
 use super::Request;
 use crate::code::{Code, code_of};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[Code::KafkaStorageError, Code::ClusterAuthorizationFailed];
@@ -14,7 +14,7 @@ pub struct LogDir {
     /// Its name.
     pub path: String,
     /// The size of each partition, in bytes.
-    pub sizes: Topics<u64>,
+    pub sizes: ByPartition<u64>,
     /// The size of its volume in bytes, if that is known.
     pub total_bytes: Option<u64>,
     /// The free space of its volume in bytes, if that is known.

@@ -4,7 +4,7 @@ pub use tercet_streams::ProducerInfo;
 
 use super::Request;
 use crate::code::{Code, Refusal};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `DescribeProducersHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -15,13 +15,13 @@ pub(super) const CODES: &[Code] = &[
 ];
 
 /// The producers of each partition.
-pub type Described = Topics<Result<Vec<ProducerInfo>, Refusal>>;
+pub type DescribedProducers = ByPartition<Result<Vec<ProducerInfo>, Refusal>>;
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::DescribeProducers(r.selection()?.unwrap_or_default()))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, described: &Described) -> &'w mut Writer {
+pub(super) fn encode<'w>(w: &'w mut Writer, described: &DescribedProducers) -> &'w mut Writer {
     w.throttle(0).topics(described, |w, result| {
         let producers = result.as_deref().unwrap_or_default();
         w.code_of(result).message_of(result).structs(producers, |w, producer| {

@@ -3,7 +3,7 @@
 use super::Request;
 use crate::cluster::Broker;
 use crate::code::{Code, Refusal};
-use crate::wire::{Reader, TopicId, Topics, Writer};
+use crate::wire::{ByPartition, Reader, TopicId, Writer};
 
 /// As in Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] =
@@ -22,14 +22,14 @@ pub struct Quorum {
     /// The last committed index.
     pub commit: u64,
     /// The voters.
-    pub voters: Vec<Replica>,
+    pub voters: Vec<QuorumMember>,
     /// The learners.
-    pub observers: Vec<Replica>,
+    pub observers: Vec<QuorumMember>,
 }
 
 /// A member of a [`Quorum`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Replica {
+pub struct QuorumMember {
     /// Its slot.
     pub id: i32,
     /// The last index that it is known to have.
@@ -46,7 +46,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<Quorum, Refusal>>,
+    topics: &ByPartition<Result<Quorum, Refusal>>,
     nodes: &[Broker],
 ) -> &'w mut Writer {
     let none = Quorum::default();

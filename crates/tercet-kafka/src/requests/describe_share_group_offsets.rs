@@ -2,7 +2,7 @@
 
 use super::Request;
 use crate::code::{Code, Refusal};
-use crate::wire::{Reader, TopicId, Topics, Writer};
+use crate::wire::{ByPartition, Reader, TopicId, Writer};
 
 /// As in Java's handlers of the three requests about these offsets.
 pub(super) const CODES: &[Code] = &[
@@ -19,11 +19,11 @@ pub(super) const CODES: &[Code] = &[
 ];
 
 /// The groups, each with some of its partitions or with all.
-pub type Wanted = Vec<(String, Option<Topics<()>>)>;
+pub type WantedShareOffsets = Vec<(String, Option<ByPartition<()>>)>;
 /// A result for each partition, by the name and the id of its topic.
-pub type Results<T> = Topics<Result<T, Refusal>, (String, TopicId)>;
+pub type Results<T> = ByPartition<Result<T, Refusal>, (String, TopicId)>;
 /// For each group and partition: the offset and the number of the jobs that are not done, if it has begun there.
-pub type Described = Vec<(String, Result<Results<Option<(u64, u64)>>, Refusal>)>;
+pub type DescribedShareOffsets = Vec<(String, Result<Results<Option<(u64, u64)>>, Refusal>)>;
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     r.structs(|r| Some((r.string()?, r.selection()?))).map(Request::DescribeShareGroupOffsets)
@@ -42,7 +42,7 @@ pub(super) fn put_results<'w, T>(
     })
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, groups: &Described) -> &'w mut Writer {
+pub(super) fn encode<'w>(w: &'w mut Writer, groups: &DescribedShareOffsets) -> &'w mut Writer {
     w.throttle(0).structs(groups, |w, (name, result)| {
         put_results(w.string(name), result, |w, found| {
             let (offset, lag) = found.copied().flatten().unzip();

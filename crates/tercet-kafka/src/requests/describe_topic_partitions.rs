@@ -18,7 +18,7 @@ const PAGE_MAX: i32 = 2000;
 
 /// A part of the partitions, in the order of their topics' names.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Page {
+pub struct PartitionPage {
     /// The first topic and partition.
     pub from: (String, i32),
     /// The most partitions.
@@ -28,13 +28,13 @@ pub struct Page {
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let (names, limit) = (r.structs(Reader::string)?, r.i32()?.clamp(1, PAGE_MAX));
     let from = if r.i8()? < 0 { Default::default() } else { (r.string()?, r.i32()?.max(0)) };
-    Some(Request::DescribeTopicPartitions(names, Page { from, limit }))
+    Some(Request::DescribeTopicPartitions(names, PartitionPage { from, limit }))
 }
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
     metadata: &Metadata,
-    Page { from, limit }: &Page,
+    PartitionPage { from, limit }: &PartitionPage,
 ) -> &'w mut Writer {
     let named = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?, topic)));
     let mut topics = Vec::from_iter(named.filter(|(name, _)| **name >= from.0));

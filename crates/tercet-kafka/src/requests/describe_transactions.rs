@@ -7,7 +7,7 @@ use tercet_streams::ProducerEpoch;
 use super::Request;
 use crate::code::{Code, code_of};
 use crate::transactions::put_instance;
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `DescribeTransactionsHandler`.
 pub(super) const CODES: &[Code] =
@@ -15,7 +15,7 @@ pub(super) const CODES: &[Code] =
 
 /// A transactional id.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Description {
+pub struct TransactionDescription {
     /// One of [`STATES`](crate::transactions::STATES).
     pub state: &'static str,
     /// The instance that holds it.
@@ -25,7 +25,7 @@ pub struct Description {
     /// When its open transaction began, in milliseconds since 1970.
     pub begun_ms: Option<u64>,
     /// The partitions of that transaction.
-    pub topics: Topics<()>,
+    pub topics: ByPartition<()>,
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
@@ -34,7 +34,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    results: &[(String, Result<Description, Code>)],
+    results: &[(String, Result<TransactionDescription, Code>)],
 ) -> &'w mut Writer {
     w.throttle(0).structs(results, |w, (id, result)| {
         let found = result.as_ref().ok();

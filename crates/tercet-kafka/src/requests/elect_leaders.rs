@@ -3,7 +3,7 @@
 
 use super::Request;
 use crate::code::{Code, Refusal};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
@@ -22,7 +22,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
     code: &Code,
-    topics: &Topics<Refusal>,
+    topics: &ByPartition<Refusal>,
 ) -> &'w mut Writer {
     w.throttle(0)
         .since(1, |w| w.code(*code))

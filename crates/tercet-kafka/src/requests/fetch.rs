@@ -9,7 +9,7 @@ use tercet_streams::Isolation;
 use super::Request;
 use crate::code::{Code, Refusal, code_of};
 use crate::data::{decode_isolation, millis};
-use crate::wire::{Reader, Topic, Topics, Writer};
+use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
 /// As in Java's `FetchCollector` and `FetchSessionHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -43,9 +43,9 @@ pub struct Fetch {
     /// Whether topics are named by their ids, as they are from version 13 on.
     pub has_ids: bool,
     /// The first offset to read in each partition, and the size of its records.
-    pub from: Topics<(i64, usize), Topic>,
+    pub from: ByPartition<(i64, usize), TopicRef>,
     /// The partitions that leave the session.
-    pub forgotten: Topics<(), Topic>,
+    pub forgotten: ByPartition<(), TopicRef>,
 }
 
 impl Fetch {
@@ -89,7 +89,7 @@ impl Fetch {
 }
 
 /// The result for each partition of a request.
-pub type Answers = Topics<Result<Fetched, Refusal>, Topic>;
+pub type Answers = ByPartition<Result<Fetched, Refusal>, TopicRef>;
 
 /// Records of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]

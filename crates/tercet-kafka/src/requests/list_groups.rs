@@ -15,14 +15,14 @@ pub(super) const CODES: &[Code] = &[
 
 /// The groups that a client wants listed. An empty list allows all.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Filter {
+pub struct GroupFilter {
     /// Their states.
     pub states: Vec<String>,
     /// Their types.
     pub types: Vec<String>,
 }
 
-impl Filter {
+impl GroupFilter {
     fn decode(r: &mut Reader) -> Option<Self> {
         let words = |r: &mut Reader| r.array(Reader::string);
         Some(Self { states: r.since(4, words)?, types: r.since(5, words)? })
@@ -39,7 +39,7 @@ impl Filter {
 
 /// A group in a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listed {
+pub struct ListedGroup {
     /// Its name.
     pub group: String,
     /// The type of its protocol.
@@ -51,10 +51,13 @@ pub struct Listed {
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    Some(Request::ListGroups(Filter::decode(r)?))
+    Some(Request::ListGroups(GroupFilter::decode(r)?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Vec<Listed>, Code>) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<Vec<ListedGroup>, Code>,
+) -> &'w mut Writer {
     w.throttle(1).code(code_of(result)).structs(result.as_deref().unwrap_or_default(), |w, it| {
         w.string(&it.group)
             .string(&it.protocol_type)

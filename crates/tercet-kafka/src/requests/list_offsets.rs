@@ -3,7 +3,7 @@
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::data::decode_isolation;
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `OffsetFetcherUtils` and `ListOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -34,7 +34,7 @@ pub enum Seek {
     Unknown,
 }
 
-fn decode_seeks(r: &mut Reader) -> Option<Topics<Seek>> {
+fn decode_seeks(r: &mut Reader) -> Option<ByPartition<Seek>> {
     r.topics(|r| {
         let (_leader_epoch, time_ms) = (r.since(4, Reader::i32)?, r.i64()?);
         if r.version == 0 {
@@ -52,7 +52,7 @@ fn decode_seeks(r: &mut Reader) -> Option<Topics<Seek>> {
 
 /// The answer to a [`Seek`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Found {
+pub struct FoundOffset {
     /// The offset; `None` if no record is as late as the time.
     pub offset: Option<u64>,
     /// The time of that record, if it was sought by time.
@@ -66,10 +66,10 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<Found, Refusal>>,
+    topics: &ByPartition<Result<FoundOffset, Refusal>>,
 ) -> &'w mut Writer {
     w.throttle(2).topics(topics, |w, result| {
-        let Found { offset, time_ms } = result.as_ref().copied().unwrap_or_default();
+        let FoundOffset { offset, time_ms } = result.as_ref().copied().unwrap_or_default();
         if w.version == 0 {
             return w.code_of(result).array(offset.as_slice(), |w, it| w.number(Some(*it)));
         }

@@ -15,7 +15,7 @@ pub(super) const CODES: &[Code] = &[
 
 /// The transactional ids that a client wants listed. An empty list allows all.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Filter {
+pub struct TransactionFilter {
     /// Some of [`STATES`](crate::transactions::STATES).
     pub states: Vec<String>,
     /// Producer ids.
@@ -26,7 +26,7 @@ pub struct Filter {
     pub pattern: String,
 }
 
-impl Filter {
+impl TransactionFilter {
     fn decode(r: &mut Reader) -> Option<Self> {
         let (states, producers) = (r.array(Reader::string)?, r.array(Reader::i64)?);
         let older_than =
@@ -35,9 +35,9 @@ impl Filter {
     }
 }
 
-/// The answer to a [`Filter`].
+/// The answer to a [`TransactionFilter`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Listed {
+pub struct ListedTransactions {
     /// The states of the filter that Kafka does not have.
     pub unknown_states: Vec<String>,
     /// The transactional ids, each with its producer id and its state.
@@ -45,12 +45,15 @@ pub struct Listed {
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    Some(Request::ListTransactions(Filter::decode(r)?))
+    Some(Request::ListTransactions(TransactionFilter::decode(r)?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Listed, Code>) -> &'w mut Writer {
-    let none = Listed::default();
-    let Listed { unknown_states, ids } = result.as_ref().unwrap_or(&none);
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<ListedTransactions, Code>,
+) -> &'w mut Writer {
+    let none = ListedTransactions::default();
+    let ListedTransactions { unknown_states, ids } = result.as_ref().unwrap_or(&none);
     w.throttle(0)
         .code(code_of(result))
         .array(unknown_states, |w, state| w.string(state))

@@ -3,7 +3,7 @@
 use super::Request;
 use crate::cluster::{Broker, Operations};
 use crate::code::{Code, code_of};
-use crate::wire::{Reader, Topic, TopicId, Writer};
+use crate::wire::{Reader, TopicId, TopicRef, Writer};
 
 /// As in Java's `Metadata`. The last one is the refusal to create a topic.
 pub(super) const CODES: &[Code] = &[
@@ -19,7 +19,7 @@ pub(super) const CODES: &[Code] = &[
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetadataRequest {
     /// The topics; `None` for all.
-    pub topics: Option<Vec<Topic>>,
+    pub topics: Option<Vec<TopicRef>>,
     /// Whether missing topics are to be created.
     pub creates: bool,
     /// Whether the client asks what it may do with the cluster.
@@ -32,7 +32,7 @@ impl MetadataRequest {
     fn decode(r: &mut Reader) -> Option<Self> {
         let topics = r.nullable_structs(|r| {
             let (id, name) = (r.since(10, Reader::topic_id)?, r.string()?);
-            Some(if id == TopicId::NONE { Topic::Name(name) } else { Topic::Id(id) })
+            Some(if id == TopicId::NONE { TopicRef::Name(name) } else { TopicRef::Id(id) })
         })?;
         Some(Self {
             topics: topics.filter(|topics| r.version > 0 || !topics.is_empty()),

@@ -66,7 +66,7 @@ use self::security::{
     describe_client_quotas, describe_user_scram_credentials,
 };
 use crate::code::{Code, Refusal};
-use crate::wire::{Topic, Topics};
+use crate::wire::{ByPartition, TopicRef};
 use crate::{TopicIds, admin, cluster, data, groups, shares, transactions};
 
 /// Stands for the first flexible version of a request that has none.
@@ -76,18 +76,18 @@ const NEVER: i16 = i16::MAX;
 //     => [fields of the request] -> (fields of the response);
 requests! {
     Produce = 0, 0..=13, 9, produce
-        => [(data::Produce)] -> (topics: Topics<Result<data::Produced, Refusal>, Topic>);
+        => [(data::Produce)] -> (topics: ByPartition<Result<data::Produced, Refusal>, TopicRef>);
     Fetch = 1, 4..=18, 12, fetch
         => [(data::Fetch)] -> (result: Result<(i32, data::Answers), Code>);
     ListOffsets = 2, 0..=11, 6, list_offsets
-        => [(Isolation, Topics<data::Seek>)] -> (topics: Topics<Result<data::Found, Refusal>>);
+        => [(Isolation, ByPartition<data::Seek>)] -> (topics: ByPartition<Result<data::FoundOffset, Refusal>>);
     Metadata = 3, 0..=13, 9, metadata
         => [(cluster::MetadataRequest)] -> (metadata: cluster::Metadata);
     OffsetCommit = 8, 1..=10, 8, offset_commit
-        => [(groups::Membership, Topics<groups::Committed, Topic>)]
-        -> (topics: Topics<Code, Topic>);
+        => [(groups::Membership, ByPartition<groups::CommittedOffset, TopicRef>)]
+        -> (topics: ByPartition<Code, TopicRef>);
     OffsetFetch = 9, 1..=10, 6, offset_fetch
-        => [(offset_fetch::Wanted, bool)] -> (groups: Vec<groups::Offsets>);
+        => [(offset_fetch::WantedOffsets, bool)] -> (groups: Vec<groups::Offsets>);
     FindCoordinator = 10, 0..=6, 3, find_coordinator
         => [(cluster::FindCoordinator)] -> (keys: Vec<String>, result: Result<cluster::Broker, Refusal>);
     JoinGroup = 11, 0..=9, 6, join_group
@@ -97,11 +97,11 @@ requests! {
     LeaveGroup = 13, 0..=5, 4, leave_group
         => [(String, Vec<groups::MemberId>)] -> (result: Result<Vec<(groups::MemberId, Code)>, Code>);
     SyncGroup = 14, 0..=5, 4, sync_group
-        => [(groups::SyncRequest)] -> (result: Result<groups::Synced, Code>);
+        => [(groups::SyncRequest)] -> (result: Result<groups::SyncResponse, Code>);
     DescribeGroups = 15, 0..=6, 5, describe_groups
-        => [{ names: Vec<String>, with_operations: bool }] -> (groups: Vec<(String, Result<groups::Description, Code>)>);
+        => [{ names: Vec<String>, with_operations: bool }] -> (groups: Vec<(String, Result<groups::GroupDescription, Code>)>);
     ListGroups = 16, 0..=5, 3, list_groups
-        => [(groups::Filter)] -> (result: Result<Vec<groups::Listed>, Code>);
+        => [(groups::GroupFilter)] -> (result: Result<Vec<groups::ListedGroup>, Code>);
     SaslHandshake = 17, 0..=1, NEVER, sasl_handshake
         => [(String)] -> (code: Code);
     ApiVersions = 18, 0..=5, 3, api_versions
@@ -111,18 +111,18 @@ requests! {
     DeleteTopics = 20, 0..=6, 4, delete_topics
         => [(Vec<admin::Deletion>)] -> (results: Vec<(admin::Deletion, Result<(), Refusal>)>);
     DeleteRecords = 21, 0..=2, 2, delete_records
-        => [(Topics<i64>)] -> (topics: Topics<Result<u64, Refusal>>);
+        => [(ByPartition<i64>)] -> (topics: ByPartition<Result<u64, Refusal>>);
     InitProducerId = 22, 0..=5, 2, init_producer_id
         => [(transactions::Init)] -> (result: Result<ProducerEpoch, Code>);
     AddPartitionsToTxn = 24, 0..=3, 3, add_partitions_to_txn
-        => [(transactions::Transactor, Topics<()>)] -> (topics: Topics<Code>);
+        => [(transactions::Transactor, ByPartition<()>)] -> (topics: ByPartition<Code>);
     AddOffsetsToTxn = 25, 0..=4, 3, add_offsets_to_txn
         => [(transactions::Transactor, String)] -> (code: Code);
     EndTxn = 26, 0..=5, 3, end_txn
         => [(transactions::Transactor, bool)] -> (result: Result<Option<ProducerEpoch>, Code>);
     TxnOffsetCommit = 28, 0..=6, 3, txn_offset_commit
-        => [(transactions::Transactor, groups::Membership, Topics<groups::Committed, Topic>)]
-        -> (topics: Topics<Code, Topic>);
+        => [(transactions::Transactor, groups::Membership, ByPartition<groups::CommittedOffset, TopicRef>)]
+        -> (topics: ByPartition<Code, TopicRef>);
     DescribeAcls = 29, 0..=3, 2, describe_acls
         => [];
     CreateAcls = 30, 0..=3, 2, create_acls
@@ -134,7 +134,7 @@ requests! {
     AlterConfigs = 33, 0..=2, 2, alter_configs
         => [(admin::Changes<admin::Alteration>)] -> (results: Vec<(admin::Resource, Result<(), Refusal>)>);
     DescribeLogDirs = 35, 0..=5, 2, describe_log_dirs
-        => [(Option<Topics<()>>)] -> (result: Result<admin::LogDir, Code>);
+        => [(Option<ByPartition<()>>)] -> (result: Result<admin::LogDir, Code>);
     SaslAuthenticate = 36, 0..=2, 2, sasl_authenticate
         => [(cluster::Login)] -> (result: Result<(), Refusal>);
     CreatePartitions = 37, 0..=3, 2, create_partitions
@@ -142,12 +142,12 @@ requests! {
     DeleteGroups = 42, 0..=3, 2, delete_groups
         => [(Vec<String>)] -> (results: Vec<(String, Code)>);
     ElectLeaders = 43, 0..=2, 2, elect_leaders
-        => [(Option<Topics<()>>)] -> (code: Code, topics: Topics<Refusal>);
+        => [(Option<ByPartition<()>>)] -> (code: Code, topics: ByPartition<Refusal>);
     IncrementalAlterConfigs = 44, 0..=1, 1, incremental_alter_configs;
     ListPartitionReassignments = 46, 0..=0, 0, list_partition_reassignments
         => [] -> (result: Result<(), Refusal>);
     OffsetDelete = 47, 0..=0, NEVER, offset_delete
-        => [(String, Topics<()>)] -> (result: Result<Topics<Code>, Code>);
+        => [(String, ByPartition<()>)] -> (result: Result<ByPartition<Code>, Code>);
     DescribeClientQuotas = 48, 0..=1, 1, describe_client_quotas
         => [];
     AlterClientQuotas = 49, 0..=1, 1, alter_client_quotas
@@ -157,39 +157,39 @@ requests! {
     AlterUserScramCredentials = 51, 0..=0, 0, alter_user_scram_credentials
         => [(Vec<String>)] -> (users: Vec<String>);
     DescribeQuorum = 55, 0..=2, 0, describe_quorum
-        => [(Topics<()>)]
-        -> (topics: Topics<Result<describe_quorum::Quorum, Refusal>>, nodes: Vec<cluster::Broker>);
+        => [(ByPartition<()>)]
+        -> (topics: ByPartition<Result<describe_quorum::Quorum, Refusal>>, nodes: Vec<cluster::Broker>);
     DescribeCluster = 60, 0..=2, 0, describe_cluster
         => [(cluster::DescribeCluster)] -> (result: Result<cluster::Metadata, Refusal>);
     DescribeProducers = 61, 0..=0, 0, describe_producers
-        => [(Topics<()>)] -> (described: describe_producers::Described);
+        => [(ByPartition<()>)] -> (described: describe_producers::DescribedProducers);
     DescribeTransactions = 65, 0..=0, 0, describe_transactions
-        => [(Vec<String>)] -> (results: Vec<(String, Result<transactions::Description, Code>)>);
+        => [(Vec<String>)] -> (results: Vec<(String, Result<transactions::TransactionDescription, Code>)>);
     ListTransactions = 66, 0..=2, 0, list_transactions
-        => [(transactions::Filter)] -> (result: Result<transactions::Listed, Code>);
+        => [(transactions::TransactionFilter)] -> (result: Result<transactions::ListedTransactions, Code>);
     ConsumerGroupHeartbeat = 68, 0..=1, 0, consumer_group_heartbeat
         => [(groups::ConsumerHeartbeat)] -> (ids: TopicIds, result: Result<groups::Assigned, Refusal>);
     ConsumerGroupDescribe = 69, 0..=1, 0, consumer_group_describe
         => [{ names: Vec<String>, with_operations: bool }]
-        -> (ids: TopicIds, groups: consumer_group_describe::Described);
+        -> (ids: TopicIds, groups: consumer_group_describe::DescribedConsumerGroups);
     ListConfigResources = 74, 0..=1, 0, list_config_resources
         => [(Vec<i8>)] -> (result: Result<Vec<admin::Resource>, Code>);
     DescribeTopicPartitions = 75, 0..=0, 0, describe_topic_partitions
-        => [(Vec<String>, describe_topic_partitions::Page)]
-        -> (metadata: cluster::Metadata, page: describe_topic_partitions::Page);
+        => [(Vec<String>, describe_topic_partitions::PartitionPage)]
+        -> (metadata: cluster::Metadata, page: describe_topic_partitions::PartitionPage);
     ShareGroupHeartbeat = 76, 1..=1, 0, share_group_heartbeat
         => [(groups::ConsumerHeartbeat)] -> (ids: TopicIds, result: Result<groups::Assigned, Refusal>);
     ShareGroupDescribe = 77, 1..=1, 0, share_group_describe
         => [{ names: Vec<String>, with_operations: bool }]
-        -> (ids: TopicIds, groups: consumer_group_describe::Described);
+        -> (ids: TopicIds, groups: consumer_group_describe::DescribedConsumerGroups);
     ShareFetch = 78, 1..=2, 0, share_fetch
-        => [(shares::ShareRequest)] -> (result: Result<shares::Shared, Refusal>);
+        => [(shares::ShareRequest)] -> (result: Result<shares::ShareResponse, Refusal>);
     ShareAcknowledge = 79, 1..=2, 0, share_acknowledge
-        => [(shares::ShareRequest)] -> (result: Result<shares::Shared, Refusal>);
+        => [(shares::ShareRequest)] -> (result: Result<shares::ShareResponse, Refusal>);
     DescribeShareGroupOffsets = 90, 0..=1, 0, describe_share_group_offsets
-        => [(describe_share_group_offsets::Wanted)] -> (groups: describe_share_group_offsets::Described);
+        => [(describe_share_group_offsets::WantedShareOffsets)] -> (groups: describe_share_group_offsets::DescribedShareOffsets);
     AlterShareGroupOffsets = 91, 0..=0, 0, alter_share_group_offsets
-        => [(String, Topics<i64>)] -> (result: Result<describe_share_group_offsets::Results<()>, Refusal>);
+        => [(String, ByPartition<i64>)] -> (result: Result<describe_share_group_offsets::Results<()>, Refusal>);
     DeleteShareGroupOffsets = 92, 0..=0, 0, delete_share_group_offsets
         => [(String, Vec<String>)] -> (result: Result<delete_share_group_offsets::Deleted, Refusal>);
 }

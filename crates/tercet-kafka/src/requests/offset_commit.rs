@@ -2,8 +2,8 @@
 
 use super::Request;
 use crate::code::Code;
-use crate::groups::{Committed, Membership};
-use crate::wire::{Reader, Topic, Topics, Writer};
+use crate::groups::{CommittedOffset, Membership};
+use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
 /// As in Java's `ConsumerCoordinator` and `AlterConsumerGroupOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -25,7 +25,7 @@ pub(super) const CODES: &[Code] = &[
     Code::StaleMemberEpoch,
 ];
 
-fn decode_commits(r: &mut Reader) -> Option<Topics<Committed, Topic>> {
+fn decode_commits(r: &mut Reader) -> Option<ByPartition<CommittedOffset, TopicRef>> {
     if (2..=4).contains(&r.version) {
         let _retention = r.i64()?;
     }
@@ -35,7 +35,7 @@ fn decode_commits(r: &mut Reader) -> Option<Topics<Committed, Topic>> {
         if r.version == 1 {
             let _time = r.i64()?;
         }
-        Some(Committed { offset, leader_epoch, note: r.string()? })
+        Some(CommittedOffset { offset, leader_epoch, note: r.string()? })
     })
 }
 
@@ -43,6 +43,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::OffsetCommit(Membership::decode(r, 7)?, decode_commits(r)?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code, Topic>) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    topics: &ByPartition<Code, TopicRef>,
+) -> &'w mut Writer {
     w.throttle(3).topics_or_ids(topics, |w, code| w.code(*code))
 }

@@ -2,7 +2,7 @@
 
 use super::Request;
 use crate::code::{Code, code_of};
-use crate::wire::{Reader, Topics, Writer};
+use crate::wire::{ByPartition, Reader, Writer};
 
 /// As in Java's `DeleteConsumerGroupOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
@@ -22,7 +22,10 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::OffsetDelete(r.string()?, r.topics(|_| Some(()))?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Topics<Code>, Code>) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<ByPartition<Code>, Code>,
+) -> &'w mut Writer {
     w.code(code_of(result))
         .throttle(0)
         .topics(result.as_ref().unwrap_or(&Vec::new()), |w, code| w.code(*code))

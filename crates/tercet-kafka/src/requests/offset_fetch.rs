@@ -4,8 +4,8 @@
 
 use super::Request;
 use crate::code::{Code, code_of};
-use crate::groups::Committed;
-use crate::wire::{Reader, Topic, Topics, Writer};
+use crate::groups::CommittedOffset;
+use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
 /// As in Java's `ConsumerCoordinator`. Its older releases end at `CoordinatorNotAvailable`.
 pub(super) const CODES: &[Code] = &[
@@ -20,10 +20,10 @@ pub(super) const CODES: &[Code] = &[
 ];
 
 /// The groups of a request, each with its partitions unless all are wanted.
-pub type Wanted = Vec<(String, Option<Topics<(), Topic>>)>;
+pub type WantedOffsets = Vec<(String, Option<ByPartition<(), TopicRef>>)>;
 
 /// Takes the groups whose offsets are wanted. Before version 8 there is one.
-fn decode_offset_fetch(r: &mut Reader) -> Option<Wanted> {
+fn decode_offset_fetch(r: &mut Reader) -> Option<WantedOffsets> {
     let group = |r: &mut Reader| {
         let name = r.string()?;
         // Only members of the new group protocol (KIP-848) name themselves. The answer is true for any epoch.
@@ -44,7 +44,7 @@ pub struct Offsets {
     /// The result for the group. Version 1 repeats an error in each of `topics`.
     pub code: Code,
     /// The offsets.
-    pub topics: Topics<Result<Option<Committed>, Code>, Topic>,
+    pub topics: ByPartition<Result<Option<CommittedOffset>, Code>, TopicRef>,
 }
 
 impl Offsets {

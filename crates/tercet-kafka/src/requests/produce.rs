@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::data::millis;
-use crate::wire::{Reader, Topic, Topics, Writer};
+use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
 /// As in Java's `Sender`. It hands the codes that it does not retry to the program.
 pub(super) const CODES: &[Code] = &[
@@ -51,7 +51,7 @@ pub struct Produce {
     /// How long the client waits.
     pub timeout: Duration,
     /// The batches, for [`RawBatch`](crate::RawBatch).
-    pub batches: Topics<Bytes, Topic>,
+    pub batches: ByPartition<Bytes, TopicRef>,
 }
 
 impl Produce {
@@ -82,7 +82,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<Produced, Refusal>, Topic>,
+    topics: &ByPartition<Result<Produced, Refusal>, TopicRef>,
 ) -> &'w mut Writer {
     w.topics_or_ids(topics, |w, result| {
         let produced = result.as_ref().ok();

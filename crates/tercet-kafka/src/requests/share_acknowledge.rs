@@ -2,7 +2,7 @@
 
 use super::Request;
 pub(super) use super::share_fetch::CODES;
-use super::share_fetch::{ShareRequest, Shared, put_outcome, put_shared};
+use super::share_fetch::{ShareRequest, ShareResponse, put_outcome, put_shared};
 use crate::code::Refusal;
 use crate::wire::{Reader, Writer};
 
@@ -12,6 +12,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::ShareAcknowledge(request))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Shared, Refusal>) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<ShareResponse, Refusal>,
+) -> &'w mut Writer {
     put_shared(w, result, 2, put_outcome)
 }

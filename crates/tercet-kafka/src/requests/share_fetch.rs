@@ -65,14 +65,14 @@ pub struct Demand {
 
 /// The answer to a [`ShareRequest`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Shared {
+pub struct ShareResponse {
     /// The length of a lease.
     pub lease: Duration,
     /// The partitions that the request names, and those with jobs or errors.
     pub partitions: BTreeMap<SharePartition, SharedPartition>,
 }
 
-/// A partition in a [`Shared`].
+/// A partition in a [`ShareResponse`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct SharedPartition {
     /// The reason why its acknowledgements are not confirmed.
@@ -166,12 +166,12 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 /// Appends a response, which has the length of a lease from a version on.
 pub(super) fn put_shared<'w>(
     w: &'w mut Writer,
-    result: &Result<Shared, Refusal>,
+    result: &Result<ShareResponse, Refusal>,
     lease_since: i16,
     put: impl for<'a> Fn(&'a mut Writer, &SharedPartition) -> &'a mut Writer,
 ) -> &'w mut Writer {
-    let none = Shared::default();
-    let Shared { lease, partitions } = result.as_ref().unwrap_or(&none);
+    let none = ShareResponse::default();
+    let ShareResponse { lease, partitions } = result.as_ref().unwrap_or(&none);
     w.throttle(0).code_of(result).message_of(result);
     w.since(lease_since, |w| w.i32(lease.as_millis().try_into().unwrap_or(i32::MAX)));
     let partitions = Vec::from_iter(partitions);
@@ -187,7 +187,10 @@ pub(super) fn put_outcome<'w>(w: &'w mut Writer, partition: &SharedPartition) ->
     w.refusal(partition.unacknowledged.as_ref()).i32(-1).i32(-1).tags()
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Shared, Refusal>) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<ShareResponse, Refusal>,
+) -> &'w mut Writer {
     put_shared(w, result, 1, |w, it| {
         put_outcome(w.refusal(it.refusal.as_ref()), it)
             .joined(std::slice::from_ref(&it.records))

@@ -2,7 +2,7 @@
 
 use super::Request;
 pub(super) use super::consumer_group_describe::CODES;
-use super::consumer_group_describe::{Described, put_groups, put_partitions};
+use super::consumer_group_describe::{DescribedConsumerGroups, put_groups, put_partitions};
 use crate::TopicIds;
 use crate::wire::{Reader, Writer};
 
@@ -13,7 +13,11 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     })
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, ids: &TopicIds, groups: &Described) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    ids: &TopicIds,
+    groups: &DescribedConsumerGroups,
+) -> &'w mut Writer {
     put_groups(w, groups, |w, it| {
         w.string(&it.member.id).nullable_string(it.rack.as_deref()).i32(it.epoch);
         w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));

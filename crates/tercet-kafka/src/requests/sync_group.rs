@@ -46,7 +46,7 @@ impl SyncRequest {
 
 /// The answer to a [`SyncRequest`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Synced {
+pub struct SyncResponse {
     /// The type of the protocol.
     pub protocol_type: String,
     /// The chosen protocol.
@@ -59,7 +59,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::SyncGroup(SyncRequest::decode(r)?))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Synced, Code>) -> &'w mut Writer {
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<SyncResponse, Code>) -> &'w mut Writer {
     let synced = result.as_ref().ok();
     w.throttle(1)
         .code(code_of(result))

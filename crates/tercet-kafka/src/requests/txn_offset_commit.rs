@@ -3,9 +3,9 @@
 
 use super::Request;
 use crate::code::Code;
-use crate::groups::{Committed, MemberId, Membership};
+use crate::groups::{CommittedOffset, MemberId, Membership};
 use crate::transactions::{Transactor, instance};
-use crate::wire::{Reader, Topic, Topics, Writer};
+use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
 /// As in Java's `TransactionManager`.
 pub(super) const CODES: &[Code] = &[
@@ -37,7 +37,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let offsets = r.topics_or_ids(6, |r| {
         let offset = Some(r.i64()?);
         let leader_epoch = r.since(2, |r| Some(r.i32()?.try_into().ok()))?;
-        Some(Committed { offset, leader_epoch, note: r.string()? })
+        Some(CommittedOffset { offset, leader_epoch, note: r.string()? })
     })?;
     Some(Request::TxnOffsetCommit(
         Transactor { id, instance },
@@ -46,6 +46,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     ))
 }
 
-pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code, Topic>) -> &'w mut Writer {
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    topics: &ByPartition<Code, TopicRef>,
+) -> &'w mut Writer {
     w.throttle(0).topics_or_ids(topics, |w, code| w.code(*code))
 }

@@ -13,11 +13,11 @@ use std::time::Duration;
 use tercet_replica::Order;
 use tercet_streams::{
     Catalog, ConsumerName, Delivery, Holder, Name, Operation, PENDING_MAX, QueueAction, QueueInfo,
-    QueueRefusal, QueueSettings, Scope, StreamInfo, StreamRefusal, Verdict, Want,
+    QueueRefusal, QueueScope, QueueSettings, StreamInfo, StreamRefusal, Verdict, Want,
 };
 use tercet_text::shortened;
 
-use super::{Demand, SharePartition, ShareRequest, ShareSessions, Shared, SharedPartition};
+use super::{Demand, SharePartition, ShareRequest, ShareResponse, ShareSessions, SharedPartition};
 use crate::coordinator::{InLog, Rights};
 use crate::host::{in_log, out_of_reach};
 use crate::{Code, Failure, Refusal, TopicIds, encode_page};
@@ -52,7 +52,7 @@ pub struct ShareNode<'a> {
 }
 
 #[derive(Clone, Debug)]
-struct Stream {
+struct SharedStream {
     name: Name,
     id: u64,
     has_append_time: bool,
@@ -68,7 +68,7 @@ pub struct ShareFetch {
     lease: Duration,
     may_renew: bool,
     /// The stream of each partition that the request or its session names.
-    streams: BTreeMap<SharePartition, Result<Stream, Refusal>>,
+    streams: BTreeMap<SharePartition, Result<SharedStream, Refusal>>,
     /// The ids of the session's streams.
     scope: BTreeSet<u64>,
     /// The partitions in which the queue has no cursor yet.
@@ -104,7 +104,7 @@ impl ShareFetch {
         let fetched = session.iter().filter(|_| request.demand.is_some());
         for at in fetched.chain(request.partitions.keys()) {
             let stream = locate(node, queue, rights, *at);
-            if let Ok(Stream { name, id, .. }) = &stream
+            if let Ok(SharedStream { name, id, .. }) = &stream
                 && session.contains(at)
                 && scope.insert(*id)
                 && queue.is_some_and(|queue| !queue.has_cursor(*id))
@@ -199,7 +199,7 @@ impl ShareFetch {
             limit: demand.records_max.min(PENDING_MAX),
             bytes_max: demand.bytes_max as usize,
             lease: None,
-            scope: Scope::Streams(self.scope.clone().into()),
+            scope: QueueScope::Streams(self.scope.clone().into()),
         })
     }
 
@@ -221,7 +221,7 @@ impl ShareFetch {
         &self,
         unacknowledged: Vec<(SharePartition, Refusal)>,
         fetched: Result<Option<&Delivery>, &Refusal>,
-    ) -> Shared {
+    ) -> ShareResponse {
         let named = self.request.partitions.keys();
         let mut partitions = BTreeMap::from_iter(named.map(|at| (*at, SharedPartition::default())));
         for (at, refusal) in unacknowledged {
@@ -240,7 +240,7 @@ impl ShareFetch {
                 (Ok(_), Ok(_)) => {}
             }
         }
-        Shared { lease: self.lease, partitions }
+        ShareResponse { lease: self.lease, partitions }
     }
 }
 
@@ -250,7 +250,7 @@ fn locate(
     queue: Option<QueueInfo<'_>>,
     rights: &Rights,
     (topic_id, number): SharePartition,
-) -> Result<Stream, Refusal> {
+) -> Result<SharedStream, Refusal> {
     let catalog = node.catalog;
     if !node.leads {
         return Err(Code::NotLeaderOrFollower.because(""));
@@ -272,7 +272,7 @@ fn locate(
     let name = u32::try_from(number).ok().and_then(|number| topic.partition(number));
     let name = name.ok_or_else(Refusal::no_such_partition)?;
     let id = catalog.id_of(name.as_str()).ok_or_else(Refusal::no_such_partition)?;
-    Ok(Stream { has_append_time: catalog.has_append_time(&name), name, id })
+    Ok(SharedStream { has_append_time: catalog.has_append_time(&name), name, id })
 }
 
 fn fill(partition: &mut SharedPartition, delivery: &Delivery, has_append_time: bool) {

@@ -7,5 +7,5 @@ mod sessions;
 pub use self::fetch::{ShareFetch, ShareMember, ShareNode};
 pub use self::sessions::ShareSessions;
 pub use crate::requests::share_fetch::{
-    Demand, SharePartition, ShareRequest, Shared, SharedPartition, Verdicts,
+    Demand, SharePartition, ShareRequest, ShareResponse, SharedPartition, Verdicts,
 };

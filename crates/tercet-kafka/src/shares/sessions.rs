@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Demand, SharePartition, ShareRequest};
 use crate::code::{Code, Refusal};
-use crate::coordinator::{Charge, Memory};
+use crate::coordinator::{GroupMemory, MemoryCharge};
 
 /// How long an unused session outlives the leases of its last request.
 const IDLE_MAX: Duration = Duration::from_mins(1);
@@ -20,17 +20,17 @@ const PARTITION_BYTES: usize = 64;
 #[derive(Default, Debug)]
 pub struct ShareSessions {
     /// By the names of the client, the group and the member.
-    all: BTreeMap<[String; 3], Session>,
-    memory: Memory,
+    all: BTreeMap<[String; 3], ShareSession>,
+    memory: GroupMemory,
     swept_at: Duration,
 }
 
 #[derive(Debug)]
-struct Session {
+struct ShareSession {
     next_epoch: i32,
     partitions: Arc<BTreeSet<SharePartition>>,
     expires: Duration,
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 impl ShareSessions {
@@ -86,7 +86,7 @@ impl ShareSessions {
             (request.epoch.checked_add(1).unwrap_or(1), now + lease + IDLE_MAX);
         self.all.insert(
             key,
-            Session { next_epoch, partitions: Arc::clone(&partitions), expires, charge },
+            ShareSession { next_epoch, partitions: Arc::clone(&partitions), expires, charge },
         );
         Ok(partitions)
     }

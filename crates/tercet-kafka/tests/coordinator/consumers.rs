@@ -86,9 +86,10 @@ fn a_corrupt_group_is_refused_or_goes_on() {
     for bit in 0..8 * stored.members.as_ref().unwrap().len() {
         let (mut world, mut bytes) = (World::new(), stored.members.as_ref().unwrap().to_vec());
         bytes[bit / 8] ^= 1 << (bit % 8);
-        world
-            .log
-            .insert(GROUP.to_owned(), Stored { members: Some(bytes.into()), ..stored.clone() });
+        world.log.insert(
+            GROUP.to_owned(),
+            StoredGroup { members: Some(bytes.into()), ..stored.clone() },
+        );
         let waiter = world.subscribe("c", ".*");
         assert_eq!(world.code(waiter), Code::None, "bit {bit}");
         world.description();

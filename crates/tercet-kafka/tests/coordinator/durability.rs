@@ -164,7 +164,9 @@ fn a_load_of_an_earlier_term_is_ignored_and_a_failed_one_repeated() {
     let load = |world: &mut World| {
         world.change_leader();
         world.step();
-        let Some(Output::Load { ticket, .. }) = world.queued.pop_front() else { panic!("no load") };
+        let Some(CoordinatorOutput::Load { ticket, .. }) = world.queued.pop_front() else {
+            panic!("no load")
+        };
         ticket
     };
     let (stale, current) = (load(&mut world), load(&mut world));
@@ -182,7 +184,7 @@ fn dead_members_expire_although_nobody_asks_for_their_group() {
     let mut world = World::new().stable(&two());
     world.change_leader();
     world.pass(SESSION + TICK);
-    let empty = Stored {
+    let empty = StoredGroup {
         kind: Default::default(),
         generation: 2,
         protocol_type: CONSUMER.to_owned(),

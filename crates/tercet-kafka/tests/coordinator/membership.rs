@@ -37,7 +37,7 @@ fn three_members_join_one_generation_and_get_their_assignments() {
         assert_eq!(world.assignment(waiter), share(id));
         assert_eq!(world.heartbeat(named(id), 1), Code::None);
     }
-    let Description { protocol, members, .. } = world.description();
+    let GroupDescription { protocol, members, .. } = world.description();
     assert_eq!((&*protocol, members.len()), ("range", 3));
     assert_eq!(
         (&members[0].subscription, &members[0].assignment),
@@ -65,7 +65,7 @@ fn a_pending_member_holds_up_a_rebalance_until_it_joins_leaves_or_expires() {
         let mut world = World::new().stable(&[named("a")]);
         let asked =
             world.join(Join { requires_known_id: true, ..request(named(""), &["range"]) }, "p");
-        assert_eq!(world.results[&asked], Err(Answer::MemberIdRequired("p".to_owned())));
+        assert_eq!(world.results[&asked], Err(GroupAnswer::MemberIdRequired("p".to_owned())));
         assert_eq!((world.state(), world.members().len()), ("Stable", 1));
         assert_eq!(world.refusal(request(fixed("p", "one"), &["range"])), Code::UnknownMemberId);
         let a = world.rejoin("a");

@@ -15,11 +15,11 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes};
 use tercet_kafka::Code;
 use tercet_kafka::coordinator::{
-    Answer, Ask, Call, Committing, Coordinator, InLog, Joiner, Leadership, Loaded, Output, Permit,
-    Rights, Stored, TICK,
+    Ask, Committing, Coordinator, CoordinatorOutput, GroupAnswer, GroupCall, InLog, Joiner,
+    Leadership, Loaded, Permit, Rights, StoredGroup, TICK,
 };
 use tercet_kafka::groups::{
-    CONSUMER, Description, Join, Joined, MemberId, Membership, SyncRequest,
+    CONSUMER, GroupDescription, Join, Joined, MemberId, Membership, SyncRequest,
 };
 
 const GROUP: &str = "g";
@@ -33,9 +33,9 @@ struct World {
     coordinator: Coordinator<usize>,
     now: Duration,
     lead: Leadership,
-    log: BTreeMap<String, Stored>,
+    log: BTreeMap<String, StoredGroup>,
     /// The coordinator's loads and stores, which wait here while `is_slow` is set.
-    queued: VecDeque<Output<usize>>,
+    queued: VecDeque<CoordinatorOutput<usize>>,
     is_slow: bool,
     /// Whether the log refuses stores.
     is_full: bool,
@@ -49,7 +49,7 @@ struct World {
     topic_ids: BTreeMap<String, u64>,
     calls: usize,
     gone: BTreeSet<usize>,
-    results: BTreeMap<usize, Result<Permit, Answer>>,
+    results: BTreeMap<usize, Result<Permit, GroupAnswer>>,
 }
 
 fn named(id: &str) -> MemberId {
@@ -155,16 +155,16 @@ impl World {
     fn collect(&mut self) {
         loop {
             match self.coordinator.poll() {
-                Some(Output::Respond(waiter, answer)) => {
+                Some(CoordinatorOutput::Respond(waiter, answer)) => {
                     assert_eq!(self.results.insert(waiter, Err(answer)), None, "a second answer");
                 }
-                Some(Output::Write(waiter, permit)) => {
+                Some(CoordinatorOutput::Write(waiter, permit)) => {
                     let stored = self.log.get(&self.group).filter(|it| it.members.is_some());
                     assert_eq!(permit.generation, stored.map(|it| it.generation));
                     assert_eq!(permit.term, self.lead.term);
                     assert_eq!(self.results.insert(waiter, Ok(permit)), None, "a second answer");
                 }
-                Some(Output::MembersLost { why, .. }) => self.losses.push(why),
+                Some(CoordinatorOutput::MembersLost { why, .. }) => self.losses.push(why),
                 Some(output) => self.queued.push_back(output),
                 None if self.is_slow || self.queued.is_empty() => return,
                 None => self.serve(),
@@ -175,13 +175,13 @@ impl World {
     /// Lets the log do the next thing that it was asked for.
     fn serve(&mut self) {
         match self.queued.pop_front().expect("the log has work") {
-            Output::Store { ticket, term, group, stored, .. } => {
+            CoordinatorOutput::Store { ticket, term, group, stored, .. } => {
                 let is_committed = term == self.lead.term && !self.is_full;
                 self.stores += 1;
                 self.log.extend(is_committed.then(|| (group.clone(), stored)));
                 self.coordinator.stored(self.now, ticket, &group, is_committed);
             }
-            Output::Load { ticket, group } => {
+            CoordinatorOutput::Load { ticket, group } => {
                 let loaded = match self.log.get(&group).cloned() {
                     None => Loaded::Missing,
                     Some(stored) if self.is_unreadable => Loaded::Unreadable(stored),
@@ -189,12 +189,14 @@ impl World {
                 };
                 self.coordinator.loaded(self.now, ticket, &group, loaded);
             }
-            Output::Discover(ticket) => {
+            CoordinatorOutput::Discover(ticket) => {
                 let names = self.log.iter().filter(|it| it.1.members.is_some());
                 let names = names.map(|(name, _)| name.clone()).collect();
                 self.coordinator.discovered(self.now, ticket, Some(names));
             }
-            Output::Respond(..) | Output::Write(..) | Output::MembersLost { .. } => unreachable!(),
+            CoordinatorOutput::Respond(..)
+            | CoordinatorOutput::Write(..)
+            | CoordinatorOutput::MembersLost { .. } => unreachable!(),
         }
     }
 
@@ -213,7 +215,7 @@ impl World {
         self.calls += 1;
         self.coordinator.call(
             self.now,
-            Call { group, rights, in_log: self.in_log, ask },
+            GroupCall { group, rights, in_log: self.in_log, ask },
             self.calls,
         );
         self.collect();
@@ -303,37 +305,43 @@ impl World {
     fn code(&self, waiter: usize) -> Code {
         match self.results.get(&waiter).expect("the request is answered") {
             Ok(permit) => permit.refused.values().next().copied().unwrap_or(Code::None),
-            Err(Answer::Refused(code)) => *code,
-            Err(Answer::Denied(refusal)) => refusal.code,
-            Err(Answer::Left(codes)) => codes[0],
-            Err(Answer::MemberIdRequired(_)) => Code::MemberIdRequired,
+            Err(GroupAnswer::Refused(code)) => *code,
+            Err(GroupAnswer::Denied(refusal)) => refusal.code,
+            Err(GroupAnswer::Left(codes)) => codes[0],
+            Err(GroupAnswer::MemberIdRequired(_)) => Code::MemberIdRequired,
             Err(
-                Answer::Joined(_)
-                | Answer::Synced(_)
-                | Answer::Alive
-                | Answer::Described(_)
-                | Answer::Assigned(_)
-                | Answer::ConsumersDescribed(_),
+                GroupAnswer::Joined(_)
+                | GroupAnswer::Synced(_)
+                | GroupAnswer::Alive
+                | GroupAnswer::Described(_)
+                | GroupAnswer::Assigned(_)
+                | GroupAnswer::ConsumersDescribed(_),
             ) => Code::None,
         }
     }
 
     fn joined(&self, waiter: usize) -> Joined {
         let result = self.results.get(&waiter);
-        let Some(Err(Answer::Joined(joined))) = result else { panic!("{waiter} got {result:?}") };
+        let Some(Err(GroupAnswer::Joined(joined))) = result else {
+            panic!("{waiter} got {result:?}")
+        };
         Joined::clone(joined)
     }
 
     fn assignment(&self, waiter: usize) -> Bytes {
         let result = self.results.get(&waiter);
-        let Some(Err(Answer::Synced(synced))) = result else { panic!("{waiter} got {result:?}") };
+        let Some(Err(GroupAnswer::Synced(synced))) = result else {
+            panic!("{waiter} got {result:?}")
+        };
         synced.assignment.clone()
     }
 
-    fn description(&mut self) -> Description {
+    fn description(&mut self) -> GroupDescription {
         let waiter = self.call(Ask::Describe);
         let result = self.results.get(&waiter);
-        let Some(Err(Answer::Described(it))) = result else { panic!("{waiter} got {result:?}") };
+        let Some(Err(GroupAnswer::Described(it))) = result else {
+            panic!("{waiter} got {result:?}")
+        };
         it.clone()
     }
 

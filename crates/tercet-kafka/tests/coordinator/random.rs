@@ -1,18 +1,18 @@
 //! Random operations on a group, and random bytes for its snapshot.
 
 use proptest::prelude::*;
-use tercet_kafka::coordinator::{Phase, Profile, Snapshot};
+use tercet_kafka::coordinator::{GroupPhase, MemberProfile, Snapshot};
 
 use super::*;
 use crate::seeded;
 
-fn profile() -> impl Strategy<Value = Profile> {
+fn profile() -> impl Strategy<Value = MemberProfile> {
     let bytes = prop::collection::vec(any::<u8>(), 0..9).prop_map(Bytes::from);
     let rights = (".{0,4}", prop::collection::vec(".{0,4}", 0..3));
     let topics = prop::collection::btree_map(".{0,4}", any::<Option<u64>>(), 0..3);
     (prop::option::of(".{0,4}"), ".{0,4}", rights, any::<(u32, u32)>(), bytes, topics).prop_map(
         |(instance, client_id, (name, prefixes), (session, rebalance), subscription, topics)| {
-            Profile {
+            MemberProfile {
                 options: Default::default(),
                 instance,
                 client_id,
@@ -31,9 +31,10 @@ fn profile() -> impl Strategy<Value = Profile> {
 }
 
 fn snapshot() -> impl Strategy<Value = Snapshot> {
-    let phase = prop::sample::select(&[Phase::Preparing, Phase::Completing, Phase::Stable]);
+    let phase =
+        prop::sample::select(&[GroupPhase::Preparing, GroupPhase::Completing, GroupPhase::Stable]);
     (phase, prop::collection::vec(profile(), 1..4)).prop_map(|(phase, profiles)| {
-        let member = |(at, mut profile): (usize, Profile)| {
+        let member = |(at, mut profile): (usize, MemberProfile)| {
             profile.instance = profile.instance.map(|name| format!("{at}{name}"));
             (at.to_string(), profile, share(&at.to_string()))
         };
@@ -81,7 +82,7 @@ proptest! {
         *at.get_mut(&mut bytes) = byte;
         let decoded = Snapshot::decode(&bytes).filter(|it| it.cluster_generation == 1);
         let mut world = World::new();
-        let stored = Stored { kind: Default::default(), generation: 1, protocol_type: CONSUMER.to_owned(), members: Some(bytes.into()) };
+        let stored = StoredGroup { kind: Default::default(), generation: 1, protocol_type: CONSUMER.to_owned(), members: Some(bytes.into()) };
         world.log.insert(GROUP.to_owned(), stored);
         world.change_leader();
         let members = world.members();
@@ -134,13 +135,13 @@ proptest! {
                 _ => world.pass([MS, DELAY, SESSION / 2, SESSION][how % 4]),
             }
             for (waiter, result) in world.results.iter().filter(|(waiter, _)| checked.insert(**waiter)) {
-                if let Err(Answer::Joined(joined)) = result {
+                if let Err(GroupAnswer::Joined(joined)) = result {
                     prop_assert!(joined.generation <= world.log[GROUP].generation);
                     if !joined.members.is_empty() && joined.generation >= last.0 {
                         last = (joined.generation, joined.members.iter().map(|it| it.0.clone()).collect());
                     }
                 }
-                if let (Err(Answer::Synced(synced)), Some(key)) = (result, syncs.get(waiter)) {
+                if let (Err(GroupAnswer::Synced(synced)), Some(key)) = (result, syncs.get(waiter)) {
                     let first = assigned.entry(key.clone()).or_insert_with(|| synced.assignment.clone());
                     prop_assert_eq!(&*first, &synced.assignment);
                 }

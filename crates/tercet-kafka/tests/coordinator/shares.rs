@@ -28,7 +28,7 @@ impl World {
     /// Returns the epoch of a member, which must get the whole topic.
     fn share_beat(&mut self, id: &str, epoch: i32) -> Result<i32, Code> {
         let waiter = self.beat_as(Ask::ShareHeartbeat, id, epoch);
-        let Err(Answer::Assigned(assigned)) = &self.results[&waiter] else {
+        let Err(GroupAnswer::Assigned(assigned)) = &self.results[&waiter] else {
             return Err(self.code(waiter));
         };
         assert_eq!(assigned.partitions, (epoch >= 0).then(|| vec![(DEFAULT_ID, vec![0])]));
@@ -84,7 +84,9 @@ fn a_group_that_the_log_can_never_take_is_forgotten() {
     let waiter = world.beat_as(Ask::ShareHeartbeat, "a", 0);
     world.serve();
     world.collect();
-    let Some(Output::Store { ticket, .. }) = world.queued.pop_front() else { panic!("no store") };
+    let Some(CoordinatorOutput::Store { ticket, .. }) = world.queued.pop_front() else {
+        panic!("no store")
+    };
     world.coordinator.refused(ticket, GROUP, &Code::GroupIdNotFound.because("why"));
     world.collect();
     assert_eq!((world.code(waiter), world.coordinator.usage()), (Code::GroupIdNotFound, (0, 0)));

@@ -131,7 +131,7 @@ impl Case {
             id: ID,
             partitions: 6,
             replicas: 3,
-            settings: vec![setting(false, Source::Topic)],
+            settings: vec![setting(false, SettingSource::Topic)],
         };
         self.writes(
             Response::CreateTopics(vec![("t".into(), Ok(created)), ("u".into(), Err(refusal()))]),
@@ -246,7 +246,8 @@ impl Case {
                 }),
             );
         }
-        for (is_read_only, ours, source) in [(true, Source::Topic, 1), (false, Source::Default, 5)]
+        for (is_read_only, ours, source) in
+            [(true, SettingSource::Topic, 1), (false, SettingSource::Default, 5)]
         {
             let synonym = make!(describe_configs_response::DescribeConfigsSynonym {
                 name: text("s"),
@@ -306,7 +307,9 @@ impl Case {
     }
 
     pub(super) fn incremental_alter_configs(&mut self) {
-        for operation in [Edit::SET, Edit::DELETE, Edit::APPEND, Edit::SUBTRACT] {
+        for operation in
+            [SettingEdit::SET, SettingEdit::DELETE, SettingEdit::APPEND, SettingEdit::SUBTRACT]
+        {
             let config = make!(incremental_alter_configs_request::AlterableConfig {
                 name: text("k"),
                 config_operation: operation,
@@ -317,7 +320,7 @@ impl Case {
                 resource_name: text("t"),
                 configs: vec![config]
             });
-            let edits = vec![Edit { operation, ..set() }];
+            let edits = vec![SettingEdit { operation, ..set() }];
             let each = vec![Alteration { resource: resource(), edits, is_incremental: true }];
             self.reads(
                 make!(IncrementalAlterConfigsRequest { resources: vec![change] }),

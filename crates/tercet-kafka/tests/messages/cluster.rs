@@ -11,10 +11,10 @@ impl Case {
             ((8..=10).contains(&self.version), self.version >= 8);
         // Version 0 has no null, and asks for all topics with an empty array.
         for (theirs, topics, creates) in [
-            (Some(vec![named]), Some(vec![Topic::Name("t".into())]), self.version < 4),
+            (Some(vec![named]), Some(vec![TopicRef::Name("t".into())]), self.version < 4),
             self.since(
                 12,
-                (Some(vec![by_id]), Some(vec![Topic::Id(ID)]), true),
+                (Some(vec![by_id]), Some(vec![TopicRef::Id(ID)]), true),
                 (Some(Vec::new()), self.since(1, Some(Vec::new()), None), true),
             ),
             (Some(Vec::new()), self.since(1, Some(Vec::new()), None), true),

@@ -65,7 +65,7 @@ impl Case {
     }
 
     pub(super) fn fetch(&mut self) {
-        let named = self.since(13, Topic::Id(ID), Topic::Name("t".into()));
+        let named = self.since(13, TopicRef::Id(ID), TopicRef::Name("t".into()));
         let (name, id) = self.since(13, ("", ID), ("t", TopicId::NONE));
         let (session_id, session_epoch) = self.since(7, (8, 2), (0, -1));
         let partition = make!(fetch_request::FetchPartition {
@@ -183,7 +183,8 @@ impl Case {
         ];
         let data =
             make!(list_offsets_response::ListOffsetsTopicResponse { name: text("t"), partitions });
-        let ours = topic([Ok(Found { offset: Some(70), time_ms: Some(501) }), Err(refusal())]);
+        let ours =
+            topic([Ok(FoundOffset { offset: Some(70), time_ms: Some(501) }), Err(refusal())]);
         self.writes(Response::ListOffsets(ours), make!(ListOffsetsResponse { topics: vec![data] }));
     }
 }

@@ -27,8 +27,8 @@ impl Case {
         let ours = self.topic(
             10,
             [
-                Committed { offset: Some(70), leader_epoch: None, note: "note".into() },
-                Committed { offset: Some(-1), ..Committed::default() },
+                CommittedOffset { offset: Some(70), leader_epoch: None, note: "note".into() },
+                CommittedOffset { offset: Some(-1), ..CommittedOffset::default() },
             ],
         );
         self.reads(theirs, Request::OffsetCommit(self.membership(7), ours));
@@ -293,7 +293,7 @@ impl Case {
             assignments: vec![("n".into(), "a".into())],
         };
         self.reads(theirs, Request::SyncGroup(ours));
-        let ours = Synced {
+        let ours = SyncResponse {
             protocol_type: "consumer".into(),
             protocol: "range".into(),
             assignment: "a".into(),
@@ -325,7 +325,7 @@ impl Case {
             subscription: "s".into(),
             assignment: "a".into(),
         };
-        let ours = Description {
+        let ours = GroupDescription {
             state: "Stable",
             kind: GroupKind::Classic,
             protocol_type: "consumer".into(),
@@ -357,7 +357,7 @@ impl Case {
                 error_code: self.since(6, Code::GroupIdNotFound as i16, 0)
             }),
         ];
-        let unknown = Description { state: "Dead", ..Description::default() };
+        let unknown = GroupDescription { state: "Dead", ..GroupDescription::default() };
         let ours = vec![
             ("g".into(), Ok(ours)),
             ("h".into(), Err(Code::InvalidGroupId)),
@@ -371,7 +371,7 @@ impl Case {
             states_filter: self.since(4, vec![text("Empty")], Vec::new()),
             types_filter: self.since(5, vec![text("Classic")], Vec::new())
         });
-        let ours = Filter {
+        let ours = GroupFilter {
             states: self.since(4, vec!["Empty".into()], Vec::new()),
             types: self.since(5, vec!["Classic".into()], Vec::new()),
         };
@@ -382,7 +382,7 @@ impl Case {
             group_state: text(self.since(4, "Empty", "")),
             group_type: text(self.since(5, "classic", ""))
         });
-        let ours = Listed {
+        let ours = ListedGroup {
             group: "g".into(),
             protocol_type: "consumer".into(),
             kind: GroupKind::Classic,

@@ -12,21 +12,21 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use tercet_kafka::admin::{
-    Alteration, Changes, Created, Deletion, DescribeConfigs, Edit, LogDir, NewPartitions, NewTopic,
-    Resource, Setting, Source, ValueType,
+    Alteration, Changes, Created, Deletion, DescribeConfigs, LogDir, NewPartitions, NewTopic,
+    Resource, Setting, SettingEdit, SettingSource, ValueType,
 };
 use tercet_kafka::cluster::{
     Broker, DescribeCluster, FindCoordinator, Login, Metadata, MetadataRequest, Operations,
     TopicMetadata,
 };
-use tercet_kafka::data::{Fetch, Fetched, Found, Produce, Produced, Seek};
+use tercet_kafka::data::{Fetch, Fetched, FoundOffset, Produce, Produced, Seek};
 use tercet_kafka::groups::{
-    Committed, Description, Filter, Join, Joined, Listed, MemberDescription, MemberId, Membership,
-    NotJoined, Offsets, SyncRequest, Synced,
+    CommittedOffset, GroupDescription, GroupFilter, Join, Joined, ListedGroup, MemberDescription,
+    MemberId, Membership, NotJoined, Offsets, SyncRequest, SyncResponse,
 };
 use tercet_kafka::{
-    Api, Code, DecodeError, ELEMENTS_MAX, Header, Refusal, Request, Response, Topic, TopicId,
-    Topics, decode,
+    Api, ByPartition, Code, DecodeError, ELEMENTS_MAX, Refusal, Request, RequestHeader, Response,
+    TopicId, TopicRef, decode,
 };
 use tercet_streams::{GroupKind, Isolation};
 
@@ -77,12 +77,12 @@ fn uuid<T: FromStr<Err: Debug>>(id: TopicId) -> T {
     format!("{:032x}", id.0).parse().unwrap()
 }
 
-fn set() -> Edit {
-    Edit { name: "k".into(), operation: Edit::SET, value: Some("v".into()) }
+fn set() -> SettingEdit {
+    SettingEdit { name: "k".into(), operation: SettingEdit::SET, value: Some("v".into()) }
 }
 
-fn setting(is_read_only: bool, source: Source) -> Setting {
-    let synonyms = vec![("s", "w".into(), Source::Node)];
+fn setting(is_read_only: bool, source: SettingSource) -> Setting {
+    let synonyms = vec![("s", "w".into(), SettingSource::Node)];
     Setting {
         name: "k",
         value: "v".into(),
@@ -98,7 +98,7 @@ fn refusal() -> Refusal {
 }
 
 /// Returns something for the partitions of topic `t`, from 3 on.
-fn topic<T, N: From<&'static str>>(partitions: impl IntoIterator<Item = T>) -> Topics<T, N> {
+fn topic<T, N: From<&'static str>>(partitions: impl IntoIterator<Item = T>) -> ByPartition<T, N> {
     vec![("t".into(), (3..).zip(partitions).collect())]
 }
 
@@ -122,9 +122,9 @@ impl Case {
         Self { api, version, frames: Vec::new() }
     }
 
-    fn header(&self) -> Header {
+    fn header(&self) -> RequestHeader {
         let Self { api, version, .. } = *self;
-        Header { api, version, correlation_id: CORRELATION, client_id: "client".into() }
+        RequestHeader { api, version, correlation_id: CORRELATION, client_id: "client".into() }
     }
 
     /// Returns a value that exists from a version on, and `before` in earlier ones.
@@ -133,8 +133,12 @@ impl Case {
     }
 
     /// This and the next two name the topic `t`, from a version on by its id.
-    fn topic<T>(&self, id_since: i16, partitions: impl IntoIterator<Item = T>) -> Topics<T, Topic> {
-        vec![(self.since(id_since, Topic::Id(ID), "t".into()), (3..).zip(partitions).collect())]
+    fn topic<T>(
+        &self,
+        id_since: i16,
+        partitions: impl IntoIterator<Item = T>,
+    ) -> ByPartition<T, TopicRef> {
+        vec![(self.since(id_since, TopicRef::Id(ID), "t".into()), (3..).zip(partitions).collect())]
     }
 
     fn name(&self, id_since: i16) -> k::TopicName {
@@ -146,7 +150,7 @@ impl Case {
     }
 
     fn offsets(&self, code: Code) -> Offsets {
-        let found = Committed { offset: Some(70), leader_epoch: None, note: "note".into() };
+        let found = CommittedOffset { offset: Some(70), leader_epoch: None, note: "note".into() };
         let topics =
             self.topic(10, [Ok(Some(found)), Ok(None), Err(Code::TopicAuthorizationFailed)]);
         Offsets { group: "g".into(), code, topics }
@@ -340,12 +344,13 @@ fn the_oldest_versions_have_other_fields() {
             Request::ListOffsets(Isolation::Uncommitted, topic([Seek::End])),
         ),
         (
-            Response::ListOffsets(topic([Ok(Found { offset: Some(70), time_ms: None })])),
+            Response::ListOffsets(topic([Ok(FoundOffset { offset: Some(70), time_ms: None })])),
             &[partition, &[0; 2], ONE, SEVENTY],
         ),
     );
     let of = Membership { generation: 1, ..Case::new(Api::OffsetCommit, 1).membership(7) };
-    let committed = topic([Committed { offset: Some(70), leader_epoch: None, note: "t".into() }]);
+    let committed =
+        topic([CommittedOffset { offset: Some(70), leader_epoch: None, note: "t".into() }]);
     check(
         Api::OffsetCommit,
         1,
@@ -389,7 +394,7 @@ fn the_oldest_versions_have_other_fields() {
         (
             Response::DescribeConfigs(vec![(
                 resource(),
-                Ok(vec![setting(false, Source::Default)]),
+                Ok(vec![setting(false, SettingSource::Default)]),
             )]),
             &[NONE, ONE, &[0, 0, 0xff, 0xff, 2], T, ONE, KEY_VALUE, &[0, 1, 0]],
         ),
@@ -483,7 +488,8 @@ fn a_compact_length_is_not_trusted() {
 fn a_filter_of_groups_ignores_case() {
     let filter = |states: &[&str], types: &[&str]| {
         let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
-        Filter { states: words(states), types: words(types) }.allows(GroupKind::Classic, "Stable")
+        GroupFilter { states: words(states), types: words(types) }
+            .allows(GroupKind::Classic, "Stable")
     };
     assert!(filter(&[], &[]) && filter(&["Empty", "STABLE"], &["Classic"]));
     assert!(!filter(&["Empty"], &[]) && !filter(&[], &["consumer"]));
@@ -533,7 +539,7 @@ fn only_codes_that_clients_expect_are_sent() {
         assert_eq!(api.expected(version, code), sent, "{api:?} {version} {code:?}");
     }
     let timed_out =
-        vec![(Topic::Name("t".into()), vec![(3, Err(Code::RequestTimedOut.because("")))])];
+        vec![(TopicRef::Name("t".into()), vec![(3, Err(Code::RequestTimedOut.because("")))])];
     let mut body = Case::new(Api::Fetch, 11).body_of(&Response::Fetch(Ok((0, timed_out))));
     let theirs = k::FetchResponse::decode(&mut body, 11).unwrap();
     assert_eq!(theirs.responses[0].partitions[0].error_code, 6);
@@ -567,7 +573,7 @@ fn large_batches_are_sent_without_a_copy() {
     let fetched =
         Ok(Fetched { first_offset: 0, end_offset: 9, stable_offset: 9, records: records.to_vec() });
     let partitions = vec![(0, fetched.clone()), (1, fetched)];
-    let response = Response::Fetch(Ok((0, vec![(Topic::Name("t".into()), partitions)])));
+    let response = Response::Fetch(Ok((0, vec![(TopicRef::Name("t".into()), partitions)])));
     let case = Case::new(Api::Fetch, 11);
     let theirs = k::FetchResponse::decode(&mut case.body_of(&response), 11).unwrap();
     let found = theirs.responses[0].partitions.iter().map(|it| it.records.clone().unwrap());
@@ -623,7 +629,7 @@ fn a_mutated_frame_is_refused_or_has_a_known_version() {
                 *at.get_mut(&mut frame) = *byte;
             }
             frame.truncate(cut.map_or(frame.len(), |cut| cut.index(frame.len())));
-            if let Ok((Header { api, version, .. }, _)) = decode(frame.into()) {
+            if let Ok((RequestHeader { api, version, .. }, _)) = decode(frame.into()) {
                 let is_known = Api::ALL.iter().any(|it| it.0 == api && it.1.contains(&version));
                 prop_assert!(is_known || api == Api::ApiVersions);
             }

@@ -5,7 +5,7 @@ use tercet_kafka::groups::{
     Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat,
 };
 use tercet_kafka::shares::{
-    Demand, ShareRequest, ShareSessions, Shared, SharedPartition, Verdicts,
+    Demand, ShareRequest, ShareResponse, ShareSessions, SharedPartition, Verdicts,
 };
 use tercet_streams::Verdict;
 
@@ -32,14 +32,14 @@ fn acknowledging() -> ShareRequest {
     }
 }
 
-fn shared() -> Result<Shared, Refusal> {
+fn shared() -> Result<ShareResponse, Refusal> {
     let partition = SharedPartition {
         unacknowledged: Some(refusal()),
         refusal: None,
         records: "r".into(),
         acquired: vec![(71..73, 2)],
     };
-    Ok(Shared { lease: TIME, partitions: [((ID, 3), partition)].into() })
+    Ok(ShareResponse { lease: TIME, partitions: [((ID, 3), partition)].into() })
 }
 
 fn acknowledge_request(batches: &[(i64, i64, &[i8])]) -> k::ShareAcknowledgeRequest {

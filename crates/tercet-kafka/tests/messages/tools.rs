@@ -1,7 +1,7 @@
 //! The messages that only tools send.
 
-use tercet_kafka::requests::describe_quorum::{Quorum, Replica};
-use tercet_kafka::requests::describe_topic_partitions::Page;
+use tercet_kafka::requests::describe_quorum::{Quorum, QuorumMember};
+use tercet_kafka::requests::describe_topic_partitions::PartitionPage;
 
 use super::*;
 
@@ -24,7 +24,8 @@ impl Case {
         let topics =
             vec![make!(describe_quorum_request::TopicData { topic_name: text("t"), partitions })];
         self.reads(make!(DescribeQuorumRequest { topics }), Request::DescribeQuorum(topic([()])));
-        let voters = vec![Replica { id: 2, last: Some(71), heard_ms: Some(5), caught_up_ms: None }];
+        let voters =
+            vec![QuorumMember { id: 2, last: Some(71), heard_ms: Some(5), caught_up_ms: None }];
         let quorum = Quorum { leader: 1, term: 9, commit: 70, voters, observers: Vec::new() };
         let theirs: k::DescribeQuorumResponse = self.read_back(&Response::DescribeQuorum(
             topic([Ok(quorum)]),
@@ -53,7 +54,7 @@ impl Case {
             topic_name: text("t"),
             partition_index: 1
         }));
-        let page = |limit| Page { from: ("t".into(), 1), limit };
+        let page = |limit| PartitionPage { from: ("t".into(), 1), limit };
         self.reads(
             make!(DescribeTopicPartitionsRequest { topics, response_partition_limit: 2, cursor }),
             Request::DescribeTopicPartitions(vec!["t".into()], page(2)),

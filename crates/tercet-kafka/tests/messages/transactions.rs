@@ -140,8 +140,8 @@ impl Case {
         let nobody =
             Membership { generation: -1, member: MemberId::default(), ..self.membership(3) };
         let leader_epoch = self.since(2, Some(5), None);
-        let offsets =
-            self.topic(6, [Committed { offset: Some(70), leader_epoch, note: "note".into() }]);
+        let offsets = self
+            .topic(6, [CommittedOffset { offset: Some(70), leader_epoch, note: "note".into() }]);
         let of = self.since(3, self.membership(3), nobody);
         self.reads(theirs, Request::TxnOffsetCommit(sender(), of, offsets));
 
@@ -168,7 +168,7 @@ impl Case {
             duration_filter: self.since(1, 2000, -1)
         });
         let older_than = self.since(1, Some(Duration::from_secs(2)), None);
-        let filter = ours::Filter {
+        let filter = ours::TransactionFilter {
             states: vec!["Ongoing".into()],
             producers: vec![77],
             older_than,
@@ -181,7 +181,7 @@ impl Case {
             producer_id: PRODUCER,
             transaction_state: text("Ongoing")
         });
-        let listed = ours::Listed {
+        let listed = ours::ListedTransactions {
             unknown_states: vec!["Odd".into()],
             ids: vec![("x".into(), 77, "Ongoing")],
         };
@@ -266,7 +266,7 @@ impl Case {
             producer_id: k::ProducerId(-1),
             producer_epoch: -1
         });
-        let found = ours::Description {
+        let found = ours::TransactionDescription {
             state: "Ongoing",
             holder: INSTANCE,
             timeout: Duration::from_secs(2),

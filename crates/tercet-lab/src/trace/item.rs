@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use tercet_raft::NodeId;
 use tercet_replica::report::{
-    Entry, Event, Message, Micros, Peer, Slot, State, is_worth_telling, micros,
+    Micros, Peer, ReportedEntry, ReportedEvent, ReportedMessage, ReportedState, SlotNumber,
+    is_worth_telling, micros,
 };
 
 use crate::backend::{LabEvent, NodeView, PeerView, ViewContent, ViewEntry};
@@ -57,15 +58,15 @@ pub enum Item {
         forks_at: Option<Micros>,
     },
     /// The state of a node has changed.
-    State(State),
+    State(ReportedState),
     /// A node sends a message. The item already has the message's fate.
-    Message(Message),
+    Message(ReportedMessage),
     /// The set of cut links has changed.
     Link {
         /// When it changed.
         at: Micros,
         /// All cut links, as sender and receiver.
-        cut: Vec<(Slot, Slot)>,
+        cut: Vec<(SlotNumber, SlotNumber)>,
     },
     /// A line of the script begins. The items up to the next step are its effects.
     Step {
@@ -134,7 +135,7 @@ pub enum Item {
         /// The facts, as a sentence.
         text: String,
         /// The entries that contradict each other, as node and index.
-        cells: Vec<(Slot, u64)>,
+        cells: Vec<(SlotNumber, u64)>,
     },
     /// A student's node gets the input to which it answers against a rule. The items before this one
     /// show the state in which it gets it.
@@ -142,7 +143,7 @@ pub enum Item {
         /// When the node gets the input.
         at: Micros,
         /// The node.
-        node: Slot,
+        node: SlotNumber,
         /// The kind of the input: `start`, `election_timeout`, `heartbeat`, `submit` or `message`.
         input: String,
         /// If the input is a message: how many messages of the branch come before its item.
@@ -163,26 +164,28 @@ pub enum Item {
     },
     /// An event on a node. It has a kind of its own.
     #[serde(untagged)]
-    Event(Event),
+    Event(ReportedEvent),
 }
 
 impl ViewEntry {
     /// Returns the entry as a trace has it, if it is at this index. An entry whose value the script
     /// does not name has only a term.
-    pub fn reported(&self, index: u64) -> Entry {
+    pub fn reported(&self, index: u64) -> ReportedEntry {
         let term = self.term;
-        let empty = Entry { term, ..Entry::default() };
+        let empty = ReportedEntry { term, ..ReportedEntry::default() };
         match &self.content {
             ViewContent::Noop | ViewContent::Session | ViewContent::Appends(_) => {
-                Entry { noop: true, ..empty }
+                ReportedEntry { noop: true, ..empty }
             }
-            ViewContent::Readmit(node) => Entry { readmit: Some(node.slot()), ..empty },
+            ViewContent::Readmit(node) => ReportedEntry { readmit: Some(node.slot()), ..empty },
             ViewContent::Member(node, change) => {
-                Entry { member: Some((node.slot(), change.clone())), ..empty }
+                ReportedEntry { member: Some((node.slot(), change.clone())), ..empty }
             }
-            ViewContent::Damaged => Entry { damaged: true, ..empty },
+            ViewContent::Damaged => ReportedEntry { damaged: true, ..empty },
             ViewContent::Value { value, .. } if *value == unnamed_value(term, index) => empty,
-            ViewContent::Value { value, .. } => Entry { value: Some(value.clone()), ..empty },
+            ViewContent::Value { value, .. } => {
+                ReportedEntry { value: Some(value.clone()), ..empty }
+            }
         }
     }
 }
@@ -192,7 +195,7 @@ pub(crate) fn unnamed_value(term: u64, index: u64) -> String {
     format!("t{term}i{index}")
 }
 
-impl From<&LabEvent> for Event {
+impl From<&LabEvent> for ReportedEvent {
     fn from(event: &LabEvent) -> Self {
         Self {
             kind: event.kind.clone(),
@@ -208,14 +211,14 @@ impl From<&LabEvent> for Event {
 }
 
 /// Converts a node's state, without its log.
-pub(super) fn state_of(at: Micros, view: &NodeView) -> State {
+pub(super) fn state_of(at: Micros, view: &NodeView) -> ReportedState {
     // The timer of a paused process cannot fire.
     let runs = view.up && !view.paused;
     let deadline = view.election_in.filter(|_| runs).map(|left| at.saturating_add(micros(left)));
     let peer = |peer: &PeerView| {
         (peer.node.slot().to_string(), Peer { matched: peer.matched, next: peer.next })
     };
-    State {
+    ReportedState {
         at,
         node: view.node.slot(),
         up: view.up,
@@ -230,6 +233,6 @@ pub(super) fn state_of(at: Micros, view: &NodeView) -> State {
         peers: view.peers.iter().map(peer).collect(),
         table: view.table.clone(),
         first: (view.base > 0).then_some(view.base + 1),
-        ..State::default()
+        ..ReportedState::default()
     }
 }

@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 pub use item::Item;
 pub(crate) use item::unnamed_value;
 pub use record::{InputPlace, Moment, Recorder, SharedRecorder};
-pub use tercet_replica::report::{Entry, Event, Message, Micros, Peer, Slot, State};
+pub use tercet_replica::report::{
+    Micros, Peer, ReportedEntry, ReportedEvent, ReportedMessage, ReportedState, SlotNumber,
+};
 
 use crate::ast::{Script, StepKind};
 use crate::backend::{Backend, Done};

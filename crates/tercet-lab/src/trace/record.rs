@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use tercet_raft::NodeId;
-use tercet_replica::report::{Event, Message, Micros, Slot, State, micros};
+use tercet_replica::report::{
+    Micros, ReportedEvent, ReportedMessage, ReportedState, SlotNumber, micros,
+};
 
 use super::item::{Item, state_of};
 use crate::ast::ClientState;
@@ -29,13 +31,13 @@ pub struct Moment<'a> {
     /// The states of the nodes.
     pub views: &'a BTreeMap<NodeId, NodeView>,
     /// The cut links, as sender and receiver.
-    pub cut: Vec<(Slot, Slot)>,
+    pub cut: Vec<(SlotNumber, SlotNumber)>,
     /// The events since the last moment.
     pub events: &'a [LabEvent],
     /// The number of messages in the run so far.
     pub sent: usize,
     /// Returns one of them, counted from 0, with its present fate.
-    pub message: &'a dyn Fn(usize) -> Message,
+    pub message: &'a dyn Fn(usize) -> ReportedMessage,
 }
 
 /// The place in a recorded run at which a node got an input.
@@ -59,8 +61,8 @@ pub struct Recorder {
     fork: Option<usize>,
     now: Micros,
     /// The last recorded state of each node, with what it was made from.
-    shown: BTreeMap<NodeId, (State, NodeView)>,
-    cut: Vec<(Slot, Slot)>,
+    shown: BTreeMap<NodeId, (ReportedState, NodeView)>,
+    cut: Vec<(SlotNumber, SlotNumber)>,
     /// The number of messages that have an item.
     flights: usize,
     /// The messages whose fate can still change: the positions of their items and their flights.
@@ -111,7 +113,7 @@ impl Recorder {
             let states = failure.views.iter().filter(|view| view.known).map(|view| {
                 let log = view.entries().map(|(index, entry)| entry.reported(index));
                 let log = Some(log.collect());
-                Item::State(State { from: Some(view.base + 1), log, ..state_of(at, view) })
+                Item::State(ReportedState { from: Some(view.base + 1), log, ..state_of(at, view) })
             });
             let states: Vec<Item> = states.collect();
             self.items.splice(end..end, states);
@@ -186,7 +188,7 @@ impl Recorder {
         });
         if let Some((before, _)) = before
             && is_same
-            && state == (State { at: self.now, from: None, log: None, ..before.clone() })
+            && state == (ReportedState { at: self.now, from: None, log: None, ..before.clone() })
         {
             return;
         }
@@ -201,7 +203,8 @@ impl Recorder {
         }
         let was = before.map(|(before, _)| (before.up, before.paused));
         if let Some(event) = was.and_then(|was| process_event(was, view)) {
-            self.items.push(Item::Event(Event { at: self.now, ..Event::from(&event) }));
+            self.items
+                .push(Item::Event(ReportedEvent { at: self.now, ..ReportedEvent::from(&event) }));
         }
         self.items.push(Item::State(state.clone()));
         self.shown.insert(view.node, (state, view.clone()));
@@ -300,13 +303,13 @@ impl Recorder {
 
     /// Finds the first committed entry that another node has not, or has otherwise, though it leads
     /// or knows a commit at that index, too.
-    fn contradiction(&self) -> Vec<(Slot, u64)> {
-        let nodes: Vec<&(State, NodeView)> = self.shown.values().collect();
+    fn contradiction(&self) -> Vec<(SlotNumber, u64)> {
+        let nodes: Vec<&(ReportedState, NodeView)> = self.shown.values().collect();
         let last = nodes.iter().map(|(state, _)| state.commit).max().unwrap_or(0);
         for index in 1..=last {
             let committed = nodes.iter().find(|(state, _)| state.commit >= index);
             let Some((owner, view)) = committed else { continue };
-            let differs = |(state, other): &&&(State, NodeView)| {
+            let differs = |(state, other): &&&(ReportedState, NodeView)| {
                 let must_have = state.commit >= index || (state.up && state.role == "leader");
                 let is_kept = index > view.base.max(other.base);
                 must_have

@@ -3,7 +3,7 @@
 //! has the table, and lists the rules.
 
 use crate::event::Event;
-use crate::io::{Output, Refusal};
+use crate::io::{Output, ProposalRefusal};
 use crate::members::{SlotState, Table};
 use crate::progress::Progress;
 use crate::raft::{Raft, Role};
@@ -52,7 +52,7 @@ impl Raft {
 
     /// Requires that a majority of the members `after` a change replies to a new heartbeat round. An
     /// earlier reply may be from a node that has died since.
-    fn confirm(&mut self, after: &Table, node: NodeId) -> Result<(), Refusal> {
+    fn confirm(&mut self, after: &Table, node: NodeId) -> Result<(), ProposalRefusal> {
         let (now, timeout) = (self.now, self.timeout());
         let leader = self.leading().expect("a leader changes members");
         let Some((round, since)) =
@@ -60,39 +60,39 @@ impl Raft {
         else {
             leader.confirming = Some((leader.round + 1, now));
             leader.heartbeat_at = now;
-            return Err(Refusal::Unconfirmed);
+            return Err(ProposalRefusal::Unconfirmed);
         };
         let missing = self.lacking_after(after, node, round);
         if !missing.is_empty() && now.since(since) < timeout {
-            return Err(Refusal::Unconfirmed);
+            return Err(ProposalRefusal::Unconfirmed);
         }
         self.leading().expect("it still leads").confirming = None;
-        if missing.is_empty() { Ok(()) } else { Err(Refusal::NoQuorumAfter { missing }) }
+        if missing.is_empty() { Ok(()) } else { Err(ProposalRefusal::NoQuorumAfter { missing }) }
     }
 
     /// Returns the reason why this node must not append a Member entry, if there is one. A leader does
     /// not take itself out: it transfers its leadership, and the next leader can do it.
-    fn check_change(&mut self, kind: EntryKind, confirm: bool) -> Result<(), Refusal> {
+    fn check_change(&mut self, kind: EntryKind, confirm: bool) -> Result<(), ProposalRefusal> {
         let EntryKind::Member { node, fresh, .. } = kind else { unreachable!("it changes a slot") };
         let Role::Leader(leader) = &self.role else {
-            return Err(Refusal::NotLeader { leader: self.leader });
+            return Err(ProposalRefusal::NotLeader { leader: self.leader });
         };
         if leader.transfer.is_some() {
-            return Err(Refusal::Transferring);
+            return Err(ProposalRefusal::Transferring);
         }
         if !self.may_change() {
-            return Err(Refusal::ChangePending);
+            return Err(ProposalRefusal::ChangePending);
         }
 
         let mut after = self.table().clone();
         after.apply(kind);
         let missing = self.lacking_after(&after, node, 0);
         if !missing.is_empty() {
-            return Err(Refusal::NoQuorumAfter { missing });
+            return Err(ProposalRefusal::NoQuorumAfter { missing });
         }
         if node == self.config.node && !after.has_voter(node, self.config.incarnation) {
             self.lead_transfer(None);
-            return Err(Refusal::Transferring);
+            return Err(ProposalRefusal::Transferring);
         }
         if confirm && (fresh || after.voters() != self.table().voters()) && after.voters().len() > 1
         {

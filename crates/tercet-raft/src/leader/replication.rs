@@ -2,7 +2,7 @@
 //! and commits what a majority holds durably.
 
 use crate::event::{DropReason, Event};
-use crate::io::{Output, ProgressKind, Refusal};
+use crate::io::{Output, ProgressKind, ProposalRefusal};
 use crate::message::{AppendOutcome, ConflictHint, Message};
 use crate::raft::{Raft, Role};
 use crate::types::{EntryKind, EntryMeta, Index, LogPos, NodeId};
@@ -31,9 +31,9 @@ impl Raft {
                 && leader.uncommitted_bytes > 0
                 && leader.uncommitted_bytes + bytes > limit;
             if leader.transfer.is_some() {
-                self.outputs.push_back(Output::Refused { reason: Refusal::Transferring });
+                self.outputs.push_back(Output::Refused { reason: ProposalRefusal::Transferring });
             } else if too_much {
-                self.outputs.push_back(Output::Refused { reason: Refusal::Overloaded });
+                self.outputs.push_back(Output::Refused { reason: ProposalRefusal::Overloaded });
             } else {
                 index = index.next();
                 leader.uncommitted.push_back((index, bytes));

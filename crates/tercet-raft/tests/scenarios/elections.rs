@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tercet_raft::Profile::{Modern, Paper};
 use tercet_raft::{
-    DenyReason, Envelope, Event, Incarnation, Index, Input, LogPos, Message, Refusal, RoleKind,
-    Rules, Term, WriteId,
+    DenyReason, Envelope, Event, Incarnation, Index, Input, LogPos, Message, ProposalRefusal,
+    RoleKind, Rules, Term, WriteId,
 };
 
 use super::{assert_logs, commit, denials, role, voted_for};
@@ -223,7 +223,7 @@ fn a_zombie_leader_notices_by_itself() {
     assert_ne!(net.raft(1).role(), RoleKind::Leader);
     assert_eq!(net.raft(1).leader(), None);
     let late = net.submit(1);
-    let refused = (late, Refusal::NotLeader { leader: None });
+    let refused = (late, ProposalRefusal::NotLeader { leader: None });
     assert_eq!(net.nodes[&node(1)].refused, [refused], "it sends clients away");
     let leader = net.leader().expect("n2 and n3 are a majority");
     let b = net.submit(leader);

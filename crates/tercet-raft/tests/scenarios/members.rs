@@ -3,8 +3,8 @@
 
 use tercet_raft::Profile::Modern;
 use tercet_raft::{
-    DenyReason, Envelope, Event, Incarnation, Input, LogPos, Message, Refusal, RoleKind, SlotState,
-    Term,
+    DenyReason, Envelope, Event, Incarnation, Input, LogPos, Message, ProposalRefusal, RoleKind,
+    SlotState, Term,
 };
 
 use super::{denials, role};
@@ -41,7 +41,7 @@ fn grow_and_shrink() {
         let mut leader = net.leader().unwrap();
         if leader == slot {
             let refused = net.change(leader, slot, SlotState::Gone, false);
-            assert_eq!(refused, Err(Refusal::Transferring), "a leader hands over first");
+            assert_eq!(refused, Err(ProposalRefusal::Transferring), "a leader hands over first");
             net.run_ms(1_000);
             leader = net.leader().unwrap();
             assert_ne!(leader, slot);
@@ -96,10 +96,14 @@ fn a_leader_first_commits_an_entry_of_its_own() {
         !matches!(envelope.message, Message::Append { .. } | Message::Heartbeat { .. })
     });
     assert_eq!(role(&net, 2).0, RoleKind::Leader);
-    assert_eq!(net.change(2, 1, SlotState::Gone, false), Err(Refusal::ChangePending));
+    assert_eq!(net.change(2, 1, SlotState::Gone, false), Err(ProposalRefusal::ChangePending));
     net.settle();
     assert_eq!(net.change(2, 1, SlotState::Gone, false), Ok(()));
-    assert_eq!(net.change(2, 3, SlotState::Gone, false), Err(Refusal::ChangePending), "one by one");
+    assert_eq!(
+        net.change(2, 3, SlotState::Gone, false),
+        Err(ProposalRefusal::ChangePending),
+        "one by one"
+    );
 }
 
 /// n1 takes n4 out, and sends the entry to n4 first. Then n1 dies. The others need a third vote, and
@@ -186,7 +190,7 @@ fn no_change_into_a_corner() {
     net.change(1, 4, SlotState::Joining, false).unwrap();
     net.run_ms(2_000);
     assert_eq!(voters(&net, 1), [1, 2, 3]);
-    let refused = Err(Refusal::NoQuorumAfter { missing });
+    let refused = Err(ProposalRefusal::NoQuorumAfter { missing });
     assert_eq!(net.change(1, 4, SlotState::Voter, false), refused);
     assert_eq!(net.change(1, 2, SlotState::Gone, false), refused);
     net.restart(3);

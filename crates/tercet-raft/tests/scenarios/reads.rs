@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::Profile::{self, Modern};
-use tercet_raft::{Index, Input, Message, Refusal, RoleKind, TransferError};
+use tercet_raft::{Index, Input, Message, ProposalRefusal, RoleKind, TransferError};
 
 use super::role;
 use crate::support::{Net, node};
@@ -172,7 +172,7 @@ fn handing_over() {
     net.crash(3);
     net.step(1, Input::TransferLeadership { to: Some(node(3)) });
     let refused = net.submit(1);
-    assert_eq!(net.nodes[&node(1)].refused, [(refused, Refusal::Transferring)]);
+    assert_eq!(net.nodes[&node(1)].refused, [(refused, ProposalRefusal::Transferring)]);
     net.step(1, Input::TransferLeadership { to: Some(node(2)) });
     assert_eq!(ended(&net), [Err(TransferError::Busy)]);
     net.run_ms(400);

@@ -3,7 +3,7 @@
 use tercet_raft::Profile::{Modern, Paper};
 use tercet_raft::{
     AppendOutcome, DenyReason, Event, Index, Input, LogPos, Message, Profile, ProgressKind,
-    Refusal, RoleKind, Rules,
+    ProposalRefusal, RoleKind, Rules,
 };
 
 use super::{assert_logs, commit, denials, role, voted_for};
@@ -319,7 +319,7 @@ fn back_pressure() {
     let payloads: Vec<u64> = (0..20).map(|_| net.propose(1)).collect();
     let refused: Vec<u64> = net.nodes[&node(1)].refused.iter().map(|(id, _)| *id).collect();
     assert_eq!(refused, payloads[10..], "ten entries of 100 bytes fit");
-    assert!(net.nodes[&node(1)].refused.iter().all(|(_, why)| *why == Refusal::Overloaded));
+    assert!(net.nodes[&node(1)].refused.iter().all(|(_, why)| *why == ProposalRefusal::Overloaded));
     let under_way: usize = net
         .wire
         .iter()

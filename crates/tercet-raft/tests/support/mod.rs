@@ -11,8 +11,8 @@ use tercet_raft::observer::{Observer, check_log_matching};
 use tercet_raft::{
     AppendOutcome, BarrierId, Config, EntryKind, EntryMeta, Envelope, Event, FetchOutcome,
     HardState, Incarnation, Index, Input, LogPos, Message, NodeId, Output, PeerStatus, Profile,
-    Raft, Recovered, Refusal, RoleKind, Rules, SlotState, Table, Term, Time, Violation, Write,
-    WriteId,
+    ProposalRefusal, Raft, Recovered, RoleKind, Rules, SlotState, Table, Term, Time, Violation,
+    Write, WriteId,
 };
 
 /// The number of messages or timeouts after which a test is assumed to be in an endless loop.
@@ -107,7 +107,7 @@ pub(crate) struct TestNode {
     pub(crate) applied: Vec<Entry>,
     pub(crate) events: Vec<Event>,
     pub(crate) barriers: Vec<(u64, Option<Index>)>,
-    pub(crate) refused: Vec<(u64, Refusal)>,
+    pub(crate) refused: Vec<(u64, ProposalRefusal)>,
     pub(crate) transfers: Vec<Result<NodeId, tercet_raft::TransferError>>,
     /// The payloads that came with the current input, by index.
     incoming: BTreeMap<u64, u64>,
@@ -229,7 +229,7 @@ impl Net {
         slot: u8,
         state: SlotState,
         fresh: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ProposalRefusal> {
         let asked = self.node_mut(at);
         asked.incoming.clear();
         // The entry has no payload.

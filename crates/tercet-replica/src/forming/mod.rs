@@ -50,8 +50,8 @@ use tercet_raft::{Incarnation, NodeId, NodeSet, Time, quorum};
 
 pub(crate) use self::messages::lives_in;
 pub use self::messages::{Consent, FormMessage, Standing, UnconfirmedGenesis};
+use self::order::FormOrder;
 pub use self::order::Formation;
-use self::order::Order;
 use crate::identity::{Generation, Identity, IdentityState, RecoveryPlan};
 use crate::version::VERSION_MAX;
 
@@ -116,7 +116,7 @@ pub(crate) struct Forming {
     pub(crate) forms_any_size: bool,
     /// Whether this node makes a new cluster without an order.
     pub(crate) forms_unasked: bool,
-    order: Option<Order>,
+    order: Option<FormOrder>,
 }
 
 impl Forming {

@@ -11,7 +11,7 @@ use crate::identity::IdentityState;
 
 /// An order to form a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Order {
+pub(super) struct FormOrder {
     /// The round in which it was last given.
     pub(super) round: u64,
     /// Whether an operator gave it to this node. Only such an order is passed on: otherwise the nodes
@@ -51,14 +51,14 @@ impl Forming {
         if let Some(objection) = self.objection_to(meant).or_else(|| self.objection()) {
             return (objection, steps);
         }
-        self.order = Some(Order { round: self.round, is_direct: true });
+        self.order = Some(FormOrder { round: self.round, is_direct: true });
         self.maybe_genesis(&mut steps);
         (Formation::Begun, steps)
     }
 
     pub(super) fn note_order_of_peer(&mut self) {
         if !self.order.is_some_and(|order| order.is_direct) {
-            self.order = Some(Order { round: self.round, is_direct: false });
+            self.order = Some(FormOrder { round: self.round, is_direct: false });
         }
     }
 

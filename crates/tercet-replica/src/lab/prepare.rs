@@ -6,7 +6,9 @@
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
-use tercet_wal::{Batch, Disk, DiskFile, Entry, EntryHeader, HardState, Wal, WalError, WalOptions};
+use tercet_wal::{
+    Disk, DiskFile, Entry, EntryHeader, StoredHardState, Wal, WalBatch, WalError, WalOptions,
+};
 
 use crate::ClientName;
 use crate::content::{KIND_NOOP, KIND_RECORDS};
@@ -64,7 +66,7 @@ pub enum Forget {
 pub fn prepare<D: Disk>(
     disk: &mut D,
     identity: &Identity,
-    hard_state: HardState,
+    hard_state: StoredHardState,
     log: &[PreparedEntry],
     options: WalOptions,
 ) -> Result<(), PrepareError> {
@@ -123,7 +125,7 @@ pub fn forget<D: Disk>(
     if what != Forget::Log {
         // The node's term cannot be earlier than that of its last entry.
         let term = entries.last().map_or(0, |entry| entry.header.term);
-        hard_state = HardState { term, vote: None };
+        hard_state = StoredHardState { term, vote: None };
     }
     write_log(disk, hard_state, entries, options)?;
     identity.incarnation = incarnation;
@@ -160,7 +162,7 @@ pub fn tear<D: Disk>(disk: &mut D, count: usize, options: WalOptions) -> Result<
         Ok((name, bytes))
     };
     let (_, before) = newest(disk)?;
-    wal.stage(Batch { entries: torn, ..Batch::default() });
+    wal.stage(WalBatch { entries: torn, ..WalBatch::default() });
     wal.commit(disk)?;
     let (name, after) = newest(disk)?;
     // Keep the first half of the frame, as if only that had reached the disk. Undo the rest of the
@@ -181,7 +183,7 @@ pub fn tear<D: Disk>(disk: &mut D, count: usize, options: WalOptions) -> Result<
 fn read_log<D: Disk>(
     disk: &mut D,
     options: WalOptions,
-) -> Result<(HardState, Vec<Entry>), PrepareError> {
+) -> Result<(StoredHardState, Vec<Entry>), PrepareError> {
     let (wal, recovered) = Wal::open(disk, options)?;
     let mut entries = Vec::new();
     while (entries.len() as u64) < wal.last_index() {
@@ -194,7 +196,7 @@ fn read_log<D: Disk>(
 /// Replaces the log in the directory.
 fn write_log<D: Disk>(
     disk: &mut D,
-    hard_state: HardState,
+    hard_state: StoredHardState,
     entries: Vec<Entry>,
     options: WalOptions,
 ) -> Result<Wal<D>, PrepareError> {
@@ -202,7 +204,7 @@ fn write_log<D: Disk>(
         disk.remove(&format!("wal/{name}"))?;
     }
     let mut wal = Wal::create(disk, options)?;
-    wal.stage(Batch { hard_state: Some(hard_state), entries, ..Batch::default() });
+    wal.stage(WalBatch { hard_state: Some(hard_state), entries, ..WalBatch::default() });
     wal.commit(disk)?;
     disk.sync_dir("wal")?;
     Ok(wal)

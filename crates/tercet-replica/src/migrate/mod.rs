@@ -10,9 +10,9 @@
 
 mod view;
 
-use tercet_wal::{Batch, Disk, Entry, HardState, Wal, WalError, WalOptions};
+use tercet_wal::{Disk, Entry, StoredHardState, Wal, WalBatch, WalError, WalOptions};
 
-use self::view::{SUFFIX, View};
+use self::view::{MigrationDisk, SUFFIX};
 use crate::compat::migrated_entry;
 use crate::error::{OpenError, io};
 use crate::identity::{Identity, IdentityState, Migration};
@@ -90,7 +90,7 @@ fn has_log<D: Disk>(disk: &mut D, identity: &Identity) -> Result<bool, OpenError
 /// all of it is whole and fits.
 fn rewrite<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<(), OpenError> {
     let free = disk.free_bytes().map_err(io("look at the free space"))?;
-    let mut view = View::old(disk);
+    let mut view = MigrationDisk::old(disk);
     let (old, recovered) = Wal::open(&mut view, options.clone()).map_err(unreadable)?;
     let mut bytes = 0;
     each_part(&old, |entries| {
@@ -112,16 +112,16 @@ fn rewrite<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<(), OpenError>
 
 fn copy<D: Disk>(
     old: &Wal<D>,
-    hard_state: HardState,
+    hard_state: StoredHardState,
     disk: &mut D,
     options: &WalOptions,
 ) -> Result<(), OpenError> {
     let frame_bytes = (options.segment_bytes / 16).min(FRAME_BYTES_MAX);
     let mut new = Wal::create(disk, options.clone())?;
-    new.stage(Batch { hard_state: Some(hard_state), ..Batch::default() });
+    new.stage(WalBatch { hard_state: Some(hard_state), ..WalBatch::default() });
     each_part(old, |entries| {
         for entry in entries {
-            new.stage(Batch { entries: vec![entry], ..Batch::default() });
+            new.stage(WalBatch { entries: vec![entry], ..WalBatch::default() });
             if new.staged_bytes() as u64 >= frame_bytes {
                 new.commit(disk)?;
             }
@@ -155,14 +155,14 @@ fn unreadable(error: WalError) -> OpenError {
 
 /// Removes the new segments.
 fn discard<D: Disk>(disk: &mut D) -> std::io::Result<()> {
-    let mut new = View::new(disk);
+    let mut new = MigrationDisk::new(disk);
     new.list("wal")?.iter().try_for_each(|name| new.remove(&format!("wal/{name}")))
 }
 
 /// Puts the new segments in the place of the old ones. The last one is renamed last: as long as it has
 /// its suffix, it shows that the segments with higher numbers are old.
 fn replace<D: Disk>(disk: &mut D) -> std::io::Result<()> {
-    let mut new = View::new(disk).list("wal")?;
+    let mut new = MigrationDisk::new(disk).list("wal")?;
     let Some(last) = new.pop() else { return Ok(()) };
     for name in disk.list("wal")?.iter().filter(|name| name.ends_with(".seg") && **name > last) {
         disk.remove(&format!("wal/{name}"))?;

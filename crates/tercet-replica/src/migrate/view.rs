@@ -10,19 +10,19 @@ pub(super) const SUFFIX: &str = ".migrated";
 
 /// A directory as the code of the log sees it.
 #[derive(Debug)]
-pub(super) struct View<'a, D> {
+pub(super) struct MigrationDisk<'a, D> {
     disk: &'a mut D,
     is_new: bool,
 }
 
-/// A file of a [`View`]. Opening a log repairs it, so the writes to the old one are dropped.
+/// A file of a [`MigrationDisk`]. Opening a log repairs it, so the writes to the old one are dropped.
 #[derive(Debug)]
 pub(super) struct ViewFile<F> {
     file: F,
     is_new: bool,
 }
 
-impl<'a, D: Disk> View<'a, D> {
+impl<'a, D: Disk> MigrationDisk<'a, D> {
     /// Shows the old log, and changes nothing.
     pub(super) const fn old(disk: &'a mut D) -> Self {
         Self { disk, is_new: false }
@@ -47,7 +47,7 @@ impl<'a, D: Disk> View<'a, D> {
     }
 }
 
-impl<D: Disk> Disk for View<'_, D> {
+impl<D: Disk> Disk for MigrationDisk<'_, D> {
     type File = ViewFile<D::File>;
 
     fn open(&mut self, name: &str) -> io::Result<Option<Self::File>> {

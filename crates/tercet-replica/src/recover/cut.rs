@@ -13,13 +13,13 @@ use crate::replica::LOST_DIR;
 
 /// The log that a survivor goes on with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Source {
+pub(super) enum SurvivingLog {
     Own,
     /// The one that the node set aside when it found it corrupt. It has received no entry since.
     Lost,
 }
 
-impl Source {
+impl SurvivingLog {
     const ALL: [Self; 2] = [Self::Own, Self::Lost];
 
     /// Returns the name of the empty file that states the intent.
@@ -32,13 +32,13 @@ impl Source {
 }
 
 /// States durably which log [`finish`] is to cut, if any.
-pub(super) fn begin<D: Disk>(disk: &mut D, wanted: Option<Source>) -> io::Result<()> {
-    for source in Source::ALL {
+pub(super) fn begin<D: Disk>(disk: &mut D, wanted: Option<SurvivingLog>) -> io::Result<()> {
+    for source in SurvivingLog::ALL {
         if disk.open(source.marker())?.is_some() {
             disk.remove(source.marker())?;
         }
     }
-    if wanted == Some(Source::Lost) {
+    if wanted == Some(SurvivingLog::Lost) {
         for name in disk.list("wal")? {
             disk.remove(&format!("wal/{name}"))?;
         }
@@ -57,16 +57,16 @@ pub(crate) fn finish<D: Disk>(
 ) -> Result<Option<String>, WalError> {
     let failed = |source| WalError::Io { op: "recover", path: "wal".to_owned(), source };
     let names = disk.list("").map_err(failed)?;
-    let is_stated = |source: &Source| names.iter().any(|name| name == source.marker());
-    let Some(source) = Source::ALL.into_iter().find(is_stated) else { return Ok(None) };
+    let is_stated = |source: &SurvivingLog| names.iter().any(|name| name == source.marker());
+    let Some(source) = SurvivingLog::ALL.into_iter().find(is_stated) else { return Ok(None) };
     prepare(disk, source).map_err(failed)?;
     let damage = cut_at_damage(disk, options)?;
     begin(disk, None).map_err(failed)?;
     Ok(damage)
 }
 
-fn prepare<D: Disk>(disk: &mut D, source: Source) -> io::Result<()> {
-    if source == Source::Lost {
+fn prepare<D: Disk>(disk: &mut D, source: SurvivingLog) -> io::Result<()> {
+    if source == SurvivingLog::Lost {
         for name in disk.list(LOST_DIR)?.into_iter().filter(|name| !name.starts_with("values")) {
             disk.rename(&format!("{LOST_DIR}/{name}"), &format!("wal/{name}"))?;
         }

@@ -10,9 +10,9 @@ mod cut;
 use tercet_raft::{Incarnation, LogPos, NodeSet, SlotState};
 use tercet_streams::StreamLoss;
 use tercet_streams::format::KIND_CATALOG;
-use tercet_wal::{Disk, DryRun, Entry, HardState, Wal, WalError, WalOptions};
+use tercet_wal::{Disk, DryRun, Entry, StoredHardState, Wal, WalError, WalOptions};
 
-use self::cut::Source;
+use self::cut::SurvivingLog;
 pub(crate) use self::cut::finish as finish_cut;
 use crate::content::{KIND_MEMBER, KIND_READMIT};
 use crate::identity::{
@@ -33,7 +33,7 @@ pub struct Survey {
     /// The identity of the directory's node.
     pub identity: Identity,
     /// The node's term and vote.
-    pub hard_state: HardState,
+    pub hard_state: StoredHardState,
     /// The last position of the log.
     pub last: LogPos,
     /// The sequence number of the last record in the log, or 0 if the log has none.
@@ -113,11 +113,11 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
             return Err(RecoverError::NeverMember);
         }
     }
-    let own = survey_log(&mut DryRun::of(disk), &options, identity.clone(), Source::Own);
+    let own = survey_log(&mut DryRun::of(disk), &options, identity.clone(), SurvivingLog::Own);
     let is_empty = disk.list("wal")?.is_empty()
         || own.as_ref().is_ok_and(|own| own.last.index.0 == 0 && own.damage.is_none());
     if identity.state == IdentityState::Quarantined && is_empty {
-        return survey_log(&mut DryRun::of(disk), &options, identity, Source::Lost).or(own);
+        return survey_log(&mut DryRun::of(disk), &options, identity, SurvivingLog::Lost).or(own);
     }
     own
 }
@@ -127,7 +127,7 @@ fn survey_log<D: Disk>(
     disk: &mut DryRun<'_, D>,
     options: &WalOptions,
     identity: Identity,
-    source: Source,
+    source: SurvivingLog,
 ) -> Result<Survey, RecoverError> {
     cut::begin(disk, Some(source))?;
     let damage = cut::finish(disk, options).map_err(RecoverError::Log)?;
@@ -182,7 +182,7 @@ fn survey_log<D: Disk>(
         members,
         has_streams,
         damage,
-        is_from_lost: source == Source::Lost,
+        is_from_lost: source == SurvivingLog::Lost,
         losses: salvage(&wal)
             .map_err(RecoverError::Log)?
             .map(|(_, losses)| losses)
@@ -245,7 +245,10 @@ pub fn recover_without<D: Disk>(
     identity.incarnation = incarnation;
     identity.state = IdentityState::Survivor;
     identity.has_remains = false;
-    cut::begin(disk, if is_from_lost { Some(Source::Lost) } else { damage.map(|_| Source::Own) })?;
+    cut::begin(
+        disk,
+        if is_from_lost { Some(SurvivingLog::Lost) } else { damage.map(|_| SurvivingLog::Own) },
+    )?;
     identity.store(disk, count + 1).map_err(no_identity)?;
     cut::finish(disk, &options).map_err(RecoverError::Log)?;
     Ok(identity)

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tercet_raft::{Incarnation, NodeId, NodeSet};
 use tercet_wal::{Disk, DiskFile as _};
 
-use super::{Phase, Replica};
+use super::{Replica, ReplicaPhase};
 use crate::error::Fatal;
 use crate::identity::{Identity, IdentityState};
 
@@ -73,15 +73,15 @@ impl<D: Disk> Replica<D> {
         let is_claimed = !is_related && self.is_claimed(from, caller);
         match &mut self.phase {
             // A removed machine is still in some files, and may be used for another cluster.
-            Phase::Forming(forming) => {
+            ReplicaPhase::Forming(forming) => {
                 if is_related && (caller.members.is_empty() || caller.members.contains_key(&me)) {
                     forming.hear_of(from);
                     self.routing.note_caller(from, disk, home);
                 }
                 Ok(())
             }
-            Phase::Running(_) if is_claimed => Err(self.fence(from, home, origin)),
-            Phase::Running(log) => {
+            ReplicaPhase::Running(_) if is_claimed => Err(self.fence(from, home, origin)),
+            ReplicaPhase::Running(log) => {
                 if log.raft.table().is_filled_by(from, disk) {
                     self.routing.note_caller(from, disk, home);
                 }

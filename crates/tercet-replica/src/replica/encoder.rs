@@ -13,7 +13,7 @@ const ARENA_BYTES: usize = 64 << 10;
 
 /// What the next entry is stamped with, and the memory for it.
 #[derive(Debug, Default)]
-pub(super) struct Encoder {
+pub(super) struct EntryEncoder {
     /// The sequence number of the next record that is appended.
     pub(super) next_seq: u64,
     /// The log time of the latest submit or write.
@@ -26,7 +26,7 @@ pub(super) struct Encoder {
     pub(super) label: Vec<u8>,
 }
 
-impl Encoder {
+impl EntryEncoder {
     pub(super) fn new(next_seq: u64) -> Self {
         Self { next_seq, ..Self::default() }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::{Input, Profile, Time};
-use tercet_wal::{CompletedWrite, Disk, PendingWrite, Written};
+use tercet_wal::{CompletedWrite, Disk, PlannedWrite, WriteResult};
 
 use super::{Log, Replica};
 use crate::error::{Fatal, fatal};
@@ -62,7 +62,7 @@ impl<D: Disk> Replica<D> {
     ///
     /// # Panics
     /// Panics if the previous flush has not ended.
-    pub fn begin_flush(&mut self, now: Time) -> Result<Option<PendingWrite<D::File>>, Fatal> {
+    pub fn begin_flush(&mut self, now: Time) -> Result<Option<PlannedWrite<D::File>>, Fatal> {
         let Some((log, mut host)) = self.running(now) else { return Ok(None) };
         // Repairs have their own sync.
         log.write_repairs(&mut host)?;
@@ -71,7 +71,7 @@ impl<D: Disk> Replica<D> {
         }
         let pending = log.wal.begin_write().map_err(fatal)?;
         // A frame that is written again has its writes already.
-        if pending.as_ref().is_some_and(PendingWrite::is_frame) && log.unsynced.is_none() {
+        if pending.as_ref().is_some_and(PlannedWrite::is_frame) && log.unsynced.is_none() {
             log.unsynced = log.staged.take();
         }
         Ok(pending)
@@ -88,25 +88,25 @@ impl<D: Disk> Replica<D> {
     ) -> Result<(), Fatal> {
         let Some((log, mut host)) = self.running(now) else { return Ok(()) };
         match log.wal.end_write(completed).map_err(fatal)? {
-            Written::Frame => {
+            WriteResult::Frame => {
                 log.note_write(true, host.effects);
                 log.resume_values();
                 let write = log.unsynced.take().expect("a flush that ends was begun");
                 log.step(&mut host, Input::Durable { write })
             }
-            Written::Trim => log.end_trim(&mut host),
-            Written::NoSpace => {
+            WriteResult::Trim => log.end_trim(&mut host),
+            WriteResult::NoSpace => {
                 log.note_write(false, host.effects);
                 if log.awaits_trim() {
                     log.values.make_room_for_trim();
                 }
                 Ok(())
             }
-            Written::NoSpaceToTrim => {
+            WriteResult::NoSpaceToTrim => {
                 log.values.make_room_for_trim();
                 Ok(())
             }
-            Written::Files => {
+            WriteResult::Files => {
                 // A burst of new segments could use up the reserve between two regular checks.
                 log.check_free_space(host.disk, host.effects);
                 Ok(())

@@ -3,7 +3,7 @@
 use tercet_raft::{Incarnation, NodeId, NodeSet, Profile, Time};
 use tercet_wal::Disk;
 
-use super::{LEADERLESS_TIMEOUTS, LOST_DIR, Phase, Replica};
+use super::{LEADERLESS_TIMEOUTS, LOST_DIR, Replica, ReplicaPhase};
 use crate::error::{Fatal, open_failed, removed};
 use crate::forming::{FormMessage, FormStep, Formation, ROUND, Standing};
 use crate::generations::CoreView;
@@ -21,12 +21,12 @@ impl<D: Disk> Replica<D> {
             return Ok(Formation::Refused(why.clone()));
         }
         match &mut self.phase {
-            Phase::Forming(forming) => {
+            ReplicaPhase::Forming(forming) => {
                 let (formation, steps) = forming.order(meant);
                 self.go_on_forming(steps, now)?;
                 Ok(formation)
             }
-            Phase::Running(log) => {
+            ReplicaPhase::Running(log) => {
                 let own = &self.identity;
                 let origin = own.generation.origin.unwrap_or(log.cluster_id);
                 let is_founder = own.members.get(&own.node) == Some(&own.incarnation);
@@ -48,7 +48,7 @@ impl<D: Disk> Replica<D> {
         (from, disk, home): (NodeId, Incarnation, &str),
         message: FormMessage,
     ) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
+        let ReplicaPhase::Running(log) = &mut self.phase else { return Ok(()) };
         let (own, raft) = (&self.identity, &log.raft);
         // A leader that cannot commit must not undo a recovery. The paper's commits nothing unasked.
         let commits = raft.committed_own_term()

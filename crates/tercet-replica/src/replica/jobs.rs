@@ -8,7 +8,7 @@ use tercet_wal::{Disk, DiskFile, LoadedScrub, PendingScrub, WalError};
 use super::maintenance::elapsed;
 use super::trim::TrimJob;
 use super::values::{ValuesFailure, ValuesJob};
-use super::{Log, Phase, Replica};
+use super::{Log, Replica, ReplicaPhase};
 use crate::dedup::Checkpoint;
 use crate::error::{Fatal, fatal};
 
@@ -16,15 +16,15 @@ use crate::error::{Fatal, fatal};
 /// [`Replica::end_job`].
 #[derive(Debug)]
 #[must_use = "no other job begins until this one has ended"]
-pub struct PendingJob<F>(Job<F>);
+pub struct PendingJob<F>(BackgroundJob<F>);
 
 #[derive(Debug)]
-enum Job<F> {
+enum BackgroundJob<F> {
     Values(Box<ValuesJob<F>>),
     Checkpoint(Vec<u8>),
     /// A read of copies of records for `values.log`.
     Copies(PendingRecords<F>),
-    Streams(Box<tercet_streams::Job<F>>),
+    Streams(Box<tercet_streams::StreamsJob<F>>),
     Trim(Box<TrimJob>),
     Scrub(PendingScrub<F>),
 }
@@ -32,14 +32,14 @@ enum Job<F> {
 /// The result of a [`PendingJob`].
 #[derive(Debug)]
 #[must_use = "the replica waits for it"]
-pub struct CompletedJob<F>(Done<F>);
+pub struct CompletedJob<F>(JobOutcome<F>);
 
 #[derive(Debug)]
-enum Done<F> {
+enum JobOutcome<F> {
     Values(Box<ValuesJob<F>>),
     Checkpoint,
     Copies(Box<Reading>),
-    Streams(Box<tercet_streams::Job<F>>),
+    Streams(Box<tercet_streams::StreamsJob<F>>),
     Trim(Box<TrimJob>),
     Scrub(LoadedScrub),
 }
@@ -48,31 +48,31 @@ impl<F: DiskFile> PendingJob<F> {
     /// Does the job in the replica's directory.
     pub fn run<D: Disk<File = F>>(self, disk: &mut D) -> CompletedJob<F> {
         CompletedJob(match self.0 {
-            Job::Values(mut job) => {
+            BackgroundJob::Values(mut job) => {
                 job.run(disk);
-                Done::Values(job)
+                JobOutcome::Values(job)
             }
-            Job::Checkpoint(encoded) => {
+            BackgroundJob::Checkpoint(encoded) => {
                 // An error does no harm: without the checkpoint, the next start reads more of the log.
                 let _ = Checkpoint::store(disk, &encoded);
-                Done::Checkpoint
+                JobOutcome::Checkpoint
             }
-            Job::Copies(pending) => Done::Copies(Box::new(pending.read())),
-            Job::Streams(mut job) => {
+            BackgroundJob::Copies(pending) => JobOutcome::Copies(Box::new(pending.read())),
+            BackgroundJob::Streams(mut job) => {
                 job.run(disk);
-                Done::Streams(job)
+                JobOutcome::Streams(job)
             }
-            Job::Trim(mut job) => {
+            BackgroundJob::Trim(mut job) => {
                 job.run();
-                Done::Trim(job)
+                JobOutcome::Trim(job)
             }
-            Job::Scrub(part) => Done::Scrub(part.load()),
+            BackgroundJob::Scrub(part) => JobOutcome::Scrub(part.load()),
         })
     }
 }
 
 impl<D: Disk> Log<D> {
-    fn begin_values_job(&mut self) -> Option<Job<D::File>> {
+    fn begin_values_job(&mut self) -> Option<BackgroundJob<D::File>> {
         if !self.values.is_behind(&self.wal, self.applied) {
             return None;
         }
@@ -83,7 +83,7 @@ impl<D: Disk> Log<D> {
             match self.find_records(
                 begun.map_or_else(|| Reading::for_values(&missing), |reading| *reading),
             ) {
-                Ok(FoundRecords::OnDisk(pending)) => return Some(Job::Copies(pending)),
+                Ok(FoundRecords::OnDisk(pending)) => return Some(BackgroundJob::Copies(pending)),
                 Ok(FoundRecords::All(page)) if !page.records.is_empty() => copies = page.records,
                 Ok(FoundRecords::All(_)) | Err(_) => {
                     self.values.stall();
@@ -91,7 +91,11 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
-        Some(Job::Values(Box::new(self.values.begin_job(&self.wal, copies, self.applied))))
+        Some(BackgroundJob::Values(Box::new(self.values.begin_job(
+            &self.wal,
+            copies,
+            self.applied,
+        ))))
     }
 }
 
@@ -99,34 +103,34 @@ impl<D: Disk> Replica<D> {
     /// Returns the next job, unless one is running. A driver passes `false` for `writes_values` for a
     /// few milliseconds after [`Self::needs_values`] became true, so that more lines go into one write.
     pub fn begin_job(&mut self, now: Time, writes_values: bool) -> Option<PendingJob<D::File>> {
-        let Phase::Running(log) = &mut self.phase else { return None };
+        let ReplicaPhase::Running(log) = &mut self.phase else { return None };
         if log.has_job {
             return None;
         }
         let index = Index(log.applied);
         let job = if let Some(job) = log.planned_trim.take_job() {
-            Job::Trim(job)
+            BackgroundJob::Trim(job)
         } else if log.derived.requests.needs_checkpoint(index.0, self.config.wal.segment_bytes)
             && !log.space.is_full()
             && let Some(term) = log.raft.term_at(index)
         {
-            Job::Checkpoint(log.derived.requests.checkpoint(LogPos { term, index }))
+            BackgroundJob::Checkpoint(log.derived.requests.checkpoint(LogPos { term, index }))
         } else if let Some(part) =
             log.repairs.begin_scrub(&log.wal, self.config.scrub_bytes_per_second, now)
         {
-            Job::Scrub(part)
+            BackgroundJob::Scrub(part)
         } else {
             let values = |log: &mut Log<D>| writes_values.then(|| log.begin_values_job()).flatten();
             let streams = |log: &mut Log<D>| {
                 let job = log.streams.begin_job(&log.wal, elapsed(now), log.lead());
-                job.map(Box::new).map(Job::Streams)
+                job.map(Box::new).map(BackgroundJob::Streams)
             };
             match log.was_streams_job {
                 true => values(log).or_else(|| streams(log))?,
                 false => streams(log).or_else(|| values(log))?,
             }
         };
-        log.was_streams_job = matches!(job, Job::Streams(_));
+        log.was_streams_job = matches!(job, BackgroundJob::Streams(_));
         log.has_job = true;
         Some(PendingJob(job))
     }
@@ -139,15 +143,15 @@ impl<D: Disk> Replica<D> {
         let (log, mut host) = self.running(now).expect("it has begun a job");
         log.has_job = false;
         match completed.0 {
-            Done::Checkpoint => Ok(()),
-            Done::Copies(reading) => {
+            JobOutcome::Checkpoint => Ok(()),
+            JobOutcome::Copies(reading) => {
                 log.copies = Some(reading);
                 Ok(())
             }
-            Done::Streams(job) => log.end_streams_job(&mut host, *job),
-            Done::Trim(job) => log.propose_trim(&mut host, *job),
-            Done::Scrub(part) => log.end_scrub(&mut host, part),
-            Done::Values(job) => match log.values.end_job(*job, host.disk, host.effects) {
+            JobOutcome::Streams(job) => log.end_streams_job(&mut host, *job),
+            JobOutcome::Trim(job) => log.propose_trim(&mut host, *job),
+            JobOutcome::Scrub(part) => log.end_scrub(&mut host, part),
+            JobOutcome::Values(job) => match log.values.end_job(*job, host.disk, host.effects) {
                 Ok(()) | Err(ValuesFailure::File(_)) => Ok(()),
                 Err(ValuesFailure::Log(WalError::Faulty { index, .. })) => {
                     log.begin_repair(&mut host, index)

@@ -10,11 +10,11 @@
 use std::time::Duration;
 
 use tercet_raft::{Input, LogPos, Profile, RoleKind, Time};
-use tercet_streams::{Failure, Job, Lead, NodeView, Proposal};
+use tercet_streams::{Lead, MachineFailure, NodeView, Proposal, StreamsJob};
 use tercet_wal::{Disk, KIND_RELOCATE, WalError};
 
 use super::trim::PlannedTrim;
-use super::{Host, Log, Replica};
+use super::{Log, NodeParts, Replica};
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
 use crate::io::Effect;
@@ -68,7 +68,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Does what is due for the streams from time to time.
-    pub(super) fn maintain(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    pub(super) fn maintain(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
         self.stamp_quiet_log(host)?;
         self.note_followers();
@@ -80,7 +80,7 @@ impl<D: Disk> Log<D> {
         if ticked.has_checkpoint {
             self.derived.requests.request_checkpoint();
         }
-        if let Err(Failure::Wal(WalError::Faulty { index, .. })) = ticked.is_ready {
+        if let Err(MachineFailure::Wal(WalError::Faulty { index, .. })) = ticked.is_ready {
             self.repairs.suspect(index);
         } else if let Err(failure) = ticked.is_ready {
             return Err(failure.into());
@@ -103,7 +103,7 @@ impl<D: Disk> Log<D> {
         self.propose_all(host, proposals)
     }
 
-    fn view(&self, host: &Host<'_, D>) -> NodeView {
+    fn view(&self, host: &NodeParts<'_, D>) -> NodeView {
         let peers = self.raft.stored_on_peers().into_iter();
         let awaited =
             peers.filter(|(peer, _)| host.connected.contains(*peer) && !self.spares(*peer));
@@ -129,8 +129,8 @@ impl<D: Disk> Log<D> {
     /// Takes the result of a job of the streams.
     pub(super) fn end_streams_job(
         &mut self,
-        host: &mut Host<'_, D>,
-        job: Job<D::File>,
+        host: &mut NodeParts<'_, D>,
+        job: StreamsJob<D::File>,
     ) -> Result<(), Fatal> {
         // The retention of tombstones counts from the time that the next entry will get.
         let lead = self.lead().map(|lead| Lead { log_ms: self.log_clock.read(host.now), ..lead });
@@ -142,7 +142,9 @@ impl<D: Disk> Log<D> {
         }
         self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
         match ended {
-            Err(Failure::Wal(WalError::Faulty { index, .. })) => self.begin_repair(host, index),
+            Err(MachineFailure::Wal(WalError::Faulty { index, .. })) => {
+                self.begin_repair(host, index)
+            }
             proposals => self.propose_all(host, proposals?),
         }
     }
@@ -150,7 +152,7 @@ impl<D: Disk> Log<D> {
     /// Hands proposals to the core, up to the first one that is not appended.
     fn propose_all(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         proposals: Vec<Proposal>,
     ) -> Result<(), Fatal> {
         let mut group = Vec::new();
@@ -182,7 +184,7 @@ impl<D: Disk> Log<D> {
 
     /// Transfers leadership if this leader cannot decide on requests for long. Without its checkpoint it may
     /// have to read its whole log, while a follower is ready.
-    fn step_aside(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    fn step_aside(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         let can_hand_over = host.config.profile == Profile::Modern && self.raft.member_count() > 1;
         let due = self.timers.transfer_at.take().unwrap_or(host.now.after(READY_TIMEOUT));
         if self.lead().is_none() || !can_hand_over {
@@ -199,7 +201,7 @@ impl<D: Disk> Log<D> {
 
     /// Appends a no-op now and then while records wait for a limit of age. Only entries carry the log time, so
     /// each restart would make the records of a quiet log younger.
-    fn stamp_quiet_log(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    fn stamp_quiet_log(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         let (unlogged, (shortest, longest)) = (self.log_clock.unlogged(host.now), STAMP_INTERVAL);
         let is_idle = self.lead().is_some() && self.applied == self.wal.last_index();
         if !is_idle || unlogged < shortest || host.now < self.timers.stamp_at {

@@ -15,7 +15,7 @@ use tercet_raft::{
 use tercet_wal::{Disk, Entry};
 
 use super::submit::Decision;
-use super::{Log, Phase, Replica};
+use super::{Log, Replica, ReplicaPhase};
 use crate::content::{KIND_MEMBER, kind_of, member_body};
 use crate::dedup::RequestRecord;
 use crate::forming::{Consent, FormMessage, ROUND, Standing};
@@ -142,7 +142,7 @@ impl<D: Disk> Replica<D> {
     /// only in reply to a message. Voters campaign, but a learner would stay silent, and nobody
     /// answers an empty machine that is no member.
     pub(super) fn ask_if_removed(&mut self, now: Time) {
-        let Phase::Running(log) = &mut self.phase else { return };
+        let ReplicaPhase::Running(log) = &mut self.phase else { return };
         if log.raft.is_in_touch() {
             log.derived.addresses.has_slot = Some(true);
         }

@@ -47,7 +47,7 @@ use tercet_wal::{Disk, Entry, Wal, WalError};
 pub use self::claims::Introduction;
 pub use self::clean::Cleaned;
 use self::derived::Derived;
-use self::encoder::Encoder;
+use self::encoder::EntryEncoder;
 pub use self::jobs::{CompletedJob, PendingJob};
 pub use self::lag::Behind;
 use self::lag::Lags;
@@ -58,7 +58,7 @@ use self::order::Orders;
 pub use self::queries::CommittedEntries;
 use self::refusals::{FIRST_BARRIER, Refusals};
 use self::rejections::Rejections;
-use self::repair::Repairs;
+use self::repair::RepairSearch;
 use self::routes::Routing;
 pub use self::routes::{Route, Routes};
 use self::send::PeerReads;
@@ -121,12 +121,12 @@ struct Log<D: Disk> {
     derived: Derived,
     orders: Orders,
     log_clock: LogClock,
-    encoder: Encoder,
+    encoder: EntryEncoder,
     waiters: Waiters,
     refusals: Refusals,
     rejections: Rejections,
     peer_reads: PeerReads<D::File>,
-    repairs: Repairs,
+    repairs: RepairSearch,
     /// A head from the leader, with its position, on which this node has not acted.
     offered_head: Option<(LogPos, Entry)>,
     planned_trim: trim::PlannedTrim,
@@ -148,7 +148,7 @@ struct Log<D: Disk> {
 }
 
 /// What a [`Log`] borrows from its node for one call.
-struct Host<'a, D> {
+struct NodeParts<'a, D> {
     now: Time,
     config: &'a ReplicaConfig,
     disk: &'a mut D,
@@ -166,7 +166,7 @@ pub struct Replica<D: Disk> {
     identity: Identity,
     /// The number of times that the identity was stored.
     identity_count: u64,
-    phase: Phase<D>,
+    phase: ReplicaPhase<D>,
     effects: VecDeque<Effect>,
     connected: NodeSet,
     routing: Routing,
@@ -178,7 +178,7 @@ pub struct Replica<D: Disk> {
 }
 
 #[derive(Debug)]
-enum Phase<D: Disk> {
+enum ReplicaPhase<D: Disk> {
     Forming(Box<Forming>),
     Running(Box<Log<D>>),
 }
@@ -217,8 +217,8 @@ impl<D: Disk> Replica<D> {
     /// Returns the time at which [`Self::tick`] is due.
     pub fn poll_timeout(&self) -> Time {
         match &self.phase {
-            Phase::Forming(forming) => forming.poll_timeout(),
-            Phase::Running(log) => {
+            ReplicaPhase::Forming(forming) => forming.poll_timeout(),
+            ReplicaPhase::Running(log) => {
                 let files = log.check_files_at;
                 log.raft.poll_timeout().map_or(files, |raft| raft.min(files))
             }
@@ -233,8 +233,8 @@ impl<D: Disk> Replica<D> {
     /// Returns the core, or `None` until the cluster is formed.
     pub fn raft(&self) -> Option<&Raft> {
         match &self.phase {
-            Phase::Forming(_) => None,
-            Phase::Running(log) => Some(&log.raft),
+            ReplicaPhase::Forming(_) => None,
+            ReplicaPhase::Running(log) => Some(&log.raft),
         }
     }
 
@@ -242,7 +242,7 @@ impl<D: Disk> Replica<D> {
     pub fn status(&self) -> ReplicaStatus {
         let identity = self.identity.clone();
         match &self.phase {
-            Phase::Forming(forming) => ReplicaStatus {
+            ReplicaPhase::Forming(forming) => ReplicaStatus {
                 identity,
                 raft: None,
                 awaited: forming.awaited(),
@@ -261,7 +261,7 @@ impl<D: Disk> Replica<D> {
                 values_error: None,
                 unknown_values: Vec::new(),
             },
-            Phase::Running(log) => ReplicaStatus {
+            ReplicaPhase::Running(log) => ReplicaStatus {
                 identity,
                 raft: Some(log.raft.status()),
                 awaited: Vec::new(),
@@ -291,8 +291,8 @@ impl<D: Disk> Replica<D> {
     /// Returns the conditions in [`Self::status`] that an operator should be alerted to.
     pub fn alarms(&self) -> Alarms {
         match &self.phase {
-            Phase::Forming(_) => Alarms::default(),
-            Phase::Running(log) => Alarms {
+            ReplicaPhase::Forming(_) => Alarms::default(),
+            ReplicaPhase::Running(log) => Alarms {
                 slow_disk: log.health.slow().is_some(),
                 disk_full: log.space.is_full(),
                 damaged_entries: log.raft.faulty_count(),
@@ -323,11 +323,11 @@ impl<D: Disk> Replica<D> {
     /// Returns [`Fatal`] if the replica must stop.
     pub fn tick(&mut self, now: Time) -> Result<(), Fatal> {
         match &mut self.phase {
-            Phase::Forming(forming) => {
+            ReplicaPhase::Forming(forming) => {
                 let steps = forming.on_timeout(now);
                 self.go_on_forming(steps, now)
             }
-            Phase::Running(_) => {
+            ReplicaPhase::Running(_) => {
                 let (log, mut host) = self.running(now).expect("it runs");
                 if now >= log.check_files_at {
                     log.check(&mut host)?;
@@ -366,7 +366,7 @@ impl<D: Disk> Replica<D> {
             return Ok(());
         }
         match (message, &mut self.phase) {
-            (PeerMessage::Form { incarnation, message }, Phase::Forming(forming)) => {
+            (PeerMessage::Form { incarnation, message }, ReplicaPhase::Forming(forming)) => {
                 if !forming.is_of_this_cluster(&message) {
                     let text = format!("dropped a message of {from}: it speaks of other members");
                     self.effects.push_back(Effect::warning(text));
@@ -374,7 +374,7 @@ impl<D: Disk> Replica<D> {
                 let steps = forming.on_message(from, incarnation, message);
                 self.go_on_forming(steps, now)
             }
-            (PeerMessage::Form { incarnation, message }, Phase::Running(log)) => {
+            (PeerMessage::Form { incarnation, message }, ReplicaPhase::Running(log)) => {
                 if matches!(message, FormMessage::Ask { .. }) && log.raft.is_surely_out(incarnation)
                 {
                     self.effects.extend(log.report_out(
@@ -390,11 +390,11 @@ impl<D: Disk> Replica<D> {
             }
             // A node that does not belong to a running cluster takes no part in Raft. But this one may
             // be the new machine of a member, and all nodes in its configuration may be gone.
-            (PeerMessage::Raft { .. }, Phase::Forming(forming)) => {
+            (PeerMessage::Raft { .. }, ReplicaPhase::Forming(forming)) => {
                 forming.hear_of(from);
                 Ok(())
             }
-            (PeerMessage::Raft { cluster_id, .. }, Phase::Running(log))
+            (PeerMessage::Raft { cluster_id, .. }, ReplicaPhase::Running(log))
                 if cluster_id != log.cluster_id =>
             {
                 let why = DropReason::OtherGeneration;
@@ -406,7 +406,7 @@ impl<D: Disk> Replica<D> {
                 }
                 Ok(())
             }
-            (PeerMessage::Raft { envelope, entries, is_full, .. }, Phase::Running(log)) => {
+            (PeerMessage::Raft { envelope, entries, is_full, .. }, ReplicaPhase::Running(log)) => {
                 log.others.on_own_generation(from);
                 let theirs = envelope.from_incarnation;
                 if log.raft.is_surely_out(theirs) {
@@ -468,8 +468,8 @@ impl<D: Disk> Replica<D> {
     pub fn link_lost(&mut self, now: Time, peer: NodeId) -> Result<(), Fatal> {
         self.connected.remove(peer);
         match &mut self.phase {
-            Phase::Forming(_) => Ok(()),
-            Phase::Running(log) => {
+            ReplicaPhase::Forming(_) => Ok(()),
+            ReplicaPhase::Running(log) => {
                 log.peer_reads.cancel(peer);
                 log.peer_versions.forget(peer);
                 log.space.note_peer(peer, false);
@@ -485,11 +485,11 @@ impl<D: Disk> Replica<D> {
     /// Returns [`Fatal`] if the replica must stop.
     pub fn read_barrier(&mut self, now: Time, tag: u64) -> Result<(), Fatal> {
         match self.phase {
-            Phase::Forming(_) => {
+            ReplicaPhase::Forming(_) => {
                 self.effects.push_back(Effect::BarrierDone { tag, confirmed: false });
                 Ok(())
             }
-            Phase::Running(_) => {
+            ReplicaPhase::Running(_) => {
                 assert!(tag < FIRST_BARRIER, "a driver counts its tags from 1");
                 let input = Input::ReadBarrier { id: BarrierId(tag) };
                 self.step(now, input)
@@ -509,12 +509,12 @@ impl<D: Disk> Replica<D> {
     /// Returns [`Fatal`] if the replica must stop.
     pub fn transfer(&mut self, now: Time, to: Option<NodeId>) -> Result<(), Fatal> {
         match self.phase {
-            Phase::Forming(_) => {
+            ReplicaPhase::Forming(_) => {
                 let result = Err(TransferError::NotLeader);
                 self.effects.push_back(Effect::TransferEnded { result });
                 Ok(())
             }
-            Phase::Running(_) => self.step(now, Input::TransferLeadership { to }),
+            ReplicaPhase::Running(_) => self.step(now, Input::TransferLeadership { to }),
         }
     }
 
@@ -544,7 +544,7 @@ impl<D: Disk> Replica<D> {
     /// effect at the next check of the files.
     pub fn set_disk_reserve_bytes(&mut self, bytes: u64) {
         self.config.wal.reserve_bytes = bytes;
-        if let Phase::Running(log) = &mut self.phase {
+        if let ReplicaPhase::Running(log) = &mut self.phase {
             log.wal.set_reserve_bytes(bytes);
         }
     }
@@ -587,9 +587,9 @@ impl<D: Disk> Replica<D> {
     }
 
     /// Returns the log and what it borrows from this node, or `None` until the cluster is formed.
-    fn running(&mut self, now: Time) -> Option<(&mut Log<D>, Host<'_, D>)> {
+    fn running(&mut self, now: Time) -> Option<(&mut Log<D>, NodeParts<'_, D>)> {
         let Self {
-            phase: Phase::Running(log),
+            phase: ReplicaPhase::Running(log),
             config,
             disk,
             identity,
@@ -602,7 +602,7 @@ impl<D: Disk> Replica<D> {
         };
         Some((
             log,
-            Host {
+            NodeParts {
                 now,
                 config,
                 disk,
@@ -616,8 +616,8 @@ impl<D: Disk> Replica<D> {
 
     fn log(&self) -> Option<&Log<D>> {
         match &self.phase {
-            Phase::Forming(_) => None,
-            Phase::Running(log) => Some(log),
+            ReplicaPhase::Forming(_) => None,
+            ReplicaPhase::Running(log) => Some(log),
         }
     }
 }
@@ -625,7 +625,7 @@ impl<D: Disk> Replica<D> {
 impl<D: Disk> Log<D> {
     /// Does what is due every [`FILES_INTERVAL`]. It begins with the checks whether another program has changed
     /// the node's files, and whether the disk is full.
-    fn check(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    fn check(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         self.check_files_at = host.now.after(FILES_INTERVAL);
         self.others.forget(host.now);
         self.orders.forget_idle(host.now);

@@ -5,25 +5,25 @@ use std::collections::{BTreeSet, VecDeque};
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
 use tercet_streams::Streams;
 use tercet_streams::format::is_known;
-use tercet_wal::{Batch, Disk, DiskFile, Entry, Recovered, TornEntries, Wal, WalError};
+use tercet_wal::{Disk, DiskFile, Entry, RecoveredLog, TornEntries, Wal, WalBatch, WalError};
 
 use super::claims::read_mark;
 use super::derived::Derived;
-use super::encoder::Encoder;
+use super::encoder::EntryEncoder;
 use super::maintenance::Timers;
 use super::members::{FoundChanges, PeerAddresses};
 use super::order::Orders;
 use super::refusals::Refusals;
 use super::rejections::Rejections;
 use super::remembered::Requests;
-use super::repair::{Repairs, entries};
+use super::repair::{RepairSearch, entries};
 use super::routes::Routing;
 use super::send::PeerReads;
 use super::space::Space;
 use super::trim::PlannedTrim;
 use super::values::ValuesWriter;
 use super::waiters::Waiters;
-use super::{FILES_INTERVAL, Log, Phase, Replica};
+use super::{FILES_INTERVAL, Log, Replica, ReplicaPhase};
 use crate::config::ReplicaConfig;
 use crate::content::{
     KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_REVOKE, KIND_TRIM, check_known, kind_of,
@@ -190,7 +190,7 @@ impl<D: Disk> Replica<D> {
                 (replica.config.listens, replica.identity.generation.number == 0);
             forming.listens_until = (is_new && !listens.is_zero()).then(|| now.after(listens));
             let steps = forming.begin();
-            replica.phase = Phase::Forming(Box::new(forming));
+            replica.phase = ReplicaPhase::Forming(Box::new(forming));
             replica.form(steps, now)?;
         }
         Ok(replica)
@@ -207,7 +207,12 @@ impl<D: Disk> Replica<D> {
         let without_cluster = Identity { cluster_id: None, ..identity.clone() };
         Self {
             first_question: (random() >> 65) as u64,
-            phase: Phase::Forming(Box::new(Forming::new(without_cluster, Vec::new(), 0, now))),
+            phase: ReplicaPhase::Forming(Box::new(Forming::new(
+                without_cluster,
+                Vec::new(),
+                0,
+                now,
+            ))),
             config,
             disk,
             identity,
@@ -273,7 +278,7 @@ impl<D: Disk> Replica<D> {
 
     /// Returns the log with which a founder begins: its restored one if the generation begins with the
     /// same, and otherwise an empty one.
-    fn first_log(&mut self, identity: &Identity) -> Result<(Wal<D>, Recovered), OpenError> {
+    fn first_log(&mut self, identity: &Identity) -> Result<(Wal<D>, RecoveredLog), OpenError> {
         let Identity { restored, generation, .. } = identity;
         if restored.is_some() && *restored == generation.digest() {
             match Wal::open(&mut self.disk, self.config.wal.clone()) {
@@ -285,15 +290,15 @@ impl<D: Disk> Replica<D> {
     }
 
     /// Creates an empty log. The files of an old log are moved to `lost/`.
-    pub(super) fn fresh_log(&mut self) -> Result<(Wal<D>, Recovered), OpenError> {
+    pub(super) fn fresh_log(&mut self) -> Result<(Wal<D>, RecoveredLog), OpenError> {
         set_aside(&mut self.disk).map_err(io("set the remains of an old log aside"))?;
-        Ok((Wal::create(&mut self.disk, self.config.wal.clone())?, Recovered::default()))
+        Ok((Wal::create(&mut self.disk, self.config.wal.clone())?, RecoveredLog::default()))
     }
 
     /// Starts Raft with this log.
     pub(super) fn run(
         &mut self,
-        (wal, recovered): (Wal<D>, Recovered),
+        (wal, recovered): (Wal<D>, RecoveredLog),
         now: Time,
     ) -> Result<(), OpenError> {
         if let Some(torn) = &recovered.torn_tail {
@@ -331,12 +336,12 @@ impl<D: Disk> Replica<D> {
             values: ValuesWriter::open(&mut self.disk, start, recovered.last_index)?,
             orders: Orders::default(),
             log_clock: LogClock::new(now),
-            encoder: Encoder::new(first_seq),
+            encoder: EntryEncoder::new(first_seq),
             waiters: Waiters::default(),
             refusals: Refusals::default(),
             rejections: Rejections::default(),
             peer_reads: PeerReads::new(),
-            repairs: Repairs::new(now),
+            repairs: RepairSearch::new(now),
             applied: base.index.0,
             staged: None,
             unsynced: None,
@@ -375,7 +380,7 @@ impl<D: Disk> Replica<D> {
         if let Some(torn) =
             torn.filter(|torn| log.may_drop(*torn, self.identity.generation.floor()))
         {
-            log.wal.stage(Batch { truncate_from: Some(torn.first), ..Batch::default() });
+            log.wal.stage(WalBatch { truncate_from: Some(torn.first), ..WalBatch::default() });
             log.wal.commit(&mut self.disk)?;
             drop(log);
             let text = format!(
@@ -401,7 +406,7 @@ impl<D: Disk> Replica<D> {
         log.streams.open((&mut self.disk, &log.wal), catalog, &marks, restored, holds);
         log.wal.fill_segments();
         log.check_free_space(&self.disk, &mut self.effects);
-        self.phase = Phase::Running(Box::new(log));
+        self.phase = ReplicaPhase::Running(Box::new(log));
         Ok(())
     }
 

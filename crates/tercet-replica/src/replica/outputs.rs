@@ -1,24 +1,24 @@
 //! Carrying out the outputs of the core: staging writes and applying entries.
 
-use tercet_raft::{Index, Input, Invariant, NodeId, Output, Refusal, Write, require};
-use tercet_wal::{Batch, Disk, HardState};
+use tercet_raft::{Index, Input, Invariant, NodeId, Output, ProposalRefusal, Write, require};
+use tercet_wal::{Disk, StoredHardState, WalBatch};
 
 use super::refusals::FIRST_BARRIER;
-use super::{Host, Incoming, Log};
+use super::{Incoming, Log, NodeParts};
 use crate::error::Fatal;
 use crate::identity::IdentityState;
 use crate::io::{Effect, MemberError, SubmitError};
 
 impl<D: Disk> Log<D> {
     /// Steps the core and carries out its outputs.
-    pub(super) fn step(&mut self, host: &mut Host<'_, D>, input: Input) -> Result<(), Fatal> {
+    pub(super) fn step(&mut self, host: &mut NodeParts<'_, D>, input: Input) -> Result<(), Fatal> {
         self.step_with(host, input, Incoming::default())
     }
 
     /// Does the same for an input that comes with entries or proposals.
     pub(super) fn step_with(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         input: Input,
         incoming: Incoming,
     ) -> Result<(), Fatal> {
@@ -29,7 +29,7 @@ impl<D: Disk> Log<D> {
     /// Carries out the outputs of the core.
     pub(super) fn carry_out(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         mut incoming: Incoming,
     ) -> Result<(), Fatal> {
         let now = host.now;
@@ -69,12 +69,16 @@ impl<D: Disk> Log<D> {
                     let proposing = incoming.proposals.pop_front();
                     let proposing = proposing.expect("proposals are answered in order");
                     let why = match reason {
-                        Refusal::NotLeader { .. } => SubmitError::NotLeader,
-                        Refusal::Transferring => SubmitError::Transferring,
-                        Refusal::Overloaded => SubmitError::Overloaded,
-                        Refusal::ChangePending => SubmitError::Member(MemberError::ChangePending),
-                        Refusal::Unconfirmed => SubmitError::Member(MemberError::Unconfirmed),
-                        Refusal::NoQuorumAfter { missing } => {
+                        ProposalRefusal::NotLeader { .. } => SubmitError::NotLeader,
+                        ProposalRefusal::Transferring => SubmitError::Transferring,
+                        ProposalRefusal::Overloaded => SubmitError::Overloaded,
+                        ProposalRefusal::ChangePending => {
+                            SubmitError::Member(MemberError::ChangePending)
+                        }
+                        ProposalRefusal::Unconfirmed => {
+                            SubmitError::Member(MemberError::Unconfirmed)
+                        }
+                        ProposalRefusal::NoQuorumAfter { missing } => {
                             SubmitError::Member(MemberError::NoQuorumAfter { missing })
                         }
                     };
@@ -128,7 +132,7 @@ impl<D: Disk> Log<D> {
     /// Stages a write of the core, with the bytes of its entries.
     fn stage(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         write: &Write,
         incoming: &mut Incoming,
     ) -> Result<(), Fatal> {
@@ -168,10 +172,11 @@ impl<D: Disk> Log<D> {
             }
             entries.push(entry);
         }
-        let hard_state = write
-            .hard_state
-            .map(|state| HardState { term: state.term.0, vote: state.vote.map(NodeId::slot) });
-        self.wal.stage(Batch {
+        let hard_state = write.hard_state.map(|state| StoredHardState {
+            term: state.term.0,
+            vote: state.vote.map(NodeId::slot),
+        });
+        self.wal.stage(WalBatch {
             hard_state,
             new_head,
             truncate_from: write.truncate_from.map(|from| from.0),
@@ -183,7 +188,7 @@ impl<D: Disk> Log<D> {
 
     /// Prepares the truncation of the log from `from` on: forgets the requests and submits of these
     /// entries.
-    fn truncate(&mut self, host: &mut Host<'_, D>, from: u64) -> Result<(), Fatal> {
+    fn truncate(&mut self, host: &mut NodeParts<'_, D>, from: u64) -> Result<(), Fatal> {
         require(from > self.applied, Invariant::StateMachineSafety, || {
             format!("entry {from} is to be truncated, and {} is applied", self.applied)
         });
@@ -199,7 +204,7 @@ impl<D: Disk> Log<D> {
 
     /// Makes the records up to `last` visible to readers. They are committed, and durable on this
     /// node.
-    fn apply(&mut self, host: &mut Host<'_, D>, last: u64) -> Result<(), Fatal> {
+    fn apply(&mut self, host: &mut NodeParts<'_, D>, last: u64) -> Result<(), Fatal> {
         if last <= self.applied {
             return Ok(());
         }

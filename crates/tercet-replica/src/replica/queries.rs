@@ -11,7 +11,7 @@ use tercet_streams::{
 };
 use tercet_wal::{Disk, Entry, StoredEntries};
 
-use super::{Log, Phase, Replica};
+use super::{Log, Replica, ReplicaPhase};
 use crate::io::Record;
 
 /// The size of the entries that a backup gets at a time, in bytes.
@@ -176,7 +176,7 @@ impl<D: Disk> Replica<D> {
 
     /// Returns the named streams whose ends may have moved since the last call.
     pub fn take_touched(&mut self) -> Touched {
-        let Phase::Running(log) = &mut self.phase else { return Touched::All };
+        let ReplicaPhase::Running(log) = &mut self.phase else { return Touched::All };
         log.streams.take_touched()
     }
 
@@ -245,7 +245,7 @@ impl<D: Disk> Replica<D> {
 
     /// Returns the last pass of a compaction that is worth a line in the node's log, once.
     pub fn take_pass_report(&mut self) -> Option<PassReport> {
-        let Phase::Running(log) = &mut self.phase else { return None };
+        let ReplicaPhase::Running(log) = &mut self.phase else { return None };
         log.streams.take_pass_report()
     }
 

@@ -21,10 +21,10 @@ pub(super) const FIRST_BARRIER: u64 = 1 << 63;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The answer to a submit that appends nothing.
-pub(super) type Answer = Result<Submitted, SubmitError>;
+pub(super) type AnswerWithoutEntry = Result<Submitted, SubmitError>;
 
 /// Returns whether an answer is final, and could be another one at a leader with a later log.
-pub(super) const fn is_read(request: &Request, answer: &Answer) -> bool {
+pub(super) const fn is_read(request: &Request, answer: &AnswerWithoutEntry) -> bool {
     let Err(why) = answer else {
         // "The member is already as you ask" can be stale. A committed request stays committed.
         return matches!(request.command, Command::Member(_));
@@ -55,8 +55,8 @@ pub(super) const fn is_read(request: &Request, answer: &Answer) -> bool {
 
 /// The answers that share one barrier, each with the tag of its submit.
 #[derive(Debug)]
-struct Held {
-    answers: Vec<(u64, Answer)>,
+struct HeldAnswers {
+    answers: Vec<(u64, AnswerWithoutEntry)>,
     /// The leader's term, and the last index of its log when it decided.
     decided_at: LogPos,
     /// The result of the barrier, once it is known.
@@ -67,7 +67,7 @@ struct Held {
 /// The answers that are decided and not given yet, by the id of their barrier.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    held: BTreeMap<u64, Held>,
+    held: BTreeMap<u64, HeldAnswers>,
     barrier_count: u64,
 }
 
@@ -77,13 +77,13 @@ impl Refusals {
         &mut self,
         now: Time,
         raft: &Raft,
-        answers: Vec<(u64, Answer)>,
+        answers: Vec<(u64, AnswerWithoutEntry)>,
     ) -> BarrierId {
         let id = FIRST_BARRIER + self.barrier_count;
         self.barrier_count += 1;
         let decided_at = LogPos { term: raft.term(), index: raft.last().index };
         let expires_at = now.after(TIMEOUT);
-        self.held.insert(id, Held { answers, decided_at, is_confirmed: None, expires_at });
+        self.held.insert(id, HeldAnswers { answers, decided_at, is_confirmed: None, expires_at });
         BarrierId(id)
     }
 
@@ -96,7 +96,7 @@ impl Refusals {
     /// Gives the answers that are proved. Where the proof has failed, the client is told to retry.
     pub(super) fn answer(&mut self, now: Time, raft: &Raft, effects: &mut VecDeque<Effect>) {
         while let Some(first) = self.held.first_entry() {
-            let Held { decided_at, is_confirmed, expires_at, .. } = *first.get();
+            let HeldAnswers { decided_at, is_confirmed, expires_at, .. } = *first.get();
             let leads = raft.role() == RoleKind::Leader && raft.term() == decided_at.term;
             let is_proved =
                 leads && is_confirmed == Some(true) && raft.commit() >= decided_at.index;

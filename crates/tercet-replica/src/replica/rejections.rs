@@ -7,7 +7,7 @@ use std::time::Duration;
 use tercet_raft::{Input, NodeId, Time};
 use tercet_wal::Disk;
 
-use super::{Host, Log, Replica};
+use super::{Log, NodeParts, Replica};
 use crate::error::Fatal;
 use crate::io::Effect;
 
@@ -51,7 +51,10 @@ impl Rejections {
 
 impl<D: Disk> Log<D> {
     /// Steps down if this node leads, and no majority has taken its entries for a while.
-    pub(super) fn step_down_if_rejected(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    pub(super) fn step_down_if_rejected(
+        &mut self,
+        host: &mut NodeParts<'_, D>,
+    ) -> Result<(), Fatal> {
         self.rejections.problem.take_if(|(_, until)| *until <= host.now);
         let since = self.rejections.blocked_since.take().unwrap_or(host.now);
         let voters = self.raft.blocking_voters();

@@ -9,7 +9,7 @@ use tercet_wal::{
     Disk, Entry, EntryHeader, LoadedScrub, PendingScrub, StoredEntries, Wal, WalError,
 };
 
-use super::{FILES_INTERVAL, Host, Log};
+use super::{FILES_INTERVAL, Log, NodeParts};
 use crate::content::{KIND_RECORDS, kind_of, meta_of};
 use crate::error::{Fatal, fatal};
 use crate::io::Effect;
@@ -21,7 +21,7 @@ const SCRUB_PASS_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The search for corrupt entries, and the copies that will replace them.
 #[derive(Debug)]
-pub(super) struct Repairs {
+pub(super) struct RepairSearch {
     /// Intact copies of corrupt entries. The next flush writes them.
     copies: Vec<Entry>,
     /// An entry that a read found corrupt. A read does not change the replica otherwise.
@@ -32,7 +32,7 @@ pub(super) struct Repairs {
     scrub_at: Time,
 }
 
-impl Repairs {
+impl RepairSearch {
     pub(super) fn new(now: Time) -> Self {
         Self {
             copies: Vec::new(),
@@ -91,7 +91,7 @@ fn scrub_rate(per_second: u64, log_bytes: u64) -> u64 {
 
 impl<D: Disk> Log<D> {
     /// Starts the repair of the entry that a read found corrupt.
-    pub(super) fn repair_suspect(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    pub(super) fn repair_suspect(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         let suspect = self.repairs.suspect.take();
         suspect.map_or(Ok(()), |index| self.begin_repair(host, index))
     }
@@ -99,7 +99,7 @@ impl<D: Disk> Log<D> {
     /// Verifies a part of the log that the scrubber has loaded, and schedules the next one.
     pub(super) fn end_scrub(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         part: LoadedScrub,
     ) -> Result<(), Fatal> {
         let now = host.now;
@@ -117,7 +117,11 @@ impl<D: Disk> Log<D> {
     }
 
     /// Records that an entry is corrupt, and starts its repair.
-    pub(super) fn begin_repair(&mut self, host: &mut Host<'_, D>, index: u64) -> Result<(), Fatal> {
+    pub(super) fn begin_repair(
+        &mut self,
+        host: &mut NodeParts<'_, D>,
+        index: u64,
+    ) -> Result<(), Fatal> {
         // The report may come from a read that began before a repair.
         if index < self.wal.first_index() || self.wal.is_intact_on_disk(index) {
             return Ok(());
@@ -137,7 +141,7 @@ impl<D: Disk> Log<D> {
 
     /// Writes the intact copies of corrupt entries to their places in the log, and informs the
     /// core.
-    pub(super) fn write_repairs(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    pub(super) fn write_repairs(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         if !self.repairs.has_copies() {
             return Ok(());
         }
@@ -220,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_suspect_is_forgotten_when_its_entry_is_truncated() {
-        let mut repairs = Repairs::new(Time::default());
+        let mut repairs = RepairSearch::new(Time::default());
         repairs.suspect(5);
         for (from, left) in [(6, Some(5)), (5, None)] {
             repairs.truncate(from);

@@ -7,7 +7,7 @@ use tercet_raft::{Envelope, Index, Input, Message, NodeId, RoleKind, Time};
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, StoredEntries, WalError};
 
 use super::space::may_have_records;
-use super::{Host, Incoming, Log, Phase, Replica};
+use super::{Incoming, Log, NodeParts, Replica, ReplicaPhase};
 use crate::content::meta_of;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, PeerMessage};
@@ -77,8 +77,8 @@ impl<D: Disk> Replica<D> {
     /// progress, apart from reads that began before its connection was lost.
     pub fn poll_unread(&mut self) -> Option<PendingRead<D::File>> {
         match &mut self.phase {
-            Phase::Forming(_) => None,
-            Phase::Running(log) => log.peer_reads.queued.pop_front(),
+            ReplicaPhase::Forming(_) => None,
+            ReplicaPhase::Running(log) => log.peer_reads.queued.pop_front(),
         }
     }
 
@@ -114,7 +114,7 @@ impl<D: Disk> Log<D> {
     /// ([`Self::send_read`]).
     pub(super) fn send(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         envelope: Envelope,
         last: Index,
         bytes_max: u64,

@@ -15,10 +15,10 @@ use std::time::Duration;
 use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Term, Time};
 use tercet_streams::Followers;
 use tercet_streams::format::has_new_records;
-use tercet_wal::{Disk, Entry, EntryHeader, FreeSpace, KIND_APPEND, KIND_RELOCATE, Room};
+use tercet_wal::{Disk, DiskRoom, Entry, EntryHeader, FreeSpace, KIND_APPEND, KIND_RELOCATE};
 
 use super::lag::stored_on;
-use super::{Host, Log, Phase, Replica};
+use super::{Log, NodeParts, Replica, ReplicaPhase};
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
@@ -38,7 +38,7 @@ pub(super) struct Space {
     /// Whether only the reserve of this node's disk is left.
     is_low: bool,
     /// Whether the last write found no space at all, and whether it has been repeated since.
-    refused: Option<Retry>,
+    refused: Option<WriteRetry>,
     /// The full peers, each with the base of the last head that it was offered.
     peers: BTreeMap<NodeId, Index>,
     /// The free space of each peer, if its last message has stated that.
@@ -49,7 +49,7 @@ pub(super) struct Space {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Retry {
+enum WriteRetry {
     Later,
     Now,
 }
@@ -70,7 +70,7 @@ impl Space {
 
     /// Returns whether a write would only fail again.
     pub(super) fn blocks_writes(&self) -> bool {
-        self.refused == Some(Retry::Later)
+        self.refused == Some(WriteRetry::Later)
     }
 
     pub(super) fn full_peers(&self) -> NodeSet {
@@ -91,9 +91,9 @@ impl<D: Disk> Log<D> {
     /// Checks the free space. A write that found none may be repeated.
     pub(super) fn check_free_space(&mut self, disk: &D, effects: &mut VecDeque<Effect>) {
         let request_bytes = self.derived.requests.table().bytes();
-        let is_low = self.wal.room(disk) == Room::Full
+        let is_low = self.wal.room(disk) == DiskRoom::Full
             || self.wal.spare_bytes() < self.streams.reserve_bytes(&self.wal, request_bytes);
-        let refused = self.space.refused.map(|_| Retry::Now);
+        let refused = self.space.refused.map(|_| WriteRetry::Now);
         self.set_space(is_low, refused, effects);
         if !self.space.is_full() {
             self.values.retry();
@@ -102,10 +102,15 @@ impl<D: Disk> Log<D> {
 
     /// Records whether a write of the log found space.
     pub(super) fn note_write(&mut self, has_space: bool, effects: &mut VecDeque<Effect>) {
-        self.set_space(self.space.is_low, (!has_space).then_some(Retry::Later), effects);
+        self.set_space(self.space.is_low, (!has_space).then_some(WriteRetry::Later), effects);
     }
 
-    fn set_space(&mut self, is_low: bool, refused: Option<Retry>, effects: &mut VecDeque<Effect>) {
+    fn set_space(
+        &mut self,
+        is_low: bool,
+        refused: Option<WriteRetry>,
+        effects: &mut VecDeque<Effect>,
+    ) {
         let was_full = self.space.is_full();
         (self.space.is_low, self.space.refused) = (is_low, refused);
         if was_full != self.space.is_full() {
@@ -242,7 +247,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Does what a leader does about full disks from time to time.
-    pub(super) fn lead_full_disks(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    pub(super) fn lead_full_disks(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         if self.raft.role() != RoleKind::Leader {
             self.space.peers.values_mut().for_each(|offered| *offered = Index::ZERO);
             return Ok(());
@@ -283,7 +288,7 @@ impl<D: Disk> Replica<D> {
 
     /// Records a peer's [`Self::free_space`]. A leader then appends only what a majority can store.
     pub fn note_peer_space(&mut self, peer: NodeId, free: Option<FreeSpace>) {
-        if let Phase::Running(log) = &mut self.phase {
+        if let ReplicaPhase::Running(log) = &mut self.phase {
             log.space.free.insert(peer, free);
         }
     }

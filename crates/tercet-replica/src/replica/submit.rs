@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 
 use tercet_raft::{EntryKind, EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
 use tercet_streams::format::{KIND_CATALOG, plain};
-use tercet_streams::{NewEntry, Origin, Proposal, Refusal, Write};
+use tercet_streams::{NewEntry, NoEntry, Origin, Proposal, StreamWrite};
 use tercet_wal::{Disk, Entry, KIND_RECORDS};
 
-use super::refusals::{Answer, is_read};
-use super::waiters::{Caller, HOLD_MAX, PendingSubmit};
-use super::{Host, Incoming, Log, Replica};
+use super::refusals::{AnswerWithoutEntry, is_read};
+use super::waiters::{HOLD_MAX, PendingSubmit, Requester};
+use super::{Incoming, Log, NodeParts, Replica};
 use crate::content::KIND_REVOKE;
 use crate::dedup::{LookupResult, RequestRecord};
 use crate::error::Fatal;
@@ -44,32 +44,34 @@ pub(super) enum Decision {
 /// Something that was proposed to the core, and is not in the log yet.
 #[derive(Debug)]
 pub(super) struct Proposed {
-    pub(super) content: Content,
+    pub(super) content: ProposedContent,
     /// It is `None` if the leader has proposed this by itself.
-    pub(super) caller: Option<Caller>,
+    pub(super) caller: Option<Requester>,
 }
 
 #[derive(Debug)]
-pub(super) enum Content {
+pub(super) enum ProposedContent {
     Entry(NewEntry),
     Member(MemberRequest),
 }
 
 /// The requests that go to the core in one step.
 #[derive(Default)]
-struct Group {
+struct ProposalBatch {
     incoming: Incoming,
     sizes: Vec<u64>,
     labels: BTreeSet<RequestId>,
     has_deletion: bool,
     /// The answers that depend on the log and on these proposals, with the tags of their requests.
-    reads: Vec<(u64, Answer)>,
+    reads: Vec<(u64, AnswerWithoutEntry)>,
 }
 
-impl Group {
-    fn push(&mut self, entry: NewEntry, caller: Option<Caller>) {
+impl ProposalBatch {
+    fn push(&mut self, entry: NewEntry, caller: Option<Requester>) {
         self.sizes.push(entry.bytes() as u64);
-        self.incoming.proposals.push_back(Proposed { content: Content::Entry(entry), caller });
+        self.incoming
+            .proposals
+            .push_back(Proposed { content: ProposedContent::Entry(entry), caller });
     }
 }
 
@@ -92,9 +94,9 @@ impl<D: Disk> Replica<D> {
         };
         (log.encoder.time_of_day_ms, log.encoder.log_time_ms) =
             (time_of_day_ms, log.log_clock.read(now));
-        let mut group = Group::default();
+        let mut group = ProposalBatch::default();
         for (tag, request) in requests {
-            log.handle(&mut host, Caller::of(tag, &request), &request, &mut group)?;
+            log.handle(&mut host, Requester::of(tag, &request), &request, &mut group)?;
         }
         log.propose(&mut host, &mut group)
     }
@@ -109,10 +111,10 @@ fn concerns_one_partition(request: &Request, why: &SubmitError) -> bool {
 impl<D: Disk> Log<D> {
     fn handle(
         &mut self,
-        host: &mut Host<'_, D>,
-        caller: Caller,
+        host: &mut NodeParts<'_, D>,
+        caller: Requester,
         request: &Request,
-        group: &mut Group,
+        group: &mut ProposalBatch,
     ) -> Result<(), Fatal> {
         let (label, mut encoded) = (request.label(), std::mem::take(&mut self.encoder.label));
         encoded.clear();
@@ -150,7 +152,7 @@ impl<D: Disk> Log<D> {
                 self.streams.note_proposed(entry.bytes() as u64);
                 let hold = request.write().and_then(|write| self.streams.throttle(&write, &entry));
                 let hold = hold.map(|hold| (hold, host.now.after(HOLD_MAX)));
-                group.push(entry, Some(Caller { hold, ..caller }));
+                group.push(entry, Some(Requester { hold, ..caller }));
                 group.has_deletion |= deletes;
                 group.labels.extend(Some(label).filter(|it| !matches!(it, RequestId::Unlisted(_))));
                 None
@@ -159,8 +161,10 @@ impl<D: Disk> Log<D> {
                 let Command::Member(change) = &request.command else { unreachable!("{request:?}") };
                 // The core answers in the order of the inputs.
                 self.propose(host, group)?;
-                let proposals =
-                    [Proposed { content: Content::Member(change.clone()), caller: Some(caller) }];
+                let proposals = [Proposed {
+                    content: ProposedContent::Member(change.clone()),
+                    caller: Some(caller),
+                }];
                 let incoming = Incoming { proposals: proposals.into(), ..Incoming::default() };
                 self.step_with(
                     host,
@@ -205,7 +209,7 @@ impl<D: Disk> Log<D> {
         request: &Request,
         label: &RequestId,
         origin: Origin<'_>,
-        group: &Group,
+        group: &ProposalBatch,
     ) -> Result<Decision, SubmitError> {
         let write = request.write();
         match (&request.command, &write) {
@@ -261,13 +265,17 @@ impl<D: Disk> Log<D> {
         let lead = self.lead().expect("only a leader decides");
         match self.streams.check_remembered(&self.wal, &lead, request.operations(), record.index) {
             Ok(()) => Ok(Decision::Known(record)),
-            Err(Refusal::NotReady) => Err(SubmitError::CatchingUp),
-            Err(Refusal::Stream(error)) => Err(SubmitError::Deleted(error)),
+            Err(NoEntry::NotReady) => Err(SubmitError::CatchingUp),
+            Err(NoEntry::Stream(error)) => Err(SubmitError::Deleted(error)),
         }
     }
 
     /// Lets the streams decide on a new request.
-    fn decide(&mut self, origin: Origin<'_>, write: &Write<'_>) -> Result<Decision, SubmitError> {
+    fn decide(
+        &mut self,
+        origin: Origin<'_>,
+        write: &StreamWrite<'_>,
+    ) -> Result<Decision, SubmitError> {
         // A trim without a catalog would remove records that the catalog names.
         if self.streams.begins_catalog(write) && !self.derived.trims.is_empty() {
             return Err(SubmitError::CatchingUp);
@@ -302,13 +310,13 @@ impl<D: Disk> Log<D> {
             Ok(Proposal::Trim { last, .. }) => {
                 self.trim_job(last)?.into_entry().map(Decision::Propose)
             }
-            Err(Refusal::NotReady) => Err(SubmitError::CatchingUp),
+            Err(NoEntry::NotReady) => Err(SubmitError::CatchingUp),
             // The service `Log` knows no streams, and has one answer for both.
-            Err(Refusal::Stream(StreamError {
+            Err(NoEntry::Stream(StreamError {
                 why: StreamRefusal::Conflict { next_seq } | StreamRefusal::Future { next_seq },
                 ..
             })) if write.is_plain() => Err(SubmitError::Conflict { next_seq }),
-            Err(Refusal::Stream(error)) => Err(SubmitError::Stream(error)),
+            Err(NoEntry::Stream(error)) => Err(SubmitError::Stream(error)),
         }
     }
 
@@ -318,7 +326,11 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the answer of an entry that is in the log, or lets the caller wait for it.
-    fn await_known(&mut self, caller: Caller, record: RequestRecord) -> Option<crate::Submitted> {
+    fn await_known(
+        &mut self,
+        caller: Requester,
+        record: RequestRecord,
+    ) -> Option<crate::Submitted> {
         let term = self.raft.term_at(Index(record.index)).map_or(0, |term| term.0);
         let is_done = record.index <= self.raft.commit().0 && !caller.wait_all;
         let pending = PendingSubmit { caller, term, record, duplicate: true };
@@ -329,8 +341,12 @@ impl<D: Disk> Log<D> {
         None
     }
 
-    fn propose(&mut self, host: &mut Host<'_, D>, group: &mut Group) -> Result<(), Fatal> {
-        let Group { sizes, incoming, reads, .. } = std::mem::take(group);
+    fn propose(
+        &mut self,
+        host: &mut NodeParts<'_, D>,
+        group: &mut ProposalBatch,
+    ) -> Result<(), Fatal> {
+        let ProposalBatch { sizes, incoming, reads, .. } = std::mem::take(group);
         let end = self.raft.last().index.0 + sizes.len() as u64;
         if !sizes.is_empty() {
             self.step_with(host, Input::Propose { sizes }, incoming)?;
@@ -342,9 +358,9 @@ impl<D: Disk> Log<D> {
     /// Begins the proof of answers that were decided for a log which ends at the index `end`.
     fn confirm(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         end: u64,
-        reads: Vec<(u64, Answer)>,
+        reads: Vec<(u64, AnswerWithoutEntry)>,
     ) -> Result<(), Fatal> {
         let (last, term) = (self.raft.last(), self.raft.term());
         if last.index.0 < end {
@@ -365,7 +381,7 @@ impl<D: Disk> Log<D> {
     /// Proposes an entry for which no client waits. Returns whether it was appended.
     pub(super) fn propose_own(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         entry: NewEntry,
     ) -> Result<bool, Fatal> {
         self.propose_together(host, vec![entry])
@@ -374,10 +390,10 @@ impl<D: Disk> Log<D> {
     /// Does the same for several entries, of which all or none are appended.
     pub(super) fn propose_together(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         entries: Vec<NewEntry>,
     ) -> Result<bool, Fatal> {
-        let (mut group, before) = (Group::default(), self.wal.last_index());
+        let (mut group, before) = (ProposalBatch::default(), self.wal.last_index());
         entries.into_iter().for_each(|entry| group.push(entry, None));
         group.sizes[0] = group.sizes.iter_mut().map(std::mem::take).sum();
         self.propose(host, &mut group)?;
@@ -385,33 +401,43 @@ impl<D: Disk> Log<D> {
     }
 
     /// Takes back a proposal that the core has refused, and tells its caller.
-    pub(super) fn refuse(&mut self, host: &mut Host<'_, D>, proposed: Proposed, why: SubmitError) {
-        if let Content::Entry(entry) = &proposed.content {
+    pub(super) fn refuse(
+        &mut self,
+        host: &mut NodeParts<'_, D>,
+        proposed: Proposed,
+        why: SubmitError,
+    ) {
+        if let ProposedContent::Entry(entry) = &proposed.content {
             self.streams.take_back(&self.wal, entry);
         }
-        if let Some(Caller { tag, order, .. }) = proposed.caller {
+        if let Some(Requester { tag, order, .. }) = proposed.caller {
             self.orders.refuse(order, host.now);
             host.effects.push_back(Effect::Submitted { tag, result: Err(why) });
         }
     }
 
     /// Encodes the entry of a proposal that the core has accepted.
-    pub(super) fn encode(&mut self, meta: EntryMeta, index: u64, content: &Content) -> Entry {
-        assert_eq!(matches!(content, Content::Entry(_)), meta.kind == EntryKind::Payload);
+    pub(super) fn encode(
+        &mut self,
+        meta: EntryMeta,
+        index: u64,
+        content: &ProposedContent,
+    ) -> Entry {
+        assert_eq!(matches!(content, ProposedContent::Entry(_)), meta.kind == EntryKind::Payload);
         match content {
-            Content::Entry(entry) => self.encoder.proposed(meta, index, entry),
-            Content::Member(change) => self.make_member(meta, index, change),
+            ProposedContent::Entry(entry) => self.encoder.proposed(meta, index, entry),
+            ProposedContent::Member(change) => self.make_member(meta, index, change),
         }
     }
 
     /// Lets a caller wait for the commit of its new entry, which has this request, if any.
     pub(super) fn await_commit(
         &mut self,
-        caller: Caller,
+        caller: Requester,
         entry: &Entry,
         request: Option<RequestRecord>,
     ) {
-        let caller = Caller { wait_all: caller.wait_all && request.is_some(), ..caller };
+        let caller = Requester { wait_all: caller.wait_all && request.is_some(), ..caller };
         let record = request.unwrap_or_else(|| {
             // The answer to a trim names the first record that is left in the log.
             let first_seq =

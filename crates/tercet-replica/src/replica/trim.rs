@@ -12,11 +12,11 @@ use tercet_streams::format::HEAD_BYTES_MAX;
 use tercet_streams::{Catalog, NewEntry};
 use tercet_wal::{Disk, Entry, Head, WalError};
 
-use super::{Host, Log};
+use super::{Log, NodeParts};
 use crate::content::KIND_TRIM;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, SubmitError};
-use crate::log_head::{LogHead, Seen, head_message, trimmed_head_unless_seen};
+use crate::log_head::{KnownTables, LogHead, head_message, trimmed_head_unless_seen};
 use crate::values::LogStart;
 
 /// A leader's next trim. A job adds the catalog to its head, because a large one would delay the heartbeats.
@@ -86,7 +86,7 @@ impl<D: Disk> Log<D> {
     /// Begins a trim that retention or cleaning has proposed.
     pub(super) fn plan_trim(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         to: u64,
         corrupt: Option<u64>,
     ) -> Result<(), Fatal> {
@@ -102,7 +102,7 @@ impl<D: Disk> Log<D> {
     /// Appends the entry of a trim, if this node still leads in its term.
     pub(super) fn propose_trim(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         job: TrimJob,
     ) -> Result<(), Fatal> {
         self.planned_trim = PlannedTrim::None;
@@ -136,7 +136,7 @@ impl<D: Disk> Log<D> {
     /// stores it.
     pub(super) fn begin_after(
         &mut self,
-        host: &mut Host<'_, D>,
+        host: &mut NodeParts<'_, D>,
         to: LogPos,
         entry: &Entry,
     ) -> Head {
@@ -218,12 +218,12 @@ impl<D: Disk> Log<D> {
     }
 
     /// Forgets what the log has trimmed, now that its head is durable.
-    pub(super) fn end_trim(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+    pub(super) fn end_trim(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         let own = self.streams.catalog();
         let catalog = if own.is_plain() { 0 } else { own.index() };
         let head = trimmed_head_unless_seen(
             &self.wal,
-            Seen { catalog, requests: self.derived.requests.is_complete() },
+            KnownTables { catalog, requests: self.derived.requests.is_complete() },
         );
         let mut head = head.map_err(fatal)?.expect("it was stored");
         let (to, table) = (head.to().index, head.table.clone());

@@ -3,7 +3,7 @@
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_wal::Disk;
 
-use super::{Phase, Replica};
+use super::{Replica, ReplicaPhase};
 use crate::error::{Fatal, Unsupported};
 use crate::io::Effect;
 use crate::version::{Upgrade, UpgradeError, Versions};
@@ -55,7 +55,7 @@ impl<D: Disk> Replica<D> {
         if theirs.cluster > self.identity.version {
             self.raise(theirs.cluster)?;
         }
-        if let Phase::Running(log) = &mut self.phase {
+        if let ReplicaPhase::Running(log) = &mut self.phase {
             log.peer_versions.note(from, theirs, now);
         }
         Ok(theirs.program >= self.identity.version)
@@ -66,7 +66,7 @@ impl<D: Disk> Replica<D> {
         self.identity_count += 1;
         let stored = self.identity.store(&mut self.disk, self.identity_count);
         stored.map_err(|error| Fatal::Disk(error.to_string()))?;
-        if let Phase::Running(log) = &mut self.phase {
+        if let ReplicaPhase::Running(log) = &mut self.phase {
             log.versions.cluster = version;
         }
         self.effects.push_back(Effect::info(format!("the cluster has version {version}")));

@@ -53,14 +53,14 @@ impl<D: Disk> Replica<D> {
 
 /// The position of the file after its last job.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct FilePosition {
     oldest_seq: u64,
     written: u64,
     confirmed: u64,
     is_unconfirmed: bool,
 }
 
-impl Seen {
+impl FilePosition {
     const fn of<F: DiskFile>(file: &ValuesFile<F>) -> Self {
         Self {
             oldest_seq: file.oldest_seq,
@@ -76,7 +76,7 @@ impl Seen {
 pub(super) struct ValuesWriter<D: Disk> {
     /// The file; `None` while a job has it. Changes to it meanwhile wait in the fields below.
     file: Option<ValuesFile<D::File>>,
-    seen: Seen,
+    seen: FilePosition,
     start: LogStart,
     /// Whether the next records cannot be read now. The next check tries again.
     is_stalled: bool,
@@ -100,7 +100,7 @@ impl<D: Disk> ValuesWriter<D> {
     pub(super) fn open(disk: &mut D, start: LogStart, last: u64) -> Result<Self, OpenError> {
         let file = ValuesFile::open(disk, last, start).map_err(io("open values.log"))?;
         Ok(Self {
-            seen: Seen::of(&file),
+            seen: FilePosition::of(&file),
             start,
             is_stalled: false,
             file: Some(file),
@@ -288,7 +288,7 @@ impl<D: Disk> ValuesWriter<D> {
         effects: &mut VecDeque<Effect>,
     ) -> Result<(), ValuesFailure> {
         let ValuesJob { file, rebuilds, kept, notices, failure, .. } = job;
-        (self.seen, self.file) = (Seen::of(&file), Some(file));
+        (self.seen, self.file) = (FilePosition::of(&file), Some(file));
         let was_given_up = self.rebuilds;
         self.rebuilds |= rebuilds;
         self.kept = kept.unwrap_or_else(|| std::mem::take(&mut self.kept));

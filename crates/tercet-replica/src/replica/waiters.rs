@@ -16,7 +16,7 @@ pub(super) const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// What the answer to a request needs of it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Caller {
+pub(super) struct Requester {
     pub(super) tag: u64,
     pub(super) order: Order,
     pub(super) wait_all: bool,
@@ -26,7 +26,7 @@ pub(super) struct Caller {
     pub(super) hold: Option<(Hold, Time)>,
 }
 
-impl Caller {
+impl Requester {
     pub(super) fn of(tag: u64, request: &Request) -> Self {
         let gets_epoch = matches!(&request.command, Command::Transaction(it) if matches!(it.step, TransactionStep::Init { .. } | TransactionStep::EndEpoch { .. }));
         Self {
@@ -43,7 +43,7 @@ impl Caller {
 /// A submit whose records are in the log, and which has not been answered yet.
 #[derive(Clone, Debug)]
 pub(super) struct PendingSubmit {
-    pub(super) caller: Caller,
+    pub(super) caller: Requester,
     pub(super) term: u64,
     pub(super) record: RequestRecord,
     pub(super) duplicate: bool,

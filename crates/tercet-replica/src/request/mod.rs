@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tercet_streams::format::plain;
 use tercet_streams::{
-    Action, ClientName, GroupChange, Operation, Sequence, TransactionRequest, TrimTo, Write,
+    Action, ClientName, GroupChange, Operation, Sequence, StreamWrite, TransactionRequest, TrimTo,
 };
 
 pub use self::label::{KEY_BYTES_MAX, RequestId, Unlisted};
@@ -130,21 +130,21 @@ impl Request {
     }
 
     /// Returns what the streams decide on, or `None` if the replica carries the request out by itself.
-    pub(crate) fn write(&self) -> Option<Write<'_>> {
+    pub(crate) fn write(&self) -> Option<StreamWrite<'_>> {
         Some(match &self.command {
             Command::Operations(operations) => match (&self.name, &operations[..]) {
                 (&RequestName::Producer(sequence), [append]) if append.record_count() > 0 => {
-                    Write::Batch { sequence, append }
+                    StreamWrite::Batch { sequence, append }
                 }
                 (name, _) => {
                     let is_remembered =
                         matches!(name, RequestName::Key(_) | RequestName::Session(_));
-                    Write::Operations { operations, is_remembered }
+                    StreamWrite::Operations { operations, is_remembered }
                 }
             },
-            &Command::Register { producer } => Write::Register { producer },
-            Command::Group(change) => Write::Group(change),
-            Command::Transaction(request) => Write::Transaction(request),
+            &Command::Register { producer } => StreamWrite::Register { producer },
+            Command::Group(change) => StreamWrite::Group(change),
+            Command::Transaction(request) => StreamWrite::Transaction(request),
             Command::Recall
             | Command::Member(_)
             | Command::Revoke(_)
@@ -166,11 +166,11 @@ impl Request {
             )
         };
         self.write().is_some_and(|write| match write {
-            Write::Operations { .. } | Write::Batch { .. } => {
+            StreamWrite::Operations { .. } | StreamWrite::Batch { .. } => {
                 write.operations().iter().any(is_local)
             }
-            Write::Register { .. } => false,
-            Write::Group(_) | Write::Transaction(_) => true,
+            StreamWrite::Register { .. } => false,
+            StreamWrite::Group(_) | StreamWrite::Transaction(_) => true,
         })
     }
 

@@ -1,6 +1,6 @@
 //! The memory of a list or a description, whose size follows from the catalog and not from the request.
 //!
-//! Each step that builds the answer first adds its bytes to a [`Claim`], on whichever thread it runs. Without
+//! Each step that builds the answer first adds its bytes to a [`MemoryClaim`], on whichever thread it runs. Without
 //! room, the attempt ends and frees everything. The request then waits for that much memory, and begins again.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,9 +16,9 @@ pub(crate) struct Reserved<T>(pub(crate) T, pub(crate) Reservation);
 
 /// The bytes that an attempt needs, and its reservation. Clones share both.
 #[derive(Clone, Debug)]
-pub(crate) struct Claim(Arc<Mutex<(usize, Reservation)>>);
+pub(crate) struct MemoryClaim(Arc<Mutex<(usize, Reservation)>>);
 
-impl Claim {
+impl MemoryClaim {
     /// Repeats an attempt until it has had room. The waits take at most `timeout`, and postpone its deadline.
     pub(crate) async fn run<T, F: Future<Output = Result<T, ApiError>>>(
         budget: &Budget,
@@ -86,11 +86,11 @@ mod tests {
     async fn an_answer_waits_without_memory_and_fits_after_few_attempts() {
         let (gauge, attempts) = (prometheus_client::metrics::gauge::Gauge::default(), Cell::new(0));
         let budget = Budget::new(gauge.clone(), 64 * MIB);
-        let attempt = |claim: Claim, _| {
+        let attempt = |claim: MemoryClaim, _| {
             attempts.set(attempts.get() + 1);
             std::future::ready((0..100).try_for_each(|_| claim.add(MIB)))
         };
-        let run = |timeout| Box::pin(Claim::run(&budget, timeout, Instant::now(), attempt));
+        let run = |timeout| Box::pin(MemoryClaim::run(&budget, timeout, Instant::now(), attempt));
         let mut others = budget.take_anyway(40 * MIB);
         assert_eq!(run(Duration::ZERO).await.unwrap_err(), budget::no_room());
         let mut answer = run(Duration::from_mins(1));

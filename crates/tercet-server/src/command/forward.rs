@@ -16,7 +16,7 @@ use tercet_replica::{
 };
 
 use super::limits::check_parts;
-use super::steps::{Step, retention_message, retention_of};
+use super::steps::{WireStep, retention_message, retention_of};
 
 /// A forwarded submit on the wire.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -49,8 +49,8 @@ pub(crate) struct WireSubmit {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireOperation {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
-    step: Option<Step>,
+    #[prost(oneof = "WireStep", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    step: Option<WireStep>,
     /// A leader of release 0.4.0 skips this field, and makes the change anyway.
     #[prost(message, optional, tag = "13")]
     expected: Option<WireExpectedSettings>,

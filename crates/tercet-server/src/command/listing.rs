@@ -2,7 +2,7 @@
 
 /// The order of a list. Figures come greatest first, and equal ones by name.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) enum Order {
+pub(crate) enum ListOrder {
     #[default]
     Name,
     Bytes,
@@ -18,13 +18,13 @@ pub(crate) enum Order {
 pub(crate) struct Listing {
     /// A part of each name, in lower case.
     part: String,
-    pub(crate) order: Order,
+    pub(crate) order: ListOrder,
     /// The number of rows to leave out at the beginning.
     pub(crate) skip: usize,
 }
 
 impl Listing {
-    pub(crate) fn new(part: &str, order: Order, skip: usize) -> Self {
+    pub(crate) fn new(part: &str, order: ListOrder, skip: usize) -> Self {
         Self { part: part.to_lowercase(), order, skip }
     }
 

@@ -31,33 +31,34 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::config::KafkaAddresses;
 
-pub(crate) use self::claim::{Claim, Reserved, text_memory};
+pub(crate) use self::claim::{MemoryClaim, Reserved, text_memory};
 pub(crate) use self::errors::{
     describe_obstacle, invalid, lost_state, of_stream, quoted, read_error, require_one_partition,
     stopping, stream_error,
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
-pub(crate) use self::listing::{Listing, Order};
+pub(crate) use self::listing::{ListOrder, Listing};
 pub(crate) use self::read::{
-    Bounds, EntriesPage, Found, LIST_BYTES, Page, Pages, PartitionsQuery, PartitionsReply, Query,
-    Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery, described_memory, listed_bytes,
+    EntriesPage, LIST_BYTES, Page, Pages, PartitionsQuery, PartitionsReply, Query, Range,
+    ReadAnswer, ReadReply, ReadSource, StreamBounds, TopicBounds, TopicKey, TopicQuery,
+    described_memory, listed_bytes,
 };
 pub(crate) use self::state::Condition;
-pub use self::state::Progress;
+pub use self::state::NodeProgress;
 pub use self::submission::Submit;
-pub(crate) use self::submission::{Answered, Memory, Submission};
+pub(crate) use self::submission::{Answered, Submission, SubmitMemory};
 pub(crate) use self::target::Target;
-pub(crate) use self::view::{View, ViewReply};
+pub(crate) use self::view::{CatalogView, ViewReply};
 
 /// A request to the driver. The answer comes on `reply`.
 #[derive(Debug)]
-pub(crate) enum Command {
+pub(crate) enum DriverCommand {
     /// Carry out a request, if this node leads. `handed_over` is when the command was sent.
     Submit { request: Request, handed_over: Instant, reply: oneshot::Sender<Answered> },
     /// Do the same, and answer with the replica's own reason. Kafka has more codes than the API has reasons.
     SubmitHere {
         request: Request,
-        memory: Option<Arc<Memory>>,
+        memory: Option<Arc<SubmitMemory>>,
         handed_over: Instant,
         reply: oneshot::Sender<Result<Submitted, Failure>>,
     },
@@ -72,7 +73,10 @@ pub(crate) enum Command {
     /// Make a view of the catalog, after a read barrier if it is to be linearizable.
     View { linearizable: bool, reply: ViewReply },
     /// Find the bounds of streams as this node has applied them. `None` stands for an unknown one.
-    Bounds { streams: Vec<Name>, reply: oneshot::Sender<Result<Vec<Option<Bounds>>, ApiError>> },
+    Bounds {
+        streams: Vec<Name>,
+        reply: oneshot::Sender<Result<Vec<Option<StreamBounds>>, ApiError>>,
+    },
     /// Find the bounds of partitions with all that this node has acknowledged, if it leads.
     Partitions { query: PartitionsQuery, reply: PartitionsReply },
     /// Notify `wake` whenever an entry changes the records or the jobs of the streams with these ids.
@@ -100,7 +104,7 @@ pub(crate) enum Command {
     Look { events_from: u64, reply: oneshot::Sender<Result<v1::LookResponse, ApiError>> },
     /// Carry out an action of the lab.
     #[cfg(feature = "lab")]
-    Interfere { action: crate::lab::Action, reply: oneshot::Sender<Result<(), ApiError>> },
+    Interfere { action: crate::lab::LabAction, reply: oneshot::Sender<Result<(), ApiError>> },
     /// Report what a client did, or that it was refused. There is no answer.
     Audit { client: ClientName, text: String },
     /// Transfer leadership to this peer, or to the most up-to-date one. Answers with the new

@@ -1,36 +1,36 @@
 //! A read on its way to the driver: a [`Range`] is answered with a [`Page`].
 //!
 //! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation that the
-//! driver enlarges. Without room it answers [`Found::Needs`], and the reader waits and asks again.
+//! driver enlarges. Without room it answers [`ReadAnswer::Needs`], and the reader waits and asks again.
 
 use std::sync::{LazyLock, Weak};
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    AppendTime, CommittedEntries, EncodedRecords, Encoder, Ends, Isolation, Name, Reading,
+    AppendTime, CommittedEntries, EncodedRecords, Ends, Isolation, Name, Reading, RecordEncoder,
     RecordPage, Start, StoredBatch, StreamInfo, StreamRecord, Undecoded,
 };
 use tercet_wal::RealFile;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::{Claim, Listing, text_memory};
+use super::{Listing, MemoryClaim, text_memory};
 use crate::budget::Reservation;
 
 /// The stream that a read is for.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct ReadSource {
     pub(crate) name: Name,
     /// If set, the stream must have this id.
     pub(crate) id: Option<u64>,
 }
 
-impl Source {
+impl ReadSource {
     pub(crate) fn of(stream: &StreamInfo) -> Self {
         Self { name: stream.name.clone(), id: Some(stream.id) }
     }
 }
 
-impl Default for Source {
+impl Default for ReadSource {
     fn default() -> Self {
         static NAME: LazyLock<Name> = LazyLock::new(Name::default_stream);
         Self { name: NAME.clone(), id: None }
@@ -40,7 +40,7 @@ impl Default for Source {
 /// The records that a read asks for.
 #[derive(Clone, Debug)]
 pub(crate) struct Range {
-    pub(crate) source: Source,
+    pub(crate) source: ReadSource,
     /// Whether the client has named the whole topic, which it can read here only if that is one stream.
     pub(crate) is_for_topic: bool,
     pub(crate) start: Start,
@@ -51,7 +51,7 @@ pub(crate) struct Range {
     /// instead, because it could take a short page for the end of the stream.
     pub(crate) up_to_damage: bool,
     pub(crate) undecoded: Undecoded,
-    pub(crate) encoder: Option<Encoder>,
+    pub(crate) encoder: Option<RecordEncoder>,
     pub(crate) isolation: Isolation,
 }
 
@@ -179,7 +179,7 @@ pub(crate) type Pages = Vec<Result<Page, ApiError>>;
 
 /// The driver's answer to a read.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum ReadAnswer {
     /// The pages, and the memory of all.
     Pages(Pages, Reservation),
     /// The reader must reserve so many bytes, and ask again.
@@ -189,7 +189,7 @@ pub(crate) enum Found {
 /// The channel on which a reader waits for its records, with their memory.
 #[derive(Debug)]
 pub(crate) struct ReadReply {
-    pub(crate) reply: oneshot::Sender<Result<Found, ApiError>>,
+    pub(crate) reply: oneshot::Sender<Result<ReadAnswer, ApiError>>,
     pub(crate) taken: Reservation,
     /// The bytes that stay reserved even if the page is smaller.
     pub(crate) bytes_min: usize,
@@ -209,7 +209,7 @@ impl ReadReply {
             return Some(self);
         }
         drop(self.taken);
-        let _ = self.reply.send(Ok(Found::Needs(bytes)));
+        let _ = self.reply.send(Ok(ReadAnswer::Needs(bytes)));
         None
     }
 
@@ -227,16 +227,16 @@ impl ReadReply {
         let Some(Self { reply, mut taken, .. }) = self.reserve(bytes) else { return };
         taken.resize_anyway(bytes);
         // The reader may have gone away.
-        let _ = reply.send(Ok(Found::Pages(pages, taken)));
+        let _ = reply.send(Ok(ReadAnswer::Pages(pages, taken)));
     }
 }
 
 /// The streams to describe. Their memory is added to the claim.
 #[derive(Clone, Debug)]
 pub(crate) enum Query {
-    One(super::Target, Claim),
+    One(super::Target, MemoryClaim),
     /// The partitions of a topic, if it exists.
-    Topic(Name, Claim),
+    Topic(Name, MemoryClaim),
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are
     /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`]. With `by_topic`, only
     /// first partitions count, and each is followed by the further ones.
@@ -246,7 +246,7 @@ pub(crate) enum Query {
         limit: usize,
         by_topic: bool,
         listing: Listing,
-        claim: Claim,
+        claim: MemoryClaim,
     },
 }
 
@@ -317,7 +317,7 @@ pub(crate) struct PartitionsQuery {
 pub(crate) struct TopicBounds {
     pub(crate) name: Name,
     /// `None` stands for a partition that it does not have.
-    pub(crate) partitions: Vec<Option<Bounds>>,
+    pub(crate) partitions: Vec<Option<StreamBounds>>,
 }
 
 /// The channel on which a caller waits for topics. `None` stands for an unknown one.
@@ -325,7 +325,7 @@ pub(crate) type PartitionsReply = oneshot::Sender<Result<Vec<Option<TopicBounds>
 
 /// The ends of a stream, for a reader that waits for records.
 #[derive(Clone, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct StreamBounds {
     pub(crate) stream_id: u64,
     pub(crate) ends: Ends,
     /// The latest ends. The channel is closed when the stream is deleted.

@@ -1,4 +1,4 @@
-//! The state of the node, as the driver publishes it. [`Progress`] changes with every commit, and [`Condition`] rarely.
+//! The state of the node, as the driver publishes it. [`NodeProgress`] changes with every commit, and [`Condition`] rarely.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use tercet_client::{ApiError, Reason};
 /// A summary of a node's state, published whenever it changes. Readers that wait for records watch
 /// it, and so do submits that wait for a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
+pub struct NodeProgress {
     /// The sequence number of the first record in the log.
     pub first_seq: u64,
     /// The sequence number after the last applied record.

@@ -18,7 +18,7 @@ use crate::config::APPEND_BYTES_MIN;
 
 /// An operation, as a client words it.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum Step {
+pub(crate) enum WireStep {
     #[prost(message, tag = "1")]
     Append(Appending),
     #[prost(message, tag = "2")]
@@ -30,7 +30,7 @@ pub(crate) enum Step {
     #[prost(message, tag = "5")]
     Partition(Partitioning),
     #[prost(message, tag = "6")]
-    Settings(Setting),
+    Settings(WireSetting),
     #[prost(message, tag = "7")]
     RequiringIdle(RequiringIdle),
     #[prost(message, tag = "8")]
@@ -68,7 +68,7 @@ impl From<v1::StreamAppend> for Append {
 }
 
 impl Append {
-    /// Checks it as [`Step::into_operation`] does.
+    /// Checks it as [`WireStep::into_operation`] does.
     pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
         let Self { stream, records, expect_next, stream_id } = self;
         let target = Target::parse(&stream)?;
@@ -100,7 +100,7 @@ pub(crate) struct Partitioning {
 
 /// An [`Action::Settings`] or an [`Action::CreateWith`], which only peers send, too.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Setting {
+pub(crate) struct WireSetting {
     #[prost(string, tag = "1")]
     stream: String,
     #[prost(uint64, optional, tag = "2")]
@@ -156,12 +156,12 @@ struct NamedValue {
 /// Checks the change of a stream that a client asks for. A compaction and partitions take further operations.
 ///
 /// # Errors
-/// As [`Step::into_operation`].
+/// As [`WireStep::into_operation`].
 pub(crate) fn operations_of_change(
     mut request: v1::ChangeStreamRequest,
 ) -> Result<Vec<Operation>, ApiError> {
     let (compaction, partitions) = (request.compaction.take(), request.partitions.take());
-    let operation = Step::Change(request).into_operation()?;
+    let operation = WireStep::Change(request).into_operation()?;
     let invalid = |why| Err(of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)));
     let is_setting = matches!(operation.action, Action::Create(_) | Action::Configure(_));
     let (first, settings) = match (compaction, &operation.action) {
@@ -204,7 +204,7 @@ fn settings_of(compaction: v1::Compaction) -> SettingChanges {
     changes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
-impl Step {
+impl WireStep {
     /// Checks the step of a client.
     ///
     /// # Errors
@@ -302,7 +302,7 @@ impl Step {
             Self::Partition(Partitioning { count, create, .. }) => {
                 Action::Partition { count, create: create.map(retention_of) }
             }
-            Self::Settings(Setting { changes, create, group, .. }) => {
+            Self::Settings(WireSetting { changes, create, group, .. }) => {
                 let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
                 match create {
                     Some(limits) => Action::CreateWith(retention_of(limits), changes),
@@ -350,14 +350,14 @@ impl Step {
     }
 }
 
-impl From<&Operation> for Step {
+impl From<&Operation> for WireStep {
     fn from(operation: &Operation) -> Self {
         let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
         let accept_loss = operation.accepts_loss;
         let setting = |changes: &SettingChanges, create, group| {
             let changes = changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
             let (stream, changes) = (operation.stream.to_string(), changes.collect());
-            Self::Settings(Setting { stream, stream_id, changes, create, group })
+            Self::Settings(WireSetting { stream, stream_id, changes, create, group })
         };
         let change = match &operation.action {
             Action::Append { records, expect_next } => {
@@ -553,8 +553,8 @@ mod tests {
         let (stream, expect_next, stream_id) = ("s".to_owned(), Some(3), Some(4));
         let sent = v1::StreamAppend { stream, records, expect_next, stream_id };
         let operation = Append::from(sent.clone()).into_operation().unwrap();
-        let Step::Append(forwarded) = Step::from(&operation) else { panic!("no append") };
+        let WireStep::Append(forwarded) = WireStep::from(&operation) else { panic!("no append") };
         assert_eq!(forwarded.encode_to_vec(), sent.encode_to_vec());
-        assert_eq!(Step::Append(forwarded).into_operation(), Ok(operation));
+        assert_eq!(WireStep::Append(forwarded).into_operation(), Ok(operation));
     }
 }

@@ -87,7 +87,7 @@ impl From<Result<Submitted, ApiError>> for Answered {
 /// The memory of requests whose sender does not wait for them. It is released with the driver's last answer,
 /// whether the client reads its response or not.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct SubmitMemory {
     pub(crate) _taken: Reservation,
     pub(crate) _permit: Option<OwnedSemaphorePermit>,
 }

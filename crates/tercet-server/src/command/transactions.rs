@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use tercet_client::v1;
-use tercet_replica::{Catalog, Table, TransactionInfo};
+use tercet_replica::{Catalog, TableKind, TransactionInfo};
 
 use super::steps::millis;
 
 /// Returns the most memory for describing all transactions. Their table has the id of a stream where a
 /// description has its name.
 pub(crate) fn transactions_memory(catalog: &Catalog) -> usize {
-    32 * catalog.room(Table::Transactions).used
+    32 * catalog.room(TableKind::Transactions).used
 }
 
 /// Describes the open transactions at a log time, the oldest first.

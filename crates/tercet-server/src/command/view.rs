@@ -9,16 +9,16 @@ use tercet_replica::{
 use tokio::sync::oneshot;
 
 use super::{
-    LIST_BYTES, Listing, Order, Query, described_memory, listed_bytes, require_one_partition,
+    LIST_BYTES, ListOrder, Listing, Query, described_memory, listed_bytes, require_one_partition,
     stream_error,
 };
 
 /// The channel on which a caller waits for a view.
-pub(crate) type ViewReply = oneshot::Sender<Result<Box<View>, ApiError>>;
+pub(crate) type ViewReply = oneshot::Sender<Result<Box<CatalogView>, ApiError>>;
 
 /// The streams as this node had applied them at one moment.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct CatalogView {
     pub(crate) catalog: Catalog,
     /// The log time, in milliseconds.
     pub(crate) log_ms: u64,
@@ -30,7 +30,7 @@ pub(crate) struct View {
     pub(crate) lacks_streams: Option<ApiError>,
 }
 
-impl View {
+impl CatalogView {
     /// Returns the view of a log that has only `default`, for tests.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn of_stand_in(next_seq: u64, plain: Option<StreamInfo>) -> Box<Self> {
@@ -75,9 +75,9 @@ impl View {
         Listing { order, .. }: &Listing,
     ) -> Box<dyn Iterator<Item = StreamInfo> + 'a> {
         let figure = match order {
-            Order::Name | Order::Age | Order::Dead => return Box::new(topics),
-            Order::Bytes => |stream: &StreamInfo| stream.bytes,
-            Order::Records => StreamInfo::records,
+            ListOrder::Name | ListOrder::Age | ListOrder::Dead => return Box::new(topics),
+            ListOrder::Bytes => |stream: &StreamInfo| stream.bytes,
+            ListOrder::Records => StreamInfo::records,
         };
         let rank = |first: StreamInfo| {
             let further: u64 = self.further_partitions(&first.name, true).iter().map(figure).sum();

@@ -451,7 +451,7 @@ mod tests {
     use super::*;
     use crate::command::forward::encode_submit;
     use crate::command::{Submission, Submit};
-    use crate::peer::frame::{self, Kind};
+    use crate::peer::frame::{self, FrameKind};
 
     /// A node must be able to forward every request that it accepts.
     #[test]
@@ -474,7 +474,7 @@ mod tests {
             let mut request = Submission::from(submit).request;
             request.client = "c".repeat(64).parse().unwrap();
             let wire = encode_submit(u64::MAX, &request, Instant::now());
-            frame::encode(Kind::Forward, &wire, &[], &mut Vec::new());
+            frame::encode(FrameKind::Forward, &wire, &[], &mut Vec::new());
             config.limits.request_bytes_max += 1;
             assert!(config.check()[0].why.contains("does not fit"));
         }

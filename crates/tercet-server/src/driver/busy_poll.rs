@@ -18,14 +18,14 @@ const BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
     time: Duration,
-    looks: Looks,
+    looks: PollPhase,
     /// The start of the current window, and the delay since then.
     delay: Option<(Instant, Duration)>,
     backoff_end: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Looks {
+enum PollPhase {
     /// No polling: nothing has arrived since the last sleep.
     Rests,
     /// Something has arrived. The polling time starts with the next poll, after the input was
@@ -38,12 +38,12 @@ enum Looks {
 impl BusyPoll {
     /// Creates a policy that polls for `time` after each arrival. With zero it never polls.
     pub(crate) const fn new(time: Duration) -> Self {
-        Self { time, looks: Looks::Rests, delay: None, backoff_end: None }
+        Self { time, looks: PollPhase::Rests, delay: None, backoff_end: None }
     }
 
     /// Notes that an input has arrived from outside the driver.
     pub(crate) const fn note_arrival(&mut self) {
-        self.looks = Looks::Begins;
+        self.looks = PollPhase::Begins;
     }
 
     /// Notes that the thread has let others run from `begun` to `now`.
@@ -61,14 +61,14 @@ impl BusyPoll {
     /// mostly its end, so a `write_end` after the polling time makes polling useless.
     pub(crate) fn looks_again(&mut self, now: Instant, write_end: Option<Instant>) -> bool {
         let until = match self.looks {
-            Looks::Rests => return false,
-            Looks::Begins => now + self.time,
-            Looks::Until(until) => until,
+            PollPhase::Rests => return false,
+            PollPhase::Begins => now + self.time,
+            PollPhase::Until(until) => until,
         };
         let again = now < until
             && write_end.is_none_or(|end| end <= until)
             && self.backoff_end.is_none_or(|end| end <= now);
-        self.looks = if again { Looks::Until(until) } else { Looks::Rests };
+        self.looks = if again { PollPhase::Until(until) } else { PollPhase::Rests };
         again
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use super::Driver;
 use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
-use crate::command::{Bounds, View, lost_state, read_error};
+use crate::command::{CatalogView, StreamBounds, lost_state, read_error};
 
 /// The ends of a stream that has followers.
 #[derive(Debug)]
@@ -21,14 +21,14 @@ struct Published {
     name: Name,
     ends: watch::Sender<Ends>,
     /// It comes after `ends`, so that it wakes them when that channel is closed.
-    consumers: Consumers,
+    consumers: StreamFollowers,
 }
 
 /// The consumers of Kafka or the dispatchers that follow a stream. Each waits for all its partitions at once.
 #[derive(Default, Debug)]
-struct Consumers(Vec<Weak<Notify>>);
+struct StreamFollowers(Vec<Weak<Notify>>);
 
-impl Consumers {
+impl StreamFollowers {
     fn add(&mut self, consumer: &Weak<Notify>) {
         self.0.retain(|other| other.strong_count() > 0 && !other.ptr_eq(consumer));
         self.0.push(Weak::clone(consumer));
@@ -39,7 +39,7 @@ impl Consumers {
     }
 }
 
-impl Drop for Consumers {
+impl Drop for StreamFollowers {
     fn drop(&mut self) {
         self.wake();
     }
@@ -57,7 +57,7 @@ pub(super) struct CatalogWaiters {
     /// The ends of each stream that has followers, by its id and by what they see.
     bounds: BTreeMap<(u64, Isolation), Published>,
     /// The dispatchers of queues, by the ids of their streams. They also wait for steps of jobs, which move no end.
-    dispatchers: BTreeMap<u64, Consumers>,
+    dispatchers: BTreeMap<u64, StreamFollowers>,
     /// Whether this node led when they were last published.
     has_led: bool,
     pub(super) partitions: PartitionWaiters,
@@ -147,10 +147,10 @@ impl Driver<'_> {
         }
     }
 
-    pub(super) fn view(&self) -> Result<Box<View>, ApiError> {
+    pub(super) fn view(&self) -> Result<Box<CatalogView>, ApiError> {
         let catalog = self.replica.inspect(Catalog::clone).map_err(read_error)?;
         let plain = catalog.is_plain().then(|| self.replica.stream(&Name::default_stream()));
-        Ok(Box::new(View {
+        Ok(Box::new(CatalogView {
             catalog,
             log_ms: self.replica.log_ms(self.now()),
             retention: self.config.retention,
@@ -185,18 +185,18 @@ impl Driver<'_> {
         name: Name,
         isolation: Isolation,
         consumer: Option<&Weak<Notify>>,
-    ) -> Result<Option<Bounds>, ApiError> {
+    ) -> Result<Option<StreamBounds>, ApiError> {
         Ok(self.replica.ends_of(&name).map_err(read_error)?.map(|(stream_id, ends)| {
             let entry = self.catalog.bounds.entry((stream_id, isolation));
             let known = entry.or_insert_with(|| Published {
                 name,
                 ends: watch::Sender::new(ends),
-                consumers: Consumers::default(),
+                consumers: StreamFollowers::default(),
             });
             if let Some(consumer) = consumer {
                 known.consumers.add(consumer);
             }
-            Bounds { stream_id, ends, changes: known.ends.subscribe() }
+            StreamBounds { stream_id, ends, changes: known.ends.subscribe() }
         }))
     }
 }

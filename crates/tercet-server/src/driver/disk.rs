@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tercet_replica::Fatal;
 
 use super::Driver;
-use super::syncer::Synced;
+use super::syncer::SyncedWrite;
 
 /// How long lines for `values.log` wait before they are written. Lines that follow within this time
 /// go into the same write.
@@ -49,7 +49,7 @@ impl Driver<'_> {
     }
 
     /// Reports the end of a write to the replica. If it succeeded, what was written is durable.
-    fn end_flush(&mut self, Synced { completed, took }: Synced) -> Result<(), Fatal> {
+    fn end_flush(&mut self, SyncedWrite { completed, took }: SyncedWrite) -> Result<(), Fatal> {
         let now = self.now();
         self.replica.end_flush(now, completed)?;
         let Some(took) = took else {

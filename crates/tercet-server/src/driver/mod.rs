@@ -54,14 +54,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use self::busy_poll::BusyPoll;
 use self::catalog::CatalogWaiters;
-use self::peers::{Forwarded, PeerLink};
+use self::peers::{ForwardedSubmit, PeerLink};
 use self::reads::{BarrierWaiter, DECODERS, READERS, ReadJob};
 use self::stopwatch::Stopwatch;
 use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
 use self::worker::Worker;
 use crate::budget::{Budget, Reservation};
-use crate::command::{Answered, Command, Condition, Memory, Progress, read_error};
+use crate::command::{Answered, Condition, DriverCommand, NodeProgress, SubmitMemory, read_error};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
@@ -88,8 +88,8 @@ const LISTENS: (Duration, Duration) = (Duration::from_millis(400), Duration::fro
 /// restarted.
 #[derive(Debug)]
 pub(crate) struct DriverChannels {
-    pub(crate) commands: mpsc::UnboundedReceiver<Command>,
-    pub(crate) progress: watch::Sender<Progress>,
+    pub(crate) commands: mpsc::UnboundedReceiver<DriverCommand>,
+    pub(crate) progress: watch::Sender<NodeProgress>,
     /// It is separate from `progress`, which changes with every commit.
     pub(crate) condition: watch::Sender<Condition>,
     pub(crate) metrics: Arc<Metrics>,
@@ -110,7 +110,7 @@ pub(crate) struct DriverChannels {
 
 /// The reason for which the driver ended without an error.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum DriverEnd {
     /// The node was asked to stop.
     Stopped,
     /// The node lost its state while it was running, for this reason. The caller must open it again
@@ -137,10 +137,10 @@ pub(crate) enum DriverError {
     Inconsistent { data: String, what: Fatal },
 }
 
-enum Input {
+enum DriverInput {
     Peer(ReceivedMessage),
     Link(LinkEvent),
-    Client(Command),
+    Client(DriverCommand),
 }
 
 /// The receiver of the answer to a submit.
@@ -149,7 +149,7 @@ enum ReplyTo {
     /// A client of this node.
     Api(oneshot::Sender<Answered>),
     /// A client of its Kafka port.
-    Kafka { reply: oneshot::Sender<Result<Submitted, Failure>>, _memory: Option<Arc<Memory>> },
+    Kafka { reply: oneshot::Sender<Result<Submitted, Failure>>, _memory: Option<Arc<SubmitMemory>> },
     /// A peer that forwarded the submit. `id` is the peer's number for it.
     Peer { node: NodeId, id: u64, _taken: Reservation },
 }
@@ -191,7 +191,7 @@ struct Driver<'a> {
     /// The transfers that were forwarded and are not answered yet, by id, each with the leader.
     forwarded_transfers: BTreeMap<u64, (NodeId, oneshot::Sender<Result<u8, ApiError>>)>,
     /// The submits that were forwarded to peers and are not answered yet, by id.
-    forwarded: BTreeMap<u64, Forwarded>,
+    forwarded: BTreeMap<u64, ForwardedSubmit>,
     /// The submits that have arrived. They are appended together at the end of a turn.
     submits: Vec<(u64, Request)>,
     stopwatch: Stopwatch,
@@ -219,7 +219,7 @@ pub(crate) async fn run(
     lost: Option<String>,
     random: &mut dyn FnMut() -> u128,
     on_open: impl FnOnce(),
-) -> Result<Ended, DriverError> {
+) -> Result<DriverEnd, DriverError> {
     let data = || config.data.display().to_string();
     let mut disk = FileDisk::open(config.data.clone())
         .map_err(|source| DriverError::Disk { data: data(), source })?;
@@ -313,11 +313,11 @@ pub(crate) async fn run(
     match driver.serve(mailbox).await {
         Ok(()) => {
             driver.desk.lab.on_stop(driver.term());
-            Ok(Ended::Stopped)
+            Ok(DriverEnd::Stopped)
         }
-        Err(Fatal::StateLost(why)) => Ok(Ended::StateLost(why)),
-        Err(Fatal::Removed(why)) => Ok(Ended::Removed(why)),
-        Err(Fatal::Fenced(_)) => Ok(Ended::Fenced),
+        Err(Fatal::StateLost(why)) => Ok(DriverEnd::StateLost(why)),
+        Err(Fatal::Removed(why)) => Ok(DriverEnd::Removed(why)),
+        Err(Fatal::Fenced(_)) => Ok(DriverEnd::Fenced),
         Err(Fatal::Unsupported(what)) => {
             Err(DriverError::Open { data: data(), source: what.into() })
         }
@@ -399,10 +399,10 @@ impl Driver<'_> {
                 let mut is_arrival = true;
                 tokio::select! {
                     biased;
-                    Some(arrived) = mailbox.control.recv() => first = Some(Input::Peer(arrived)),
-                    Some(event) = mailbox.events.recv() => first = Some(Input::Link(event)),
-                    Some(arrived) = mailbox.bulk.recv() => first = Some(Input::Peer(arrived)),
-                    Some(command) = self.desk.commands.recv() => first = Some(Input::Client(command)),
+                    Some(arrived) = mailbox.control.recv() => first = Some(DriverInput::Peer(arrived)),
+                    Some(event) = mailbox.events.recv() => first = Some(DriverInput::Link(event)),
+                    Some(arrived) = mailbox.bulk.recv() => first = Some(DriverInput::Peer(arrived)),
+                    Some(command) = self.desk.commands.recv() => first = Some(DriverInput::Client(command)),
                     () = sync_ended.notified() => {}
                     () = job_ended.notified() => is_arrival = false,
                     () = read_ended.notified() => {}
@@ -438,12 +438,12 @@ impl Driver<'_> {
     }
 
     /// Handles the input that has ended the wait, and those that have arrived with it.
-    fn turn(&mut self, first: Option<Input>, mailbox: &mut Mailbox) -> Result<(), Fatal> {
+    fn turn(&mut self, first: Option<DriverInput>, mailbox: &mut Mailbox) -> Result<(), Fatal> {
         let begun = self.stopwatch.begin_turn();
         match first {
-            Some(Input::Peer(arrived)) => self.on_arrived(arrived)?,
-            Some(Input::Link(event)) => self.on_link(event)?,
-            Some(Input::Client(command)) => self.on_command(command)?,
+            Some(DriverInput::Peer(arrived)) => self.on_arrived(arrived)?,
+            Some(DriverInput::Link(event)) => self.on_link(event)?,
+            Some(DriverInput::Client(command)) => self.on_command(command)?,
             None => {}
         }
         for _ in 0..DRAIN_MAX {
@@ -563,35 +563,37 @@ impl Driver<'_> {
         self.submits.push((tag, request));
     }
 
-    fn on_command(&mut self, command: Command) -> Result<(), Fatal> {
+    fn on_command(&mut self, command: DriverCommand) -> Result<(), Fatal> {
         match command {
-            Command::Submit { request, handed_over, reply } => {
+            DriverCommand::Submit { request, handed_over, reply } => {
                 self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
                 self.enqueue(request, ReplyTo::Api(reply));
             }
-            Command::SubmitHere { request, memory, handed_over, reply } => {
+            DriverCommand::SubmitHere { request, memory, handed_over, reply } => {
                 self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
                 self.enqueue(request, ReplyTo::Kafka { reply, _memory: memory });
             }
-            Command::Forward { to, request, deadline, reply } => {
+            DriverCommand::Forward { to, request, deadline, reply } => {
                 self.forward(to, &request, deadline, reply);
             }
-            Command::Audit { client, text } => self.desk.reporter.audit(self.term(), &client, text),
-            Command::Barrier { reply } => self.read_barrier(BarrierWaiter::Barrier(reply))?,
-            Command::Read { range, linearizable: true, reply } => {
+            DriverCommand::Audit { client, text } => {
+                self.desk.reporter.audit(self.term(), &client, text);
+            }
+            DriverCommand::Barrier { reply } => self.read_barrier(BarrierWaiter::Barrier(reply))?,
+            DriverCommand::Read { range, linearizable: true, reply } => {
                 self.read_barrier(BarrierWaiter::Read(range, reply))?;
             }
-            Command::Read { range, linearizable: false, reply } => {
+            DriverCommand::Read { range, linearizable: false, reply } => {
                 self.read(range, reply);
             }
-            Command::ReadMany { ranges, bytes_max, reply } => {
+            DriverCommand::ReadMany { ranges, bytes_max, reply } => {
                 self.read_many(ranges, Some(bytes_max), reply);
             }
-            Command::View { linearizable: true, reply } => {
+            DriverCommand::View { linearizable: true, reply } => {
                 self.read_barrier(BarrierWaiter::View(reply))?;
             }
-            Command::View { linearizable: false, reply } => drop(reply.send(self.view())),
-            Command::Bounds { streams, reply } => {
+            DriverCommand::View { linearizable: false, reply } => drop(reply.send(self.view())),
+            DriverCommand::Bounds { streams, reply } => {
                 let _ = reply.send(
                     streams
                         .into_iter()
@@ -599,34 +601,34 @@ impl Driver<'_> {
                         .collect(),
                 );
             }
-            Command::Watch { streams, wake } => self.catalog.watch(streams, &wake),
-            Command::Partitions { query, reply } => self.find_partitions(query, reply)?,
-            Command::Topology { reply } => drop(reply.send(self.topology())),
-            Command::FirstSince { age, reply } => {
+            DriverCommand::Watch { streams, wake } => self.catalog.watch(streams, &wake),
+            DriverCommand::Partitions { query, reply } => self.find_partitions(query, reply)?,
+            DriverCommand::Topology { reply } => drop(reply.send(self.topology())),
+            DriverCommand::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
             }
-            Command::Entries { from, reply } => drop(reply.send(self.entries(from))),
-            Command::Suspect { index } => self.replica.suspect(index),
-            Command::Clean { request, reply } => drop(reply.send(self.clean(request)?)),
-            Command::Form { members, reply } => {
+            DriverCommand::Entries { from, reply } => drop(reply.send(self.entries(from))),
+            DriverCommand::Suspect { index } => self.replica.suspect(index),
+            DriverCommand::Clean { request, reply } => drop(reply.send(self.clean(request)?)),
+            DriverCommand::Form { members, reply } => {
                 drop(reply.send(self.replica.order_forming(members, self.now())?));
             }
-            Command::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
-            Command::Status { reply } => drop(reply.send(self.status())),
-            Command::Members { reply } => drop(reply.send(self.members())),
+            DriverCommand::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
+            DriverCommand::Status { reply } => drop(reply.send(self.status())),
+            DriverCommand::Members { reply } => drop(reply.send(self.members())),
             #[cfg(feature = "lab")]
-            Command::Look { events_from, reply } => {
+            DriverCommand::Look { events_from, reply } => {
                 let (status, members) = (self.status(), self.members().members);
                 let _ = reply.send(self.desk.lab.look(events_from, &self.replica, status, members));
             }
             #[cfg(feature = "lab")]
-            Command::Interfere { action, reply } => {
+            DriverCommand::Interfere { action, reply } => {
                 let (now, lab) = (self.now(), &mut self.desk.lab);
                 let done = lab.interfere(action, now, self.config, &mut self.replica, &self.links);
                 self.diagnosis_due = None;
                 let _ = reply.send(done?);
             }
-            Command::Transfer { client, to, reply } => self.transfer(&client, to, reply)?,
+            DriverCommand::Transfer { client, to, reply } => self.transfer(&client, to, reply)?,
         }
         Ok(())
     }

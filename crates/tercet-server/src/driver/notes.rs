@@ -6,7 +6,7 @@ use tercet_replica::Level;
 
 use super::Driver;
 use super::view::role_name;
-use crate::command::Progress;
+use crate::command::NodeProgress;
 
 /// The most entries that are read at once for a report.
 const ENTRIES_MAX: usize = 128;
@@ -51,7 +51,7 @@ impl Driver<'_> {
         }
         let next = {
             let raft = self.replica.raft();
-            Progress {
+            NodeProgress {
                 first_seq: self.replica.first_seq(),
                 next_seq: self.replica.next_seq(),
                 term: raft.map_or(0, |raft| raft.term().0),

@@ -20,9 +20,9 @@ use crate::command::{
 #[derive(Default, Debug)]
 pub(super) struct PartitionWaiters {
     /// Each question has the index that the catalog must reach. It rises from front to back.
-    waiting: VecDeque<(u64, Question)>,
+    waiting: VecDeque<(u64, PartitionsQuestion)>,
     /// These take turns, one topic at a time, so that a long question delays no short one.
-    ready: VecDeque<Question>,
+    ready: VecDeque<PartitionsQuestion>,
 }
 
 impl PartitionWaiters {
@@ -32,7 +32,7 @@ impl PartitionWaiters {
 }
 
 #[derive(Debug)]
-struct Question {
+struct PartitionsQuestion {
     topics: std::vec::IntoIter<TopicQuery>,
     isolation: Isolation,
     wake: Weak<Notify>,
@@ -59,7 +59,8 @@ impl Driver<'_> {
     pub(super) fn await_commit_index(&mut self, query: PartitionsQuery, reply: PartitionsReply) {
         let commit = self.replica.raft().map_or(0, |raft| raft.commit().0);
         let (topics, isolation) = (query.topics.into_iter(), query.isolation);
-        let question = Question { topics, isolation, wake: query.wake, found: Vec::new(), reply };
+        let question =
+            PartitionsQuestion { topics, isolation, wake: query.wake, found: Vec::new(), reply };
         self.catalog.partitions.waiting.push_back((commit, question));
     }
 
@@ -94,7 +95,7 @@ impl Driver<'_> {
     fn topic_bounds(
         &mut self,
         (topic, numbers): TopicQuery,
-        Question { isolation, wake, .. }: &Question,
+        PartitionsQuestion { isolation, wake, .. }: &PartitionsQuestion,
     ) -> Result<Option<TopicBounds>, ApiError> {
         let found = self.replica.inspect(|catalog| match topic? {
             TopicKey::Name(name) => Some(name),

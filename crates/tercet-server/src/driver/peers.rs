@@ -12,9 +12,9 @@ use super::{Driver, ReplyTo};
 use crate::command::Answered;
 use crate::command::forward::{self, ForwardReply};
 use crate::config::KafkaAddresses;
-use crate::peer::frame::{Frame, Kind};
-use crate::peer::hello::{Caller, Channel};
-use crate::peer::link::{Body, LinkEvent, ReceivedMessage};
+use crate::peer::frame::{Frame, FrameKind};
+use crate::peer::hello::{CallingPeer, Channel};
+use crate::peer::link::{LinkEvent, MessageBody, ReceivedMessage};
 
 /// How long a reason for refusing connections is not logged again.
 const REFUSAL_EVERY: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl PeerLink {
 
 /// A submit that was forwarded to a peer and is not answered yet.
 #[derive(Debug)]
-pub(super) struct Forwarded {
+pub(super) struct ForwardedSubmit {
     pub(super) to: NodeId,
     pub(super) reply: oneshot::Sender<Answered>,
 }
@@ -57,15 +57,15 @@ impl Driver<'_> {
     pub(super) fn on_arrived(&mut self, arrived: ReceivedMessage) -> Result<(), Fatal> {
         let from = arrived.from.node;
         match arrived.body {
-            Body::Replica(message, free_space) => {
+            MessageBody::Replica(message, free_space) => {
                 self.replica.note_peer_space(from, free_space);
                 self.desk.lab.on_message(from, &message);
                 self.desk.reporter.message(from, &message);
                 let now = self.now();
                 self.replica.receive(now, from, &arrived.from.home, message)
             }
-            Body::Forward(frame) => self.on_forward(from, frame),
-            Body::Ended => self.on_link_lost(from),
+            MessageBody::Forward(frame) => self.on_forward(from, frame),
+            MessageBody::Ended => self.on_link_lost(from),
         }
     }
 
@@ -80,13 +80,13 @@ impl Driver<'_> {
         self.diagnosis_due = None;
     }
 
-    fn on_call(&mut self, Caller { remote, introduction }: Caller) -> Result<(), Fatal> {
+    fn on_call(&mut self, CallingPeer { remote, introduction }: CallingPeer) -> Result<(), Fatal> {
         self.replica.on_call((remote.node, remote.incarnation, &remote.home), &introduction)
     }
 
     fn on_forward(&mut self, from: NodeId, frame: Frame) -> Result<(), Fatal> {
         match frame.kind {
-            Kind::Forward => {
+            FrameKind::Forward => {
                 let (id, request) = forward::decode_submit(frame.message);
                 if let Err(error) =
                     request.and_then(|request| self.take_forwarded(from, id, request))
@@ -94,16 +94,20 @@ impl Driver<'_> {
                     self.answer_forwarded(from, id, &Err(error));
                 }
             }
-            Kind::ForwardReply => {
+            FrameKind::ForwardReply => {
                 let ForwardReply { id, result } = forward::decode_reply(frame.message);
                 if let Some(forwarded) = self.forwarded.remove(&id) {
                     let _ = forwarded.reply.send(result.into());
                 }
             }
-            Kind::Transfer | Kind::TransferReply => {
-                return self.on_transfer(from, frame.kind == Kind::TransferReply, frame.message);
+            FrameKind::Transfer | FrameKind::TransferReply => {
+                return self.on_transfer(
+                    from,
+                    frame.kind == FrameKind::TransferReply,
+                    frame.message,
+                );
             }
-            Kind::Hello | Kind::HelloReply | Kind::Form | Kind::Raft => {
+            FrameKind::Hello | FrameKind::HelloReply | FrameKind::Form | FrameKind::Raft => {
                 unreachable!("the link hands on only forwarded requests and their answers")
             }
         }
@@ -145,8 +149,8 @@ impl Driver<'_> {
         }
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
         let is_cut = self.desk.lab.is_cut(peer);
-        if !is_cut && self.links.send_frame(peer, Kind::Forward, &message) {
-            self.forwarded.insert(id, Forwarded { to: peer, reply });
+        if !is_cut && self.links.send_frame(peer, FrameKind::Forward, &message) {
+            self.forwarded.insert(id, ForwardedSubmit { to: peer, reply });
         } else {
             let why = format!("the leader is node {to}, which this node cannot reach");
             let error = ApiError::new(Reason::NoLeader, why).with_leader(self.leader_address());
@@ -160,7 +164,7 @@ impl Driver<'_> {
         id: u64,
         result: &Result<Submitted, ApiError>,
     ) {
-        self.links.send_frame(to, Kind::ForwardReply, &forward::encode_reply(id, result));
+        self.links.send_frame(to, FrameKind::ForwardReply, &forward::encode_reply(id, result));
     }
 
     /// Fails all unanswered submits that were forwarded to this peer, so that their callers retry.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::v1;
 use tercet_replica::{
-    Catalog, Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, Table,
+    Catalog, Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, TableKind,
     TransactionRefusal,
 };
 use tercet_text::show_size;
@@ -42,17 +42,17 @@ pub(super) struct RoomRefusals {
 /// Says how full a table is, who fills it, and what frees it.
 fn describe(Room { table, used, limit, largest }: &Room) -> String {
     let remedy = match table {
-        Table::Streams => "delete those that are not needed (tercet stream delete)",
-        Table::Offsets => {
+        TableKind::Streams => "delete those that are not needed (tercet stream delete)",
+        TableKind::Offsets => {
             "delete those of consumers that are gone (tercet groups, then tercet consumer prune --idle 7d --name-prefix TEXT)"
         }
-        Table::Producers => {
+        TableKind::Producers => {
             "keep Kafka producers open instead of making new ones; idle ones go within ten minutes"
         }
-        Table::Jobs => {
+        TableKind::Jobs => {
             "let workers finish the jobs that they hold or have released (tercet queues)"
         }
-        Table::Transactions => {
+        TableKind::Transactions => {
             "give each instance of a program the same transactional.id at each start; idle ones go within ten minutes"
         }
     };
@@ -219,10 +219,10 @@ impl Driver<'_> {
         }
         let SubmitError::Stream(StreamError { why, .. }) = error else { return };
         let table = [
-            (StreamRefusal::TooManyStreams, Table::Streams),
-            (StreamRefusal::TooManyPositions, Table::Offsets),
-            (StreamRefusal::TooManyProducers, Table::Producers),
-            (TransactionRefusal::TooMany.into(), Table::Transactions),
+            (StreamRefusal::TooManyStreams, TableKind::Streams),
+            (StreamRefusal::TooManyPositions, TableKind::Offsets),
+            (StreamRefusal::TooManyProducers, TableKind::Producers),
+            (TransactionRefusal::TooMany.into(), TableKind::Transactions),
         ];
         let Some((_, table)) = table.into_iter().find(|(refusal, _)| refusal == why) else {
             return;
@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn the_sentence_names_the_cause_and_a_remedy_that_works() {
         let largest = |bytes| Some(("shop".parse().unwrap(), bytes));
-        let room = Room { table: Table::Offsets, used: 900, limit: 1000, largest: largest(451) };
+        let room =
+            Room { table: TableKind::Offsets, used: 900, limit: 1000, largest: largest(451) };
         let text = describe(&room);
         assert!(
             text.contains("90 % used, most of it by the client shop") && text.contains("prune")

@@ -18,9 +18,9 @@ const LOST_STREAMS_MAX: usize = 10;
 
 /// The index that is waited at, and for how long.
 #[derive(Debug, Default)]
-struct Wait(Option<(u64, Duration)>);
+struct Stall(Option<(u64, Duration)>);
 
-impl Wait {
+impl Stall {
     fn note(&mut self, index: Option<u64>, elapsed: Duration) {
         let same = self.0.filter(|(old, _)| Some(*old) == index);
         self.0 =
@@ -37,8 +37,8 @@ impl Wait {
 pub(super) struct Stalls {
     /// A corrupt entry of which no member has an intact copy.
     pub(super) unrepairable: Option<Index>,
-    commit: Wait,
-    reads: Wait,
+    commit: Stall,
+    reads: Stall,
     noted_at: Option<Instant>,
 }
 
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_a_long_wait_at_one_index_is_a_stall() {
-        let mut wait = Wait::default();
+        let mut wait = Stall::default();
         let steps = [
             (Some(1), None),
             (Some(2), None),

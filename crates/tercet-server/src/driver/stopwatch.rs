@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::metrics::{Metrics, Stage};
+use crate::metrics::{Metrics, SubmitStage};
 
 /// The submits whose stages are being measured.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Stopwatch {
     pub(crate) fn taken(&mut self, metrics: &Metrics) {
         if let Some((tag, arrived)) = self.queued.take() {
             let now = Instant::now();
-            metrics.observe_stage(Stage::Queue, now.saturating_duration_since(arrived));
+            metrics.observe_stage(SubmitStage::Queue, now.saturating_duration_since(arrived));
             self.taken = Some((tag, now));
         }
     }
@@ -46,7 +46,7 @@ impl Stopwatch {
     pub(crate) fn sent(&mut self, metrics: &Metrics) {
         if let Some((tag, since)) = self.taken.take() {
             let now = Instant::now();
-            metrics.observe_stage(Stage::Append, now.saturating_duration_since(since));
+            metrics.observe_stage(SubmitStage::Append, now.saturating_duration_since(since));
             self.sent.push_back((tag, now));
         }
     }
@@ -61,8 +61,8 @@ impl Stopwatch {
         let at = self.sent.iter().position(|(sent, _)| *sent == tag)?;
         let (_, since) = self.sent.remove(at)?;
         let now = Instant::now();
-        metrics.observe_stage(Stage::Quorum, self.turn.saturating_duration_since(since));
-        metrics.observe_stage(Stage::Apply, now.saturating_duration_since(self.turn));
+        metrics.observe_stage(SubmitStage::Quorum, self.turn.saturating_duration_since(since));
+        metrics.observe_stage(SubmitStage::Apply, now.saturating_duration_since(self.turn));
         Some(now)
     }
 }

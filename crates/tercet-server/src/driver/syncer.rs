@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tercet_wal::{CompletedWrite, FileDisk, PendingWrite, RealFile};
+use tercet_wal::{CompletedWrite, FileDisk, PlannedWrite, RealFile};
 use tokio::sync::Notify;
 
 use super::worker::Worker;
 
 /// The result of a write and its sync.
 #[derive(Debug)]
-pub(crate) struct Synced {
+pub(crate) struct SyncedWrite {
     pub(crate) completed: CompletedWrite<RealFile>,
     /// The time that both took. `None` if the write only made or deleted files.
     pub(crate) took: Option<Duration>,
@@ -20,7 +20,7 @@ pub(crate) struct Synced {
 /// The worker thread and the write that it is running.
 #[derive(Debug)]
 pub(crate) struct Syncer {
-    thread: Worker<(PendingWrite<RealFile>, Instant, Duration), Synced>,
+    thread: Worker<(PlannedWrite<RealFile>, Instant, Duration), SyncedWrite>,
     /// When the running write was begun.
     begun: Option<Instant>,
     /// The time that the last frame took.
@@ -33,12 +33,12 @@ impl Syncer {
     /// # Errors
     /// Fails if the system cannot start a thread.
     pub(crate) fn start(mut disk: FileDisk) -> io::Result<Self> {
-        let sync = move |(pending, begun, delay): (PendingWrite<RealFile>, Instant, Duration)| {
+        let sync = move |(pending, begun, delay): (PlannedWrite<RealFile>, Instant, Duration)| {
             let is_frame = pending.is_frame();
             let unsynced = pending.write(&mut disk);
             std::thread::sleep(delay);
             let completed = unsynced.sync();
-            Synced { completed, took: is_frame.then(|| begun.elapsed()) }
+            SyncedWrite { completed, took: is_frame.then(|| begun.elapsed()) }
         };
         Ok(Self {
             thread: Worker::start("tercet-sync", sync)?,
@@ -63,7 +63,7 @@ impl Syncer {
     /// Begins a write. No other one may be running. The lab adds `delay` to its sync.
     pub(crate) fn begin(
         &mut self,
-        pending: PendingWrite<RealFile>,
+        pending: PlannedWrite<RealFile>,
         begun: Instant,
         delay: Duration,
     ) {
@@ -78,14 +78,14 @@ impl Syncer {
     }
 
     /// Returns the running write if it has ended.
-    pub(crate) fn take(&mut self) -> Option<Synced> {
+    pub(crate) fn take(&mut self) -> Option<SyncedWrite> {
         self.thread
             .take()
             .inspect(|it| (self.begun, self.latest) = (None, it.took.unwrap_or(self.latest)))
     }
 
     /// Blocks until the running write has ended, if there is one.
-    pub(crate) fn wait(&mut self) -> Option<Synced> {
+    pub(crate) fn wait(&mut self) -> Option<SyncedWrite> {
         self.begun.take().map(|_| self.thread.wait())
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::command::forward::{unreadable, unreadable_answer};
-use crate::peer::frame::Kind;
+use crate::peer::frame::FrameKind;
 
 /// The receiver of the result of a transfer.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Driver<'_> {
         if let Some(leader) = leader.filter(|_| to != Some(0)) {
             let (id, client) = (self.tag(), client.to_string());
             let request = WireTransfer { id, leader: to.map_or(0, u32::from), client, error: None };
-            if self.links.send_frame(leader, Kind::Transfer, &request) {
+            if self.links.send_frame(leader, FrameKind::Transfer, &request) {
                 self.forwarded_transfers.retain(|_, (_, reply)| !reply.is_closed());
                 self.forwarded_transfers.insert(id, (leader, reply));
                 return Ok(());
@@ -91,7 +91,7 @@ impl Driver<'_> {
                     client: String::new(),
                     error: result.as_ref().err().map(to_detail),
                 };
-                self.links.send_frame(node, Kind::TransferReply, &answer);
+                self.links.send_frame(node, FrameKind::TransferReply, &answer);
             }
         }
     }

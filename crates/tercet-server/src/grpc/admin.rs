@@ -11,9 +11,9 @@ use tercet_client::{ApiError, Outcome, v1};
 use tercet_replica::{CommittedEntries, ReadError};
 use tercet_wal::{RealFile, StoredEntries};
 
-use super::calls::{Call, Reply, answer, answers, method};
+use super::calls::{CallResult, GrpcCall, answer, answers, method};
 use super::status;
-use crate::command::{Command, EntriesPage, lost_state, read_error, stopping};
+use crate::command::{DriverCommand, EntriesPage, lost_state, read_error, stopping};
 use crate::service::{Context, NodeHandle};
 
 /// How long a node may take for a barrier or a page, after the first ones.
@@ -29,12 +29,12 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Storage/Clean", method(context, clean))
 }
 
-async fn form(mut call: Call) -> Reply {
+async fn form(mut call: GrpcCall) -> CallResult {
     let request: v1::FormRequest = call.request().await?;
     answer(call.context.node.form(&request.members, call.deadline()).await?)
 }
 
-async fn read_entries(mut call: Call) -> Reply {
+async fn read_entries(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadEntriesRequest = call.request().await?;
     let (deadline, node) = (call.deadline(), call.context.node);
     if request.report_stored {
@@ -44,22 +44,22 @@ async fn read_entries(mut call: Call) -> Reply {
     answers(read(&node, request, deadline).await?.map(|page| page.map_err(status)))
 }
 
-async fn upgrade(mut call: Call) -> Reply {
+async fn upgrade(mut call: GrpcCall) -> CallResult {
     let _: v1::UpgradeRequest = call.request().await?;
     answer(call.context.node.upgrade(call.deadline()).await?)
 }
 
-async fn clean(mut call: Call) -> Reply {
+async fn clean(mut call: GrpcCall) -> CallResult {
     let request: v1::CleanRequest = call.request().await?;
     let (deadline, node) = (call.deadline(), &call.context.node);
     if request.index == 0 {
         // A deposed leader could name an index from before the last deletion.
         node.operate("clean the log".to_owned(), node.view(true, deadline)).await?;
     }
-    answer(node.ask(deadline, |reply| Command::Clean { request, reply }).await??)
+    answer(node.ask(deadline, |reply| DriverCommand::Clean { request, reply }).await??)
 }
 
-struct Reader {
+struct LogReader {
     node: NodeHandle,
     next: u64,
     /// The index at which the round ends; `None` between two rounds.
@@ -76,7 +76,7 @@ async fn read(
 ) -> Result<impl Stream<Item = Result<v1::ReadEntriesResponse, ApiError>> + use<>, ApiError> {
     let pause = request.follow_ms.map(|ms| Duration::from_millis(ms).clamp(PAUSE.0, PAUSE.1));
     let (handle, next) = (node.clone().in_this_generation(), request.from_index.max(1));
-    let mut reader = Reader { node: handle, next, end: None, pause };
+    let mut reader = LogReader { node: handle, next, end: None, pause };
     let first = node.operate(format!("back up from entry {next}"), reader.page(deadline)).await?;
     let rest = stream::try_unfold(reader, async |mut reader| {
         Ok(reader.next().await.transpose()?.map(|page| (page, reader)))
@@ -84,7 +84,7 @@ async fn read(
     Ok(stream::iter([Ok(first)]).chain(rest))
 }
 
-impl Reader {
+impl LogReader {
     async fn next(&mut self) -> Option<Result<v1::ReadEntriesResponse, ApiError>> {
         let ended = self.node.until(NodeHandle::check_reader);
         let pause = if self.end.is_none() { Some(self.pause?) } else { None };
@@ -108,7 +108,7 @@ impl Reader {
             node.read_barrier(deadline).await?;
         }
         let EntriesPage { history, found } =
-            node.ask(deadline, |reply| Command::Entries { from, reply }).await??;
+            node.ask(deadline, |reply| DriverCommand::Entries { from, reply }).await??;
         let CommittedEntries { head, entries, applied } = found;
         // A head that cleaning has stored during the round relies on copies that came after its beginning.
         self.end.take_if(|end| head.is_some() && *end < applied);
@@ -148,7 +148,7 @@ async fn load(
     read.await.map_err(stopped)?.map_err(|error| {
         if let ReadError::Damaged { index } = error {
             // A node that stops repairs nothing.
-            let _ = node.commands.send(Command::Suspect { index });
+            let _ = node.commands.send(DriverCommand::Suspect { index });
         }
         read_error(error)
     })

@@ -26,7 +26,7 @@ use super::{BoxStream, status, timeout_of};
 use crate::budget::{Reservation, SMALL_BYTES};
 use crate::command::Reserved;
 use crate::config::Limits;
-use crate::net::connection::{Connection, PeerWait};
+use crate::net::connection::{ClientConnection, PeerWait};
 use crate::net::response::holding;
 use crate::service::Context;
 use crate::service::intake::too_large;
@@ -45,49 +45,49 @@ pub(super) type Weigh = fn(&Limits, &[u8]) -> Result<usize, ApiError>;
 pub(super) const FLAT: Weigh = |_, message| Ok(message.len());
 
 /// The result of a handler.
-pub(super) type Reply = Result<Response, Failure>;
+pub(super) type CallResult = Result<Response, CallFailure>;
 
 /// The status with which a call fails. `?` makes it of an [`ApiError`], too.
 #[derive(Debug)]
-pub(super) struct Failure(Status);
+pub(super) struct CallFailure(Status);
 
-impl From<Status> for Failure {
+impl From<Status> for CallFailure {
     fn from(status: Status) -> Self {
         Self(status)
     }
 }
 
-impl From<ApiError> for Failure {
+impl From<ApiError> for CallFailure {
     fn from(error: ApiError) -> Self {
         Self(status(error))
     }
 }
 
 /// Returns the route of a method.
-pub(super) fn method<F>(shared: &Context, handle: fn(Call) -> F) -> MethodRouter
+pub(super) fn method<F>(shared: &Context, handle: fn(GrpcCall) -> F) -> MethodRouter
 where
-    F: Future<Output = Reply> + Send + 'static,
+    F: Future<Output = CallResult> + Send + 'static,
 {
     let shared = Arc::new(shared.clone());
     post(move |request: axum::extract::Request| async move {
-        let reply = async { handle(Call::new(&shared, request)?).await };
-        reply.await.unwrap_or_else(|Failure(status)| status.into_http())
+        let reply = async { handle(GrpcCall::new(&shared, request)?).await };
+        reply.await.unwrap_or_else(|CallFailure(status)| status.into_http())
     })
 }
 
 /// A call, with its requests as far as they are not read yet.
-pub(super) struct Call {
+pub(super) struct GrpcCall {
     pub(super) context: Context,
     pub(super) metadata: HeaderMap,
     pub(super) timeout: Option<Duration>,
     body: BodyDataStream,
     /// Set if the call takes many requests, and must itself mark when it waits for the client.
-    connection: Option<Arc<Connection>>,
+    connection: Option<Arc<ClientConnection>>,
     /// The bytes that have arrived, and belong to no message yet.
     piece: Bytes,
 }
 
-impl Call {
+impl GrpcCall {
     fn new(shared: &Context, request: axum::extract::Request) -> Result<Self, Status> {
         let (head, body) = request.into_parts();
         if head.headers.get("grpc-encoding").is_some_and(|name| name != "identity") {
@@ -204,20 +204,22 @@ impl Call {
 }
 
 /// Returns the response with one answer.
-pub(super) fn answer<A: Message + 'static>(answer: A) -> Reply {
+pub(super) fn answer<A: Message + 'static>(answer: A) -> CallResult {
     answers(stream::iter([Ok(answer)]))
 }
 
 /// Returns the response with a list or a description.
-pub(super) fn description<A: Message + 'static>(Reserved(message, taken): Reserved<A>) -> Reply {
+pub(super) fn description<A: Message + 'static>(
+    Reserved(message, taken): Reserved<A>,
+) -> CallResult {
     Ok(holding(answer(message)?, taken))
 }
 
 /// Returns the response with these answers, up to the first error.
-pub(super) fn answers<A: Answer + 'static>(
+pub(super) fn answers<A: ResponseMessage + 'static>(
     answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
-) -> Reply {
-    let mut response = Response::new(Body::new(Output::Answers(Box::pin(answers))));
+) -> CallResult {
+    let mut response = Response::new(Body::new(ResponsePart::Answers(Box::pin(answers))));
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     Ok(response)
@@ -227,18 +229,18 @@ pub(super) fn answers<A: Answer + 'static>(
 pub(super) fn pages(
     first: Option<Vec<u8>>,
     rest: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
-) -> Reply {
+) -> CallResult {
     let all = stream::iter(first.map(|first| Ok(first.into()))).chain(rest);
     answers(all.map(|page| page.map(Framed).map_err(status)))
 }
 
 /// A message of a response.
-pub(super) trait Answer {
+pub(super) trait ResponseMessage {
     /// Adds the message to a frame, or returns it as a frame of its own.
     fn add_to(self, frame: &mut Vec<u8>) -> Option<Bytes>;
 }
 
-impl<A: Message> Answer for A {
+impl<A: Message> ResponseMessage for A {
     fn add_to(self, frame: &mut Vec<u8>) -> Option<Bytes> {
         encode(&self, frame);
         None
@@ -248,7 +250,7 @@ impl<A: Message> Answer for A {
 /// The result of [`framed`]. Many responses can send it without a copy.
 struct Framed(Bytes);
 
-impl Answer for Framed {
+impl ResponseMessage for Framed {
     fn add_to(self, _: &mut Vec<u8>) -> Option<Bytes> {
         Some(self.0)
     }
@@ -262,13 +264,13 @@ pub(super) fn framed(message: &impl Message) -> Vec<u8> {
 }
 
 /// The part of a response that comes next.
-enum Output<A> {
+enum ResponsePart<A> {
     Answers(BoxStream<A>),
     Trailers(Status),
     End,
 }
 
-impl<A: Answer> hyper::body::Body for Output<A> {
+impl<A: ResponseMessage> hyper::body::Body for ResponsePart<A> {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -327,18 +329,19 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::Progress;
+    use crate::command::NodeProgress;
     use crate::service::NodeHandle;
 
     /// Returns the requests in a body that arrives in pieces of this size.
     #[tokio::main(flavor = "current_thread")]
     async fn requests_in(body: &[u8], size: usize) -> Vec<Result<Vec<u8>, ApiError>> {
-        let (commands, progress) = (mpsc::unbounded_channel(), watch::channel(Progress::default()));
+        let (commands, progress) =
+            (mpsc::unbounded_channel(), watch::channel(NodeProgress::default()));
         let context =
             Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default());
         let pieces: Vec<_> = body.chunks(size).map(|it| Ok::<_, Infallible>(it.to_vec())).collect();
         let request = axum::extract::Request::new(Body::from_stream(stream::iter(pieces)));
-        let requests = Call::new(&context, request).unwrap().requests(FLAT);
+        let requests = GrpcCall::new(&context, request).unwrap().requests(FLAT);
         requests.map(|it| it.map(|it| it.0).map_err(|error| from_status(&error))).collect().await
     }
 
@@ -355,20 +358,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_may_be_idle_between_messages_but_not_within_one() {
-        let (commands, progress) = (mpsc::unbounded_channel(), watch::channel(Progress::default()));
+        let (commands, progress) =
+            (mpsc::unbounded_channel(), watch::channel(NodeProgress::default()));
         let context =
             Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default());
         for (sent, stalls) in
             [(&[0, 0, 0, 0, 0][..], false), (&[0, 0], true), (&[0, 0, 0, 0, 2, 8], true)]
         {
-            let connection =
-                Connection::new(context.node.budget.clone(), context.node.budget.clone(), None);
+            let connection = ClientConnection::new(
+                context.node.budget.clone(),
+                context.node.budget.clone(),
+                None,
+            );
             // A connection that has never moved counts as stalled.
             drop(PeerWait::new(&connection));
             let pieces = stream::iter([Ok::<_, Infallible>(sent)]).chain(stream::pending());
             let mut request = axum::extract::Request::new(Body::from_stream(pieces));
             request.extensions_mut().insert(Arc::clone(&connection));
-            let mut requests = Call::new(&context, request).unwrap().requests::<Vec<u8>>(FLAT);
+            let mut requests = GrpcCall::new(&context, request).unwrap().requests::<Vec<u8>>(FLAT);
             while futures_util::FutureExt::now_or_never(requests.next()).is_some() {}
             let stalled = connection.stalled(Duration::ZERO);
             let patience = Duration::from_millis(if stalls { 60_000 } else { 20 });

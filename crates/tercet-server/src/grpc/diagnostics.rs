@@ -4,11 +4,11 @@ use axum::Router;
 use tercet_client::v1;
 use tercet_replica::Name;
 
-use super::calls::{Call, Reply, description, method};
+use super::calls::{CallResult, GrpcCall, description, method};
 use super::streams::record_message;
 use crate::command::Reserved;
 use crate::service::Context;
-use crate::service::search::Step;
+use crate::service::search::StepResult;
 
 pub(super) fn routes(context: &Context) -> Router {
     Router::new()
@@ -16,10 +16,10 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Diagnostics/ListClients", method(context, list_clients))
 }
 
-async fn search(mut call: Call) -> Reply {
+async fn search(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     let Reserved(step, taken) = call.context.search(request, call.deadline()).await?;
-    let Step { matches, cursor, searched, total, held_back } = step;
+    let StepResult { matches, cursor, searched, total, held_back } = step;
     let message = |(stream, record): (Name, _)| v1::SearchMatch {
         partition: stream.split().1,
         stream: stream.to_string(),
@@ -31,7 +31,7 @@ async fn search(mut call: Call) -> Reply {
     description(Reserved(response, taken))
 }
 
-async fn list_clients(mut call: Call) -> Reply {
+async fn list_clients(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     description(call.context.clients(request, call.deadline()).await?)
 }

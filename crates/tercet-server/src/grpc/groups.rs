@@ -3,7 +3,7 @@
 use axum::Router;
 use tercet_client::v1;
 
-use super::calls::{Call, Reply, answer, description, method};
+use super::calls::{CallResult, GrpcCall, answer, description, method};
 use crate::command::Listing;
 use crate::command::steps::{group_name, name_of};
 use crate::service::Context;
@@ -18,28 +18,28 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Groups/CountPartitions", method(context, count_partitions))
 }
 
-async fn list(mut call: Call) -> Reply {
+async fn list(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     description(call.context.groups(request, Listing::default(), call.deadline()).await?)
 }
 
-async fn describe(mut call: Call) -> Reply {
+async fn describe(mut call: GrpcCall) -> CallResult {
     let request: v1::GetGroupRequest = call.request().await?;
     let (name, linearizable) = (group_name(&request.group)?, is_linearizable(request.consistency)?);
     description(call.context.group(name, linearizable, call.deadline()).await?)
 }
 
-async fn reset(mut call: Call) -> Reply {
+async fn reset(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     answer(call.context.reset_group(request, call.deadline()).await?)
 }
 
-async fn delete(mut call: Call) -> Reply {
+async fn delete(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     answer(call.context.delete_group(request, call.deadline()).await?)
 }
 
-async fn count_partitions(mut call: Call) -> Reply {
+async fn count_partitions(mut call: GrpcCall) -> CallResult {
     let request: v1::CountPartitionsRequest = call.request().await?;
     let ids = call.context.partition_ids(name_of("topic", &request.topic)?, false, call.deadline());
     let partitions = ids.await?.len().try_into().expect("a topic has few partitions");

@@ -3,7 +3,7 @@
 use axum::Router;
 use tercet_client::{ApiError, Reason, count_fields, v1};
 
-use super::calls::{Call, Reply, answer, method};
+use super::calls::{CallResult, GrpcCall, answer, method};
 use crate::service::Context;
 use crate::service::imports::{ITEMS_MAX, memory_of_batches};
 
@@ -25,24 +25,24 @@ fn weigh(message: &[u8], list: u32) -> Result<usize, ApiError> {
     Ok(memory_of_batches(message.len(), count))
 }
 
-async fn prepare(mut call: Call) -> Reply {
+async fn prepare(mut call: GrpcCall) -> CallResult {
     let (request, _taken) = call.reserved(|_, message| weigh(message, 4)).await?;
     answer(call.context.prepare_import(request, call.deadline()).await?)
 }
 
-async fn batches(mut call: Call) -> Reply {
+async fn batches(mut call: GrpcCall) -> CallResult {
     let (request, taken) = call.reserved(|_, message| weigh(message, 1)).await?;
     let results = call.context.import_batches(request, taken, call.deadline()).await?;
     answer(v1::ImportBatchesResponse { results })
 }
 
-async fn offsets(mut call: Call) -> Reply {
+async fn offsets(mut call: GrpcCall) -> CallResult {
     let (request, _taken) = call.reserved(|_, message| weigh(message, 2)).await?;
     call.context.import_offsets(request, call.deadline()).await?;
     answer(v1::ImportOffsetsResponse {})
 }
 
-async fn finish(mut call: Call) -> Reply {
+async fn finish(mut call: GrpcCall) -> CallResult {
     // Each byte may become a number of eight.
     let (request, _taken) = call.reserved(|_, message| Ok(8 * message.len())).await?;
     call.context.finish_import(request, call.deadline()).await?;

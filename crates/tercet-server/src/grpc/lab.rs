@@ -8,8 +8,8 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::status;
-use crate::command::Command;
-use crate::lab::{Action, LabAccess, TIMEOUT, TOKEN};
+use crate::command::DriverCommand;
+use crate::lab::{LabAccess, LabAction, TIMEOUT, TOKEN};
 use crate::service::{Context, NodeHandle};
 
 /// Adds the service if the node runs with `--lab`.
@@ -45,7 +45,7 @@ impl v1::lab_server::Lab for LabService {
     ) -> Result<Response<v1::LookResponse>, Status> {
         let (node, v1::LookRequest { events_from }) = self.check(request)?;
         let deadline = Instant::now() + TIMEOUT;
-        let look = node.ask(deadline, |reply| Command::Look { events_from, reply }).await;
+        let look = node.ask(deadline, |reply| DriverCommand::Look { events_from, reply }).await;
         look.and_then(|answer| answer).map(Response::new).map_err(status)
     }
 
@@ -54,7 +54,7 @@ impl v1::lab_server::Lab for LabService {
         request: Request<v1::InterfereRequest>,
     ) -> Result<Response<v1::InterfereResponse>, Status> {
         let (node, asked) = self.check(request)?;
-        let action = Action::of(asked).map_err(status)?;
+        let action = LabAction::of(asked).map_err(status)?;
         node.interfere(action).await.map_err(status)?;
         Ok(Response::new(v1::InterfereResponse {}))
     }

@@ -11,15 +11,15 @@ use tercet_client::{ApiError, to_detail, v1};
 use tercet_replica::{Record, Start};
 use tonic::Status;
 
-use super::calls::{Call, FLAT, Reply, answer, answers, framed, method, pages};
+use super::calls::{CallResult, FLAT, GrpcCall, answer, answers, framed, method, pages};
 use super::pipeline::{STREAM_WINDOW, pipeline, request_of, take_key, until_stop};
 use super::status;
 use crate::budget::{Reservation, no_room};
 use crate::command::forward::response_of;
-use crate::command::{Page, Progress, Source, Submission, invalid, memory_of_values};
+use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, memory_of_values};
 use crate::config::Limits;
 use crate::service::intake::{is_linearizable, known};
-use crate::service::{Context, Cursor, Format, Mode, NodeHandle};
+use crate::service::{Context, Cursor, Mode, NodeHandle, PageFormat};
 
 /// A submit with more values is checked before it is decoded. Its refusal then ends the whole call.
 const DECODED_VALUES_MAX: usize = 1 << 20;
@@ -55,7 +55,7 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Log/Trim", method(context, trim))
 }
 
-async fn submit(mut call: Call) -> Reply {
+async fn submit(mut call: GrpcCall) -> CallResult {
     let (mut request, taken) = call.reserved::<v1::SubmitRequest>(weigh).await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
@@ -63,13 +63,13 @@ async fn submit(mut call: Call) -> Reply {
     answer(response_of(&call.context.submit(submit, taken, begun).await?))
 }
 
-async fn open_session(mut call: Call) -> Reply {
+async fn open_session(mut call: GrpcCall) -> CallResult {
     let _: v1::OpenSessionRequest = call.request().await?;
     let session = call.context.node.open_session(call.deadline()).await?;
     answer(v1::OpenSessionResponse { session: Bytes::copy_from_slice(&session.to_be_bytes()) })
 }
 
-async fn submit_stream(call: Call) -> Reply {
+async fn submit_stream(call: GrpcCall) -> CallResult {
     let timeout_ms = |request: &v1::SubmitRequest| request.timeout_ms;
     pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
         let id = request.id;
@@ -85,7 +85,7 @@ async fn submit_stream(call: Call) -> Reply {
 
 fn cursor_of(node: &NodeHandle, request: &v1::ReadRequest) -> Cursor {
     let start = if request.from_seq == 0 { Start::First } else { Start::Seq(request.from_seq) };
-    Cursor::of_client(node.clone(), Source::default(), start)
+    Cursor::of_client(node.clone(), ReadSource::default(), start)
         .with_limits(request.limit, request.max_bytes)
 }
 
@@ -96,10 +96,10 @@ fn message_of(page: Page) -> v1::ReadResponse {
     v1::ReadResponse::new(records, end_seq)
 }
 
-async fn read(mut call: Call) -> Reply {
+async fn read(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadRequest = call.request().await?;
     let mode = Mode::new(is_linearizable(request.consistency)?, call.deadline());
-    let format = Format { name: "Log.Read", encode: |page| framed(&message_of(page)) };
+    let format = PageFormat { name: "Log.Read", encode: |page| framed(&message_of(page)) };
     let cursor = cursor_of(&call.context.node, &request);
     let (first, rest) = cursor.into_pages(&call.context, mode, request.follow, format).await?;
     // A read that follows the log sends no empty messages.
@@ -107,7 +107,7 @@ async fn read(mut call: Call) -> Reply {
     pages(is_sent.then(|| (format.encode)(first)), rest)
 }
 
-async fn read_stream(call: Call) -> Reply {
+async fn read_stream(call: GrpcCall) -> CallResult {
     let (mut context, timeout) = (call.context.clone(), call.timeout);
     context.node = context.node.in_this_generation();
     let (requests, end) = until_stop(&context.node, call.requests(FLAT));
@@ -139,18 +139,18 @@ async fn read_stream(call: Call) -> Reply {
     answers(requests.map(read_ahead).buffered(STREAM_WINDOW).and_then(|finish| finish).chain(end))
 }
 
-async fn tail(mut call: Call) -> Reply {
+async fn tail(mut call: GrpcCall) -> CallResult {
     let v1::TailRequest { consistency } = call.request().await?;
     let node = &call.context.node;
     if is_linearizable(consistency)? {
         node.read_barrier(call.deadline()).await?;
     }
     node.check_reader()?;
-    let Progress { first_seq, next_seq, term, .. } = *node.progress.borrow();
+    let NodeProgress { first_seq, next_seq, term, .. } = *node.progress.borrow();
     answer(v1::TailResponse { first_seq, next_seq, term })
 }
 
-async fn trim(mut call: Call) -> Reply {
+async fn trim(mut call: GrpcCall) -> CallResult {
     // A request without a field is the number 0 of an early client: it removes nothing.
     let what = call.request::<v1::TrimRequest>().await?.what.unwrap_or(v1::Trim::Before(0));
     if let v1::Trim::OlderThanMs(ms) = what

@@ -12,7 +12,7 @@ use tercet_replica::{Numbered, RequestName};
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::calls::{Call, Reply, Weigh, answers};
+use super::calls::{CallResult, GrpcCall, Weigh, answers};
 use super::{BoxStream, status};
 use crate::budget::Reservation;
 use crate::net::headers;
@@ -60,11 +60,11 @@ pub(crate) fn pipeline<
     A: Message + 'static,
     F: Future<Output = A> + Send + 'static,
 >(
-    call: Call,
+    call: GrpcCall,
     weigh: Weigh,
     timeout_ms: fn(&R) -> u32,
     answer: impl Fn(Arc<Context>, (R, Reservation), Instant, Instant) -> F + Copy + Send + 'static,
-) -> Reply {
+) -> CallResult {
     for name in ["Idempotency-Key", "Expect-Next"] {
         headers::absent(&call.metadata, name)?;
     }

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use tercet_client::v1;
 use tonic::Status;
 
-use super::calls::{Call, FLAT, Reply, answer, answers, description, method};
+use super::calls::{CallResult, FLAT, GrpcCall, answer, answers, description, method};
 use super::pipeline::{request_of, take_key, until_stop};
 use super::status;
 use super::streams::record_message;
@@ -29,7 +29,7 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Queues/RetryDeadLetters", method(context, retry))
 }
 
-async fn acquire(call: Call) -> Reply {
+async fn acquire(call: GrpcCall) -> CallResult {
     let (context, timeout) = (Arc::new(call.context.clone()), call.timeout);
     let (requests, end) = until_stop(&context.node, call.requests(FLAT));
     let begun = Instant::now();
@@ -68,17 +68,17 @@ async fn acquire_one(
     })
 }
 
-async fn list(mut call: Call) -> Reply {
+async fn list(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     description(call.context.queues(request, Listing::default(), call.deadline()).await?)
 }
 
-async fn describe(mut call: Call) -> Reply {
+async fn describe(mut call: GrpcCall) -> CallResult {
     let v1::GetQueueRequest { queue, consistency } = call.request().await?;
     description(call.context.queue(&queue, is_linearizable(consistency)?, call.deadline()).await?)
 }
 
-async fn change(mut call: Call) -> Reply {
+async fn change(mut call: GrpcCall) -> CallResult {
     let v1::ChangeQueueRequest { queue, change, mut key, in_session } = call.request().await?;
     take_key(&call.metadata, &mut key, in_session.is_some())?;
     let (name, deadline) = (request_of(&key, in_session.as_ref())?, call.deadline());
@@ -86,7 +86,7 @@ async fn change(mut call: Call) -> Reply {
     answer(call.context.change_queue((&queue, change), deadline, &submission).await?)
 }
 
-async fn retry(mut call: Call) -> Reply {
+async fn retry(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     answer(call.context.retry_dead_letters(request, call.deadline()).await?)
 }

@@ -8,16 +8,16 @@ use tercet_client::v1::read_records_request::Start as WantedStart;
 use tercet_client::{ApiError, to_detail, v1};
 use tercet_replica::{Start, StreamRecord};
 
-use super::calls::{Call, Reply, answer, description, framed, method, pages};
+use super::calls::{CallResult, GrpcCall, answer, description, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};
 use crate::command::steps::{header_message, operations_of_change};
-use crate::command::{Page, Source, Submission, Target, memory_of_operations, units};
+use crate::command::{Page, ReadSource, Submission, Target, memory_of_operations, units};
 use crate::config::Limits;
 use crate::security::Right;
 use crate::service::intake::{is_linearizable, known};
 use crate::service::operations::operations_of;
 use crate::service::queues::acknowledgements;
-use crate::service::{Context, Cursor, Format, Mode};
+use crate::service::{Context, Cursor, Mode, PageFormat};
 
 fn weigh(_: &Limits, append: &[u8]) -> Result<usize, ApiError> {
     let (operations, parts) = v1::AppendRequest::count_parts(append)?;
@@ -48,7 +48,7 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Streams/GetStream", method(context, get_stream))
 }
 
-async fn append(mut call: Call) -> Reply {
+async fn append(mut call: GrpcCall) -> CallResult {
     let (mut request, taken) = call.reserved::<v1::AppendRequest>(weigh).await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
@@ -56,7 +56,7 @@ async fn append(mut call: Call) -> Reply {
     answer(call.context.append(submission, taken, begun).await?)
 }
 
-async fn append_many(call: Call) -> Reply {
+async fn append_many(call: GrpcCall) -> CallResult {
     let timeout_ms = |request: &v1::AppendRequest| request.timeout_ms;
     pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
         let id = request.id;
@@ -71,11 +71,11 @@ async fn append_many(call: Call) -> Reply {
     })
 }
 
-async fn read_records(mut call: Call) -> Reply {
+async fn read_records(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadRecordsRequest = call.request().await?;
     let target = Target::parse(&request.stream)?;
     let is_for_topic = target.is_topic(request.stream_id.filter(|_| !request.whole_topic));
-    let source = Source { name: target.name, id: request.stream_id };
+    let source = ReadSource { name: target.name, id: request.stream_id };
     call.context.allow(Right::Read, &source.name)?;
     let mode = Mode::new(is_linearizable(request.consistency)?, call.deadline());
     let start = match request.start {
@@ -84,7 +84,8 @@ async fn read_records(mut call: Call) -> Reply {
         Some(WantedStart::SinceMs(time_ms)) => Start::Since(time_ms),
         Some(WantedStart::Last(count)) => Start::Last(count),
     };
-    let format = Format { name: "Streams.ReadRecords", encode: |page| framed(&message_of(page)) };
+    let format =
+        PageFormat { name: "Streams.ReadRecords", encode: |page| framed(&message_of(page)) };
     let cursor = Cursor::of_client(call.context.node.clone(), source, start);
     let cursor = cursor
         .with_purged_seq(request.purged_seq)
@@ -95,12 +96,12 @@ async fn read_records(mut call: Call) -> Reply {
     pages(Some((format.encode)(first)), rest)
 }
 
-async fn list_streams(mut call: Call) -> Reply {
+async fn list_streams(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     description(call.context.streams(request, call.deadline()).await?)
 }
 
-async fn get_stream(mut call: Call) -> Reply {
+async fn get_stream(mut call: GrpcCall) -> CallResult {
     let request: v1::GetStreamRequest = call.request().await?;
     let target = Target::parse(&request.stream)?;
     let linearizable = is_linearizable(request.consistency)?;
@@ -110,7 +111,7 @@ async fn get_stream(mut call: Call) -> Reply {
     description(call.context.stream(target, linearizable, call.deadline()).await?)
 }
 
-async fn change_stream(mut call: Call) -> Reply {
+async fn change_stream(mut call: GrpcCall) -> CallResult {
     let mut request: v1::ChangeStreamRequest = call.request().await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;

@@ -3,8 +3,8 @@
 use axum::Router;
 use tercet_client::v1;
 
-use super::calls::{Call, Reply, answer, description, method};
-use crate::command::Claim;
+use super::calls::{CallResult, GrpcCall, answer, description, method};
+use crate::command::MemoryClaim;
 use crate::command::transactions::{open_transactions, transactions_memory};
 use crate::service::Context;
 
@@ -14,10 +14,10 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Transactions/AbortTransaction", method(context, abort))
 }
 
-async fn list(mut call: Call) -> Reply {
+async fn list(mut call: GrpcCall) -> CallResult {
     let _: v1::ListTransactionsRequest = call.request().await?;
     let node = &call.context.node;
-    let list = |claim: Claim, deadline| async move {
+    let list = |claim: MemoryClaim, deadline| async move {
         let open = node.scan_with_time(true, deadline, move |catalog, log_ms| {
             claim.add(transactions_memory(catalog)).map(|()| open_transactions(catalog, log_ms))
         });
@@ -26,7 +26,7 @@ async fn list(mut call: Call) -> Reply {
     description(node.reserved(call.deadline(), list).await?)
 }
 
-async fn abort(mut call: Call) -> Reply {
+async fn abort(mut call: GrpcCall) -> CallResult {
     let request = call.request().await?;
     call.context.node.abort_transaction(request, call.deadline()).await?;
     answer(v1::AbortTransactionResponse {})

@@ -118,7 +118,7 @@ impl From<Acknowledgement> for v1::Acknowledgement {
 struct StreamAppend {
     stream: String,
     #[serde(deserialize_with = "records")]
-    #[cfg_attr(test, schema(value_type = Vec<NewRecord>))]
+    #[cfg_attr(test, schema(value_type = Vec<NewRecordJson>))]
     records: Vec<Record>,
     /// The request fails unless the first record gets this number.
     #[serde(default, deserialize_with = "expect_next")]
@@ -134,7 +134,8 @@ struct StreamAppend {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-struct NewRecord {
+#[cfg_attr(test, schema(as = NewRecord))]
+struct NewRecordJson {
     /// The value, or null for a record without one.
     #[serde(default, deserialize_with = "present")]
     #[cfg_attr(test, schema(value_type = Option<json::RecordValue>))]
@@ -297,7 +298,7 @@ fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Record>, D::Error> 
     struct Checked(Record);
     impl<'de> Deserialize<'de> for Checked {
         fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-            let Object(NewRecord { value, json, key, headers, time_ms }) =
+            let Object(NewRecordJson { value, json, key, headers, time_ms }) =
                 Object::deserialize(from)?;
             let bytes = |blob: Option<Blob>| blob.map(|Blob(bytes)| bytes);
             let value = match (value, json) {

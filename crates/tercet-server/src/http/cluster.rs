@@ -223,7 +223,8 @@ pub(crate) struct RevokeParams {
 /// The result of a revocation.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-pub(crate) struct Revoked {
+#[cfg_attr(test, schema(as = Revoked))]
+pub(crate) struct RevokedJson {
     /// The name.
     revoked: String,
 }
@@ -233,16 +234,16 @@ pub(crate) struct Revoked {
 /// All tokens and certificates with the name are refused, on all nodes and for good.
 #[cfg_attr(test, utoipa::path(
     post, path = "/v1/revoke", operation_id = "revokeClient", params(RevokeParams),
-    responses((status = 200, description = "The revocation is committed.", body = Revoked)),
+    responses((status = 200, description = "The revocation is committed.", body = RevokedJson)),
 ))]
 pub(crate) async fn revoke(
     context: Context,
     Params(RevokeParams { name }): Params<RevokeParams>,
     _: NoBody,
-) -> Result<Json<Revoked>, Problem> {
+) -> Result<Json<RevokedJson>, Problem> {
     let deadline = context.deadline(None);
     context.node.revoke(name.parse().map_err(invalid)?, deadline).await?;
-    Ok(Json(Revoked { revoked: name }))
+    Ok(Json(RevokedJson { revoked: name }))
 }
 
 #[derive(Deserialize)]

@@ -16,7 +16,7 @@ use crate::command::{Reserved, invalid};
 use crate::net::Problem;
 use crate::net::response::holding;
 use crate::service::Context;
-use crate::service::search::Step;
+use crate::service::search::StepResult;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -144,7 +144,7 @@ pub(crate) async fn search(
         consistency: v1::Consistency::from(params.consistency).into(),
     };
     let Reserved(step, taken) = context.search(request, context.deadline(params.timeout)).await?;
-    let Step { matches, cursor, searched, total, held_back } = step;
+    let StepResult { matches, cursor, searched, total, held_back } = step;
     let (matches, finished) = (matches.iter().map(SearchMatch::of).collect(), cursor.is_none());
     let step = SearchStep { matches, finished, cursor, searched, total, held_back };
     Ok(holding(Json(step).into_response(), taken))

@@ -24,12 +24,12 @@ const VERSION_WHOLE: u32 = 6;
 pub(super) struct EventId {
     pub(super) seq: u64,
     /// `None` if the id is only a number.
-    pub(super) history: Option<History>,
+    pub(super) history: Option<StreamHistory>,
 }
 
 /// The stream's state when an event was sent. A reader can resume only if that still fits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct History {
+pub(super) struct StreamHistory {
     pub(super) stream_id: u64,
     pub(super) purged_seq: u64,
     generation: u32,
@@ -41,7 +41,7 @@ impl EventId {
         match parts[..] {
             [seq] => Some(Self { seq: seq.parse().ok()?, history: None }),
             [seq, stream_id, purged_seq, generation] => {
-                let history = History {
+                let history = StreamHistory {
                     stream_id: stream_id.parse().ok()?,
                     purged_seq: purged_seq.parse().ok()?,
                     generation: u32::from_str_radix(generation, 16).ok()?,
@@ -56,14 +56,14 @@ impl EventId {
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.seq)?;
-        let Some(History { stream_id, purged_seq, generation }) = self.history else {
+        let Some(StreamHistory { stream_id, purged_seq, generation }) = self.history else {
             return Ok(());
         };
         write!(f, ":{stream_id}:{purged_seq}:{generation:08x}")
     }
 }
 
-impl History {
+impl StreamHistory {
     /// Returns whether the ids of this node's events have a history.
     pub(super) fn is_sent_by(node: &NodeHandle) -> bool {
         node.condition.borrow().version >= VERSION_WHOLE

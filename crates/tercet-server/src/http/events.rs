@@ -11,12 +11,12 @@ use futures_util::{StreamExt as _, stream};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{ReadError, Start, StreamRecord};
 
-use super::event_id::{EventId, History};
+use super::event_id::{EventId, StreamHistory};
 use super::json::{self, Fields};
 use crate::command::{Page, read_error};
 use crate::net::problem::{problem, status_of};
 use crate::net::response::streamed;
-use crate::service::{Context, Cursor, Format, Mode, PAGE_RECORDS, SHARED_BYTES};
+use crate::service::{Context, Cursor, Mode, PAGE_RECORDS, PageFormat, SHARED_BYTES};
 
 /// The content type of the stream.
 pub(crate) const CONTENT_TYPE: &str = "text/event-stream";
@@ -38,11 +38,18 @@ pub(super) async fn follow(
     cursor: Cursor,
     fields: Fields,
     is_local: bool,
-    resumed: Option<History>,
+    resumed: Option<StreamHistory>,
 ) -> Result<Response, ApiError> {
     let cursor = cursor.with_pages(PAGE_RECORDS, SHARED_BYTES);
-    let mut follower =
-        Follower { context, cursor, fields, is_local, resumed, first_id: None, is_open: false };
+    let mut follower = RecordFollower {
+        context,
+        cursor,
+        fields,
+        is_local,
+        resumed,
+        first_id: None,
+        is_open: false,
+    };
     if let Err(error) = follower.check_generation()
         && error.reason == Reason::WrongCluster
     {
@@ -81,19 +88,19 @@ pub(crate) fn error_event(error: &ApiError) -> String {
     format!("event: error\ndata: {}\n\n", problem(error, status_of(error.reason).as_u16()))
 }
 
-struct Follower {
+struct RecordFollower {
     context: Context,
     cursor: Cursor,
     fields: Fields,
     is_local: bool,
     /// The history in the id with which the client has reconnected.
-    resumed: Option<History>,
+    resumed: Option<StreamHistory>,
     /// The id to send before any record, because a reconnection without one could skip some.
     first_id: Option<EventId>,
     is_open: bool,
 }
 
-impl Follower {
+impl RecordFollower {
     /// Checks the generation that the request or its event's id names.
     fn check_generation(&self) -> Result<(), ApiError> {
         let node = &self.context.node;
@@ -117,7 +124,8 @@ impl Follower {
         let bounds = self.cursor.open_page(Mode::new(!self.is_local, deadline)).await?;
         // The node may have had no log when the request came.
         self.check_generation()?;
-        let history = History::of(&bounds).filter(|_| History::is_sent_by(&self.context.node));
+        let history =
+            StreamHistory::of(&bounds).filter(|_| StreamHistory::is_sent_by(&self.context.node));
         let needs_id = match start {
             Start::Last(_) | Start::Since(_) => true,
             Start::Seq(seq) => seq > 1 && history.is_some() && self.resumed.is_none(),
@@ -144,34 +152,34 @@ impl Follower {
             return Ok(COMMENT.into());
         };
         waited?;
-        let format = format_of(self.fields, History::is_sent_by(&self.context.node));
+        let format = format_of(self.fields, StreamHistory::is_sent_by(&self.context.node));
         let events = self.cursor.read_shared(Mode::local(), format).await?.body;
         Ok(if events.is_empty() { COMMENT.into() } else { events })
     }
 }
 
-fn format_of(fields: Fields, has_history: bool) -> Format {
+fn format_of(fields: Fields, has_history: bool) -> PageFormat {
     match (fields, has_history) {
-        (Fields::Values, true) => Format {
+        (Fields::Values, true) => PageFormat {
             name: "value events",
-            encode: |page| encode(&page, Fields::Values, History::of(&page)),
+            encode: |page| encode(&page, Fields::Values, StreamHistory::of(&page)),
         },
-        (Fields::All, true) => Format {
+        (Fields::All, true) => PageFormat {
             name: "record events",
-            encode: |page| encode(&page, Fields::All, History::of(&page)),
+            encode: |page| encode(&page, Fields::All, StreamHistory::of(&page)),
         },
-        (Fields::Values, false) => Format {
+        (Fields::Values, false) => PageFormat {
             name: "numbered value events",
             encode: |page| encode(&page, Fields::Values, None),
         },
-        (Fields::All, false) => Format {
+        (Fields::All, false) => PageFormat {
             name: "numbered record events",
             encode: |page| encode(&page, Fields::All, None),
         },
     }
 }
 
-fn encode(page: &Page, fields: Fields, history: Option<History>) -> Vec<u8> {
+fn encode(page: &Page, fields: Fields, history: Option<StreamHistory>) -> Vec<u8> {
     let event = |record: &StreamRecord| {
         let id = EventId { seq: record.seq, history };
         format!("id: {id}\ndata: {}\n\n", json::record_to_json(record, fields))

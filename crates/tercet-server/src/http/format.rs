@@ -16,8 +16,8 @@ use crate::service::warnings::warn;
 
 /// The form in which a body has its records.
 #[derive(Debug)]
-pub(super) struct Format {
-    kind: Kind,
+pub(super) struct BodyFormat {
+    kind: BodyKind,
     /// Whether the sender says that the body is in UTF-16.
     is_utf16: bool,
     /// Whether each line of text is a record.
@@ -25,7 +25,7 @@ pub(super) struct Format {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum BodyKind {
     Bytes,
     /// Bytes or text: the client does not say.
     Untyped,
@@ -34,19 +34,19 @@ enum Kind {
     JsonLines,
 }
 
-impl Format {
+impl BodyFormat {
     pub(super) fn of(headers: &HeaderMap, has_lines: bool) -> Result<Self, Problem> {
         let ContentType { essence, is_utf16 } = ContentType::of(headers)?;
         let kind = match essence.as_str() {
             // curl calls everything a form.
-            "" | "application/x-www-form-urlencoded" => Kind::Untyped,
-            "application/octet-stream" => Kind::Bytes,
-            "text/plain" => Kind::Text,
+            "" | "application/x-www-form-urlencoded" => BodyKind::Untyped,
+            "application/octet-stream" => BodyKind::Bytes,
+            "text/plain" => BodyKind::Text,
             "application/x-ndjson"
             | "application/ndjson"
             | "application/jsonl"
-            | "application/x-jsonlines" => Kind::JsonLines,
-            json if json == "application/json" || json.ends_with("+json") => Kind::Json,
+            | "application/x-jsonlines" => BodyKind::JsonLines,
+            json if json == "application/json" || json.ends_with("+json") => BodyKind::Json,
             other => {
                 return Err(unsupported(format!(
                     "the content type {other} is unknown; known are application/json, \
@@ -55,7 +55,7 @@ impl Format {
                 )));
             }
         };
-        if has_lines && !matches!(kind, Kind::Untyped | Kind::Text) {
+        if has_lines && !matches!(kind, BodyKind::Untyped | BodyKind::Text) {
             let why =
                 format!("the parameter lines splits text/plain, and not {essence}: leave it out");
             return Err(invalid(why).into());
@@ -67,7 +67,7 @@ impl Format {
     /// while the records are in flight.
     pub(super) fn records(&self, body: Bytes, records_max: usize) -> Result<Vec<Bytes>, Problem> {
         // With other types, an empty body is mostly a mistake.
-        if body.is_empty() && !matches!(self.kind, Kind::Bytes) {
+        if body.is_empty() && !matches!(self.kind, BodyKind::Bytes) {
             let example = r#"curl -H 'content-type: application/json' -d '{"event":"paid"}'"#;
             let why = format!(
                 "the body is empty: send the record in it, as in {example}, or an empty record as \
@@ -76,14 +76,16 @@ impl Format {
             return Err(invalid(why).into());
         }
         Ok(match self.kind {
-            Kind::Untyped | Kind::Text if self.has_lines => self.lines(body, records_max)?,
-            Kind::Bytes | Kind::Untyped | Kind::Text => vec![body],
-            Kind::Json => {
+            BodyKind::Untyped | BodyKind::Text if self.has_lines => {
+                self.lines(body, records_max)?
+            }
+            BodyKind::Bytes | BodyKind::Untyped | BodyKind::Text => vec![body],
+            BodyKind::Json => {
                 let document = as_utf8(&body)?;
                 json::check(&document).map_err(invalid)?;
                 vec![document]
             }
-            Kind::JsonLines => json::documents(&as_utf8(&body)?, records_max)?,
+            BodyKind::JsonLines => json::documents(&as_utf8(&body)?, records_max)?,
         })
     }
 

@@ -12,14 +12,14 @@ use super::path::Named;
 use super::records::Consistency;
 use super::streams::GetParams;
 use crate::command::steps::group_name;
-use crate::command::{Order, Reserved, invalid};
+use crate::command::{ListOrder, Reserved, invalid};
 use crate::net::Problem;
 use crate::service::Context;
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum Sort {
+enum GroupSort {
     #[default]
     Name,
     Lag,
@@ -29,7 +29,7 @@ enum Sort {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct ListParams {
+pub(crate) struct ListGroupsParams {
     /// Only names that begin with this.
     #[serde(default, deserialize_with = "params::text")]
     prefix: Option<String>,
@@ -45,7 +45,7 @@ pub(crate) struct ListParams {
     /// The order. The greatest or the oldest lags come first, and equal ones by name.
     #[serde(default)]
     #[cfg_attr(test, param(inline, required = false))]
-    sort: Sort,
+    sort: GroupSort,
     /// Leaves out so many at the beginning.
     #[serde(default, deserialize_with = "params::number")]
     skip: Option<u64>,
@@ -62,18 +62,18 @@ pub(crate) struct ListParams {
 ///
 /// The list has Kafka's consumer groups and all other consumers that the client may see.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/groups", operation_id = "listGroups", params(ListParams),
+    get, path = "/v1/groups", operation_id = "listGroups", params(ListGroupsParams),
     responses((status = 200, description = "A part of the list.", body = v1::ListGroupsResponse)),
 ))]
 pub(crate) async fn list(
     context: Context,
-    Params(params): Params<ListParams>,
+    Params(params): Params<ListGroupsParams>,
     _: NoBody,
 ) -> Result<Reserved<v1::ListGroupsResponse>, Problem> {
     let order = match params.sort {
-        Sort::Name => Order::Name,
-        Sort::Lag => Order::Records,
-        Sort::Age => Order::Age,
+        GroupSort::Name => ListOrder::Name,
+        GroupSort::Lag => ListOrder::Records,
+        GroupSort::Age => ListOrder::Age,
     };
     let listing =
         params::listing((params.contains.as_deref(), params.skip), order, params.after.as_deref())?;
@@ -113,7 +113,7 @@ pub(super) enum End {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct ResetParams {
+pub(crate) struct ResetGroupParams {
     /// Moves to the first record that is kept, or to the end.
     #[serde(default, deserialize_with = "some")]
     #[cfg_attr(test, param(inline))]
@@ -156,17 +156,26 @@ pub(super) fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<E
 ///
 /// It moves the offsets in all partitions or in one, unless the group has members. It is safe to repeat.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/groups/{group}/reset", operation_id = "resetGroup", params(ResetParams),
+    post, path = "/v1/groups/{group}/reset", operation_id = "resetGroup", params(ResetGroupParams),
     responses((status = 200, description = "The offsets are committed.", body = v1::ResetGroupResponse)),
 ))]
 pub(crate) async fn reset(
     context: Context,
     Named(group): Named,
-    Params(params): Params<ResetParams>,
+    Params(params): Params<ResetGroupParams>,
     _: NoBody,
 ) -> Result<Json<v1::ResetGroupResponse>, Problem> {
-    let ResetParams { to, since, topic, partition, next_seq, skip, stream_id, dry_run, timeout } =
-        params;
+    let ResetGroupParams {
+        to,
+        since,
+        topic,
+        partition,
+        next_seq,
+        skip,
+        stream_id,
+        dry_run,
+        timeout,
+    } = params;
     let place = |partition, seq| v1::PartitionSeq {
         partition: params::saturated(partition),
         seq,
@@ -194,7 +203,7 @@ pub(crate) async fn reset(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct DeleteParams {
+pub(crate) struct DeleteGroupParams {
     /// The request fails unless the group has had no members and has stored no offset for this long.
     #[serde(default, deserialize_with = "params::duration_ms")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
@@ -209,13 +218,13 @@ pub(crate) struct DeleteParams {
 ///
 /// Its offsets go with it. A group with members is not deleted.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/groups/{group}", operation_id = "deleteGroup", params(DeleteParams),
+    delete, path = "/v1/groups/{group}", operation_id = "deleteGroup", params(DeleteGroupParams),
     responses((status = 200, description = "The deletion is committed.", body = v1::DeleteGroupResponse)),
 ))]
 pub(crate) async fn delete(
     context: Context,
     Named(group): Named,
-    Params(DeleteParams { idle, timeout }): Params<DeleteParams>,
+    Params(DeleteGroupParams { idle, timeout }): Params<DeleteGroupParams>,
     _: NoBody,
 ) -> Result<Json<v1::DeleteGroupResponse>, Problem> {
     let request = v1::DeleteGroupRequest { group, idle_ms: idle.unwrap_or(0) };

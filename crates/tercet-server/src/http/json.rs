@@ -17,7 +17,8 @@ const DEPTH_MAX: usize = 124;
 /// Consecutive records.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-pub(crate) struct RecordPage<'a> {
+#[cfg_attr(test, schema(as = RecordPage))]
+pub(crate) struct RecordPageJson<'a> {
     /// The sequence number after the page, at which the next read goes on.
     next_seq: u64,
     records: Vec<RecordJson<'a>>,
@@ -222,7 +223,7 @@ pub(crate) fn page_to_json(page: &Page, fields: Fields, end_seq: u64) -> String 
     let (next_seq, records) = (page.resume_seq, page.records.iter());
     match fields {
         Fields::Values => {
-            to_json(&RecordPage { next_seq, records: records.map(RecordJson::of).collect() })
+            to_json(&RecordPageJson { next_seq, records: records.map(RecordJson::of).collect() })
         }
         Fields::All => to_json(&StreamPage {
             next_seq,

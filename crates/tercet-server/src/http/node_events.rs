@@ -7,11 +7,11 @@ use axum::body::Body;
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
-use tercet_replica::report::Event;
+use tercet_replica::report::ReportedEvent;
 
 use super::events::{COMMENT, CONTENT_TYPE, SILENCE_MAX};
 use super::params::NoParams;
-use crate::history::{History, Place, Report};
+use crate::history::{History, HistoryPlace, Report};
 use crate::net::Problem;
 use crate::net::response::streamed;
 use crate::net::watch::missed;
@@ -43,7 +43,7 @@ pub(crate) async fn events(context: Context, _: NoParams) -> Result<Response, Pr
 /// A reader of a node's events.
 struct Follower {
     history: Arc<History>,
-    place: Place,
+    place: HistoryPlace,
     /// The number of the last event or message that was read.
     last: Option<u64>,
 }
@@ -63,7 +63,9 @@ impl Follower {
     }
 
     fn event_of(&self, report: &Report) -> Option<String> {
-        let Report::Event(Event { seq: Some(seq), at, node, term, kind, text, .. }) = report else {
+        let Report::Event(ReportedEvent { seq: Some(seq), at, node, term, kind, text, .. }) =
+            report
+        else {
             return None;
         };
         // This is the only kind that has another name in this stream.

@@ -19,7 +19,7 @@ use tercet_text::{
 };
 
 use super::path::stream_in;
-use crate::command::{Listing, Order, Target, invalid, quoted};
+use crate::command::{ListOrder, Listing, Target, invalid, quoted};
 use crate::net::Problem;
 use crate::service::warnings::warn;
 
@@ -139,10 +139,10 @@ pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, 
 /// Returns the filter and the order of a list. `after` is a name, so it continues only a list by name.
 pub(super) fn listing(
     (contains, skip): (Option<&str>, Option<u64>),
-    order: Order,
+    order: ListOrder,
     after: Option<&str>,
 ) -> Result<Listing, ApiError> {
-    if order != Order::Name && after.is_some_and(|after| !after.is_empty()) {
+    if order != ListOrder::Name && after.is_some_and(|after| !after.is_empty()) {
         return Err(invalid("after goes only with sort=name: use skip for the next page"));
     }
     Ok(Listing::new(contains.unwrap_or_default(), order, saturated(skip.unwrap_or(0)) as usize))

@@ -63,9 +63,9 @@ impl<S: Sync> FromRequestParts<S> for Named {
 }
 
 /// Extracts `{consumer}`, which ends its path.
-pub(crate) struct ConsumerName(pub(super) tercet_replica::ConsumerName);
+pub(crate) struct ConsumerInPath(pub(super) tercet_replica::ConsumerName);
 
-impl<S: Sync> FromRequestParts<S> for ConsumerName {
+impl<S: Sync> FromRequestParts<S> for ConsumerInPath {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {

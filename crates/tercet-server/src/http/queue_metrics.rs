@@ -7,7 +7,7 @@ use tercet_client::ApiError;
 use tercet_client::v1::QueueInfo;
 
 use super::stream_metrics::{SERIES_MAX, escaped};
-use crate::command::{Claim, text_memory};
+use crate::command::{MemoryClaim, text_memory};
 use crate::service::NodeHandle;
 use crate::service::queues::describe::QueuePage;
 
@@ -25,7 +25,7 @@ impl QueueMetrics {
     /// Reads pages until the deadline. The queues that are left then have no series in this scrape.
     pub(super) async fn read(
         node: &NodeHandle,
-        claim: &Claim,
+        claim: &MemoryClaim,
         deadline: Instant,
     ) -> Result<Self, ApiError> {
         let mut queues: Vec<QueueInfo> = Vec::new();

@@ -16,11 +16,11 @@ use super::path::Named;
 use super::records::{Consistency, Wait, submission_of};
 use super::streams::GetParams;
 use crate::command::steps::millis;
-use crate::command::{Order, Reserved, invalid};
+use crate::command::{ListOrder, Reserved, invalid};
 use crate::net::Problem;
 use crate::service::Context;
 
-type Changed = Result<Json<v1::ChangeQueueResponse>, Problem>;
+type QueueChanged = Result<Json<v1::ChangeQueueResponse>, Problem>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -117,7 +117,7 @@ pub(crate) async fn acquire(
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum Sort {
+enum QueueSort {
     #[default]
     Name,
     Waiting,
@@ -128,7 +128,7 @@ enum Sort {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct ListParams {
+pub(crate) struct ListQueuesParams {
     /// Only names that begin with this.
     #[serde(default, deserialize_with = "params::text")]
     prefix: Option<String>,
@@ -144,7 +144,7 @@ pub(crate) struct ListParams {
     /// The order. The greatest figures come first, and equal ones by name.
     #[serde(default)]
     #[cfg_attr(test, param(inline, required = false))]
-    sort: Sort,
+    sort: QueueSort,
     /// Leaves out so many at the beginning.
     #[serde(default, deserialize_with = "params::number")]
     skip: Option<u64>,
@@ -159,20 +159,21 @@ pub(crate) struct ListParams {
 
 /// List the queues
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/queues", operation_id = "listQueues", params(ListParams),
+    get, path = "/v1/queues", operation_id = "listQueues", params(ListQueuesParams),
     responses((status = 200, description = "A part of the list, without partitions.", body = v1::ListQueuesResponse)),
 ))]
 pub(crate) async fn list(
     context: Context,
-    Params(params): Params<ListParams>,
+    Params(params): Params<ListQueuesParams>,
     _: NoBody,
 ) -> Result<Reserved<v1::ListQueuesResponse>, Problem> {
-    let ListParams { prefix, after, topic, contains, sort, skip, limit, consistency } = params;
+    let ListQueuesParams { prefix, after, topic, contains, sort, skip, limit, consistency } =
+        params;
     let order = match sort {
-        Sort::Name => Order::Name,
-        Sort::Waiting => Order::Records,
-        Sort::Dead => Order::Dead,
-        Sort::Age => Order::Age,
+        QueueSort::Name => ListOrder::Name,
+        QueueSort::Waiting => ListOrder::Records,
+        QueueSort::Dead => ListOrder::Dead,
+        QueueSort::Age => ListOrder::Age,
     };
     let listing = params::listing((contains.as_deref(), skip), order, after.as_deref())?;
     let (prefix, limit) = (prefix.unwrap_or_default(), saturated(limit.unwrap_or(0)));
@@ -200,7 +201,7 @@ async fn change(
     headers: &HeaderMap,
     (queue, change): (&str, Change),
     timeout: Option<Duration>,
-) -> Changed {
+) -> QueueChanged {
     let deadline = context.deadline(timeout);
     let submission = |operations| submission_of(headers, operations, Wait::Quorum, deadline);
     Ok(Json(context.change_queue((queue, Some(change)), deadline, &submission).await?))
@@ -283,7 +284,7 @@ pub(crate) async fn create(
     Params(params): Params<SettingParams>,
     headers: HeaderMap,
     _: NoBody,
-) -> Changed {
+) -> QueueChanged {
     let (settings, start) =
         (Some(params.settings()?), start_of(params.from.as_ref(), params.since)?);
     let topic =
@@ -308,7 +309,7 @@ pub(crate) async fn configure(
     Params(params): Params<SettingParams>,
     headers: HeaderMap,
     _: NoBody,
-) -> Changed {
+) -> QueueChanged {
     if params.topic.is_some() || params.from.is_some() || params.since.is_some() {
         return Err(invalid(
             "topic, from and since are for a new queue: reset this one, or create another",
@@ -322,7 +323,7 @@ pub(crate) async fn configure(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct ResetParams {
+pub(crate) struct ResetQueueParams {
     /// Moves to the first record that is kept, or to the end.
     #[serde(default, deserialize_with = "some")]
     #[cfg_attr(test, param(inline))]
@@ -341,16 +342,16 @@ pub(crate) struct ResetParams {
 ///
 /// All leases end, and each record from there on is a new job.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/queues/{queue}/reset", operation_id = "resetQueue", params(ResetParams),
+    post, path = "/v1/queues/{queue}/reset", operation_id = "resetQueue", params(ResetQueueParams),
     responses((status = 200, description = "The reset is committed.", body = v1::ChangeQueueResponse)),
 ))]
 pub(crate) async fn reset(
     context: Context,
     Named(queue): Named,
-    Params(params): Params<ResetParams>,
+    Params(params): Params<ResetQueueParams>,
     headers: HeaderMap,
     _: NoBody,
-) -> Changed {
+) -> QueueChanged {
     let start = start_of(params.to.as_ref(), params.since)?;
     let start = start.ok_or_else(|| invalid("give one of to=first, to=end and since=TIME"))?;
     change(&context, &headers, (&queue, Change::Reset(start)), params.timeout).await
@@ -359,7 +360,7 @@ pub(crate) async fn reset(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct DeleteParams {
+pub(crate) struct DeleteQueueParams {
     /// How long the node may try; at most an hour. The default is `limits.deadline`.
     #[serde(default, deserialize_with = "params::timeout")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
@@ -370,16 +371,16 @@ pub(crate) struct DeleteParams {
 ///
 /// Its topic and its dead letters stay.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/queues/{queue}", operation_id = "deleteQueue", params(DeleteParams),
+    delete, path = "/v1/queues/{queue}", operation_id = "deleteQueue", params(DeleteQueueParams),
     responses((status = 200, description = "The deletion is committed.", body = v1::ChangeQueueResponse)),
 ))]
 pub(crate) async fn delete(
     context: Context,
     Named(queue): Named,
-    Params(params): Params<DeleteParams>,
+    Params(params): Params<DeleteQueueParams>,
     headers: HeaderMap,
     _: NoBody,
-) -> Changed {
+) -> QueueChanged {
     change(&context, &headers, (&queue, Change::Delete(true)), params.timeout).await
 }
 

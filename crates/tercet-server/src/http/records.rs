@@ -14,11 +14,11 @@ use tercet_replica::{Action, NewRecord, Operation, Placed, RequestName, Start};
 
 use super::event_id::EventId;
 use super::events;
-use super::format::Format;
+use super::format::BodyFormat;
 use super::json::{self, Fields};
 use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
 use crate::command::forward::response_of;
-use crate::command::{Page, Progress, Source, Submission, invalid, of_stream};
+use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, of_stream};
 use crate::net::body::whole_body;
 use crate::net::{Problem, headers};
 use crate::service::intake::key;
@@ -123,7 +123,7 @@ pub(crate) async fn submit(
 ) -> Result<Json<v1::SubmitResponse>, Problem> {
     let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
     let begun = Instant::now();
-    let format = Format::of(&headers, params.lines)?;
+    let format = BodyFormat::of(&headers, params.lines)?;
     let values = format.records(body, context.intake.limits.request_records_max)?;
     let submit = |operations| {
         submission_of(&headers, operations, params.wait, context.deadline(params.timeout))
@@ -233,7 +233,7 @@ impl OfStream for StreamReadParams {
             description = "The id of an event, or a sequence number. The read begins after it, whatever `from` says."),
     ),
     responses((status = 200, description = "Committed records, in order.", content(
-        (json::RecordPage = "application/json"),
+        (json::RecordPageJson = "application/json"),
         (String = "text/plain"),
         (String = "text/event-stream"),
     ))),
@@ -263,9 +263,9 @@ pub(crate) async fn read(
         target.is_topic(params.stream_id.filter(|_| !params.whole_topic))
     });
     let (mut source, since, latest, fields) = match named {
-        None => (Source::default(), None, None, Fields::Values),
+        None => (ReadSource::default(), None, None, Fields::Values),
         Some((target, StreamReadParams { since, last, stream_id, .. })) => {
-            (Source { name: target.name, id: stream_id }, since, last, Fields::All)
+            (ReadSource { name: target.name, id: stream_id }, since, last, Fields::All)
         }
     };
     let start = match (params.from, since, latest) {
@@ -361,6 +361,6 @@ async fn page(
 ))]
 pub(crate) async fn tail(context: Context, _: NoParams) -> Result<Json<v1::TailResponse>, Problem> {
     context.node.read_barrier(context.deadline(None)).await?;
-    let Progress { first_seq, next_seq, term, .. } = *context.node.progress.borrow();
+    let NodeProgress { first_seq, next_seq, term, .. } = *context.node.progress.borrow();
     Ok(Json(v1::TailResponse { first_seq, next_seq, term }))
 }

@@ -11,7 +11,7 @@ use tercet_text::visible;
 
 use super::queue_metrics::QueueMetrics;
 use crate::command::transactions::{open_transactions, transactions_memory};
-use crate::command::{Claim, Listing, Query, Reserved, text_memory};
+use crate::command::{Listing, MemoryClaim, Query, Reserved, text_memory};
 use crate::service::NodeHandle;
 use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
@@ -57,10 +57,14 @@ impl StreamMetrics {
     /// Reads the catalog of this node.
     pub(crate) async fn collect(node: &NodeHandle) -> Result<Reserved<Self>, ApiError> {
         let read = |claim, deadline| Self::read(node, claim, deadline);
-        Claim::run(&node.budget, TIMEOUT, Instant::now() + TIMEOUT, read).await
+        MemoryClaim::run(&node.budget, TIMEOUT, Instant::now() + TIMEOUT, read).await
     }
 
-    async fn read(node: &NodeHandle, claim: Claim, deadline: Instant) -> Result<Self, ApiError> {
+    async fn read(
+        node: &NodeHandle,
+        claim: MemoryClaim,
+        deadline: Instant,
+    ) -> Result<Self, ApiError> {
         let (mut metrics, mut after) = (Self::default(), String::new());
         let (mut counter, mut unread, mut names) = (Counter::new(node), Vec::new(), Vec::new());
         loop {

@@ -11,9 +11,9 @@ use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{ExpectedSettings, Operation};
 
 use super::params::{self, NoBody, Params};
-use super::path::{ConsumerName, StreamName};
+use super::path::{ConsumerInPath, StreamName};
 use super::records::{Consistency, Wait, submission_of};
-use crate::command::steps::{Step, operations_of_change, retention_of};
+use crate::command::steps::{WireStep, operations_of_change, retention_of};
 use crate::command::{Reserved, Target, invalid};
 use crate::net::{Problem, headers};
 use crate::service::Context;
@@ -21,7 +21,7 @@ use crate::service::Context;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct ListParams {
+pub(crate) struct ListStreamsParams {
     /// Only names that begin with this.
     #[serde(default, deserialize_with = "params::text")]
     prefix: Option<String>,
@@ -37,8 +37,8 @@ pub(crate) struct ListParams {
     consistency: Consistency,
 }
 
-impl From<ListParams> for v1::ListStreamsRequest {
-    fn from(params: ListParams) -> Self {
+impl From<ListStreamsParams> for v1::ListStreamsRequest {
+    fn from(params: ListStreamsParams) -> Self {
         Self {
             with_idle: false,
             prefix: params.prefix.unwrap_or_default(),
@@ -62,12 +62,12 @@ impl From<Consistency> for v1::Consistency {
 ///
 /// The list has the streams that the client may read, in the order of their names.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/streams", operation_id = "listStreams", params(ListParams),
+    get, path = "/v1/streams", operation_id = "listStreams", params(ListStreamsParams),
     responses((status = 200, description = "A part of the list.", body = v1::ListStreamsResponse)),
 ))]
 pub(crate) async fn list(
     context: Context,
-    Params(params): Params<ListParams>,
+    Params(params): Params<ListStreamsParams>,
     _: NoBody,
 ) -> Result<Reserved<v1::ListStreamsResponse>, Problem> {
     Ok(context.streams(params.into(), context.deadline(None)).await?)
@@ -278,7 +278,7 @@ pub(crate) async fn configure(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct DeleteParams {
+pub(crate) struct DeleteStreamParams {
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
@@ -292,13 +292,13 @@ pub(crate) struct DeleteParams {
 ///
 /// Its records and the positions of its consumers go with it.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/streams/{name}", operation_id = "deleteStream", params(DeleteParams),
+    delete, path = "/v1/streams/{name}", operation_id = "deleteStream", params(DeleteStreamParams),
     responses((status = 200, description = "The deletion is committed.", body = Changed)),
 ))]
 pub(crate) async fn delete(
     context: Context,
     StreamName(name): StreamName,
-    Params(params): Params<DeleteParams>,
+    Params(params): Params<DeleteStreamParams>,
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
@@ -312,13 +312,13 @@ pub(crate) async fn delete(
 /// The leader begins a pass over each partition, up to its present end. `compaction.pending` in the
 /// description of a stream says whether it is still at work.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/streams/{name}/compact", operation_id = "compactStream", params(DeleteParams),
+    post, path = "/v1/streams/{name}/compact", operation_id = "compactStream", params(DeleteStreamParams),
     responses((status = 200, description = "The request for a pass is committed.", body = Changed)),
 ))]
 pub(crate) async fn compact(
     context: Context,
     StreamName(name): StreamName,
-    Params(params): Params<DeleteParams>,
+    Params(params): Params<DeleteStreamParams>,
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
@@ -329,7 +329,8 @@ pub(crate) async fn compact(
 /// The position of a consumer.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-pub(crate) struct Consumer {
+#[cfg_attr(test, schema(as = Consumer))]
+pub(crate) struct ConsumerJson {
     #[serde(flatten)]
     position: v1::ConsumerInfo,
     /// The id of the stream.
@@ -340,22 +341,22 @@ pub(crate) struct Consumer {
 #[cfg_attr(test, utoipa::path(
     get, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "getPosition",
     params(GetParams),
-    responses((status = 200, description = "The stored position.", body = Consumer)),
+    responses((status = 200, description = "The stored position.", body = ConsumerJson)),
 ))]
 pub(crate) async fn position(
     context: Context,
     name: StreamName,
-    ConsumerName(consumer): ConsumerName,
+    ConsumerInPath(consumer): ConsumerInPath,
     params: Params<GetParams>,
     _: NoBody,
-) -> Result<Json<Consumer>, Problem> {
+) -> Result<Json<ConsumerJson>, Problem> {
     let Reserved(stream, _taken) = describe(context, name, params, NoBody).await?;
     let found = stream.consumers.into_iter().find(|stored| stored.name == consumer.as_str());
     let position = found.ok_or_else(|| {
         let why = format!("stream {}: the consumer {consumer} has no position", stream.name);
         ApiError::new(Reason::NotFound, why).with_stream(&stream.name, Some(consumer.as_str()))
     })?;
-    Ok(Json(Consumer { position, stream_id: stream.id }))
+    Ok(Json(ConsumerJson { position, stream_id: stream.id }))
 }
 
 #[derive(Deserialize)]
@@ -393,12 +394,12 @@ pub(crate) struct StoreParams {
 pub(crate) async fn store_position(
     context: Context,
     StreamName(name): StreamName,
-    ConsumerName(consumer): ConsumerName,
+    ConsumerInPath(consumer): ConsumerInPath,
     Params(params): Params<StoreParams>,
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    let step = Step::Position(v1::PositionChange {
+    let step = WireStep::Position(v1::PositionChange {
         stream: name.to_string(),
         consumer: consumer.to_string(),
         next_seq: params.next_seq,
@@ -439,7 +440,7 @@ pub(crate) struct ForgetParams {
 pub(crate) async fn delete_position(
     context: Context,
     name: StreamName,
-    consumer: ConsumerName,
+    consumer: ConsumerInPath,
     Params(ForgetParams { expect_seq, stream_id, timeout }): Params<ForgetParams>,
     headers: HeaderMap,
     _: NoBody,

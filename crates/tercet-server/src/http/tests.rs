@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Reason};
 
 use super::cluster::{MemberParams, wanted};
-use super::format::Format;
+use super::format::BodyFormat;
 use super::params;
 use super::records::{ReadParams, SubmitParams};
 use super::trim::TrimParams;
@@ -69,7 +69,7 @@ fn accept_means_what_http_says() {
 #[test]
 fn the_content_type_says_what_a_body_is() {
     let of = |body: &'static [u8], kind: &str| {
-        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), false);
+        let format = BodyFormat::of(&with(&[("content-type", kind.as_bytes())]), false);
         let records = format.and_then(|format| format.records(Bytes::from_static(body), 10));
         records.map_err(|problem| problem.into_response().status().as_u16())
     };
@@ -109,7 +109,7 @@ fn the_content_type_says_what_a_body_is() {
 #[test]
 fn lines_follow_a_byte_order_mark_and_are_otherwise_bytes() {
     let of = |body: &[u8], kind: &str| {
-        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), true).ok()?;
+        let format = BodyFormat::of(&with(&[("content-type", kind.as_bytes())]), true).ok()?;
         let (records, warnings) =
             crate::service::warnings::collect(|| format.records(body.to_vec().into(), 9));
         Some((records.ok()?.join(&b'|'), warnings.concat()))
@@ -133,7 +133,7 @@ fn lines_follow_a_byte_order_mark_and_are_otherwise_bytes() {
 #[test]
 fn only_text_is_split_into_lines() {
     let count = |kind: &str, has_lines| {
-        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), has_lines);
+        let format = BodyFormat::of(&with(&[("content-type", kind.as_bytes())]), has_lines);
         let records = format.and_then(|format| format.records("[1,\n2,3]".into(), 10));
         records.map(|records| records.len()).ok()
     };

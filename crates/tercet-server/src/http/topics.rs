@@ -11,7 +11,7 @@ use super::path::Named;
 use super::records::Consistency;
 use super::streams::GetParams;
 use crate::command::steps::name_of;
-use crate::command::{Order, Reserved};
+use crate::command::{ListOrder, Reserved};
 use crate::net::Problem;
 use crate::service::Context;
 use crate::service::topics::{Topic, Topics};
@@ -19,7 +19,7 @@ use crate::service::topics::{Topic, Topics};
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum Sort {
+enum TopicSort {
     #[default]
     Name,
     Bytes,
@@ -29,7 +29,7 @@ enum Sort {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
-pub(crate) struct ListParams {
+pub(crate) struct ListTopicsParams {
     /// Only names that begin with this.
     #[serde(default, deserialize_with = "params::text")]
     prefix: Option<String>,
@@ -42,7 +42,7 @@ pub(crate) struct ListParams {
     /// The order. The largest topics come first, and equal ones by name.
     #[serde(default)]
     #[cfg_attr(test, param(inline, required = false))]
-    sort: Sort,
+    sort: TopicSort,
     /// Leaves out so many at the beginning.
     #[serde(default, deserialize_with = "params::number")]
     skip: Option<u64>,
@@ -59,18 +59,18 @@ pub(crate) struct ListParams {
 ///
 /// A topic is a stream with its further partitions. The list has those that the client may read.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/topics", operation_id = "listTopics", params(ListParams),
+    get, path = "/v1/topics", operation_id = "listTopics", params(ListTopicsParams),
     responses((status = 200, description = "A part of the list.", body = Topics)),
 ))]
 pub(crate) async fn list(
     context: Context,
-    Params(params): Params<ListParams>,
+    Params(params): Params<ListTopicsParams>,
     _: NoBody,
 ) -> Result<Reserved<Topics>, Problem> {
     let order = match params.sort {
-        Sort::Name => Order::Name,
-        Sort::Bytes => Order::Bytes,
-        Sort::Records => Order::Records,
+        TopicSort::Name => ListOrder::Name,
+        TopicSort::Bytes => ListOrder::Bytes,
+        TopicSort::Records => ListOrder::Records,
     };
     let listing =
         params::listing((params.contains.as_deref(), params.skip), order, params.after.as_deref())?;

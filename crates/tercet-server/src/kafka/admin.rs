@@ -6,7 +6,7 @@ use std::time::Instant;
 use tercet_client::Reason;
 use tercet_kafka::admin::{Changes, Created, Deletion, NewPartitions, NewTopic};
 use tercet_kafka::cluster::Metadata;
-use tercet_kafka::{Code, Refusal, TopicId, Topics};
+use tercet_kafka::{ByPartition, Code, Refusal, TopicId};
 use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo};
 
 use super::assignments::Assignments;
@@ -18,7 +18,7 @@ use super::{
 use crate::command::Submission;
 use crate::command::units::suspects;
 use crate::security::Right;
-use crate::service::settings::{Facts, Plan, Stored, only_compacts};
+use crate::service::settings::{ClusterFacts, SettingsPlan, StoredSettings, only_compacts};
 
 /// Returns each key once, with its change, or with a refusal if it has several.
 pub(super) fn without_repetitions<T, K: Ord + Clone>(
@@ -40,7 +40,7 @@ pub(super) fn without_repetitions<T, K: Ord + Clone>(
 }
 
 /// Returns the operations that create a topic.
-pub(super) fn creation(name: &Name, count: u32, plan: &Plan) -> Vec<Operation> {
+pub(super) fn creation(name: &Name, count: u32, plan: &SettingsPlan) -> Vec<Operation> {
     let create = Action::Partition { count, create: Some(plan.limits) };
     std::iter::once(create).chain(plan.store()).map(|it| Operation::new(name.clone(), it)).collect()
 }
@@ -126,14 +126,14 @@ impl Client {
         Ok((topic, self.nodes(false).await.map_err(refusal_of)?))
     }
 
-    pub(super) fn facts(&self, nodes: &Metadata) -> Facts {
-        Facts {
+    pub(super) fn facts(&self, nodes: &Metadata) -> ClusterFacts {
+        ClusterFacts {
             voters: nodes.replicas.len(),
             record_bytes_max: self.context.intake.limits.value_bytes_max,
         }
     }
 
-    pub(super) fn warn_of(&self, topic: &Name, facts: Facts, plan: &Plan) {
+    pub(super) fn warn_of(&self, topic: &Name, facts: ClusterFacts, plan: &SettingsPlan) {
         for warning in facts.warnings(plan, self.record_bytes_ceiling()) {
             tracing::warn!(
                 "a Kafka client at {} configures the topic {topic}: {warning}",
@@ -175,7 +175,7 @@ impl Client {
         // Programs create their topics at each start, and expect this refusal before any other.
         let (None, nodes) = self.look_up(&name, deadline).await? else { return Err(exists()) };
         let facts = self.facts(&nodes);
-        let plan = facts.plan(&topic.configs, Default::default(), &Stored::new(), false)?;
+        let plan = facts.plan(&topic.configs, Default::default(), &StoredSettings::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
         self.warn_of(&name, facts, &plan);
         let assigned = BTreeMap::from_iter(topic.assignments.clone());
@@ -285,8 +285,8 @@ impl Client {
 
     pub(super) async fn delete_records(
         &self,
-        mut cuts: Topics<i64>,
-    ) -> Topics<Result<u64, Refusal>> {
+        mut cuts: ByPartition<i64>,
+    ) -> ByPartition<Result<u64, Refusal>> {
         remove_repeated_partitions(&mut cuts);
         let (cuts, deadline, mut results) =
             (self.streams(Right::Operate, cuts), self.deadline(), Vec::new());

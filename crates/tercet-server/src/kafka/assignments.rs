@@ -9,7 +9,7 @@ use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal};
 use tercet_replica::Action;
 
-use crate::service::settings::Stored;
+use crate::service::settings::StoredSettings;
 
 /// Their name among the stored settings of a topic. No client can set or see it, because Kafka has no such setting.
 const SETTING: &str = "replica.assignment";
@@ -22,7 +22,7 @@ const KEPT_MAX: usize = 100;
 pub(super) struct Assignments(pub(super) Vec<Vec<i32>>);
 
 impl Assignments {
-    pub(super) fn of(settings: &Stored) -> Self {
+    pub(super) fn of(settings: &StoredSettings) -> Self {
         let brokers = |text: &str| text.split(':').filter_map(|id| id.parse().ok()).collect();
         Self(settings.get(SETTING).map_or_else(Vec::new, |it| it.split(',').map(brokers).collect()))
     }

@@ -9,9 +9,9 @@ use tercet_replica::{Ends, StoredBatch, StreamRecord};
 
 use crate::budget::Reservation;
 use crate::command::{Page, Range};
-use crate::service::{Encoded, Format, Mode, NodeHandle, read_many};
+use crate::service::{Encoded, Mode, NodeHandle, PageFormat, read_many};
 
-pub(super) const FORMAT: Format = Format { name: "Kafka", encode };
+pub(super) const FORMAT: PageFormat = PageFormat { name: "Kafka", encode };
 
 /// Returns a marker if the page ends with aborted records. Otherwise the consumer would ask for them again and again.
 fn marker_of(page: &Page) -> Vec<u8> {
@@ -29,7 +29,7 @@ fn encode(page: Page) -> Vec<u8> {
     batches
 }
 
-/// The [`Encoder`](tercet_replica::Encoder) of reads. It leaves large stored batches as they are.
+/// The [`Encoder`](tercet_replica::RecordEncoder) of reads. It leaves large stored batches as they are.
 pub(super) fn encode_unless_large(
     records: &[StreamRecord],
     batches: &[StoredBatch],

@@ -7,8 +7,8 @@ use std::time::{Instant, UNIX_EPOCH};
 use tercet_client::v1;
 use tercet_kafka::admin::LogDir;
 use tercet_kafka::cluster::{Broker, DescribeCluster, FindCoordinator, Operations};
-use tercet_kafka::requests::describe_quorum::{Quorum, Replica, TOPIC};
-use tercet_kafka::{Code, Refusal, Response, Topics};
+use tercet_kafka::requests::describe_quorum::{Quorum, QuorumMember, TOPIC};
+use tercet_kafka::{ByPartition, Code, Refusal, Response};
 use tercet_replica::TopicInfo;
 
 use super::errors::refusal_of;
@@ -33,7 +33,7 @@ fn quorum_of(leader: &v1::StatusResponse) -> Quorum {
             peer.and_then(|peer| peer.match_index)
         };
         let heard_ms = now_ms.filter(|_| peer.is_none_or(|peer| peer.reachable && !peer.silent));
-        Replica {
+        QuorumMember {
             id: member.id.cast_signed(),
             last,
             heard_ms,
@@ -91,7 +91,7 @@ impl Client {
 
     /// Only the leader knows how far the others are. A node that cannot ask it ends the connection, so that the
     /// client asks another.
-    pub(super) async fn describe_quorum(&self, mut topics: Topics<()>) -> Reply {
+    pub(super) async fn describe_quorum(&self, mut topics: ByPartition<()>) -> Reply {
         let found = async {
             self.allow(Right::Read, Scope::Cluster)?;
             self.barrier().await.map_err(refusal_of)?;
@@ -146,7 +146,7 @@ impl Client {
     /// Returns the sizes of the partitions that the client may read.
     pub(super) async fn describe_log_dirs(
         &self,
-        wanted: Option<Topics<()>>,
+        wanted: Option<ByPartition<()>>,
     ) -> Result<LogDir, Code> {
         self.allow(Right::Read, Scope::Any).map_err(|refusal| refusal.code)?;
         let wanted: Option<BTreeSet<(&str, i32)>> = wanted.as_ref().map(|topics| {
@@ -175,7 +175,7 @@ impl Client {
         Ok(LogDir { path: LOG_DIR.to_owned(), sizes, total_bytes: None, usable_bytes: None })
     }
 
-    pub(super) async fn elect_leaders(&self, wanted: Option<Topics<()>>) -> Response {
+    pub(super) async fn elect_leaders(&self, wanted: Option<ByPartition<()>>) -> Response {
         let wanted = wanted.unwrap_or_default();
         let counts = async {
             self.allow(Right::Operate, Scope::Cluster)?;

@@ -18,7 +18,7 @@ use super::errors::refusal_of;
 use super::{Client, no_such_partition};
 use crate::security::{Right, Scope};
 use crate::service::groups::rights_of;
-use crate::service::settings::{Facts, Node, Stored, group};
+use crate::service::settings::{ClusterFacts, DescribedBroker, StoredSettings, group};
 
 /// The most resources whose settings one request asks for.
 pub(super) const RESOURCES_MAX: usize = 10_000;
@@ -81,9 +81,12 @@ impl Client {
                 let broker = self.broker_of(resource)?;
                 let stored = find(Name::default_stream()).await?.map(|it| it.settings);
                 let stored = stored.unwrap_or_default();
-                let Some(id) = broker else { return Ok(Facts::of_all_brokers(&stored)) };
-                let node =
-                    Node { id, options: &self.port.options, listener: self.advertised(nodes) };
+                let Some(id) = broker else { return Ok(ClusterFacts::of_all_brokers(&stored)) };
+                let node = DescribedBroker {
+                    id,
+                    options: &self.port.options,
+                    listener: self.advertised(nodes),
+                };
                 Ok(self.facts(nodes).of_broker(node, &stored))
             }
             Resource::GROUP => {
@@ -94,7 +97,10 @@ impl Client {
     }
 
     /// Returns a group with its stored settings, if the client may use it. It need not exist.
-    async fn settings_of_group(&self, name: &str) -> Result<(ConsumerName, Stored), Refusal> {
+    async fn settings_of_group(
+        &self,
+        name: &str,
+    ) -> Result<(ConsumerName, StoredSettings), Refusal> {
         if name.is_empty() {
             return Err(Code::InvalidRequest.because("name a group: all have the same defaults"));
         }
@@ -198,7 +204,7 @@ impl Client {
             Resource::BROKER => {
                 self.allow(Right::Operate, Scope::Cluster)?;
                 let (broker, name) = (self.broker_of(resource)?, Name::default_stream());
-                (name, [Facts::plan_of_broker(broker, edits, !is_incremental)?, None])
+                (name, [ClusterFacts::plan_of_broker(broker, edits, !is_incremental)?, None])
             }
             Resource::GROUP => {
                 let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;

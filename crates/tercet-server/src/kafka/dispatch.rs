@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_kafka::{Code, Header, Request, Response};
+use tercet_kafka::{Code, Request, RequestHeader, Response};
 use tercet_replica::GroupKind;
 
 use super::configs::RESOURCES_MAX;
@@ -17,7 +17,7 @@ use crate::security::{Right, Scope};
 
 impl Client {
     /// Carries out a request, except `Produce`, which does not wait for its turn.
-    pub(super) async fn answer(&self, header: &Header, request: Request) -> Reply {
+    pub(super) async fn answer(&self, header: &RequestHeader, request: Request) -> Reply {
         Reply::from(match request {
             Request::ApiVersions { cluster, .. } => self.port.versions(cluster),
             Request::SaslHandshake(_) => Response::SaslHandshake(Code::IllegalSaslState),

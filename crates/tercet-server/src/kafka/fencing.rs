@@ -11,7 +11,7 @@ use tercet_replica::{
     TransactionStep,
 };
 
-use super::transaction_names::{Names, split_qualified};
+use super::transaction_names::{TransactionNames, split_qualified};
 use super::{BARRIER_TIMEOUT, Client};
 use crate::command::quoted;
 
@@ -35,7 +35,8 @@ impl Client {
         let id = name.to_owned();
         let look = move |catalog: &Catalog| catalog.transactions_with(&id, producer).collect();
         let found = self.node().inspect(may_fence, Instant::now() + BARRIER_TIMEOUT, look).await;
-        let names = Names::new(own.clone(), found.map_err(|_| Code::CoordinatorNotAvailable)?);
+        let names =
+            TransactionNames::new(own.clone(), found.map_err(|_| Code::CoordinatorNotAvailable)?);
         let candidates = names.resolve(name);
         if let [only] = candidates
             && (*only.id != *name || is_tool && only.client != *own)

@@ -4,14 +4,16 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, random_u64};
 use tercet_kafka::data::{Answers, Fetch, FetchSession, Fetched};
-use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, Topic};
+use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, TopicRef};
 use tercet_replica::Undecoded;
 
 use super::ahead::ReadAhead;
 use super::errors::refusal_of;
-use super::fill::{Filling, LARGE_BYTES, PARTITIONS_MAX, Part, READ_BYTES_MAX, Span};
-use super::locate::{Followed, Form, Located, Wanted, unknown};
-use super::turns::Turns;
+use super::fill::{
+    Filling, LARGE_BYTES, PARTITIONS_MAX, READ_BYTES_MAX, ResponseShare, WantedRecords,
+};
+use super::locate::{Followed, Form, Located, WantedPartition, unknown};
+use super::turns::PartitionOrder;
 use super::{Client, no_such_partition, remove_repeated_partitions};
 use crate::service::clients::Flow;
 use crate::service::fetch_starts::FetchedStreams;
@@ -25,20 +27,20 @@ const VERSION_WITH_ZSTD: i16 = 10;
 
 /// The state that a connection keeps from one `Fetch` to the next.
 #[derive(Default, Debug)]
-pub(super) struct Consumer {
+pub(super) struct Fetcher {
     session: Option<FetchSession>,
     fetched: FetchedStreams,
     /// The following fields hold only for requests of this form.
     form: Option<Form>,
     followed: Followed,
-    turns: Turns,
+    turns: PartitionOrder,
     ahead: ReadAhead,
 }
 
 /// A response that could be sent. It has a part for partitions that had records, in the order of the request.
-struct Draft {
+struct DraftResponse {
     filling: Filling,
-    parts: Vec<Part>,
+    parts: Vec<ResponseShare>,
     has_lacked_room: bool,
 }
 
@@ -85,11 +87,11 @@ impl Client {
         );
         let consumer = &mut *self.consumer.lock().await;
         if consumer.form != Some(form) {
-            *consumer = Consumer {
+            *consumer = Fetcher {
                 form: Some(form),
                 session: consumer.session.take(),
                 fetched: std::mem::take(&mut consumer.fetched),
-                ..Consumer::default()
+                ..Fetcher::default()
             };
         }
         remove_repeated_partitions(&mut request.from);
@@ -136,9 +138,9 @@ impl Client {
     async fn await_records(
         &self,
         request: &Fetch,
-        (consumer, form): (&mut Consumer, Form),
+        (consumer, form): (&mut Fetcher, Form),
         located: &mut Located,
-    ) -> Option<Draft> {
+    ) -> Option<DraftResponse> {
         let (until, mut lacking) = (Instant::now() + request.wait.min(WAIT_MAX), request.bytes_min);
         if lacking == 0
             || located.iter().all(Result::is_err)
@@ -148,7 +150,7 @@ impl Client {
         }
         let mut is_first = true;
         while Instant::now() < until {
-            if !located.iter().flatten().any(Wanted::has_uncounted) {
+            if !located.iter().flatten().any(WantedPartition::has_uncounted) {
                 let _ =
                     tokio::time::timeout_at(until.into(), consumer.followed.wake.notified()).await;
                 if !located.iter_mut().flatten().all(|it| it.partition.refresh()) || !self.leads() {
@@ -184,13 +186,13 @@ impl Client {
     async fn fill(
         &self,
         (bytes_min, bytes_max): (usize, usize),
-        consumer: &Consumer,
+        consumer: &Fetcher,
         located: &Located,
-        span_of: fn(&Wanted) -> Option<Span>,
-    ) -> Draft {
+        span_of: fn(&WantedPartition) -> Option<WantedRecords>,
+    ) -> DraftResponse {
         let mut filling = Filling::new(bytes_min, bytes_max, Instant::now() + READ_TIMEOUT);
         let ready = |at: usize| {
-            let wanted @ Wanted { partition, .. } = located[at].as_ref().ok()?;
+            let wanted @ WantedPartition { partition, .. } = located[at].as_ref().ok()?;
             span_of(wanted)
                 .filter(|span| span.seq < partition.end_seq())
                 .map(|span| (&**partition, span))
@@ -202,27 +204,32 @@ impl Client {
             count,
             (0..located.len()).filter_map(|at| Some((at, ready(at)?.0.bounds.stream_id))),
         );
-        let part =
-            |at| ready(at).map(|(partition, span)| (partition, Part::new(at, partition, span)));
+        let part = |at| {
+            ready(at).map(|(partition, span)| (partition, ResponseShare::new(at, partition, span)))
+        };
         let mut parts = Vec::from_iter(order.into_iter().filter_map(part));
         filling.fill(self.node(), &consumer.ahead, &mut parts).await;
         parts.sort_by_cached_key(|(_, part)| part.at);
         let has_lacked_room = filling.served.len() < parts.len() || parts.len() == count;
-        Draft { filling, has_lacked_room, parts: parts.into_iter().map(|(_, part)| part).collect() }
+        DraftResponse {
+            filling,
+            has_lacked_room,
+            parts: parts.into_iter().map(|(_, part)| part).collect(),
+        }
     }
 
     /// Begins the read that the same request would cause after these parts.
     fn read_ahead(
         &self,
         request: &Fetch,
-        consumer: &mut Consumer,
+        consumer: &mut Fetcher,
         located: &Located,
-        parts: &[Part],
+        parts: &[ResponseShare],
     ) {
         let next = Vec::from_iter(parts.iter().filter_map(|part| {
-            let Wanted { partition, span, .. } = located[part.at].as_ref().ok()?;
+            let WantedPartition { partition, span, .. } = located[part.at].as_ref().ok()?;
             (part.resume_seq < partition.end_seq())
-                .then_some((partition, Span { seq: part.resume_seq, ..*span }))
+                .then_some((partition, WantedRecords { seq: part.resume_seq, ..*span }))
         }));
         // Each partition costs the driver time, so not many more take part than have found room this time.
         let count = parts.iter().filter(|part| part.bytes > 0).count() * 5 / 4 + 16;
@@ -245,9 +252,9 @@ async fn yield_if_wide(located: &Located) {
     }
 }
 
-fn respond(request: &Fetch, located: &Located, parts: Vec<Part>) -> Answers {
+fn respond(request: &Fetch, located: &Located, parts: Vec<ResponseShare>) -> Answers {
     let (mut located, mut parts) = (located.iter().enumerate(), parts.into_iter());
-    let mut next_result = |topic: &Topic| {
+    let mut next_result = |topic: &TopicRef| {
         let (at, wanted) = located.next().expect("each partition was located");
         let (mut ends, mut records) =
             (wanted.as_ref().map_err(Refusal::clone)?.partition.bounds.ends, Vec::new());
@@ -269,7 +276,7 @@ fn respond(request: &Fetch, located: &Located, parts: Vec<Part>) -> Answers {
             records,
         })
     };
-    let of_topic = |(topic, partitions): &(Topic, Vec<(i32, _)>)| {
+    let of_topic = |(topic, partitions): &(TopicRef, Vec<(i32, _)>)| {
         (
             topic.clone(),
             partitions.iter().map(|(number, _)| (*number, next_result(topic))).collect(),
@@ -278,21 +285,21 @@ fn respond(request: &Fetch, located: &Located, parts: Vec<Part>) -> Answers {
     request.from.iter().map(of_topic).collect()
 }
 
-impl Wanted {
+impl WantedPartition {
     fn has_uncounted(&self) -> bool {
         self.uncounted.is_some_and(|span| span.seq < self.partition.end_seq())
     }
 
     /// Moves past a part, and returns the bytes that it counts for. As in Kafka, a partition that has more than
     /// fits counts with its limit.
-    fn count(&mut self, part: &Part) -> usize {
-        let Some(Span { bytes_max, .. }) = self.uncounted.take() else { return 0 };
+    fn count(&mut self, part: &ResponseShare) -> usize {
+        let Some(WantedRecords { bytes_max, .. }) = self.uncounted.take() else { return 0 };
         if part.is_cut {
             return bytes_max.max(part.bytes);
         }
         // The response may have these records in one batch with earlier ones.
         let bytes = part.bytes - part.pages * BATCH_HEAD_BYTES;
-        self.uncounted = Some(Span { seq: part.resume_seq, bytes_max: bytes_max - bytes });
+        self.uncounted = Some(WantedRecords { seq: part.resume_seq, bytes_max: bytes_max - bytes });
         bytes
     }
 }

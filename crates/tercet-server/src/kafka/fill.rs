@@ -15,7 +15,7 @@ use tercet_replica::{Ends, Isolation, Start, Undecoded};
 use super::ahead::ReadAhead;
 use super::chunk::{Chunk, FORMAT, encode_unless_large};
 use crate::budget::{self, Reservation};
-use crate::command::{Bounds, Range, Source};
+use crate::command::{Range, ReadSource, StreamBounds};
 use crate::service::{Mode, NodeHandle, PAGE_RECORDS, Subscription, shared_page};
 
 /// No further page is read for a response after so many bytes, whether they were kept or cut off.
@@ -32,22 +32,22 @@ const READ_TIME: Duration = Duration::from_millis(100);
 
 /// A partition that exists, and that the client may read.
 #[derive(Debug)]
-pub(super) struct Partition {
-    pub(super) source: Source,
-    pub(super) bounds: Bounds,
+pub(super) struct FetchPartition {
+    pub(super) source: ReadSource,
+    pub(super) bounds: StreamBounds,
     pub(super) undecoded: Undecoded,
     pub(super) isolation: Isolation,
     /// Subscribers share the pages that are read.
     pub(super) subscription: Option<Arc<Subscription>>,
 }
 
-impl Partition {
+impl FetchPartition {
     /// Returns the number at which it ends for the consumer.
     pub(super) const fn end_seq(&self) -> u64 {
         self.bounds.ends.visible(self.isolation).end
     }
 
-    pub(super) fn range(&self, Span { seq, bytes_max }: Span) -> Range {
+    pub(super) fn range(&self, WantedRecords { seq, bytes_max }: WantedRecords) -> Range {
         let bytes_max = bytes_max.saturating_sub(BATCH_HEAD_BYTES).clamp(1, READ_BYTES_MAX) as u64;
         Range {
             source: self.source.clone(),
@@ -65,14 +65,14 @@ impl Partition {
 
 /// The records that are wanted of a partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+pub(super) struct WantedRecords {
     pub(super) seq: u64,
     pub(super) bytes_max: usize,
 }
 
 /// The records that a partition adds to a response.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct ResponseShare {
     /// The place of the partition in its request.
     pub(super) at: usize,
     pub(super) pieces: Vec<Bytes>,
@@ -91,8 +91,8 @@ pub(super) struct Part {
     pub(super) error: Option<Box<ApiError>>,
 }
 
-impl Part {
-    pub(super) const fn new(at: usize, partition: &Partition, span: Span) -> Self {
+impl ResponseShare {
+    pub(super) const fn new(at: usize, partition: &FetchPartition, span: WantedRecords) -> Self {
         Self {
             at,
             pieces: Vec::new(),
@@ -148,7 +148,7 @@ impl Filling {
         &mut self,
         node: &NodeHandle,
         ahead: &ReadAhead,
-        parts: &mut [(&Partition, Part)],
+        parts: &mut [(&FetchPartition, ResponseShare)],
     ) {
         let mut chunks = ahead.chunks().await;
         for (partition, part) in parts.iter_mut() {
@@ -171,7 +171,11 @@ impl Filling {
         self.finish(parts);
     }
 
-    async fn add_shared(&mut self, node: &NodeHandle, parts: &mut [(&Partition, Part)]) {
+    async fn add_shared(
+        &mut self,
+        node: &NodeHandle,
+        parts: &mut [(&FetchPartition, ResponseShare)],
+    ) {
         for (partition, part) in parts {
             // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
             while let Some(subscription) = &partition.subscription
@@ -197,7 +201,7 @@ impl Filling {
         }
     }
 
-    async fn read(&mut self, node: &NodeHandle, parts: &mut [(&Partition, Part)]) {
+    async fn read(&mut self, node: &NodeHandle, parts: &mut [(&FetchPartition, ResponseShare)]) {
         let begun = Instant::now();
         loop {
             let open =
@@ -238,12 +242,12 @@ impl Filling {
     }
 
     /// A client expects the oversized record before all others.
-    fn precedes_oversized(&self, part: &Part) -> bool {
+    fn precedes_oversized(&self, part: &ResponseShare) -> bool {
         self.oversized_at.is_some_and(|oversized| part.at < oversized)
     }
 
     /// Returns the next page of a part, if there may be room for one.
-    fn next_range(&self, partition: &Partition, part: &mut Part) -> Option<Range> {
+    fn next_range(&self, partition: &FetchPartition, part: &mut ResponseShare) -> Option<Range> {
         if self.is_full
             || part.is_closed
             || part.resume_seq >= partition.end_seq()
@@ -253,11 +257,11 @@ impl Filling {
         }
         let bytes_max = part.bytes_max.saturating_sub(part.bytes).min(self.room());
         part.is_cut |= self.bytes > 0 && bytes_max < BATCH_BYTES_MIN;
-        (!part.is_cut).then(|| partition.range(Span { seq: part.resume_seq, bytes_max }))
+        (!part.is_cut).then(|| partition.range(WantedRecords { seq: part.resume_seq, bytes_max }))
     }
 
     /// Adds as much of a page to a part as fits.
-    fn add(&mut self, part: &mut Part, chunk: Result<Chunk, ApiError>) {
+    fn add(&mut self, part: &mut ResponseShare, chunk: Result<Chunk, ApiError>) {
         let chunk = match chunk {
             Ok(chunk) if chunk.resume_seq > part.resume_seq && chunk.bytes > 0 => chunk,
             Ok(_) => return,
@@ -290,7 +294,7 @@ impl Filling {
         part.is_closed = chunk.count == 0;
     }
 
-    fn finish(&mut self, parts: &mut [(&Partition, Part)]) {
+    fn finish(&mut self, parts: &mut [(&FetchPartition, ResponseShare)]) {
         // Only the response counts in the budget from now on, so it must not keep much larger buffers.
         if self.taken.iter().map(|it| it.bytes()).sum::<usize>() > 2 * self.bytes + LARGE_BYTES / 4
         {
@@ -306,7 +310,8 @@ impl Filling {
         }
         // So do those that have reached their ends, or their next records would wait for all backlogs. The first
         // partition with a backlog must have had its turn, so that they cannot starve it.
-        let has_backlog = |(it, part): &&(&Partition, Part)| part.resume_seq < it.end_seq();
+        let has_backlog =
+            |(it, part): &&(&FetchPartition, ResponseShare)| part.resume_seq < it.end_seq();
         if parts
             .iter()
             .find(has_backlog)

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
-use tercet_kafka::{Api, Header, Response};
+use tercet_kafka::{Api, RequestHeader, Response};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf};
 
 use crate::budget::{self, Budget, Reservation, SMALL_BYTES};
 use crate::net::Socket;
-use crate::net::connection::{Connection, PeerWait};
+use crate::net::connection::{ClientConnection, PeerWait};
 use crate::protocol::Protocol;
 
 /// The longest frame before a login, in bytes. It holds a token.
@@ -28,24 +28,27 @@ const WRITE_BYTES: usize = 256 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The receiving half of a connection.
-pub(super) struct Input {
+pub(super) struct RequestReader {
     socket: BufReader<ReadHalf<Box<dyn Socket>>>,
-    connection: Arc<Connection>,
+    connection: Arc<ClientConnection>,
 }
 
 /// The sending half.
-pub(super) struct Output {
+pub(super) struct ResponseWriter {
     socket: WriteHalf<Box<dyn Socket>>,
-    connection: Arc<Connection>,
+    connection: Arc<ClientConnection>,
 }
 
-pub(super) fn split(socket: Box<dyn Socket>, connection: &Arc<Connection>) -> (Input, Output) {
+pub(super) fn split(
+    socket: Box<dyn Socket>,
+    connection: &Arc<ClientConnection>,
+) -> (RequestReader, ResponseWriter) {
     let (input, output) = tokio::io::split(socket);
-    let input = Input { socket: BufReader::new(input), connection: Arc::clone(connection) };
-    (input, Output { socket: output, connection: Arc::clone(connection) })
+    let input = RequestReader { socket: BufReader::new(input), connection: Arc::clone(connection) };
+    (input, ResponseWriter { socket: output, connection: Arc::clone(connection) })
 }
 
-impl Input {
+impl RequestReader {
     /// Returns the next frame without its length. A large request that reads records counts in `of_reads`.
     ///
     /// # Errors
@@ -99,7 +102,7 @@ impl Input {
     }
 }
 
-impl Output {
+impl ResponseWriter {
     /// Sends the pieces of a frame.
     pub(super) async fn send(&mut self, pieces: Vec<Bytes>) -> io::Result<()> {
         self.send_in(pieces, self.connection.budget().nothing()).await
@@ -110,7 +113,7 @@ impl Output {
     pub(super) async fn respond(
         &mut self,
         response: Response,
-        header: &Header,
+        header: &RequestHeader,
         mut taken: Reservation,
     ) -> io::Result<()> {
         let mut pieces = response.encode_in_pieces(header);
@@ -153,7 +156,7 @@ impl Output {
 
 /// Ends a connection. If requests were left unread, the system would reset it, and the last responses could
 /// be lost.
-pub(super) async fn close(mut input: Input, mut output: Output) {
+pub(super) async fn close(mut input: RequestReader, mut output: ResponseWriter) {
     let linger = async {
         output.socket.shutdown().await?;
         input.discard().await
@@ -168,7 +171,7 @@ mod tests {
     #[tokio::test]
     async fn a_long_frame_gets_the_advice_that_fits() {
         let budget = crate::metrics::Metrics::default().budget(1000);
-        let connection = Connection::new(budget.clone(), budget, None);
+        let connection = ClientConnection::new(budget.clone(), budget, None);
         for (bytes_max, advice) in [(LOGIN_BYTES_MAX, "password"), (1 << 20, "smaller batches")] {
             let (ours, mut theirs) = tokio::io::duplex(4);
             theirs.write_u32(2 << 20).await.unwrap();

@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
 use tercet_kafka::cluster::Operations;
-use tercet_kafka::coordinator::{Answer, Ask, Heartbeater, Joiner};
+use tercet_kafka::coordinator::{Ask, GroupAnswer, Heartbeater, Joiner};
 use tercet_kafka::groups::{
-    Assigned, ConsumerGroupDescription, ConsumerHeartbeat, Description, Filter, HEARTBEAT_INTERVAL,
-    Join, Joined, Listed, MemberId, Membership, NotJoined, SESSION_TIMEOUT, SyncRequest, Synced,
+    Assigned, ConsumerGroupDescription, ConsumerHeartbeat, GroupDescription, GroupFilter,
+    HEARTBEAT_INTERVAL, Join, Joined, ListedGroup, MemberId, Membership, NotJoined,
+    SESSION_TIMEOUT, SyncRequest, SyncResponse,
 };
 use tercet_kafka::host::{LOADS_MAX, refusal_code};
-use tercet_kafka::requests::consumer_group_describe::Described;
-use tercet_kafka::{Code, Header, Refusal};
+use tercet_kafka::requests::consumer_group_describe::DescribedConsumerGroups;
+use tercet_kafka::{Code, Refusal, RequestHeader};
 use tercet_replica::{ConsumerName, GroupKind};
 use tercet_text::shortened;
 
@@ -66,16 +67,18 @@ impl Client {
             topic_ids: BTreeMap::new(),
         };
         match self.port.host.join(self, joiner, new_id).await {
-            Answer::Joined(joined) => Ok(*joined),
-            Answer::MemberIdRequired(id) => Err(NotJoined { code: Code::MemberIdRequired, id }),
+            GroupAnswer::Joined(joined) => Ok(*joined),
+            GroupAnswer::MemberIdRequired(id) => {
+                Err(NotJoined { code: Code::MemberIdRequired, id })
+            }
             refused => Err(refuse(refusal_code(self, &request.group, refused))),
         }
     }
 
-    pub(super) async fn sync(&self, request: SyncRequest) -> Result<Synced, Code> {
+    pub(super) async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Code> {
         let group = self.own_group(&request.of.group).map_err(|why| why.code)?;
         match self.port.host.ask(self, group.as_str(), Ask::Sync(request)).await {
-            Answer::Synced(synced) => Ok(synced),
+            GroupAnswer::Synced(synced) => Ok(synced),
             refused => Err(refusal_code(self, group.as_str(), refused)),
         }
     }
@@ -85,14 +88,14 @@ impl Client {
             return why.code;
         }
         match self.port.host.ask(self, &of.group, Ask::Heartbeat(of.clone())).await {
-            Answer::Alive => Code::None,
+            GroupAnswer::Alive => Code::None,
             refused => refusal_code(self, &of.group, refused),
         }
     }
 
     pub(super) async fn consumer_heartbeat(
         &self,
-        (header, kind): (&Header, GroupKind),
+        (header, kind): (&RequestHeader, GroupKind),
         mut request: ConsumerHeartbeat,
     ) -> Result<Assigned, Refusal> {
         let group = self.own_group(&request.of.group)?;
@@ -110,7 +113,7 @@ impl Client {
             interval: HEARTBEAT_INTERVAL.1,
         };
         match self.port.host.consumer_heartbeat(self, kind, from).await {
-            Answer::Assigned(assigned) => {
+            GroupAnswer::Assigned(assigned) => {
                 if let Some(why) = assigned.obstacle {
                     self.log(&format_args!(
                         "the group {:?} gets no new assignment: {why}",
@@ -120,7 +123,7 @@ impl Client {
                 Ok(assigned)
             }
             refused => {
-                let message = if let Answer::Denied(why) = &refused {
+                let message = if let GroupAnswer::Denied(why) = &refused {
                     why.message.clone()
                 } else {
                     String::new()
@@ -134,7 +137,7 @@ impl Client {
         &self,
         (names, kind): (Vec<String>, GroupKind),
         with_operations: bool,
-    ) -> Described {
+    ) -> DescribedConsumerGroups {
         let describe = |name: String| async move {
             let operations = with_operations.then(|| self.operations_on_group(&name));
             let described = async {
@@ -153,12 +156,12 @@ impl Client {
     ) -> Result<Vec<(MemberId, Code)>, Code> {
         self.own_group(group).map_err(|why| why.code)?;
         match self.port.host.ask(self, group, Ask::Leave(members.clone())).await {
-            Answer::Left(codes) => Ok(members.into_iter().zip(codes).collect()),
+            GroupAnswer::Left(codes) => Ok(members.into_iter().zip(codes).collect()),
             refused => Err(refusal_code(self, group, refused)),
         }
     }
 
-    pub(super) async fn list_groups(&self, filter: &Filter) -> Result<Vec<Listed>, Code> {
+    pub(super) async fn list_groups(&self, filter: &GroupFilter) -> Result<Vec<ListedGroup>, Code> {
         self.principal
             .check(Right::Read, Scope::Any)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
@@ -176,12 +179,12 @@ impl Client {
         &self,
         names: Vec<String>,
         with_operations: bool,
-    ) -> Vec<(String, Result<Description, Code>)> {
+    ) -> Vec<(String, Result<GroupDescription, Code>)> {
         let describe = |name: String| async move {
             let operations = with_operations.then(|| self.operations_on_group(&name));
             let described =
                 async { self.port.host.describe(self, self.group(&name)?.as_str()).await }.await;
-            (name, described.map(|it| Description { operations, ..it }))
+            (name, described.map(|it| GroupDescription { operations, ..it }))
         };
         stream::iter(distinct(names)).map(describe).buffered(LOADS_MAX).collect().await
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tercet_kafka::coordinator::{Leadership, Rights};
-use tercet_kafka::host::{self, BARRIER_TIMEOUT, InFlight, Unavailable};
+use tercet_kafka::host::{self, BARRIER_TIMEOUT, SubmittedRequest, Unavailable};
 use tercet_replica::{Catalog, ClientName, Name, Request};
 
 use super::Client;
@@ -27,7 +27,7 @@ impl ServerNode {
     }
 }
 
-impl host::Node for ServerNode {
+impl host::HostNode for ServerNode {
     fn now(&self) -> Duration {
         self.started.elapsed()
     }
@@ -75,7 +75,7 @@ impl host::Node for ServerNode {
         self.node.read_members(stream).await.map_err(|_| Unavailable)
     }
 
-    fn submit(&self, request: Request, deadline: Duration) -> InFlight {
+    fn submit(&self, request: Request, deadline: Duration) -> SubmittedRequest {
         Box::pin(hand_over(&self.node, request, None).outcome(self.started + deadline))
     }
 
@@ -84,7 +84,7 @@ impl host::Node for ServerNode {
     }
 }
 
-impl host::Client for Client {
+impl host::RequestSender for Client {
     fn rights(&self) -> Rights {
         rights_of(&self.principal)
     }

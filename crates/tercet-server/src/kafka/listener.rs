@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use super::{BARRIER_TIMEOUT, Port};
-use crate::command::Progress;
+use crate::command::NodeProgress;
 use crate::config::KafkaOptions;
 use crate::service::{Context, NodeHandle};
 
@@ -25,7 +25,7 @@ const FOLLOWER_GRACE: Duration = Duration::from_millis(500);
 const BACKLOG: u32 = 128;
 
 #[derive(Debug)]
-enum Socket {
+enum ListeningSocket {
     Open(TcpListener),
     /// The address stays bound if possible, so that the system does not give the port to another program.
     Closed(Option<TcpSocket>),
@@ -66,7 +66,7 @@ pub(crate) struct Listeners(Vec<Listener>);
 struct Listener {
     endpoint: Endpoint,
     address: SocketAddr,
-    socket: Socket,
+    socket: ListeningSocket,
     is_open: watch::Receiver<bool>,
     has_warned: bool,
 }
@@ -87,7 +87,7 @@ impl Listeners {
             Ok(Listener {
                 endpoint: Endpoint { port: Arc::clone(&port), listener },
                 address: socket.local_addr()?,
-                socket: Socket::Open(socket),
+                socket: ListeningSocket::Open(socket),
                 is_open: is_open.clone(),
                 has_warned: false,
             })
@@ -113,24 +113,24 @@ impl Listener {
         loop {
             let is_open = *self.is_open.borrow_and_update();
             match (&mut self.socket, is_open) {
-                (Socket::Open(listener), true) => tokio::select! {
+                (ListeningSocket::Open(listener), true) => tokio::select! {
                     accepted = listener.accept() => return (accepted, self.endpoint.clone()),
                     Ok(()) = self.is_open.changed() => {}
                 },
-                (Socket::Open(_), false) => {
+                (ListeningSocket::Open(_), false) => {
                     // The listener must be gone before its address is bound again.
-                    self.socket = Socket::Closed(None);
-                    self.socket = Socket::Closed(bound(self.address).ok());
+                    self.socket = ListeningSocket::Closed(None);
+                    self.socket = ListeningSocket::Closed(bound(self.address).ok());
                     tracing::warn!(
                         "Kafka's clients are refused at {} until this node keeps up with a leader: see tercet explain",
                         self.address
                     );
                 }
-                (Socket::Closed(socket), true) => {
+                (ListeningSocket::Closed(socket), true) => {
                     let socket = socket.take().map_or_else(|| bound(self.address), Ok);
                     self.open(socket).await;
                 }
-                (Socket::Closed(_), false) => {
+                (ListeningSocket::Closed(_), false) => {
                     if self.is_open.changed().await.is_err() {
                         std::future::pending::<()>().await;
                     }
@@ -142,7 +142,7 @@ impl Listener {
     async fn open(&mut self, socket: io::Result<TcpSocket>) {
         match socket.and_then(|socket| socket.listen(BACKLOG)) {
             Ok(listener) => {
-                (self.socket, self.has_warned) = (Socket::Open(listener), false);
+                (self.socket, self.has_warned) = (ListeningSocket::Open(listener), false);
                 tracing::info!("Kafka's clients are accepted again at {}", self.address);
             }
             Err(error) => {
@@ -168,7 +168,7 @@ fn bound(address: SocketAddr) -> io::Result<TcpSocket> {
 /// backoff would outlast it.
 async fn watch_node(node: NodeHandle, is_open: watch::Sender<bool>) {
     let (mut progress, has_leader) =
-        (node.progress(), |it: &Progress| it.serving && it.leader.is_some());
+        (node.progress(), |it: &NodeProgress| it.serving && it.leader.is_some());
     while !progress.borrow().stopping {
         let is_led =
             tokio::time::timeout(BARRIER_TIMEOUT, progress.wait_for(has_leader)).await.is_ok();

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tercet_kafka::data::Fetch;
-use tercet_kafka::{Code, Refusal, Topic};
+use tercet_kafka::{Code, Refusal, TopicRef};
 use tercet_replica::{Isolation, Undecoded};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::fetch::{READ_TIMEOUT, refusal_of_read};
-use super::fill::{Partition, Span};
+use super::fill::{FetchPartition, WantedRecords};
 use super::{Client, no_such_partition};
-use crate::command::{Command, PartitionsQuery, Source, TopicBounds, TopicKey};
+use crate::command::{DriverCommand, PartitionsQuery, ReadSource, TopicBounds, TopicKey};
 use crate::security::Right;
 
 /// The most partitions that all connections keep between requests, beyond the first few of each. One takes about 300 bytes.
@@ -26,21 +26,21 @@ const FEW: usize = 32;
 pub(super) type Form = (Undecoded, Isolation);
 
 /// A partition of a request.
-pub(super) struct Wanted {
-    pub(super) partition: Box<Partition>,
-    pub(super) span: Span,
+pub(super) struct WantedPartition {
+    pub(super) partition: Box<FetchPartition>,
+    pub(super) span: WantedRecords,
     /// The rest of `span` that the wait for `min_bytes` has not counted; `None` if nothing more fits.
-    pub(super) uncounted: Option<Span>,
+    pub(super) uncounted: Option<WantedRecords>,
 }
 
 /// The partitions of a request, in its order.
-pub(super) type Located = Vec<Result<Wanted, Refusal>>;
+pub(super) type Located = Vec<Result<WantedPartition, Refusal>>;
 
 /// The partitions that a connection follows.
 #[derive(Default, Debug)]
 pub(super) struct Followed {
     /// Between two requests: the partitions of each topic, by their numbers.
-    topics: BTreeMap<Topic, Vec<Option<Box<Partition>>>>,
+    topics: BTreeMap<TopicRef, Vec<Option<Box<FetchPartition>>>>,
     /// See [`PartitionsQuery::wake`].
     pub(super) wake: Arc<Notify>,
     permit: Option<OwnedSemaphorePermit>,
@@ -74,9 +74,9 @@ impl Followed {
     }
 
     /// Returns each partition of a request if it is known, and forgets all others.
-    fn take(&mut self, request: &Fetch) -> Vec<Vec<Option<Box<Partition>>>> {
+    fn take(&mut self, request: &Fetch) -> Vec<Vec<Option<Box<FetchPartition>>>> {
         let mut topics = std::mem::take(&mut self.topics);
-        let of_topic = |(topic, partitions): &(Topic, Vec<(i32, _)>)| {
+        let of_topic = |(topic, partitions): &(TopicRef, Vec<(i32, _)>)| {
             let kept = topics.get_mut(topic).map(Vec::as_mut_slice).unwrap_or_default();
             partitions
                 .iter()
@@ -87,14 +87,14 @@ impl Followed {
     }
 }
 
-pub(super) fn unknown(topic: &Topic) -> Refusal {
+pub(super) fn unknown(topic: &TopicRef) -> Refusal {
     match topic {
-        Topic::Name(_) => no_such_partition(),
-        Topic::Id(_) => Refusal::unknown_topic_id(),
+        TopicRef::Name(_) => no_such_partition(),
+        TopicRef::Id(_) => Refusal::unknown_topic_id(),
     }
 }
 
-impl Partition {
+impl FetchPartition {
     /// Takes over the latest ends. Returns whether the stream still exists.
     pub(super) fn refresh(&mut self) -> bool {
         let bounds = &mut self.bounds;
@@ -106,9 +106,9 @@ impl Partition {
     }
 }
 
-impl Wanted {
+impl WantedPartition {
     fn new(
-        mut partition: Box<Partition>,
+        mut partition: Box<FetchPartition>,
         (offset, bytes_max): (i64, usize),
     ) -> Result<Self, Refusal> {
         if !partition.refresh() {
@@ -119,7 +119,7 @@ impl Wanted {
         if !(ends.first_seq()..=ends.next_seq()).contains(&seq) {
             return Err(Code::OffsetOutOfRange.because("the partition does not have this offset"));
         }
-        let span = Span { seq, bytes_max };
+        let span = WantedRecords { seq, bytes_max };
         Ok(Self { partition, span, uncounted: Some(span) })
     }
 }
@@ -132,7 +132,7 @@ impl Client {
         form: Form,
         followed: &mut Followed,
     ) -> Located {
-        let is_doubtful = |wanted: &Result<Wanted, Refusal>| {
+        let is_doubtful = |wanted: &Result<WantedPartition, Refusal>| {
             let code = wanted.as_ref().map_or_else(|refusal| refusal.code, |_| Code::None);
             matches!(
                 code,
@@ -161,8 +161,8 @@ impl Client {
         let lacking = request.from.iter().zip(&known).filter(|(_, known)| lacks_some(known));
         let topics = lacking.map(|((topic, partitions), known)| {
             let key = match topic {
-                Topic::Name(name) => name.parse().ok().map(TopicKey::Name),
-                Topic::Id(id) => ids.stream_id(*id).map(TopicKey::Id),
+                TopicRef::Name(name) => name.parse().ok().map(TopicKey::Name),
+                TopicRef::Id(id) => ids.stream_id(*id).map(TopicKey::Id),
             };
             let lacking = partitions.iter().zip(known).filter(|(_, known)| known.is_none());
             (key, lacking.map(|((number, _), _)| *number).collect())
@@ -175,7 +175,7 @@ impl Client {
         };
         let found = self
             .node()
-            .ask(Instant::now() + READ_TIMEOUT, |reply| Command::Partitions { query, reply })
+            .ask(Instant::now() + READ_TIMEOUT, |reply| DriverCommand::Partitions { query, reply })
             .await;
         let found = found.flatten().and_then(|found| self.node().check_reader().map(|()| found));
         let mut found = found.map(Vec::into_iter).map_err(refusal_of_read);
@@ -189,7 +189,7 @@ impl Client {
                     at += 1;
                     self.follow((topic, *number), (&found, at - 1), form)
                 });
-                Wanted::new(partition?, *from)
+                WantedPartition::new(partition?, *from)
             }));
         }
         located
@@ -198,23 +198,23 @@ impl Client {
     /// Begins to follow a partition, which has the place `at` in the driver's answer.
     fn follow(
         &self,
-        (topic, number): (&Topic, i32),
+        (topic, number): (&TopicRef, i32),
         (found, at): (&Result<Option<TopicBounds>, Refusal>, usize),
         form: Form,
-    ) -> Result<Box<Partition>, Refusal> {
+    ) -> Result<Box<FetchPartition>, Refusal> {
         let found =
             || found.as_ref().map_err(Refusal::clone)?.as_ref().ok_or_else(|| unknown(topic));
         // Only a client that may read a topic learns whether it exists.
         let name = match topic {
-            Topic::Name(name) => name,
-            Topic::Id(_) => found()?.name.as_str(),
+            TopicRef::Name(name) => name,
+            TopicRef::Id(_) => found()?.name.as_str(),
         };
         let name = self.stream(Right::Read, name, number)?;
         let bounds = found()?.partitions[at].clone().ok_or_else(no_such_partition)?;
-        let source = Source { name, id: Some(bounds.stream_id) };
+        let source = ReadSource { name, id: Some(bounds.stream_id) };
         let subscription =
             self.context.fanout.subscribe(&source, self.node().present_generation(), form);
-        Ok(Box::new(Partition {
+        Ok(Box::new(FetchPartition {
             source,
             bounds,
             undecoded: form.0,

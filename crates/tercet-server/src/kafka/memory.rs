@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_client::ApiError;
 use tercet_kafka::Request;
-use tercet_replica::{Catalog, Table};
+use tercet_replica::{Catalog, TableKind};
 
 use super::Client;
 use super::configs::RESOURCES_MAX;
@@ -21,7 +21,7 @@ pub(super) const TOPIC_MEMORY: usize = 12 << 10;
 const ITEM_MEMORY: usize = 192;
 
 pub(super) fn of_all_topics(catalog: &Catalog) -> usize {
-    WEIGHT * catalog.room(Table::Streams).used
+    WEIGHT * catalog.room(TableKind::Streams).used
 }
 
 pub(super) fn of_settings(catalog: &Catalog, topics: &BTreeSet<String>) -> usize {

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use tercet_client::Reason;
 use tercet_kafka::cluster::{MetadataRequest, Operations, TopicMetadata};
-use tercet_kafka::requests::describe_topic_partitions::Page;
-use tercet_kafka::{Code, Response, Topic, TopicId, TopicIds};
+use tercet_kafka::requests::describe_topic_partitions::PartitionPage;
+use tercet_kafka::{Code, Response, TopicId, TopicIds, TopicRef};
 use tercet_replica::{Catalog, Name, Request, TopicInfo};
 
 use super::admin::creation;
@@ -18,7 +18,7 @@ use super::errors::refusal_of;
 use super::{Client, Reply, distinct, topic_name};
 use crate::command::Submission;
 use crate::security::{Right, Scope};
-use crate::service::settings::Plan;
+use crate::service::settings::SettingsPlan;
 
 /// The topics in which Kafka keeps its own state. A tool that found an empty one would report that there are
 /// no groups, or no transactions.
@@ -27,14 +27,14 @@ const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 const FEW_TOPICS: usize = 16;
 
 /// A topic that exists.
-struct Found {
+struct FoundTopic {
     name: Name,
     stream_id: u64,
     partitions: u32,
     assignments: Assignments,
 }
 
-impl From<TopicInfo> for Found {
+impl From<TopicInfo> for FoundTopic {
     fn from(TopicInfo { name, id, partitions, settings, .. }: TopicInfo) -> Self {
         Self {
             name,
@@ -46,20 +46,20 @@ impl From<TopicInfo> for Found {
 }
 
 /// Looks up each wanted topic, or all.
-fn find(catalog: &Catalog, wanted: Option<&[Topic]>, ids: TopicIds) -> Vec<Option<Found>> {
+fn find(catalog: &Catalog, wanted: Option<&[TopicRef]>, ids: TopicIds) -> Vec<Option<FoundTopic>> {
     let Some(wanted) = wanted else { return catalog.topics().map(|it| Some(it.into())).collect() };
-    let find = |topic: &Topic| match topic {
-        Topic::Name(name) => catalog.topic(name),
-        Topic::Id(id) => catalog.topic_with_id(ids.stream_id(*id)?),
+    let find = |topic: &TopicRef| match topic {
+        TopicRef::Name(name) => catalog.topic(name),
+        TopicRef::Id(id) => catalog.topic_with_id(ids.stream_id(*id)?),
     };
-    wanted.iter().map(|topic| find(topic).map(Found::from)).collect()
+    wanted.iter().map(|topic| find(topic).map(FoundTopic::from)).collect()
 }
 
 impl Client {
     pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
         let MetadataRequest { topics, creates, with_cluster_operations, with_topic_operations } =
             request;
-        let wanted: Option<Arc<[Topic]>> = topics.map(|topics| distinct(topics).into());
+        let wanted: Option<Arc<[TopicRef]>> = topics.map(|topics| distinct(topics).into());
         let is_current = self.barrier().await.is_ok();
         let (ids, deadline, asked) = (self.topic_ids(), self.deadline(), wanted.clone());
         let look = move |it: &Catalog| {
@@ -93,7 +93,7 @@ impl Client {
         }
         self.rename_replica(&mut metadata);
         let is_current = is_current && found.is_ok();
-        let describe = |Found { name, stream_id, partitions, assignments }| TopicMetadata {
+        let describe = |FoundTopic { name, stream_id, partitions, assignments }| TopicMetadata {
             operations: with_topic_operations.then(|| self.topic_operations(&name)),
             name: Some(name.to_string()),
             id: ids.topic_id(stream_id),
@@ -119,14 +119,14 @@ impl Client {
                         (Ok(Some(found)), _) => Ok(found),
                         (Err(code), _) => Err(code),
                         (Ok(None), _) if !is_current => Err(Code::LeaderNotAvailable),
-                        (Ok(None), Topic::Id(_)) => Err(Code::UnknownTopicId),
-                        (Ok(None), Topic::Name(name)) if INTERNAL.contains(&name.as_str()) => {
+                        (Ok(None), TopicRef::Id(_)) => Err(Code::UnknownTopicId),
+                        (Ok(None), TopicRef::Name(name)) if INTERNAL.contains(&name.as_str()) => {
                             Err(self.refuse_internal(name))
                         }
-                        (Ok(None), Topic::Name(name)) if creates => {
+                        (Ok(None), TopicRef::Name(name)) if creates => {
                             self.create_for_use(name, deadline).await
                         }
-                        (Ok(None), Topic::Name(_)) => Err(Code::UnknownTopicOrPartition),
+                        (Ok(None), TopicRef::Name(_)) => Err(Code::UnknownTopicOrPartition),
                     };
                     metadata.topics.push(result.map_or_else(|code| refused(topic, code), describe));
                 }
@@ -136,8 +136,12 @@ impl Client {
         Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
     }
 
-    pub(super) async fn describe_topic_partitions(&self, names: Vec<String>, page: Page) -> Reply {
-        let topics = (!names.is_empty()).then(|| names.into_iter().map(Topic::Name).collect());
+    pub(super) async fn describe_topic_partitions(
+        &self,
+        names: Vec<String>,
+        page: PartitionPage,
+    ) -> Reply {
+        let topics = (!names.is_empty()).then(|| names.into_iter().map(TopicRef::Name).collect());
         let reply = self
             .metadata(MetadataRequest {
                 topics,
@@ -157,11 +161,15 @@ impl Client {
     }
 
     /// Returns what was found of a topic, if the client may know whether it exists.
-    fn visible(&self, topic: &Topic, found: Option<Found>) -> Result<Option<Found>, Code> {
+    fn visible(
+        &self,
+        topic: &TopicRef,
+        found: Option<FoundTopic>,
+    ) -> Result<Option<FoundTopic>, Code> {
         let name = match (topic, &found) {
-            (Topic::Name(name), _) => name.as_str(),
-            (Topic::Id(_), Some(found)) => found.name.as_str(),
-            (Topic::Id(_), None) => return Ok(None),
+            (TopicRef::Name(name), _) => name.as_str(),
+            (TopicRef::Id(_), Some(found)) => found.name.as_str(),
+            (TopicRef::Id(_), None) => return Ok(None),
         };
         if !topic_name(name).is_ok_and(|name| self.may_see(&name)) {
             // This logs the reason.
@@ -198,7 +206,7 @@ impl Client {
     }
 
     /// Creates a topic, if an append of the client would.
-    async fn create_for_use(&self, topic: &str, deadline: Instant) -> Result<Found, Code> {
+    async fn create_for_use(&self, topic: &str, deadline: Instant) -> Result<FoundTopic, Code> {
         let name = topic_name(topic).map_err(|refusal| refusal.code)?;
         // Consumers ask in the same way, and would give up after a refusal of their rights.
         if !self.principal.may(Right::Append, Scope::Stream(&name)) {
@@ -213,10 +221,10 @@ impl Client {
             return Err(Code::LeaderNotAvailable);
         }
         let partitions = self.port.options.partitions;
-        let plan = Plan::of_limits(self.port.options.retention);
+        let plan = SettingsPlan::of_limits(self.port.options.retention);
         let submission = Submission::new(Request::of(creation(&name, partitions, &plan)), deadline);
         match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
-            Ok(done) => Ok(Found {
+            Ok(done) => Ok(FoundTopic {
                 name,
                 stream_id: done.stream_id(),
                 partitions,
@@ -233,10 +241,10 @@ impl Client {
 }
 
 /// Names a topic only as the client did, which may not know more of it.
-fn refused(topic: &Topic, code: Code) -> TopicMetadata {
+fn refused(topic: &TopicRef, code: Code) -> TopicMetadata {
     let (name, id) = match topic {
-        Topic::Name(name) => (Some(name.clone()), TopicId::NONE),
-        Topic::Id(id) => (None, *id),
+        TopicRef::Name(name) => (Some(name.clone()), TopicId::NONE),
+        TopicRef::Id(id) => (None, *id),
     };
     TopicMetadata { name, id, partitions: Err(code), assignments: Vec::new(), operations: None }
 }

@@ -47,8 +47,8 @@ use tercet_client::ApiError;
 use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
 use tercet_kafka::pipeline::Gaps;
 use tercet_kafka::shares::ShareSessions;
-use tercet_kafka::{Code, Refusal, Response, Topics};
-use tercet_replica::{Catalog, Connection, Name};
+use tercet_kafka::{ByPartition, Code, Refusal, Response};
+use tercet_replica::{Catalog, Name, ProducerConnection};
 use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;
@@ -143,14 +143,14 @@ struct Client {
     /// Its share of [`Port::read_requests`].
     read_requests: Budget,
     from: IpAddr,
-    connection: Connection,
+    connection: ProducerConnection,
     /// Whether it has closed the connection.
     has_closed: watch::Sender<bool>,
     /// Whether it has introduced itself as Java's client.
     is_java: bool,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
-    consumer: tokio::sync::Mutex<fetch::Consumer>,
+    consumer: tokio::sync::Mutex<fetch::Fetcher>,
 }
 
 /// The result of a request.
@@ -189,7 +189,11 @@ impl Client {
     }
 
     /// Adds its stream to each partition of a request.
-    fn streams<T>(&self, right: Right, topics: Topics<T>) -> Topics<Result<(Name, T), Refusal>> {
+    fn streams<T>(
+        &self,
+        right: Right,
+        topics: ByPartition<T>,
+    ) -> ByPartition<Result<(Name, T), Refusal>> {
         let mut refused = 0;
         map_partitions(topics, |topic, number, value| {
             let stream = self.stream(right, topic, number).map_err(|refusal| {
@@ -238,7 +242,10 @@ fn no_such_partition() -> Refusal {
     Refusal::no_such_partition()
 }
 
-fn map_partitions<T, U>(topics: Topics<T>, mut map: impl FnMut(&str, i32, T) -> U) -> Topics<U> {
+fn map_partitions<T, U>(
+    topics: ByPartition<T>,
+    mut map: impl FnMut(&str, i32, T) -> U,
+) -> ByPartition<U> {
     let of_topic = |(topic, partitions): (String, Vec<(i32, T)>)| {
         let mapped = partitions.into_iter().map(|(number, it)| (number, map(&topic, number, it)));
         let mapped = mapped.collect();
@@ -247,12 +254,12 @@ fn map_partitions<T, U>(topics: Topics<T>, mut map: impl FnMut(&str, i32, T) -> 
     topics.into_iter().map(of_topic).collect()
 }
 
-fn partitions<T, N>(topics: &Topics<T, N>) -> impl Iterator<Item = &T> {
+fn partitions<T, N>(topics: &ByPartition<T, N>) -> impl Iterator<Item = &T> {
     topics.iter().flat_map(|(_, partitions)| partitions).map(|(_, value)| value)
 }
 
 /// Returns the partitions of a request with these values, in order.
-fn with_values<T, U>(topics: Topics<T>, values: Vec<U>) -> Topics<U> {
+fn with_values<T, U>(topics: ByPartition<T>, values: Vec<U>) -> ByPartition<U> {
     let mut values = values.into_iter();
     map_partitions(topics, |_, _, _| values.next().expect("each partition has a value"))
 }
@@ -265,7 +272,7 @@ fn distinct<T: Ord + Clone>(mut names: Vec<T>) -> Vec<T> {
 }
 
 /// Keeps only the last mention of each partition, which is the one that Kafka obeys.
-fn remove_repeated_partitions<T, N: Ord>(topics: &mut Topics<T, N>) {
+fn remove_repeated_partitions<T, N: Ord>(topics: &mut ByPartition<T, N>) {
     // Few requests repeat any, and sorting is much cheaper than the sets.
     let mut numbers = BTreeMap::<&N, Vec<i32>>::new();
     for (topic, partitions) in topics.iter() {

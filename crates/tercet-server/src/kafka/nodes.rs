@@ -11,7 +11,7 @@ use tercet_kafka::cluster::{Broker, Metadata};
 use tercet_raft::NodeId;
 
 use super::Client;
-use crate::command::{Command, Topology};
+use crate::command::{DriverCommand, Topology};
 
 /// The id of the broker behind a shared address. No node has it.
 const SHARED_BROKER: u8 = 0;
@@ -47,7 +47,7 @@ impl Client {
         keeps_down: bool,
     ) -> Result<Metadata, ApiError> {
         let Topology { origin, leader, voters, up, kafka_addresses } =
-            self.node().ask(self.deadline(), |reply| Command::Topology { reply }).await?;
+            self.node().ask(self.deadline(), |reply| DriverCommand::Topology { reply }).await?;
         let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
         let listener = self.listener.as_deref();
         // Tools ask all nodes that are listed, and fail if one is down.

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
 use tercet_kafka::coordinator::Rights;
-use tercet_kafka::groups::{Committed, Membership, Offsets};
-use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, Purpose};
-use tercet_kafka::requests::offset_fetch::Wanted;
+use tercet_kafka::groups::{CommittedOffset, Membership, Offsets};
+use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, OffsetPurpose};
+use tercet_kafka::requests::offset_fetch::WantedOffsets;
 use tercet_kafka::transactions::Transactor;
-use tercet_kafka::{Code, Refusal, Topic, Topics};
+use tercet_kafka::{ByPartition, Code, Refusal, TopicRef};
 use tercet_replica::{Catalog, GROUP_NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq};
 
-use super::topic_ids::Names;
+use super::topic_ids::TopicNames;
 use super::{Client, distinct, map_partitions, partitions};
 use crate::command::quoted;
 use crate::security::Right;
 
-fn committed(position: OffsetInfo<'_>) -> Committed {
+fn committed(position: OffsetInfo<'_>) -> CommittedOffset {
     let OffsetInfo { next_seq, leader_epoch, note, .. } = position;
-    Committed { offset: Some(offset_of_seq(next_seq)), leader_epoch, note: note.to_owned() }
+    CommittedOffset { offset: Some(offset_of_seq(next_seq)), leader_epoch, note: note.to_owned() }
 }
 
 /// Returns the offsets of a group in some partitions, or else all that the client may read. With
@@ -28,8 +28,8 @@ fn offsets_in(
     rights: &Rights,
     group: &str,
     must_be_stable: bool,
-    wanted: Option<&Topics<Result<Name, Code>>>,
-) -> Topics<Result<Option<Committed>, Code>> {
+    wanted: Option<&ByPartition<Result<Name, Code>>>,
+) -> ByPartition<Result<Option<CommittedOffset>, Code>> {
     let consumer = catalog.consumer(group);
     let unstable = if must_be_stable { catalog.pending_offsets(group) } else { BTreeSet::new() };
     let find = |stream: &Name| match unstable.contains(stream) {
@@ -59,9 +59,9 @@ impl Client {
         &self,
         of: &Membership,
         by: Option<(&Transactor, bool)>,
-        offsets: Topics<Committed, Topic>,
-    ) -> Topics<Code, Topic> {
-        let (offsets, naming) = self.by_name(offsets, &mut Names::new()).await;
+        offsets: ByPartition<CommittedOffset, TopicRef>,
+    ) -> ByPartition<Code, TopicRef> {
+        let (offsets, naming) = self.by_name(offsets, &mut TopicNames::new()).await;
         naming.restore(self.commit_by_name(of, by, offsets).await, |why| why.code)
     }
 
@@ -69,11 +69,11 @@ impl Client {
         &self,
         of: &Membership,
         by: Option<(&Transactor, bool)>,
-        offsets: Topics<Committed>,
-    ) -> Topics<Code> {
-        let purpose = by.map_or(Ok(Purpose::Commit(of.clone())), |(sender, opens)| {
+        offsets: ByPartition<CommittedOffset>,
+    ) -> ByPartition<Code> {
+        let purpose = by.map_or(Ok(OffsetPurpose::Commit(of.clone())), |(sender, opens)| {
             let (id, by) = (sender.id.as_str().into(), self.instance_of(sender)?);
-            Ok(Purpose::CommitPending(
+            Ok(OffsetPurpose::CommitPending(
                 of.clone(),
                 InTransaction { id, by, over: self.connection, opens },
             ))
@@ -129,13 +129,15 @@ impl Client {
     pub(super) async fn delete_offsets(
         &self,
         group: &str,
-        topics: Topics<()>,
-    ) -> Result<Topics<Code>, Code> {
+        topics: ByPartition<()>,
+    ) -> Result<ByPartition<Code>, Code> {
         let group = self.own_group(group).map_err(|why| why.code)?;
         let streams = map_partitions(topics, |topic, number, ()| self.readable(topic, number));
-        let left =
-            partitions(&streams).flatten().map(|it| (it.clone(), Committed::default())).collect();
-        let change = OffsetChange::new(group.clone(), Purpose::DeleteOffsets, left);
+        let left = partitions(&streams)
+            .flatten()
+            .map(|it| (it.clone(), CommittedOffset::default()))
+            .collect();
+        let change = OffsetChange::new(group.clone(), OffsetPurpose::DeleteOffsets, left);
         Ok(codes(streams, &self.audited("delete offsets of", group.as_str(), change).await?))
     }
 
@@ -149,7 +151,7 @@ impl Client {
 
     async fn delete_group(&self, name: &str) -> Result<(), Code> {
         let group = self.own_group(name).map_err(|why| why.code)?;
-        let change = OffsetChange::new(group.clone(), Purpose::DeleteGroup, BTreeMap::new());
+        let change = OffsetChange::new(group.clone(), OffsetPurpose::DeleteGroup, BTreeMap::new());
         let catalog = self.inspect(Catalog::clone).await.map_err(|_| Code::NotCoordinator)?;
         self.allow_queue_change(catalog.queue(name)).map_err(|why| why.code)?;
         drop(catalog);
@@ -161,7 +163,7 @@ impl Client {
     /// Repeated groups and partitions are left out. Otherwise a short request could ask for a huge response.
     pub(super) async fn committed(
         &self,
-        mut groups: Wanted,
+        mut groups: WantedOffsets,
         must_be_stable: bool,
         has_ids: bool,
     ) -> Vec<Offsets> {
@@ -174,13 +176,13 @@ impl Client {
     async fn committed_by(
         &self,
         group: String,
-        topics: Option<Topics<(), Topic>>,
+        topics: Option<ByPartition<(), TopicRef>>,
         must_be_stable: bool,
         has_ids: bool,
     ) -> Offsets {
         let wants_all = topics.is_none();
         let (topics, mut naming) =
-            self.by_name(topics.unwrap_or_default(), &mut Names::new()).await;
+            self.by_name(topics.unwrap_or_default(), &mut TopicNames::new()).await;
         let mut topics = (!wants_all).then_some(topics);
         let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
         for (topic, partitions) in topics.iter_mut().flatten() {
@@ -224,7 +226,10 @@ impl Client {
     }
 }
 
-fn codes(streams: Topics<Result<Name, Code>>, failed: &BTreeMap<Name, Code>) -> Topics<Code> {
+fn codes(
+    streams: ByPartition<Result<Name, Code>>,
+    failed: &BTreeMap<Name, Code>,
+) -> ByPartition<Code> {
     map_partitions(streams, |_, _, stream| {
         stream.map_or_else(|code| code, |stream| failed.get(&stream).copied().unwrap_or(Code::None))
     })

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use tercet_client::random_u64;
 use tercet_kafka::data::{Produce, Produced};
 use tercet_kafka::pipeline::{NotProduced, Pipeline};
-use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, Refusal, Response, Topic, Topics};
+use tercet_kafka::{
+    BatchLimits, ByPartition, CheckedBatch, Code, RawBatch, Refusal, Response, TopicRef,
+};
 use tercet_replica::{
     Action, Catalog, Command, Name, Operation, ProducerEpoch, Request, RequestName,
 };
@@ -15,10 +17,10 @@ use tercet_text::shortened;
 use tokio::sync::Semaphore;
 
 use super::errors::refusal_of;
-use super::topic_ids::Names;
+use super::topic_ids::TopicNames;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
-use crate::command::{Memory, Submission, of_stream};
+use crate::command::{Submission, SubmitMemory, of_stream};
 use crate::security::{Right, Scope};
 use crate::service::clients::Flow;
 use crate::service::intake::run_decompression;
@@ -39,22 +41,22 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
 const NO_TIME: i64 = -1;
 
 /// The batches of one connection.
-pub(super) struct Producer {
+pub(super) struct ProducerState {
     pipeline: Pipeline,
     in_flight: Arc<Semaphore>,
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
-    names: Names,
+    names: TopicNames,
 }
 
-impl Producer {
+impl ProducerState {
     pub(super) fn new() -> Self {
         let in_flight = Semaphore::new(IN_FLIGHT_BYTES as usize).into();
         Self {
             pipeline: Pipeline::new(random_u64()),
             in_flight,
             is_broken: false,
-            names: Names::new(),
+            names: TopicNames::new(),
         }
     }
 
@@ -92,7 +94,7 @@ impl Producer {
         }
         let share = u32::try_from(taken.bytes()).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
         let permit = Arc::clone(&self.in_flight).acquire_many_owned(share).await.ok();
-        let memory = Memory { _taken: taken, _permit: permit };
+        let memory = SubmitMemory { _taken: taken, _permit: permit };
         let (memory, taken) =
             (Arc::new(memory), client.node().budget.take_anyway(requests.len() * ANSWER_BYTES));
         let term = client.node().progress.borrow().term;
@@ -142,7 +144,7 @@ impl Producer {
         bytes: &Bytes,
         taken: &mut Reservation,
         decoded: &mut usize,
-    ) -> Result<Batch, Refusal> {
+    ) -> Result<CheckedBatch, Refusal> {
         let mut of_node = client.context.intake.limits;
         let mut limits = BatchLimits::of_bytes(of_node.request_bytes_max);
         limits.records_max = limits.records_max.max(of_node.request_records_max);
@@ -192,7 +194,11 @@ impl Producer {
 }
 
 /// A client that wants no response learns of an error only by the end of its connection.
-fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>, Topic>, is_last: bool) -> Reply {
+fn reply(
+    acks: i16,
+    offsets: ByPartition<Result<Produced, Refusal>, TopicRef>,
+    is_last: bool,
+) -> Reply {
     if acks == 0 {
         return Reply { response: None, is_last: partitions(&offsets).any(Result::is_err) };
     }
@@ -229,7 +235,7 @@ impl Client {
 
     fn request_for(
         &self,
-        mut batch: Batch,
+        mut batch: CheckedBatch,
         stream: &Name,
         transactional_id: &str,
         sent_bytes: usize,

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tercet_client::ApiError;
-use tercet_kafka::data::{Found, Seek};
-use tercet_kafka::{Code, Refusal, Topics};
+use tercet_kafka::data::{FoundOffset, Seek};
+use tercet_kafka::{ByPartition, Code, Refusal};
 use tercet_replica::{Isolation, Name, Start};
 
 use super::fetch::{READ_TIMEOUT, refusal_of_read};
 use super::{Client, partitions, with_values};
-use crate::command::{Page, Source};
+use crate::command::{Page, ReadSource};
 use crate::security::Right;
 use crate::service::{Cursor, Mode};
 
@@ -21,8 +21,8 @@ impl Client {
     pub(super) async fn list_offsets(
         &self,
         isolation: Isolation,
-        seeks: Topics<Seek>,
-    ) -> Topics<Result<Found, Refusal>> {
+        seeks: ByPartition<Seek>,
+    ) -> ByPartition<Result<FoundOffset, Refusal>> {
         let (seeks, mut counts) = (self.streams(Right::Read, seeks), BTreeMap::new());
         for (name, _) in partitions(&seeks).flatten() {
             *counts.entry(name).or_insert(0) += 1;
@@ -46,9 +46,9 @@ impl Client {
         name: &Name,
         seek: Seek,
         (isolation, mode): (Isolation, Mode),
-    ) -> Result<Found, Refusal> {
+    ) -> Result<FoundOffset, Refusal> {
         let read = |start, limit| {
-            let source = Source { name: name.clone(), id: None };
+            let source = ReadSource { name: name.clone(), id: None };
             let cursor = Cursor::new(self.node().clone(), source, start).with_isolation(isolation);
             async move { cursor.with_pages(limit, 1).read(mode).await }
         };
@@ -56,17 +56,17 @@ impl Client {
             let page = read(start, 1).await?;
             Ok(page.records.first().map(|record| (record.seq - 1, record.time_ms)))
         };
-        let of_page = |page: Page| Found { offset: Some(page.resume_seq - 1), time_ms: None };
+        let of_page = |page: Page| FoundOffset { offset: Some(page.resume_seq - 1), time_ms: None };
         let of_record = |record: Option<Timed>| {
             let (offset, time_ms) = record.unzip();
-            Found { offset, time_ms }
+            FoundOffset { offset, time_ms }
         };
         let found = match seek {
             Seek::First => read(Start::First, 0).await.map(of_page),
             Seek::End => read(Start::Last(0), 0).await.map(of_page),
             Seek::Since(time_ms) => record_at(Start::Since(time_ms)).await.map(of_record),
             Seek::GreatestTime => latest(record_at).await.map(of_record),
-            Seek::LastTiered => Ok(Found::default()),
+            Seek::LastTiered => Ok(FoundOffset::default()),
             Seek::Unknown => return Err(Code::UnsupportedVersion.because("no such place is known")),
         };
         found.map_err(refusal_of_read)

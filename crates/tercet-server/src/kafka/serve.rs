@@ -16,13 +16,13 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, ClusterUrl, Reason, random_u64};
 use tercet_kafka::cluster::Login;
-use tercet_kafka::{Api, Code, DecodeError, Header, Request, Response, decode, unsupported};
-use tercet_replica::{ClientName, Connection};
+use tercet_kafka::{Api, Code, DecodeError, Request, RequestHeader, Response, decode, unsupported};
+use tercet_replica::{ClientName, ProducerConnection};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::frames::{self, Input, LOGIN_BYTES_MAX, Output};
-use super::produce::Producer;
+use super::frames::{self, LOGIN_BYTES_MAX, RequestReader, ResponseWriter};
+use super::produce::ProducerState;
 use super::{Client, Endpoint, Reply};
 use crate::budget::Reservation;
 use crate::net::{Arrival, Socket};
@@ -39,11 +39,11 @@ const SYNC_GRACE: Duration = Duration::from_secs(1);
 const QUEUE_MAX: usize = 256;
 
 /// A request that has arrived, with its memory.
-type Arrived = (Header, Request, Reservation);
+type Arrived = (RequestHeader, Request, Reservation);
 /// A reply with its memory. `Produce` and `Fetch` have counted theirs by themselves.
-type Answered = (Reply, Option<Reservation>);
+type ReservedReply = (Reply, Option<Reservation>);
 /// A request that waits for its turn, or `None` for the end of the connection.
-type Queued = Option<(Header, BoxFuture<'static, Answered>)>;
+type Queued = Option<(RequestHeader, BoxFuture<'static, ReservedReply>)>;
 
 /// Serves a client until it leaves, breaks the protocol or loses its right, or until the port closes.
 pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arrival: Arrival) {
@@ -91,14 +91,14 @@ fn invalid(why: impl ToString) -> io::Error {
 }
 
 /// Decodes a frame. The error names a request that is not supported, and what to do instead.
-fn decoded(frame: Bytes) -> io::Result<(Header, Request)> {
+fn decoded(frame: Bytes) -> io::Result<(RequestHeader, Request)> {
     decode(frame).map_err(|error| match error {
         DecodeError::Unsupported { key, version } => invalid(unsupported::advice(key, version)),
         DecodeError::Header | DecodeError::Body(_) => invalid(error),
     })
 }
 
-async fn next_request(input: &mut Input, client: Option<&Client>) -> io::Result<Arrived> {
+async fn next_request(input: &mut RequestReader, client: Option<&Client>) -> io::Result<Arrived> {
     let bytes_max = client.map_or(LOGIN_BYTES_MAX, Client::frame_bytes_max);
     let (frame, taken) = input.next(bytes_max, client.map(|it| &it.read_requests)).await?;
     let (header, request) = decoded(frame)?;
@@ -130,7 +130,7 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Client, ApiError> {
         context,
         principal,
         from: arrival.from,
-        connection: Connection { id: random_u64(), opened_at },
+        connection: ProducerConnection { id: random_u64(), opened_at },
         lacks_topic: Once::new(),
         consumer: Default::default(),
         has_closed: watch::Sender::new(false),
@@ -142,8 +142,8 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Client, ApiError> {
 async fn log_in(
     endpoint: &Endpoint,
     arrival: &mut Arrival,
-    input: &mut Input,
-    output: &mut Output,
+    input: &mut RequestReader,
+    output: &mut ResponseWriter,
 ) -> io::Result<(Arc<Client>, Arrived)> {
     let (mut client, mut is_java) = (admit(endpoint, arrival), false);
     loop {
@@ -176,8 +176,8 @@ async fn authenticate(
     endpoint: &Endpoint,
     arrival: &mut Arrival,
     handshake_version: i16,
-    input: &mut Input,
-    output: &mut Output,
+    input: &mut RequestReader,
+    output: &mut ResponseWriter,
 ) -> io::Result<Client> {
     let (frame, _taken) = input.next(LOGIN_BYTES_MAX, None).await?;
     let (header, login) = match handshake_version {
@@ -224,11 +224,11 @@ impl Client {
 async fn take_requests(
     client: Arc<Client>,
     first: Arrived,
-    input: &mut Input,
+    input: &mut RequestReader,
     queue: mpsc::Sender<Queued>,
     mut outdated: impl Future<Output = ()> + Unpin,
 ) -> io::Result<()> {
-    let (mut producer, mut next) = (Producer::new(), io::Result::Ok(first));
+    let (mut producer, mut next) = (ProducerState::new(), io::Result::Ok(first));
     let (mut old_before, opened_at) =
         (client.port.old_before.subscribe(), client.connection.opened_at);
     let mut is_old = std::pin::pin!(old_before.wait_for(|index| opened_at < *index).map(drop));
@@ -292,9 +292,9 @@ fn grace_after_close(api: Api) -> Option<Duration> {
 /// Carries out a request. Returns `None` if it is given up because its client has gone.
 async fn carry_out(
     api: Api,
-    reply: BoxFuture<'static, Answered>,
+    reply: BoxFuture<'static, ReservedReply>,
     has_closed: &mut watch::Receiver<bool>,
-) -> Option<Answered> {
+) -> Option<ReservedReply> {
     let Some(grace) = grace_after_close(api) else { return Some(reply.await) };
     let given_up = async {
         let _ = has_closed.wait_for(|has_closed| *has_closed).await;
@@ -311,7 +311,7 @@ async fn carry_out(
 
 /// Answers the queued requests. When the connection ends, those that are queued already are still carried out.
 async fn send_responses(
-    output: &mut Output,
+    output: &mut ResponseWriter,
     mut queued: mpsc::Receiver<Queued>,
     mut has_closed: watch::Receiver<bool>,
 ) -> io::Result<()> {
@@ -364,7 +364,7 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::net::connection::Connection;
+    use crate::net::connection::ClientConnection;
 
     /// Answers requests whose client has closed its side. `Fetch`, `JoinGroup` and `SyncGroup` wait for ever.
     /// Returns how many were begun, and how many were answered.
@@ -372,9 +372,10 @@ mod tests {
         let budget = crate::metrics::Metrics::default().budget(1000);
         let (ours, theirs) = tokio::io::duplex(1000);
         let (input, mut output) =
-            frames::split(Box::new(ours), &Connection::new(budget.clone(), budget, None));
+            frames::split(Box::new(ours), &ClientConnection::new(budget.clone(), budget, None));
         let ((queue, queued), begun) = (mpsc::channel(QUEUE_MAX), Arc::new(AtomicUsize::new(0)));
-        let header = |api| Header { api, version: 0, correlation_id: 7, client_id: String::new() };
+        let header =
+            |api| RequestHeader { api, version: 0, correlation_id: 7, client_id: String::new() };
         for &api in apis {
             let begun = Arc::clone(&begun);
             let reply = async move {

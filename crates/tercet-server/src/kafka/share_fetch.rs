@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures_util::{StreamExt as _, stream};
 use tercet_kafka::shares::{
-    ShareFetch, ShareMember, ShareNode, SharePartition, ShareRequest, Shared,
+    ShareFetch, ShareMember, ShareNode, SharePartition, ShareRequest, ShareResponse,
 };
 use tercet_kafka::{Code, Failure, Refusal};
 use tercet_replica::{Delivery, Operation, QueueAction, Request};
@@ -13,7 +13,7 @@ use tercet_text::shortened;
 
 use super::Client;
 use super::fetch::{WAIT_MAX, refusal_of_read};
-use crate::command::{Reserved, View};
+use crate::command::{CatalogView, Reserved};
 use crate::service::groups::rights_of;
 use crate::service::queues::holder_hash;
 use crate::service::settings::group::start_of;
@@ -22,10 +22,10 @@ use crate::service::submit::hand_over;
 /// The most partitions of a request whose acknowledgements are in flight together.
 const IN_FLIGHT_MAX: usize = 256;
 
-type Fetched = Result<Option<Reserved<Delivery>>, Refusal>;
+type FetchedJobs = Result<Option<Reserved<Delivery>>, Refusal>;
 
 impl Client {
-    pub(super) async fn share(&self, request: ShareRequest) -> Result<Shared, Refusal> {
+    pub(super) async fn share(&self, request: ShareRequest) -> Result<ShareResponse, Refusal> {
         let fetch = self.begin_share(request).await?;
         let acknowledged = self.acknowledge(&fetch);
         let fetched = self.await_jobs(&fetch);
@@ -45,7 +45,7 @@ impl Client {
         Ok(fetch.response(unacknowledged, delivery))
     }
 
-    async fn local_view(&self) -> Result<Box<View>, Refusal> {
+    async fn local_view(&self) -> Result<Box<CatalogView>, Refusal> {
         let view = self.node().view(false, self.deadline()).await;
         view.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
     }
@@ -111,7 +111,7 @@ impl Client {
     }
 
     /// Waits for jobs, until the time is up or the client has closed the connection.
-    async fn await_jobs(&self, fetch: &ShareFetch) -> Fetched {
+    async fn await_jobs(&self, fetch: &ShareFetch) -> FetchedJobs {
         let Some(demand) = fetch.demand() else { return Ok(None) };
         let until = Instant::now() + demand.wait.min(WAIT_MAX);
         let paced = async {
@@ -130,7 +130,7 @@ impl Client {
         }
     }
 
-    async fn acquire(&self, fetch: &ShareFetch, until: Instant) -> Fetched {
+    async fn acquire(&self, fetch: &ShareFetch, until: Instant) -> FetchedJobs {
         let Some(want) = fetch.want() else { return Ok(None) };
         if !fetch.unbegun().is_empty() {
             self.begin_queue(fetch).await?;

@@ -6,8 +6,10 @@ use std::time::Duration;
 use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::{in_log, out_of_reach};
 use tercet_kafka::requests::delete_share_group_offsets::Deleted;
-use tercet_kafka::requests::describe_share_group_offsets::{Described, Results, Wanted};
-use tercet_kafka::{Code, Refusal, TopicId, Topics};
+use tercet_kafka::requests::describe_share_group_offsets::{
+    DescribedShareOffsets, Results, WantedShareOffsets,
+};
+use tercet_kafka::{ByPartition, Code, Refusal, TopicId};
 use tercet_replica::{
     Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueInfo, Request, SettingsReach,
     StreamRefusal,
@@ -49,7 +51,11 @@ impl Client {
             .map_err(|why| Code::GroupAuthorizationFailed.because(why.message))
     }
 
-    fn with_ids<T>(&self, catalog: &Catalog, topics: Topics<Result<T, Refusal>>) -> Results<T> {
+    fn with_ids<T>(
+        &self,
+        catalog: &Catalog,
+        topics: ByPartition<Result<T, Refusal>>,
+    ) -> Results<T> {
         let named = |name: String| {
             let id = self.id_of_topic(catalog, &name).unwrap_or(TopicId::NONE);
             (name, id)
@@ -62,7 +68,10 @@ impl Client {
         Some(self.topic_ids().topic_id(catalog.id_of(name.as_str())?))
     }
 
-    pub(super) async fn describe_share_offsets(&self, groups: Wanted) -> Described {
+    pub(super) async fn describe_share_offsets(
+        &self,
+        groups: WantedShareOffsets,
+    ) -> DescribedShareOffsets {
         let mut described = Vec::new();
         for (name, topics) in BTreeMap::from_iter(groups) {
             let result = match described.len() < GROUPS_MAX {
@@ -77,7 +86,7 @@ impl Client {
     async fn share_offsets(
         &self,
         name: &str,
-        wanted: Option<Topics<()>>,
+        wanted: Option<ByPartition<()>>,
     ) -> Result<Results<Option<(u64, u64)>>, Refusal> {
         let (_, catalog) = self.look_for_queue(name).await?;
         let mut found = BTreeMap::<String, BTreeMap<i32, _>>::new();
@@ -112,7 +121,7 @@ impl Client {
     pub(super) async fn alter_share_offsets(
         &self,
         name: &str,
-        mut topics: Topics<i64>,
+        mut topics: ByPartition<i64>,
     ) -> Result<Results<()>, Refusal> {
         self.own_group(name)?;
         let (name, catalog) = self.look_for_queue(name).await?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use tercet_kafka::{Code, Refusal, Topic, TopicId, TopicIds, Topics};
+use tercet_kafka::{ByPartition, Code, Refusal, TopicId, TopicIds, TopicRef};
 use tercet_replica::{Catalog, Name};
 
 use super::locate::unknown;
@@ -14,25 +14,28 @@ use super::{BARRIER_TIMEOUT, Client};
 const REMEMBERED_MAX: usize = 256;
 
 /// The names of ids. An id never gets another name, but its topic may be deleted.
-pub(super) type Names = BTreeMap<TopicId, Name>;
+pub(super) type TopicNames = BTreeMap<TopicId, Name>;
 
 /// How a request has named its topics.
 #[derive(Default)]
 pub(super) struct Naming {
     pub(super) ids: BTreeMap<Name, TopicId>,
     /// The topics that have no name for this client, with their partitions.
-    pub(super) refused: Vec<(Topic, Vec<i32>, Refusal)>,
+    pub(super) refused: Vec<(TopicRef, Vec<i32>, Refusal)>,
 }
 
 impl Naming {
     /// Names results as the request has named their topics, and adds those of the refused ones.
     pub(super) fn restore<T>(
         self,
-        results: Topics<T>,
+        results: ByPartition<T>,
         refuse: impl Fn(&Refusal) -> T,
-    ) -> Topics<T, Topic> {
+    ) -> ByPartition<T, TopicRef> {
         let named = results.into_iter().map(|(name, partitions)| {
-            (self.ids.get(name.as_str()).map_or(Topic::Name(name), |id| Topic::Id(*id)), partitions)
+            (
+                self.ids.get(name.as_str()).map_or(TopicRef::Name(name), |id| TopicRef::Id(*id)),
+                partitions,
+            )
         });
         let refused = self.refused.into_iter().map(|(topic, numbers, why)| {
             (topic, numbers.into_iter().map(|number| (number, refuse(&why))).collect())
@@ -50,23 +53,22 @@ impl Client {
     /// Returns the topics of a request by their names. It asks the catalog only for those that `known` lacks.
     pub(super) async fn by_name<T>(
         &self,
-        topics: Topics<T, Topic>,
-        known: &mut Names,
-    ) -> (Topics<T>, Naming) {
-        let wanted = Vec::from_iter(
-            topics
-                .iter()
-                .filter_map(|(topic, _)| if let Topic::Id(id) = topic { Some(*id) } else { None }),
-        );
+        topics: ByPartition<T, TopicRef>,
+        known: &mut TopicNames,
+    ) -> (ByPartition<T>, Naming) {
+        let wanted =
+            Vec::from_iter(topics.iter().filter_map(|(topic, _)| {
+                if let TopicRef::Id(id) = topic { Some(*id) } else { None }
+            }));
         let is_certain = self.find_names(&wanted, known).await;
         let (mut named, mut naming) = (Vec::new(), Naming::default());
         for (topic, partitions) in topics {
             let id = match topic {
-                Topic::Name(name) => {
+                TopicRef::Name(name) => {
                     named.push((name, partitions));
                     continue;
                 }
-                Topic::Id(id) => id,
+                TopicRef::Id(id) => id,
             };
             let why = match known.get(&id) {
                 Some(name) if self.may_see(name) => {
@@ -96,11 +98,11 @@ impl Client {
     /// Corrects the refusals for the ids of topics that were deleted after their names had been remembered.
     pub(super) async fn note_deleted_ids<T>(
         &self,
-        results: &mut Topics<Result<T, Refusal>, Topic>,
+        results: &mut ByPartition<Result<T, Refusal>, TopicRef>,
     ) {
         let mut missing = Vec::new();
         for (topic, partitions) in results {
-            let Topic::Id(id) = topic else { continue };
+            let TopicRef::Id(id) = topic else { continue };
             let refusals = partitions.iter_mut().filter_map(|(_, result)| result.as_mut().err());
             missing.extend(
                 refusals
@@ -108,16 +110,17 @@ impl Client {
                     .map(|why| (*id, why)),
             );
         }
-        let (wanted, mut known) = (Vec::from_iter(missing.iter().map(|(id, _)| *id)), Names::new());
+        let (wanted, mut known) =
+            (Vec::from_iter(missing.iter().map(|(id, _)| *id)), TopicNames::new());
         if self.find_names(&wanted, &mut known).await {
             for (id, why) in missing.into_iter().filter(|(id, _)| !known.contains_key(id)) {
-                *why = unknown(&Topic::Id(id));
+                *why = unknown(&TopicRef::Id(id));
             }
         }
     }
 
     /// Adds the names of these ids. Returns whether those that are still missing surely have no topic.
-    async fn find_names(&self, wanted: &[TopicId], known: &mut Names) -> bool {
+    async fn find_names(&self, wanted: &[TopicId], known: &mut TopicNames) -> bool {
         for is_linearizable in [false, true] {
             if wanted.iter().all(|id| known.contains_key(id)) {
                 break;

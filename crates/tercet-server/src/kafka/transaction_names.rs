@@ -16,14 +16,14 @@ pub(super) fn split_qualified(name: &str) -> Option<(&str, u64)> {
 }
 
 /// The transactional ids that a client sees.
-pub(super) struct Names {
+pub(super) struct TransactionNames {
     viewer: ClientName,
     /// Sorted by id. The last of equal ids is the viewer's, or else an open one, or else the most recent.
     all: Vec<TransactionInfo>,
     index_by_producer: BTreeMap<u64, usize>,
 }
 
-impl Names {
+impl TransactionNames {
     pub(super) fn new(viewer: ClientName, mut all: Vec<TransactionInfo>) -> Self {
         let rank = |info: &TransactionInfo| {
             (info.client == viewer, info.phase == TransactionPhase::Open, info.since_ms)
@@ -102,7 +102,7 @@ mod tests {
                 offsets: Vec::new(),
             }
         }));
-        let names = Names::new("operator".parse().unwrap(), all.clone());
+        let names = TransactionNames::new("operator".parse().unwrap(), all.clone());
         for (info, (_, _, name)) in all.iter().zip(rows) {
             assert_eq!(names.name_of(info), name);
             assert_eq!(names.resolve(name), slice::from_ref(info));

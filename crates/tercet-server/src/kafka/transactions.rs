@@ -7,20 +7,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::random_u64;
-use tercet_kafka::requests::describe_producers::{Described, ProducerInfo};
-use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
-use tercet_kafka::{Code, OLD_CONNECTION, Pattern, Refusal, Response, Topics};
+use tercet_kafka::requests::describe_producers::{DescribedProducers, ProducerInfo};
+use tercet_kafka::transactions::{
+    Init, ListedTransactions, STATES, TransactionDescription, TransactionFilter, Transactor,
+};
+use tercet_kafka::{ByPartition, Code, OLD_CONNECTION, Pattern, Refusal, Response};
 use tercet_replica::{
-    Catalog, Isolation, Name, ProducerEpoch, Start, Submitted, Table, TransactionInfo,
+    Catalog, Isolation, Name, ProducerEpoch, Start, Submitted, TableKind, TransactionInfo,
     TransactionPhase, TransactionRequest, TransactionStep,
 };
 
-use super::transaction_names::Names;
+use super::transaction_names::TransactionNames;
 use super::{
     BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, no_such_partition, partitions,
     remove_repeated_partitions,
 };
-use crate::command::Source;
+use crate::command::ReadSource;
 use crate::security::{Right, Scope};
 use crate::service::{Cursor, Mode, rights};
 
@@ -63,8 +65,8 @@ impl From<Code> for Refused {
 
 /// Returns the reply with a result for each partition.
 pub(super) fn reply_with<N>(
-    codes: Topics<Code, N>,
-    response: fn(Topics<Code, N>) -> Response,
+    codes: ByPartition<Code, N>,
+    response: fn(ByPartition<Code, N>) -> Response,
 ) -> Reply {
     let is_old = partitions(&codes).any(|code| *code == OLD_CONNECTION);
     if is_old { Reply::HANG_UP } else { response(codes).into() }
@@ -89,12 +91,12 @@ const fn state_of(phase: TransactionPhase) -> &'static str {
     }
 }
 
-fn description_of(info: &TransactionInfo) -> Description {
+fn description_of(info: &TransactionInfo) -> TransactionDescription {
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for (topic, number) in info.streams.iter().map(|(stream, _)| stream.split()) {
         topics.entry(topic).or_default().push((number.cast_signed(), ()));
     }
-    Description {
+    TransactionDescription {
         state: state_of(info.phase),
         holder: info.holder,
         timeout: info.timeout,
@@ -105,7 +107,7 @@ fn description_of(info: &TransactionInfo) -> Description {
 
 /// Returns the most memory for describing producers. The catalog has 32 bytes or more for each in a partition.
 pub(super) fn producers_memory(catalog: &Catalog) -> usize {
-    8 * catalog.room(Table::Producers).used + 24 * catalog.room(Table::Transactions).used
+    8 * catalog.room(TableKind::Producers).used + 24 * catalog.room(TableKind::Transactions).used
 }
 
 impl Client {
@@ -168,7 +170,11 @@ impl Client {
     }
 
     /// All partitions are added, or none.
-    pub(super) async fn add_to_transaction(&self, by: &Transactor, topics: Topics<()>) -> Reply {
+    pub(super) async fn add_to_transaction(
+        &self,
+        by: &Transactor,
+        topics: ByPartition<()>,
+    ) -> Reply {
         let streams = self.streams(Right::Append, topics);
         let names: Result<_, _> =
             partitions(&streams).cloned().map(|it| it.map(|it| it.0)).collect();
@@ -216,20 +222,24 @@ impl Client {
     }
 
     /// Returns the transactional ids that the client may see, and the log time.
-    async fn visible_transactions(&self) -> Result<(Names, u64), Code> {
+    async fn visible_transactions(&self) -> Result<(TransactionNames, u64), Code> {
         let (sees_all, own) = (self.is_operator(), self.node().client.clone());
         let look = move |catalog: &Catalog, log_ms: u64| {
             (catalog.transactions().filter(|info| sees_all || info.client == own).collect(), log_ms)
         };
         let found = self.node().scan_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
         let (all, log_ms) = found.map_err(|_| Code::CoordinatorNotAvailable)?;
-        Ok((Names::new(self.node().client.clone(), all), log_ms))
+        Ok((TransactionNames::new(self.node().client.clone(), all), log_ms))
     }
 
     /// Clients ask every node and join the lists, so only the leader's has something.
-    pub(super) async fn list_transactions(&self, filter: Filter) -> Result<Listed, Code> {
+    pub(super) async fn list_transactions(
+        &self,
+        filter: TransactionFilter,
+    ) -> Result<ListedTransactions, Code> {
         let (names, log_ms) = self.visible_transactions().await?;
-        let (leads, Filter { states, mut producers, older_than, pattern }) = (self.leads(), filter);
+        let (leads, TransactionFilter { states, mut producers, older_than, pattern }) =
+            (self.leads(), filter);
         let (states, unknown_states): (Vec<_>, _) =
             distinct(states).into_iter().partition(|state| STATES.contains(&state.as_str()));
         producers.sort_unstable();
@@ -266,10 +276,13 @@ impl Client {
                 .await
                 .map_err(|_| Code::CoordinatorNotAvailable)?;
         }
-        Ok(Listed { unknown_states, ids })
+        Ok(ListedTransactions { unknown_states, ids })
     }
 
-    pub(super) async fn describe_producers(&self, mut topics: Topics<()>) -> Described {
+    pub(super) async fn describe_producers(
+        &self,
+        mut topics: ByPartition<()>,
+    ) -> DescribedProducers {
         remove_repeated_partitions(&mut topics);
         let streams = self.streams(Right::Read, topics);
         let names = Vec::from_iter(partitions(&streams).flatten().map(|(name, ())| name.clone()));
@@ -300,7 +313,7 @@ impl Client {
         let mode = Mode { deadline: Instant::now() + BARRIER_TIMEOUT, ..Mode::local() };
         for (_, name, producer) in wanted.into_iter().take(TIME_READS_MAX) {
             let Some(seq) = producer.record_seq else { continue };
-            let source = Source { name: name.clone(), id: None };
+            let source = ReadSource { name: name.clone(), id: None };
             let cursor = Cursor::new(self.node().clone(), source, Start::Seq(seq));
             let page =
                 cursor.with_isolation(Isolation::Uncommitted).with_pages(1, 1).read(mode).await;
@@ -314,7 +327,7 @@ impl Client {
     pub(super) async fn describe_transactions(
         &self,
         ids: Vec<String>,
-    ) -> Vec<(String, Result<Description, Code>)> {
+    ) -> Vec<(String, Result<TransactionDescription, Code>)> {
         let visible = self.visible_transactions().await;
         let describe = |id: String| {
             let found = visible.as_ref().map_err(|code| *code);

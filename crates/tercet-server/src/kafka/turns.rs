@@ -10,13 +10,13 @@ const ABSENT_MAX: usize = 1024;
 
 /// The turns of one connection. A partition is known by the id of its stream.
 #[derive(Default, Debug)]
-pub(super) struct Turns {
+pub(super) struct PartitionOrder {
     /// The number of each partition's latest turn. It is empty while responses have room for all.
     latest: HashMap<u64, u64>,
     count: u64,
 }
 
-impl Turns {
+impl PartitionOrder {
     /// Returns the first `count` of these partitions, in the order in which they are read. Each has its place and its id.
     pub(super) fn first(
         &self,
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     /// Returns the partitions of a response that has room for `count`.
-    fn serve(turns: &mut Turns, ids: &[u64], count: usize) -> Vec<u64> {
+    fn serve(turns: &mut PartitionOrder, ids: &[u64], count: usize) -> Vec<u64> {
         let served = Vec::from_iter(
             turns.first(count, ids.iter().copied().enumerate()).into_iter().map(|at| ids[at]),
         );
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn partitions_take_turns_only_while_room_is_short() {
-        let mut turns = Turns::default();
+        let mut turns = PartitionOrder::default();
         for (ids, count, served) in [
             (&[5, 4, 3][..], 3, &[5, 4, 3][..]),
             (&[3, 4, 5], 2, &[3, 4]),
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn ever_new_partitions_do_not_pile_up() {
-        let mut turns = Turns::default();
+        let mut turns = PartitionOrder::default();
         for id in 1..5000 {
             serve(&mut turns, &[id, id + 1], 1);
             assert!(turns.latest.len() <= 2 + ABSENT_MAX);

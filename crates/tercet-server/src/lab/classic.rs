@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The state of the output.
 #[derive(Debug)]
-pub(crate) struct Classic {
+pub(crate) struct ClassicPrinter {
     lines: SyncSender<String>,
     /// Whether heartbeats are printed.
     heartbeats: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Classic {
     pub(super) outages: Outages,
 }
 
-impl Classic {
+impl ClassicPrinter {
     pub(crate) fn new(output: ClassicOutput) -> Self {
         let ClassicOutput { lines, heartbeats } = output;
         Self {
@@ -226,7 +226,7 @@ mod tests {
     fn each_record_has_a_line_and_waits_for_room() {
         let node = NodeId::new(1).unwrap();
         let (lines, read) = sync_channel(2);
-        let mut classic = Classic::new(ClassicOutput { lines, heartbeats: false });
+        let mut classic = ClassicPrinter::new(ClassicOutput { lines, heartbeats: false });
         let noop = LoggedEntry { index: 1, term: 2, content: LoggedContent::Noop };
         let log = [noop, records(2, &[b"55"]), records(3, &[b"a\nb", b"\xff"])];
         classic.applied(node, &log);

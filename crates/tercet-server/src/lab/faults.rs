@@ -211,7 +211,7 @@ pub(crate) fn logged(entry: LoggedEntry) -> v1::LoggedEntry {
 
 /// An action of the lab on this node.
 #[derive(Debug)]
-pub(crate) enum Action {
+pub(crate) enum LabAction {
     Replica(LabInput),
     Gate(GateChange),
     SyncDelay(Duration),
@@ -227,7 +227,7 @@ pub(crate) enum Action {
     Crash,
 }
 
-impl Action {
+impl LabAction {
     pub(crate) fn of(request: v1::InterfereRequest) -> Result<Self, ApiError> {
         use v1::interfere_request::Action as Asked;
         let invalid = |why: String| ApiError::new(Reason::Invalid, why);

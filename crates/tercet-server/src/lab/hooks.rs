@@ -10,8 +10,8 @@ use tercet_raft::{Event, NodeId, Time};
 use tercet_replica::{Fatal, IdentityState, PeerMessage, Replica};
 use tercet_wal::FileDisk;
 
-use super::classic::{self, Classic, ENTRIES_MAX};
-use super::faults::{Action, Faults, LOG_MAX, logged};
+use super::classic::{self, ClassicPrinter, ENTRIES_MAX};
+use super::faults::{Faults, LOG_MAX, LabAction, logged};
 use crate::config::ServerConfig;
 use crate::peer::link::Links;
 
@@ -22,7 +22,7 @@ pub(crate) struct Hooks {
     /// `None` without `--lab`.
     faults: Option<Faults>,
     /// `None` unless the configuration asks for the classic wording.
-    classic: Option<Classic>,
+    classic: Option<ClassicPrinter>,
 }
 
 impl Hooks {
@@ -78,7 +78,7 @@ impl Hooks {
 
     /// The data directory was opened: at the start, or after the node lost its state.
     pub(crate) fn on_open(&mut self, config: &ServerConfig, replica: &Replica<FileDisk>) {
-        self.classic = config.classic.clone().map(Classic::new);
+        self.classic = config.classic.clone().map(ClassicPrinter::new);
         let last = replica.raft().map(|raft| raft.last());
         if let Some((classic, last)) = self.classic.as_mut().zip(last) {
             // A leader may remove entries that an earlier process has appended.
@@ -187,7 +187,7 @@ impl Hooks {
     /// Carries out an action of the lab.
     pub(crate) fn interfere(
         &mut self,
-        action: Action,
+        action: LabAction,
         now: Time,
         config: &ServerConfig,
         replica: &mut Replica<FileDisk>,
@@ -195,25 +195,25 @@ impl Hooks {
     ) -> Result<Result<(), ApiError>, Fatal> {
         let Some(faults) = &mut self.faults else { return Ok(Ok(())) };
         match action {
-            Action::Replica(input) => {
+            LabAction::Replica(input) => {
                 faults.note_input(input);
                 replica.interfere(now, input)?;
             }
-            Action::Gate(change) => send_all(links, faults.change_gate(change)),
-            Action::SyncDelay(delay) => faults.sync_delay = delay,
-            Action::DiskFull(full) => {
+            LabAction::Gate(change) => send_all(links, faults.change_gate(change)),
+            LabAction::SyncDelay(delay) => faults.sync_delay = delay,
+            LabAction::DiskFull(full) => {
                 let usual = config.disk_reserve_bytes;
                 faults.is_disk_full = full;
                 replica.set_disk_reserve_bytes(if full { u64::MAX } else { usual });
             }
-            Action::JumpClock(by) => faults.clock_ms = faults.clock_ms.saturating_add(by),
-            Action::ResetLinks(peer) => links.reset(peer),
-            Action::Crash => {
+            LabAction::JumpClock(by) => faults.clock_ms = faults.clock_ms.saturating_add(by),
+            LabAction::ResetLinks(peer) => links.reset(peer),
+            LabAction::Crash => {
                 // Nothing may run after this point: it must be like a crash at any other moment.
                 let killed = kill_process(getpid(), Signal::KILL);
                 unreachable!("a process can kill itself: {killed:?}");
             }
-            Action::DeleteLog => {
+            LabAction::DeleteLog => {
                 // The replica is not informed: it has to notice, as if a person had deleted the
                 // files.
                 return Ok(delete_files(&config.data.join("wal")).map_err(|error| {

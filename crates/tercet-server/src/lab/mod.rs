@@ -15,7 +15,7 @@ use std::time::Duration;
 use tercet_raft::{Profile, Rules};
 use tercet_replica::gate::GateChange;
 
-pub(crate) use faults::Action;
+pub(crate) use faults::LabAction;
 pub(crate) use hooks::Hooks;
 
 /// The configuration of a node for the lab.

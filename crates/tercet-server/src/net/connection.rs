@@ -43,7 +43,7 @@ pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
 
 /// The state that all requests and answers of a client connection share.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct ClientConnection {
     budget: Budget,
     /// The memory that the connection may use until it has an owner; `None` if it needs no owner.
     of_strangers: Option<Budget>,
@@ -64,7 +64,7 @@ pub(crate) struct Connection {
     pub(crate) displaced: Notify,
 }
 
-impl Connection {
+impl ClientConnection {
     pub(crate) fn new(budget: Budget, shares: Budget, of_strangers: Option<Budget>) -> Arc<Self> {
         Arc::new(Self {
             budget,
@@ -188,10 +188,10 @@ impl Connection {
 /// A mark that this node waits for the client to send or to receive data. It lasts until it is
 /// dropped.
 #[derive(Debug)]
-pub(crate) struct PeerWait(Arc<Connection>);
+pub(crate) struct PeerWait(Arc<ClientConnection>);
 
 impl PeerWait {
-    pub(crate) fn new(connection: &Arc<Connection>) -> Self {
+    pub(crate) fn new(connection: &Arc<ClientConnection>) -> Self {
         connection.awaited.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(connection))
     }
@@ -208,7 +208,7 @@ impl Drop for PeerWait {
 #[derive(Debug)]
 pub(crate) struct RequestBody {
     body: Incoming,
-    connection: Arc<Connection>,
+    connection: Arc<ClientConnection>,
     /// Whether its bytes are counted in the budget here; see [`OF_LIBRARY`].
     is_counted: bool,
     /// Whether the body is a stream of messages. Its client may be idle between two, so the handler marks the
@@ -266,7 +266,7 @@ impl HttpBody for RequestBody {
 #[derive(Debug)]
 pub(crate) struct ResponseBody {
     body: Body,
-    connection: Arc<Connection>,
+    connection: Arc<ClientConnection>,
     /// The handler's reservation, until the bytes are counted here.
     reserved: Option<Arc<Reservation>>,
 }
@@ -345,8 +345,11 @@ mod tests {
         let [of_clients, of_strangers] =
             [1000, 1000].map(|max| Budget::new(Default::default(), max));
         let is_closed_after = |count: usize, bytes: usize| {
-            let connection =
-                Connection::new(of_clients.clone(), of_clients.clone(), Some(of_strangers.clone()));
+            let connection = ClientConnection::new(
+                of_clients.clone(),
+                of_clients.clone(),
+                Some(of_strangers.clone()),
+            );
             let body = ResponseBody { body: Body::empty(), connection, reserved: None };
             let unread: Vec<_> = (0..count).map(|_| body.count(vec![0; bytes].into())).collect();
             let closed =
@@ -362,7 +365,7 @@ mod tests {
     async fn a_client_that_does_not_move_is_noticed() {
         let patience = Duration::from_millis(1);
         let budget = crate::metrics::Metrics::default().budget(1000);
-        let connection = Connection::new(budget.clone(), budget, None);
+        let connection = ClientConnection::new(budget.clone(), budget, None);
         connection.stalled(patience).await;
         // The client has sent a request, and does not have to do more.
         connection.note_move();
@@ -376,7 +379,7 @@ mod tests {
     async fn a_client_that_takes_a_long_answer_slowly_has_not_stalled() {
         let timeout = Duration::from_millis(1);
         let budget = crate::metrics::Metrics::default().budget(1000);
-        let connection = Connection::new(budget.clone(), budget, None);
+        let connection = ClientConnection::new(budget.clone(), budget, None);
         let body = ResponseBody { body: Body::empty(), connection, reserved: None };
         let mut answer = body.count(vec![0; 100].into());
         let mut stalled = std::pin::pin!(body.connection.stalled(timeout));

@@ -1,5 +1,5 @@
 //! The protocols share this code for HTTP and sockets. gRPC and XML-RPC are carried by HTTP, so they need its
-//! headers and bodies, too; Kafka needs only a [`Connection`].
+//! headers and bodies, too; Kafka needs only a [`ClientConnection`].
 //!
 //! The checks of the port leave what they find among the extensions of a request: the client, and the
 //! generation that it names. [`Context::of`] collects that for a handler.
@@ -20,7 +20,7 @@ use axum::http::Extensions;
 use axum::http::request::Parts;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use self::connection::Connection;
+use self::connection::ClientConnection;
 use crate::security::{Principal, Proof};
 use crate::service::Context;
 
@@ -34,7 +34,7 @@ impl Context {
             Some(principal) => self.for_principal(Arc::clone(principal)),
             None => self.clone(),
         };
-        context.node.generation = request.get().map(|Generation(number)| *number);
+        context.node.generation = request.get().map(|NamedGeneration(number)| *number);
         context.node.caller = request.get().cloned();
         context.wait_slot = request.get().cloned();
         context
@@ -56,12 +56,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 /// The generation that a request names. Handlers find it among the request's extensions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Generation(pub(crate) u64);
+pub(crate) struct NamedGeneration(pub(crate) u64);
 
 /// The way by which a request came. Each request of a socket has it among its extensions.
 #[derive(Clone)]
 pub(crate) struct Arrival {
-    pub(crate) connection: Arc<Connection>,
+    pub(crate) connection: Arc<ClientConnection>,
     pub(crate) from: IpAddr,
     /// The proof that counts if the request has no token.
     pub(crate) proof: Proof,

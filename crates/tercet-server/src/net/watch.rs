@@ -19,7 +19,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 use super::response::streamed;
-use crate::history::{KEPT_FOR, Place, Report};
+use crate::history::{HistoryPlace, KEPT_FOR, Report};
 use crate::security::is_revocation;
 use crate::service::NodeHandle;
 
@@ -49,7 +49,7 @@ pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
     let kinds = wanted.kinds.clone();
     let ended = node.until(NodeHandle::check_revocations);
     let revoked = node.guard.clone().until_revoked(node.client.clone());
-    let from = (node.clone(), Place::Back(back), None, true);
+    let from = (node.clone(), HistoryPlace::Back(back), None, true);
     let read = stream::unfold(from, move |(node, mut place, mut last, is_first)| {
         let kinds = kinds.clone();
         async move {
@@ -254,7 +254,7 @@ where
         let refusal = loop {
             for node in nodes.into_iter().filter(|node| followed.insert(*node)) {
                 let (lines, wanted, connect) = (lines.clone(), wanted.clone(), connect.clone());
-                followers.spawn(Follower { node, lines, wanted, connect }.follow());
+                followers.spawn(ReportFollower { node, lines, wanted, connect }.follow());
             }
             let look_again = async {
                 tokio::time::sleep(MEMBERS_EVERY).await;
@@ -279,14 +279,14 @@ where
 }
 
 /// Passes on the reports of one node.
-struct Follower<C> {
+struct ReportFollower<C> {
     node: u8,
     lines: mpsc::Sender<String>,
     wanted: v1::WatchRequest,
     connect: C,
 }
 
-impl<C, F> Follower<C>
+impl<C, F> ReportFollower<C>
 where
     C: Fn(u8, v1::WatchRequest) -> F,
     F: Future<Output = Result<Reports, String>>,
@@ -367,7 +367,7 @@ pub fn now() -> Micros {
 
 #[cfg(test)]
 mod tests {
-    use tercet_replica::report::{Event, State};
+    use tercet_replica::report::{ReportedEvent, ReportedState};
 
     use super::*;
 
@@ -412,8 +412,9 @@ mod tests {
 
     #[test]
     fn only_reports_between_two_others_are_missed() {
-        let event = |seq| Report::Event(Event { seq: Some(seq), ..Event::default() });
-        let state = || Report::State(State::default());
+        let event =
+            |seq| Report::Event(ReportedEvent { seq: Some(seq), ..ReportedEvent::default() });
+        let state = || Report::State(ReportedState::default());
         let mut last = None;
         let mut missed = |reports: &[Report]| missed(reports, &mut last);
         assert_eq!(missed(&[state()]), 0);

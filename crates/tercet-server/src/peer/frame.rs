@@ -40,7 +40,7 @@ const ROOM_BYTES: usize = 16 << 10;
 
 /// The kind of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum FrameKind {
     /// The first frame of the side that dialled.
     Hello = 1,
     /// The answer to HELLO.
@@ -59,7 +59,7 @@ pub(crate) enum Kind {
     TransferReply = 8,
 }
 
-impl Kind {
+impl FrameKind {
     const fn from_u8(kind: u8) -> Option<Self> {
         match kind {
             1 => Some(Self::Hello),
@@ -78,7 +78,7 @@ impl Kind {
 /// A received frame. Its message part is verified, its entries are not.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
-    pub(crate) kind: Kind,
+    pub(crate) kind: FrameKind,
     pub(crate) message: Bytes,
     pub(crate) entries: Bytes,
 }
@@ -113,7 +113,7 @@ pub(crate) enum FrameError {
 /// # Panics
 /// If the frame is longer than [`FRAME_BYTES_MAX`].
 pub(crate) fn encode(
-    kind: Kind,
+    kind: FrameKind,
     message: &impl prost::Message,
     entries: &[Bytes],
     out: &mut Vec<Bytes>,
@@ -241,7 +241,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if version != FRAME_VERSION {
             return Err(FrameError::Version(version));
         }
-        let kind = Kind::from_u8(kind).ok_or(FrameError::Kind(kind))?;
+        let kind = FrameKind::from_u8(kind).ok_or(FrameError::Kind(kind))?;
         let total = HEADER_BYTES + message_bytes + entries_bytes;
         if total > self.bytes_max || entries_bytes > ENTRIES_BYTES_MAX {
             return Err(FrameError::TooLong(total));
@@ -269,7 +269,7 @@ mod tests {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
     }
 
-    fn bytes_of(kind: Kind, message: &Vec<u8>, entries: &[Bytes]) -> Vec<u8> {
+    fn bytes_of(kind: FrameKind, message: &Vec<u8>, entries: &[Bytes]) -> Vec<u8> {
         let mut out = Vec::new();
         encode(kind, message, entries, &mut out);
         out.concat()
@@ -287,16 +287,16 @@ mod tests {
     #[test]
     fn a_frame_comes_back() {
         let entries = [Bytes::from_static(b"one"), Bytes::from_static(b"two")];
-        let mut bytes = bytes_of(Kind::Raft, &b"message".to_vec(), &entries);
-        bytes.extend(bytes_of(Kind::Form, &Vec::new(), &[]));
+        let mut bytes = bytes_of(FrameKind::Raft, &b"message".to_vec(), &entries);
+        bytes.extend(bytes_of(FrameKind::Form, &Vec::new(), &[]));
         let frames = block_on(read_all(&bytes, 1000)).unwrap();
         assert_eq!(frames.len(), 2);
-        assert_eq!((frames[0].kind, &frames[0].entries[..]), (Kind::Raft, &b"onetwo"[..]));
+        assert_eq!((frames[0].kind, &frames[0].entries[..]), (FrameKind::Raft, &b"onetwo"[..]));
         assert_eq!(
             <Vec<u8> as prost::Message>::decode(frames[0].message.clone()).unwrap(),
             b"message"
         );
-        assert_eq!(frames[1].kind, Kind::Form);
+        assert_eq!(frames[1].kind, FrameKind::Form);
     }
 
     /// Encodes a frame byte by byte as docs/internals/protocol.md describes it, and computes the checksum bit
@@ -322,7 +322,7 @@ mod tests {
             message in proptest::collection::vec(any::<u8>(), 0..300),
             entries in proptest::collection::vec(any::<u8>(), 0..300),
         ) {
-            let known = Kind::from_u8(kind).unwrap();
+            let known = FrameKind::from_u8(kind).unwrap();
             let encoded = bytes_of(known, &message, &[Bytes::from(entries.clone())]);
             let message = prost::Message::encode_to_vec(&message);
             prop_assert_eq!(&encoded, &encoded_dumbly(kind, &message, &entries));
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_of_head_and_message_is_noticed() {
-        let good = bytes_of(Kind::Raft, &b"message".to_vec(), &[]);
+        let good = bytes_of(FrameKind::Raft, &b"message".to_vec(), &[]);
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -349,12 +349,12 @@ mod tests {
     #[test]
     fn a_long_length_is_refused_before_memory_is_taken() {
         for length in [u32::MAX, u32::try_from(ENTRIES_BYTES_MAX + 1).unwrap()] {
-            let mut bytes = bytes_of(Kind::Raft, &Vec::new(), &[]);
+            let mut bytes = bytes_of(FrameKind::Raft, &Vec::new(), &[]);
             bytes[12..16].copy_from_slice(&length.to_le_bytes());
             let read = block_on(read_all(&bytes, FRAME_BYTES_MAX));
             assert!(matches!(read, Err(FrameError::TooLong(_))));
         }
-        let long = bytes_of(Kind::Hello, &vec![7; 5000], &[]);
+        let long = bytes_of(FrameKind::Hello, &vec![7; 5000], &[]);
         assert!(matches!(block_on(read_all(&long, 4096)), Err(FrameError::TooLong(_))));
     }
 

@@ -138,7 +138,7 @@ pub(crate) struct Remote {
 
 /// A node of a cluster with this name that has called, whether its link is accepted or not.
 #[derive(Debug)]
-pub(crate) struct Caller {
+pub(crate) struct CallingPeer {
     pub(crate) remote: Remote,
     pub(crate) introduction: Introduction,
 }
@@ -239,13 +239,13 @@ impl Local {
     }
 
     /// Returns the sender of a HELLO, if it is meant for this node. `certified` is as in [`Self::answer`].
-    pub(crate) fn caller(&self, hello: &Hello, certified: Option<NodeId>) -> Option<Caller> {
+    pub(crate) fn caller(&self, hello: &Hello, certified: Option<NodeId>) -> Option<CallingPeer> {
         let introduction = Introduction {
             origin: id_of(&hello.origin).ok(),
             members: members_in(&hello.logged_members),
             claimed: NodeSet::from_bits(hello.claimed),
         };
-        Some(Caller { remote: self.identify(hello, certified).ok()?, introduction })
+        Some(CallingPeer { remote: self.identify(hello, certified).ok()?, introduction })
     }
 
     /// Checks that two nodes belong to one cluster, or could form one.

@@ -19,13 +19,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client};
 
 use crate::protocol::Protocol;
-use crate::security::certificate::{Subject, verifier};
+use crate::security::certificate::{CertificateSubject, verifier};
 use crate::security::secret::{fingerprint_in, node_name};
 use crate::security::{Secret, Security};
 
 /// A connection, with TLS or without.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+pub(crate) trait PeerSocket: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> PeerSocket for S {}
 
 /// The first byte on a connection with TLS.
 pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
@@ -71,8 +71,8 @@ impl PeerTrust {
     /// Returns the reason for a refusal, or `None` if it is not worth reporting.
     pub(crate) async fn accept<'a>(
         &self,
-        stream: impl Stream + 'a,
-    ) -> Result<(Box<dyn Stream + 'a>, Option<NodeId>), Option<String>> {
+        stream: impl PeerSocket + 'a,
+    ) -> Result<(Box<dyn PeerSocket + 'a>, Option<NodeId>), Option<String>> {
         let Some(preferred) = self.tls.first() else { return Ok((Box::new(stream), None)) };
         // Long reads go past the buffer.
         let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
@@ -145,7 +145,9 @@ impl Tls {
 
     /// Returns the node that a verified chain of certificates is for.
     fn node_of(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<NodeId> {
-        let Some(fingerprint) = &self.fingerprint else { return Subject::of(chain?).ok()?.node() };
+        let Some(fingerprint) = &self.fingerprint else {
+            return CertificateSubject::of(chain?).ok()?.node();
+        };
         let certificate = ParsedCertificate::try_from(chain?.first()?).ok()?;
         let mut nodes = (1..=NodeId::MAX).filter_map(NodeId::new);
         nodes.find(|node| verify_server_name(&certificate, &name_of(*node, fingerprint)).is_ok())
@@ -155,7 +157,7 @@ impl Tls {
     ///
     /// # Errors
     /// Returns a sentence that says why the other side is not this peer.
-    pub(crate) async fn connect<S: Stream>(
+    pub(crate) async fn connect<S: PeerSocket>(
         &self,
         stream: S,
         peer: NodeId,

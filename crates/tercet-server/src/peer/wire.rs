@@ -15,7 +15,7 @@ use tercet_replica::{
 };
 use tercet_wal::{Entry, FreeSpace};
 
-use super::frame::{self, Frame, Kind};
+use super::frame::{self, Frame, FrameKind};
 
 /// An error for a message that this program cannot read.
 #[derive(Debug, thiserror::Error)]
@@ -567,7 +567,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
 pub(crate) fn encode(message: &PeerMessage, free_space: Option<FreeSpace>, out: &mut Vec<Bytes>) {
     match message {
         PeerMessage::Form { incarnation, message } => {
-            frame::encode(Kind::Form, &form_to_wire(*incarnation, message), &[], out);
+            frame::encode(FrameKind::Form, &form_to_wire(*incarnation, message), &[], out);
         }
         PeerMessage::Raft { cluster_id, is_full, versions, envelope, entries } => {
             let entries: Vec<Bytes> = entries.iter().map(|entry| entry.frame.clone()).collect();
@@ -581,7 +581,7 @@ pub(crate) fn encode(message: &PeerMessage, free_space: Option<FreeSpace>, out: 
                 version_max: versions.program,
                 ..raft_to_wire(envelope)
             };
-            frame::encode(Kind::Raft, &wire, &entries, out);
+            frame::encode(FrameKind::Raft, &wire, &entries, out);
         }
     }
 }
@@ -590,8 +590,10 @@ pub(crate) fn encode(message: &PeerMessage, free_space: Option<FreeSpace>, out: 
 pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<FreeSpace>), WireError> {
     let unreadable = |error: prost::DecodeError| bad(error.to_string());
     match frame.kind {
-        Kind::Form => Ok((form_of(&WireForm::decode(frame.message).map_err(unreadable)?)?, None)),
-        Kind::Raft => {
+        FrameKind::Form => {
+            Ok((form_of(&WireForm::decode(frame.message).map_err(unreadable)?)?, None))
+        }
+        FrameKind::Raft => {
             let wire = WireRaft::decode(frame.message).map_err(unreadable)?;
             let mut rest = frame.entries;
             let mut entries = Vec::new();
@@ -616,12 +618,12 @@ pub(crate) fn decode(frame: Frame) -> Result<(PeerMessage, Option<FreeSpace>), W
             };
             Ok((message, wire.free_space.map(free)))
         }
-        Kind::Hello
-        | Kind::HelloReply
-        | Kind::Forward
-        | Kind::ForwardReply
-        | Kind::Transfer
-        | Kind::TransferReply => Err(bad("not a message between replicas")),
+        FrameKind::Hello
+        | FrameKind::HelloReply
+        | FrameKind::Forward
+        | FrameKind::ForwardReply
+        | FrameKind::Transfer
+        | FrameKind::TransferReply => Err(bad("not a message between replicas")),
     }
 }
 
@@ -827,7 +829,7 @@ mod tests {
 
     #[test]
     fn any_bytes_are_refused_without_panic() {
-        for kind in [Kind::Raft, Kind::Form, Kind::Hello] {
+        for kind in [FrameKind::Raft, FrameKind::Form, FrameKind::Hello] {
             for seed in 0_u8..=255 {
                 let noise: Vec<u8> = (0..64_u8).map(|i| i.wrapping_mul(seed) ^ seed).collect();
                 let frame = Frame {

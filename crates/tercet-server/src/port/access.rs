@@ -20,7 +20,7 @@ use tercet_client::{ApiError, Outcome, Reason, to_status};
 use tercet_replica::ClientName;
 
 use super::routes;
-use crate::command::{Source, Target, invalid};
+use crate::command::{ReadSource, Target, invalid};
 use crate::http::{events, path, web_ui};
 use crate::net::headers::{is_grpc, token_of};
 use crate::net::{Arrival, Problem};
@@ -31,7 +31,7 @@ use crate::service::rights::{allow, audit_refusal};
 
 /// The requirement of a request on a port with TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Need {
+pub(super) enum Requirement {
     /// Nothing: it reveals only whether the node is well.
     Nothing,
     /// A name. The handler asks for the right, because the path does not say what is called.
@@ -48,25 +48,25 @@ pub(super) enum Need {
     AnyChange,
 }
 
-const READ: Need = Need::Right(Right::Read);
-const MONITOR: Need = Need::Right(Right::Monitor);
-const OPERATE: Need = Need::Right(Right::Operate);
-const READ_STREAM: Need = Need::OfStream(Right::Read);
-const APPEND_STREAM: Need = Need::OfStream(Right::Append);
-const OPERATE_STREAM: Need = Need::OfStream(Right::Operate);
-const READ_ANY: Need = Need::OfAny(Right::Read);
-const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
+const READ: Requirement = Requirement::Right(Right::Read);
+const MONITOR: Requirement = Requirement::Right(Right::Monitor);
+const OPERATE: Requirement = Requirement::Right(Right::Operate);
+const READ_STREAM: Requirement = Requirement::OfStream(Right::Read);
+const APPEND_STREAM: Requirement = Requirement::OfStream(Right::Append);
+const OPERATE_STREAM: Requirement = Requirement::OfStream(Right::Operate);
+const READ_ANY: Requirement = Requirement::OfAny(Right::Read);
+const OPERATE_ANY: Requirement = Requirement::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need only a name: the page itself says what a token lacks.
-const ROUTES: [(&str, &str, Need); 102] = [
-    ("GET", "/", Need::Name),
+const ROUTES: [(&str, &str, Requirement); 102] = [
+    ("GET", "/", Requirement::Name),
     // XML-RPC: each of its methods has its right.
-    ("POST", "/", Need::Name),
-    ("POST", "/RPC2", Need::Name),
-    ("GET", "/livez", Need::Nothing),
-    ("GET", "/leaderz", Need::Nothing),
-    ("GET", "/readyz", Need::Nothing),
+    ("POST", "/", Requirement::Name),
+    ("POST", "/RPC2", Requirement::Name),
+    ("GET", "/livez", Requirement::Nothing),
+    ("GET", "/leaderz", Requirement::Nothing),
+    ("GET", "/readyz", Requirement::Nothing),
     ("GET", "/metrics", MONITOR),
     ("GET", "/openapi.json", READ_ANY),
     ("GET", "/v1/records", READ_STREAM),
@@ -85,12 +85,12 @@ const ROUTES: [(&str, &str, Need); 102] = [
     ("GET", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
     ("PUT", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
     ("DELETE", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
-    ("POST", "/v1/append", Need::Name),
+    ("POST", "/v1/append", Requirement::Name),
     ("GET", "/v1/topics", READ_ANY),
     ("GET", "/v1/topics/{topic}", READ_ANY),
     ("GET", "/v1/topics/{topic}/search", READ_ANY),
-    ("GET", "/v1/topics/{topic}/partitions", Need::ReadOrAppend),
-    ("POST", "/v1/topics/{topic}/partitions", Need::OfAny(Right::Append)),
+    ("GET", "/v1/topics/{topic}/partitions", Requirement::ReadOrAppend),
+    ("POST", "/v1/topics/{topic}/partitions", Requirement::OfAny(Right::Append)),
     ("GET", "/v1/clients", READ_ANY),
     ("GET", "/v1/groups", READ_ANY),
     ("GET", "/v1/groups/{group}", READ_ANY),
@@ -105,8 +105,8 @@ const ROUTES: [(&str, &str, Need); 102] = [
     ("POST", "/v1/queues/{queue}/ack", READ_ANY),
     ("POST", "/v1/queues/{queue}/reset", OPERATE_ANY),
     ("POST", "/v1/queues/{queue}/retry", OPERATE_ANY),
-    ("GET", "/v1/permissions", Need::Name),
-    ("GET", "/v1/about", Need::Name),
+    ("GET", "/v1/permissions", Requirement::Name),
+    ("GET", "/v1/about", Requirement::Name),
     ("GET", "/v1/status", MONITOR),
     ("GET", "/v1/explain", MONITOR),
     ("GET", "/v1/members", MONITOR),
@@ -118,13 +118,13 @@ const ROUTES: [(&str, &str, Need); 102] = [
     ("POST", "/tercet.v1.Log/Submit", APPEND_STREAM),
     ("POST", "/tercet.v1.Log/SubmitStream", APPEND_STREAM),
     // A session is an entry of the log.
-    ("POST", "/tercet.v1.Log/OpenSession", Need::AnyChange),
+    ("POST", "/tercet.v1.Log/OpenSession", Requirement::AnyChange),
     ("POST", "/tercet.v1.Log/Read", READ_STREAM),
     ("POST", "/tercet.v1.Log/ReadStream", READ_STREAM),
     ("POST", "/tercet.v1.Log/Tail", READ_STREAM),
     ("POST", "/tercet.v1.Log/Trim", OPERATE_STREAM),
-    ("POST", "/tercet.v1.Streams/Append", Need::Name),
-    ("POST", "/tercet.v1.Streams/AppendMany", Need::Name),
+    ("POST", "/tercet.v1.Streams/Append", Requirement::Name),
+    ("POST", "/tercet.v1.Streams/AppendMany", Requirement::Name),
     ("POST", "/tercet.v1.Streams/ReadRecords", READ_ANY),
     ("POST", "/tercet.v1.Streams/ListStreams", READ_ANY),
     ("POST", "/tercet.v1.Streams/GetStream", READ_ANY),
@@ -133,7 +133,7 @@ const ROUTES: [(&str, &str, Need); 102] = [
     ("POST", "/tercet.v1.Groups/GetGroup", READ_ANY),
     ("POST", "/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
     ("POST", "/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
-    ("POST", "/tercet.v1.Groups/CountPartitions", Need::ReadOrAppend),
+    ("POST", "/tercet.v1.Groups/CountPartitions", Requirement::ReadOrAppend),
     ("POST", "/tercet.v1.Queues/Acquire", READ_ANY),
     ("POST", "/tercet.v1.Queues/ListQueues", READ_ANY),
     ("POST", "/tercet.v1.Queues/GetQueue", READ_ANY),
@@ -160,21 +160,21 @@ const ROUTES: [(&str, &str, Need); 102] = [
     ("POST", "/tercet.v1.Storage/Clean", OPERATE),
     ("POST", "/tercet.v1.Lab/Look", READ),
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
-    ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),
-    ("POST", "/grpc.health.v1.Health/Watch", Need::Nothing),
+    ("POST", "/grpc.health.v1.Health/Check", Requirement::Nothing),
+    ("POST", "/grpc.health.v1.Health/Watch", Requirement::Nothing),
     ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", READ_ANY),
     ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", READ_ANY),
 ];
 
 /// Returns what a request needs, or `None` if it has no handler.
-pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
+pub(super) fn need_of(method: &Method, path: &str) -> Option<Requirement> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     // Most paths are listed as they are, and to compare them is much faster than to match patterns.
     let listed = ROUTES.iter().find(|(of, at, _)| *at == path && *of == method);
     let listed =
         listed.or_else(|| ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path)));
     let is_file = || method == "GET" && web_ui::find(path).is_some();
-    listed.map(|(.., need)| *need).or_else(|| is_file().then_some(Need::Name))
+    listed.map(|(.., need)| *need).or_else(|| is_file().then_some(Requirement::Name))
 }
 
 /// How many bytes of a refused request are read before the answer.
@@ -194,7 +194,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
     let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
         None | Some(Proof::Plain) if has_lab_secret(node, request.headers()) => Proof::LabSecret,
         None | Some(Proof::Plain) => Proof::Plain,
-        Some(_) if need == Need::Nothing => return next(request).await,
+        Some(_) if need == Requirement::Nothing => return next(request).await,
         Some(shown) => match token_of(request.headers()) {
             Ok(token) => token.map_or_else(|| shown.clone(), Proof::Token),
             Err(why) => Proof::Unreadable(why),
@@ -262,7 +262,7 @@ fn caller_of(request: &Request, is_grpc: bool, arrival: &Arrival) -> Arc<Caller>
 /// Returns who makes a request, if they may.
 fn admit(
     node: &NodeHandle,
-    need: Need,
+    need: Requirement,
     request: &Request,
     proof: &Proof,
     arrival: Option<&Arrival>,
@@ -278,11 +278,12 @@ fn admit(
     let allow =
         |right, scope: Scope<'_>| allow(node, &principal, right, scope, format_args!("{what}"));
     match need {
-        Need::Nothing | Need::Name => {}
-        Need::ReadOrAppend | Need::AnyChange if principal.may(Right::Append, Scope::Any) => {}
-        Need::ReadOrAppend => allow(Right::Read, Scope::Any)?,
-        Need::AnyChange if principal.may(Right::Read, Scope::AnyGroup) => {}
-        Need::AnyChange => {
+        Requirement::Nothing | Requirement::Name => {}
+        Requirement::ReadOrAppend | Requirement::AnyChange
+            if principal.may(Right::Append, Scope::Any) => {}
+        Requirement::ReadOrAppend => allow(Right::Read, Scope::Any)?,
+        Requirement::AnyChange if principal.may(Right::Read, Scope::AnyGroup) => {}
+        Requirement::AnyChange => {
             allow(Right::Append, Scope::Any).map_err(|mut error| {
                 if principal.may(Right::Read, Scope::Any) {
                     error
@@ -292,12 +293,12 @@ fn admit(
                 error
             })?;
         }
-        Need::Right(right) => allow(right, Scope::Cluster)?,
-        Need::OfAny(right) => allow(right, Scope::Any)?,
-        Need::OfStream(right) => match path::stream_in(request.uri().path())? {
+        Requirement::Right(right) => allow(right, Scope::Cluster)?,
+        Requirement::OfAny(right) => allow(right, Scope::Any)?,
+        Requirement::OfStream(right) => match path::stream_in(request.uri().path())? {
             Some(Target { name, .. }) => allow(right, Scope::Stream(&name))
                 .map_err(|error| error.with_stream(name.as_str(), None))?,
-            None => allow(right, Scope::Stream(&Source::default().name))?,
+            None => allow(right, Scope::Stream(&ReadSource::default().name))?,
         },
     }
     if let Some(Arrival { connection, .. }) = arrival {
@@ -401,15 +402,15 @@ mod tests {
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::command::Progress;
-    use crate::net::connection::Connection;
+    use crate::command::NodeProgress;
+    use crate::net::connection::ClientConnection;
     use crate::security::{Grant, Guard, Trust};
     use crate::{Secret, ServerConfig};
 
     fn guarded(secret: &Secret) -> NodeHandle {
         let mut config = ServerConfig::new(1, [(1, "h:7")], "", ([127, 0, 0, 1], 8));
         config.security.secrets.push(secret.clone());
-        let progress = watch::channel(Progress::default()).1;
+        let progress = watch::channel(NodeProgress::default()).1;
         let mut node = NodeHandle::of_stand_in(mpsc::unbounded_channel().0, progress);
         node.shared_mut().guard = Guard::new(Trust::new(&config, &Default::default()).unwrap());
         node
@@ -433,7 +434,7 @@ mod tests {
         let secret = Secret::random();
         let node = guarded(&secret);
         node.guard.note_revoked(&Arc::new([("gone".parse().unwrap(), 1)].into()));
-        let connection = Connection::new(node.budget.clone(), node.budget.clone(), None);
+        let connection = ClientConnection::new(node.budget.clone(), node.budget.clone(), None);
         let router = axum::Router::new().fallback(async move |request| {
             check(&node, request, async |_| StatusCode::IM_A_TEAPOT.into_response()).await
         });
@@ -445,15 +446,21 @@ mod tests {
             let grant = Grant::new(vec![right], vec![prefix.parse().unwrap()], groups).unwrap();
             secret.token_with(&"a".parse().unwrap(), &grant, None)
         };
-        let enough = |kinds: &[fn(Right) -> Need], rights: &[Right], more: &[Need]| -> Vec<Need> {
+        let enough = |kinds: &[fn(Right) -> Requirement],
+                      rights: &[Right],
+                      more: &[Requirement]|
+         -> Vec<Requirement> {
             let needs = kinds.iter().flat_map(|kind| rights.iter().copied().map(kind));
-            needs.chain([Need::Nothing, Need::Name]).chain(more.iter().copied()).collect()
+            needs
+                .chain([Requirement::Nothing, Requirement::Name])
+                .chain(more.iter().copied())
+                .collect()
         };
-        let open = Need::Nothing;
-        let all = [Need::OfAny, Need::OfStream, Need::Right];
+        let open = Requirement::Nothing;
+        let all = [Requirement::OfAny, Requirement::OfStream, Requirement::Right];
         let reads = [Right::Read, Right::Monitor];
-        let looks = [Need::ReadOrAppend];
-        let changes = [Need::ReadOrAppend, Need::AnyChange];
+        let looks = [Requirement::ReadOrAppend];
+        let changes = [Requirement::ReadOrAppend, Requirement::AnyChange];
         let own = |right| token(&secret, "a", right);
         for (proof, token, enough_for) in [
             (Proof::Plain, own(Right::Operate), vec![]),
@@ -533,7 +540,7 @@ mod tests {
             .map(|(method, path, _)| ((*method).to_owned(), (*path).to_owned()))
             .collect();
         assert_eq!(listed, routes);
-        assert_eq!(need_of(&Method::GET, "/app.js"), Some(Need::Name));
+        assert_eq!(need_of(&Method::GET, "/app.js"), Some(Requirement::Name));
         assert_eq!(need_of(&Method::HEAD, "/metrics"), Some(MONITOR));
         assert_eq!(need_of(&Method::POST, "/v1/forgotten"), None);
         for path in

@@ -42,7 +42,7 @@ use crate::budget::Budget;
 use crate::config::KafkaOptions;
 use crate::kafka;
 use crate::metrics::Metrics;
-use crate::net::connection::{self, Connection};
+use crate::net::connection::{self, ClientConnection};
 use crate::net::{Arrival, Socket};
 use crate::peer::transport::TLS_HANDSHAKE;
 use crate::protocol::{FIRST_BYTES, Protocol};
@@ -53,7 +53,7 @@ pub(crate) use self::origin::Origins;
 #[cfg(feature = "page")]
 pub use self::origin::page_service;
 pub(crate) use self::places::OPERATORS;
-pub(crate) use self::routes::Routes;
+pub(crate) use self::routes::PortRoutes;
 pub(crate) use self::threads::ApiThread;
 
 /// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is longer
@@ -91,7 +91,7 @@ pub(crate) async fn serve(
     runtimes: &[Handle],
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), std::io::Error> {
-    let [for_all, for_operators] = Routes::new(&context, origins)?;
+    let [for_all, for_operators] = PortRoutes::new(&context, origins)?;
     let mut places = Places::new(connections_max);
     let shares = Budget::new(Gauge::default(), connections_max);
     let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
@@ -125,7 +125,7 @@ pub(crate) async fn serve(
         let node = context.node.clone();
         let guard = node.guard.clone();
         let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
-        let connection = Connection::new(node.budget.clone(), shares.clone(), of_strangers);
+        let connection = ClientConnection::new(node.budget.clone(), shares.clone(), of_strangers);
         let served = match (endpoint, places.admit(&connection)) {
             (Some(endpoint), true) => Served::Kafka(endpoint),
             (Some(_), false) => continue,
@@ -176,7 +176,7 @@ pub(crate) async fn serve(
 async fn greet(
     stream: std::net::TcpStream,
     node: &NodeHandle,
-    connection: Arc<Connection>,
+    connection: Arc<ClientConnection>,
     served: &Served,
 ) -> Result<Option<(Box<dyn Socket>, Arrival)>, BoxError> {
     let stream = TcpStream::from_std(stream)?;
@@ -243,7 +243,7 @@ enum Served {
 
 struct Http {
     builder: auto::Builder<TokioExecutor>,
-    router: Arc<Routes>,
+    router: Arc<PortRoutes>,
     stop: Watcher,
 }
 

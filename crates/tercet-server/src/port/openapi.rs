@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tercet_client::Reason;
 use utoipa::{IntoParams as _, OpenApi};
 
-use super::access::{Need, need_of};
+use super::access::{Requirement, need_of};
 use crate::http::{
     append, cluster, diagnostics, groups, json, node_events, queues, records, streams, topics, trim,
 };
@@ -206,9 +206,9 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
     let method = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap();
     let ways = |rights: &[String]| json!([{"token": rights}, {"password": rights}, {"certificate": rights}, {}]);
     operation["security"] = match need_of(&method, path).expect("it is routed") {
-        Need::Nothing => json!([]),
-        Need::Name | Need::ReadOrAppend | Need::AnyChange => ways(&[]),
-        Need::Right(right) | Need::OfStream(right) | Need::OfAny(right) => {
+        Requirement::Nothing => json!([]),
+        Requirement::Name | Requirement::ReadOrAppend | Requirement::AnyChange => ways(&[]),
+        Requirement::Right(right) | Requirement::OfStream(right) | Requirement::OfAny(right) => {
             ways(&[right.to_string()])
         }
     };

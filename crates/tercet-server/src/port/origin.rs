@@ -90,16 +90,16 @@ pub(super) async fn check<F: Future<Output = Response>>(
 async fn own_pages_only(request: Request, next: axum::middleware::Next) -> Response {
     let (head, body) = request.into_parts();
     let why = match caller_of(&Origins::default(), &head) {
-        Caller::Known => return next.run(Request::from_parts(head, body)).await,
-        Caller::UsesForeignName(called) => format!("nothing here has the name {called}"),
-        Caller::OtherSite => "a page of another site may lead here, but no more".to_owned(),
-        Caller::Page(origin) => format!("a page of {origin} may not use this service"),
+        RequestOrigin::Known => return next.run(Request::from_parts(head, body)).await,
+        RequestOrigin::UsesForeignName(called) => format!("nothing here has the name {called}"),
+        RequestOrigin::OtherSite => "a page of another site may lead here, but no more".to_owned(),
+        RequestOrigin::Page(origin) => format!("a page of {origin} may not use this service"),
     };
     refuse(&head.headers, why)
 }
 
 /// The sender of a request, as far as the request shows it.
-enum Caller<'a> {
+enum RequestOrigin<'a> {
     /// No page, or a page of the same address.
     Known,
     /// A caller that reached this machine under a name that it does not have.
@@ -110,19 +110,21 @@ enum Caller<'a> {
     Page(&'a str),
 }
 
-fn caller_of<'a>(origins: &Origins, head: &'a Parts) -> Caller<'a> {
+fn caller_of<'a>(origins: &Origins, head: &'a Parts) -> RequestOrigin<'a> {
     let text = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let called = head.uri.authority().map(Authority::as_str).or_else(|| text(header::HOST));
     if let Some(called) = called
         && !called.parse().is_ok_and(|called: Authority| origins.has_name(called.host()))
     {
-        return Caller::UsesForeignName(called);
+        return RequestOrigin::UsesForeignName(called);
     }
     match text(header::ORIGIN) {
-        None if is_of_another_site(head) => Caller::OtherSite,
-        None => Caller::Known,
-        Some(origin) if host_of(origin).is_some_and(|page| Some(page) == called) => Caller::Known,
-        Some(origin) => Caller::Page(origin),
+        None if is_of_another_site(head) => RequestOrigin::OtherSite,
+        None => RequestOrigin::Known,
+        Some(origin) if host_of(origin).is_some_and(|page| Some(page) == called) => {
+            RequestOrigin::Known
+        }
+        Some(origin) => RequestOrigin::Page(origin),
     }
 }
 
@@ -137,17 +139,17 @@ async fn origin_of(
     head: &Parts,
 ) -> Result<Option<HeaderValue>, String> {
     let origin = match caller_of(origins, head) {
-        Caller::Known => return Ok(None),
-        Caller::UsesForeignName(called) => {
+        RequestOrigin::Known => return Ok(None),
+        RequestOrigin::UsesForeignName(called) => {
             return Err(format!(
                 "this node has no name {called}. If it should have, {}",
                 advice(&format!("http://{called}"))
             ));
         }
-        Caller::OtherSite => {
+        RequestOrigin::OtherSite => {
             return Err("a page of another site may lead here, but not use this node".to_owned());
         }
-        Caller::Page(origin) => origin,
+        RequestOrigin::Page(origin) => origin,
     };
     if origins.allowed.iter().any(|allowed| allowed == origin) || is_member(node, origin).await {
         return Ok(head.headers.get(header::ORIGIN).cloned());
@@ -213,7 +215,7 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::Progress;
+    use crate::command::NodeProgress;
     use crate::config::Limits;
     use crate::for_fuzzing::answer;
 
@@ -229,7 +231,8 @@ mod tests {
                 answer(command);
             }
         });
-        let (progress, seen) = watch::channel(Progress { next_seq: 4, ..Progress::default() });
+        let (progress, seen) =
+            watch::channel(NodeProgress { next_seq: 4, ..NodeProgress::default() });
         let node = NodeHandle::of_stand_in(commands, seen);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

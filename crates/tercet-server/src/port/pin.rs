@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER, GENERATION_ID_HEADER};
 
-use crate::net::{Generation, Problem, headers};
+use crate::net::{NamedGeneration, Problem, headers};
 use crate::service::NodeHandle;
 
 /// Refuses a request for another cluster or generation, and names this node's in every answer.
@@ -17,7 +17,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
     let mut response = match admit(node, request.headers()) {
         Ok(generation) => {
             if let Some(generation) = generation {
-                request.extensions_mut().insert(Generation(generation));
+                request.extensions_mut().insert(NamedGeneration(generation));
             }
             next(request).await
         }

@@ -2,14 +2,14 @@
 //!
 //! Nobody can keep the others out by opening connections. One that has not proved who it is gives
 //! its place to a newer one. A client with a name gets a share of the places
-//! ([`Connection::assign`]). And beyond the limit there are some places for operators.
+//! ([`ClientConnection::assign`]). And beyond the limit there are some places for operators.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use tokio::sync::Semaphore;
 
-use crate::net::connection::Connection;
+use crate::net::connection::ClientConnection;
 
 /// How many connections are served beyond `limits.connections`. They can use only what operators
 /// need. The oldest one is closed when one more arrives.
@@ -20,9 +20,9 @@ pub(super) struct Places {
     free: Arc<Semaphore>,
     count: usize,
     /// The connections with a place that may not have proved who they are, the oldest first.
-    strangers: VecDeque<Weak<Connection>>,
+    strangers: VecDeque<Weak<ClientConnection>>,
     /// The connections beyond the limit, the oldest first.
-    operators: VecDeque<Weak<Connection>>,
+    operators: VecDeque<Weak<ClientConnection>>,
 }
 
 impl Places {
@@ -32,9 +32,9 @@ impl Places {
     }
 
     /// Admits a new connection. Returns `false` if it gets only what operators need.
-    pub(super) fn admit(&mut self, connection: &Arc<Connection>) -> bool {
+    pub(super) fn admit(&mut self, connection: &Arc<ClientConnection>) -> bool {
         let stranger =
-            |other: &Weak<Connection>| other.upgrade().filter(|other| other.is_stranger());
+            |other: &Weak<ClientConnection>| other.upgrade().filter(|other| other.is_stranger());
         let mut place = Arc::clone(&self.free).try_acquire_owned().ok();
         while place.is_none()
             && let Some(oldest) = self.strangers.pop_front()
@@ -55,7 +55,7 @@ impl Places {
         true
     }
 
-    fn admit_operator(&mut self, connection: &Arc<Connection>) {
+    fn admit_operator(&mut self, connection: &Arc<ClientConnection>) {
         self.operators.retain(|operator| operator.strong_count() > 0);
         if self.operators.is_empty() {
             tracing::warn!(
@@ -85,7 +85,8 @@ mod tests {
         let mut places = Places::new(8);
         let [memory, shares] = [1000, 8].map(|max| Budget::new(Default::default(), max));
         let mut connect = || {
-            let connection = Connection::new(memory.clone(), shares.clone(), Some(memory.clone()));
+            let connection =
+                ClientConnection::new(memory.clone(), shares.clone(), Some(memory.clone()));
             assert!(places.admit(&connection));
             connection
         };
@@ -97,7 +98,7 @@ mod tests {
                 Err(_) => refused.push(connection),
             }
         }
-        let stays = |connection: &&Arc<Connection>| {
+        let stays = |connection: &&Arc<ClientConnection>| {
             connection.displaced.notified().now_or_never().is_none()
         };
         assert_eq!((greedy.len(), greedy.iter().filter(stays).count()), (4, 4));

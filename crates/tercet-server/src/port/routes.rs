@@ -21,13 +21,13 @@ use crate::service::{Context, NodeHandle, warnings};
 use crate::{grpc, xmlrpc};
 
 /// The handlers of the client port, behind their checks.
-pub(crate) struct Routes {
+pub(crate) struct PortRoutes {
     node: NodeHandle,
     origins: Arc<Origins>,
     router: axum::Router,
 }
 
-impl Routes {
+impl PortRoutes {
     /// Returns the routes for all clients, and those for connections beyond the limit: only what operators need.
     pub(crate) fn new(context: &Context, origins: Origins) -> std::io::Result<[Arc<Self>; 2]> {
         let ([all, few], origins) = (grpc::routers(context)?, Arc::new(origins));

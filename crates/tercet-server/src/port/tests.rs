@@ -26,7 +26,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tower::{Service as _, ServiceExt as _};
 
 use super::ApiThread;
-use crate::command::{Answered, Command, Page, Progress};
+use crate::command::{Answered, DriverCommand, NodeProgress, Page};
 use crate::config::Limits;
 use crate::history::{History, Reporter};
 use crate::service::NodeHandle;
@@ -43,11 +43,11 @@ const NEXT_SEQ: u64 = 65;
 struct Port {
     address: SocketAddr,
     /// The submits that are not answered yet.
-    submits: mpsc::UnboundedReceiver<Command>,
+    submits: mpsc::UnboundedReceiver<DriverCommand>,
     history: Arc<History>,
     /// Stops the port when it is dropped.
     running: Option<oneshot::Sender<()>>,
-    _progress: watch::Sender<Progress>,
+    _progress: watch::Sender<NodeProgress>,
 }
 
 impl Port {
@@ -57,7 +57,7 @@ impl Port {
 
     async fn open_on(limits: Limits, runtimes: Vec<Handle>) -> Self {
         let (commands, mut inbox) = mpsc::unbounded_channel();
-        let state = Progress { next_seq: NEXT_SEQ, leader: Some(1), ..Progress::default() };
+        let state = NodeProgress { next_seq: NEXT_SEQ, leader: Some(1), ..NodeProgress::default() };
         let progress = watch::Sender::new(state);
         let mut node = NodeHandle::of_stand_in(commands, progress.subscribe());
         node.budget = node.metrics.budget(limits.inflight_bytes_max);
@@ -103,7 +103,7 @@ impl Port {
     async fn next_submit(&mut self) -> (tercet_replica::Request, oneshot::Sender<Answered>) {
         let next = tokio::time::timeout(PATIENCE, self.submits.recv()).await;
         match next.expect("a submit in time") {
-            Some(Command::Submit { request, reply, .. }) => (request, reply),
+            Some(DriverCommand::Submit { request, reply, .. }) => (request, reply),
             other => panic!("{other:?} is no submit"),
         }
     }
@@ -115,35 +115,37 @@ impl Port {
     }
 }
 
-fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
+fn answer(command: DriverCommand, unanswered: &mpsc::UnboundedSender<DriverCommand>) {
     match command {
-        Command::Barrier { reply } => drop(reply.send(Ok(()))),
-        Command::Read { range, reply, .. } => {
+        DriverCommand::Barrier { reply } => drop(reply.send(Ok(()))),
+        DriverCommand::Read { range, reply, .. } => {
             reply
                 .send(Ok(Page::of_stand_in(&range, NEXT_SEQ, |_| vec![b'x'; RECORD_BYTES].into())));
         }
-        Command::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
-        Command::Submit { .. } | Command::SubmitHere { .. } => drop(unanswered.send(command)),
-        Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
-        Command::View { reply, .. } => {
-            drop(reply.send(Ok(crate::command::View::of_stand_in(1, None))));
+        DriverCommand::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
+        DriverCommand::Submit { .. } | DriverCommand::SubmitHere { .. } => {
+            drop(unanswered.send(command));
         }
-        Command::Audit { .. } => {}
-        Command::Forward { .. }
-        | Command::Members { .. }
-        | Command::ReadMany { .. }
-        | Command::Partitions { .. }
-        | Command::Topology { .. }
-        | Command::FirstSince { .. }
-        | Command::Look { .. }
-        | Command::Interfere { .. }
-        | Command::Entries { .. }
-        | Command::Suspect { .. }
-        | Command::Watch { .. }
-        | Command::Upgrade { .. }
-        | Command::Form { .. }
-        | Command::Clean { .. }
-        | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),
+        DriverCommand::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
+        DriverCommand::View { reply, .. } => {
+            drop(reply.send(Ok(crate::command::CatalogView::of_stand_in(1, None))));
+        }
+        DriverCommand::Audit { .. } => {}
+        DriverCommand::Forward { .. }
+        | DriverCommand::Members { .. }
+        | DriverCommand::ReadMany { .. }
+        | DriverCommand::Partitions { .. }
+        | DriverCommand::Topology { .. }
+        | DriverCommand::FirstSince { .. }
+        | DriverCommand::Look { .. }
+        | DriverCommand::Interfere { .. }
+        | DriverCommand::Entries { .. }
+        | DriverCommand::Suspect { .. }
+        | DriverCommand::Watch { .. }
+        | DriverCommand::Upgrade { .. }
+        | DriverCommand::Form { .. }
+        | DriverCommand::Clean { .. }
+        | DriverCommand::Transfer { .. } => panic!("nobody asks for {command:?}"),
     }
 }
 

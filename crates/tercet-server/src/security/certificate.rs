@@ -20,7 +20,7 @@ use super::{Grant, Principal, Right, since_1970};
 
 /// The owner of a certificate, and the time in which the certificate is valid.
 #[derive(Debug)]
-pub(crate) struct Subject {
+pub(crate) struct CertificateSubject {
     name: Option<String>,
     units: Vec<String>,
     begins: Time,
@@ -29,7 +29,7 @@ pub(crate) struct Subject {
     next_expiry: Duration,
 }
 
-impl Subject {
+impl CertificateSubject {
     /// Reads the first certificate of a chain. Does not check who has signed it.
     pub(crate) fn of(chain: &[CertificateDer<'_>]) -> Result<Self, String> {
         let certificate = Certificate::from_der(chain.first().ok_or("there is no certificate")?)
@@ -108,8 +108,8 @@ pub(crate) fn verifier(
 pub(super) fn verify(
     verifier: &dyn ClientCertVerifier,
     chain: &[CertificateDer<'_>],
-) -> Result<Subject, String> {
-    let subject = Subject::of(chain)?;
+) -> Result<CertificateSubject, String> {
+    let subject = CertificateSubject::of(chain)?;
     let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
     verified.map(|_| subject).map_err(|error| tercet_client::tls_advice(&error))
 }

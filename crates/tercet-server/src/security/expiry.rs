@@ -18,7 +18,7 @@ const ISSUER_WARNING_MS: u64 = 30 * 86_400_000;
 
 /// The certificates in the files of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Expiry {
+pub(crate) struct CertificateExpiry {
     /// In the order in which they expire.
     pub(crate) certificates: Vec<CertificateStatus>,
     /// The time after which no client can connect. `None` if clients have another way in.
@@ -28,17 +28,17 @@ pub(crate) struct Expiry {
 impl Security {
     /// Lists the certificates of your own PKI, in the order in which they expire.
     pub fn certificates(&self) -> Vec<CertificateStatus> {
-        Expiry::of(self).certificates
+        CertificateExpiry::of(self).certificates
     }
 
     /// Returns a sentence for each certificate that has expired, or should be renewed now.
     pub fn expiry_warnings(&self) -> Vec<String> {
-        let (expiry, now) = (Expiry::of(self), now_ms());
+        let (expiry, now) = (CertificateExpiry::of(self), now_ms());
         expiry.problems(now).chain(expiry.cautions(now)).collect()
     }
 }
 
-impl Expiry {
+impl CertificateExpiry {
     pub(super) fn of(security: &Security) -> Self {
         let mut certificates: Vec<_> = security.client_pki.iter().flat_map(list).collect();
         let checked = certificates.iter().filter(|it| matches!(&*it.role, "node" | "intermediate"));
@@ -174,7 +174,7 @@ mod tests {
     /// Returns the numbers of cautions and problems in the middle of a year, and whether clients are shut out.
     fn state(security: &Security, year: u32) -> (usize, usize, bool) {
         let now = tercet_text::parse_time(&format!("{year}-07-01T00:00Z")).unwrap();
-        let expiry = Expiry::of(security);
+        let expiry = CertificateExpiry::of(security);
         (expiry.cautions(now).count(), expiry.problems(now).count(), expiry.shuts_out_clients(now))
     }
 

@@ -19,9 +19,9 @@ use tercet_raft::NodeId;
 use tercet_replica::{ClientName, Revoked};
 use tokio::sync::watch;
 
-use self::certificate::{Subject, verifier, verify};
+use self::certificate::{CertificateSubject, verifier, verify};
 use self::clients::ClientTrust;
-use self::expiry::Expiry;
+use self::expiry::CertificateExpiry;
 use crate::config::{ServerConfig, ServerOptions};
 use crate::peer::transport::PeerTrust;
 
@@ -91,7 +91,7 @@ pub(crate) struct Trust {
     /// Whether it lets them read and append, and asks for the lab's secret for the rest.
     is_open_lab: bool,
     /// The certificates that this node has of a PKI.
-    pub(crate) expiry: Expiry,
+    pub(crate) expiry: CertificateExpiry,
 }
 
 impl Trust {
@@ -102,8 +102,9 @@ impl Trust {
     pub(crate) fn new(config: &ServerConfig, options: &ServerOptions) -> Result<Self, String> {
         let (security, node) = (&config.security, config.node);
         let pkis = security.client_pki.iter().chain(&security.peer_pki);
-        let own = pkis.map(|pki| Subject::of(&pki.chain)).collect::<Result<Vec<_>, _>>()?;
-        own.iter().try_for_each(Subject::check_time)?;
+        let own =
+            pkis.map(|pki| CertificateSubject::of(&pki.chain)).collect::<Result<Vec<_>, _>>()?;
+        own.iter().try_for_each(CertificateSubject::check_time)?;
         if let Some(pki) = &security.peer_pki {
             let subject = verify(&*verifier(pki, true)?, &pki.chain)
                 .map_err(|why| format!("the other nodes would refuse this one, because {why}"))?;
@@ -122,7 +123,7 @@ impl Trust {
             accesses: security.accesses("node"),
             is_open: config.insecure || security.accept_plain,
             is_open_lab: config.lab_secret().is_some(),
-            expiry: Expiry::of(security),
+            expiry: CertificateExpiry::of(security),
         })
     }
 

@@ -11,7 +11,7 @@ use tercet_replica::{ADDRESS_BYTES_MAX, ClientName, MemberRequest, Request};
 
 use super::handle::LEAST_TIME;
 use super::{NodeHandle, submit};
-use crate::command::{Command, Submission, invalid};
+use crate::command::{DriverCommand, Submission, invalid};
 use crate::config::is_peer_address;
 
 /// The pause between two looks at what the members have announced.
@@ -113,7 +113,7 @@ impl NodeHandle {
     /// - `DEADLINE` if the target did not take over in time.
     pub async fn transfer(&self, to: Option<u8>) -> Result<u8, ApiError> {
         let deadline = Instant::now() + Duration::from_secs(10);
-        let command = |reply| Command::Transfer { client: self.client.clone(), to, reply };
+        let command = |reply| DriverCommand::Transfer { client: self.client.clone(), to, reply };
         let transfer = async { self.ask(deadline, command).await? };
         let target = to.map_or("another node".to_owned(), |to| format!("n{to}"));
         self.operate(format!("transfer leadership to {target}"), transfer).await
@@ -121,13 +121,13 @@ impl NodeHandle {
 
     /// Lets the driver carry out an action of the lab.
     #[cfg(feature = "lab")]
-    pub(crate) async fn interfere(&self, action: crate::lab::Action) -> Result<(), ApiError> {
+    pub(crate) async fn interfere(&self, action: crate::lab::LabAction) -> Result<(), ApiError> {
         if self.lab.is_none() {
             return Err(invalid("this node runs without --lab"));
         }
         let (what, deadline) =
             (format!("use the lab: {action:?}"), Instant::now() + crate::lab::TIMEOUT);
-        let done = self.ask(deadline, |reply| Command::Interfere { action, reply });
+        let done = self.ask(deadline, |reply| DriverCommand::Interfere { action, reply });
         // A class has no tokens, and its nodes say themselves what the lab does.
         if !self.guard.trust().clients.has_tls() {
             return done.await?;
@@ -150,7 +150,7 @@ impl NodeHandle {
 async fn upgrade(node: &NodeHandle, deadline: Instant) -> Result<v1::UpgradeResponse, ApiError> {
     let (begun, mut raised) = (Instant::now(), false);
     loop {
-        let answer = node.ask(deadline, |reply| Command::Upgrade { reply }).await?;
+        let answer = node.ask(deadline, |reply| DriverCommand::Upgrade { reply }).await?;
         let has_time = Instant::now() + PAUSE + LEAST_TIME < deadline;
         match answer {
             Ok(upgrade) => {

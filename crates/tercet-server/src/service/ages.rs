@@ -11,7 +11,7 @@ use tercet_client::random_u64;
 use tercet_replica::{AppendTime, Start, StreamInfo};
 
 use super::{Cursor, Mode, NodeHandle};
-use crate::command::Source;
+use crate::command::ReadSource;
 use crate::security::now_ms;
 
 /// The most reads for one answer, and how long they may take together.
@@ -23,41 +23,41 @@ const CACHED_MAX: usize = 1 << 15;
 /// The place in a stream from which a consumer has not read.
 #[derive(Clone, Debug)]
 pub(crate) struct Unread {
-    stream: Source,
+    stream: ReadSource,
     seq: u64,
 }
 
 impl Unread {
     /// Returns the place of a record that is there.
-    pub(crate) const fn at(stream: Source, seq: u64) -> Self {
+    pub(crate) const fn at(stream: ReadSource, seq: u64) -> Self {
         Self { stream, seq }
     }
 
     /// Returns `None` if a reader at `seq` has nothing to read.
     pub(crate) fn of(stream: &StreamInfo, seq: u64) -> Option<Self> {
         let seq = seq.max(stream.first_seq);
-        (seq < stream.stable_seq).then(|| Self { stream: Source::of(stream), seq })
+        (seq < stream.stable_seq).then(|| Self { stream: ReadSource::of(stream), seq })
     }
 }
 
 /// The generation of the log, the id of the stream, and the position.
-type Key = (Option<u64>, Option<u64>, u64);
+type AgeKey = (Option<u64>, Option<u64>, u64);
 
 /// The times that reads have found. The newer half replaces the older one when it is full.
 #[derive(Default, Debug)]
-pub(crate) struct AgeCache(Mutex<[BTreeMap<Key, AppendTime>; 2]>);
+pub(crate) struct AgeCache(Mutex<[BTreeMap<AgeKey, AppendTime>; 2]>);
 
 impl AgeCache {
-    fn lock(&self) -> MutexGuard<'_, [BTreeMap<Key, AppendTime>; 2]> {
+    fn lock(&self) -> MutexGuard<'_, [BTreeMap<AgeKey, AppendTime>; 2]> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn get(&self, key: Key) -> Option<AppendTime> {
+    fn get(&self, key: AgeKey) -> Option<AppendTime> {
         let found = self.lock().iter().find_map(|half| half.get(&key).copied());
         found.inspect(|appended| self.insert(key, *appended))
     }
 
-    fn insert(&self, key: Key, appended: AppendTime) {
+    fn insert(&self, key: AgeKey, appended: AppendTime) {
         let [newer, older] = &mut *self.lock();
         newer.insert(key, appended);
         if newer.len() >= CACHED_MAX {

@@ -1,4 +1,4 @@
-//! Questions about the catalog. They are answered from a [`View`], and never on the driver's thread.
+//! Questions about the catalog. They are answered from a [`CatalogView`], and never on the driver's thread.
 //!
 //! | | its work grows with | runs |
 //! | --- | --- | --- |
@@ -13,7 +13,7 @@ use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::{Catalog, StreamInfo};
 
 use super::NodeHandle;
-use crate::command::{Command, Query, View, lost_state, stopping};
+use crate::command::{CatalogView, DriverCommand, Query, lost_state, stopping};
 
 /// How long a scan waits for those before it.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,8 +28,9 @@ impl NodeHandle {
         &self,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<Box<View>, ApiError> {
-        let view = self.ask_again(deadline, |reply| Command::View { linearizable, reply }).await?;
+    ) -> Result<Box<CatalogView>, ApiError> {
+        let view =
+            self.ask_again(deadline, |reply| DriverCommand::View { linearizable, reply }).await?;
         self.check_reader().map(|()| view)
     }
 
@@ -100,7 +101,7 @@ impl NodeHandle {
         &self,
         linearizable: bool,
         deadline: Instant,
-        look: impl FnOnce(&View) -> T + Send + 'static,
+        look: impl FnOnce(&CatalogView) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let (reply, found) = tokio::sync::oneshot::channel();
         self.run_scan(linearizable, deadline, Box::new(|view| drop(reply.send(look(view)))))
@@ -113,7 +114,7 @@ impl NodeHandle {
         &self,
         linearizable: bool,
         deadline: Instant,
-        look: Box<dyn FnOnce(&View) + Send>,
+        look: Box<dyn FnOnce(&CatalogView) + Send>,
     ) -> Result<(), ApiError> {
         let view = self.view(linearizable, deadline).await?;
         if view.catalog.bytes() <= SMALL_BYTES {

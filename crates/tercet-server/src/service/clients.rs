@@ -21,7 +21,7 @@ use super::groups::rights_of;
 use super::operations::LIST_MAX;
 use super::{Context, NodeHandle};
 use crate::command::steps::{millis, name_of};
-use crate::command::{Claim, Reserved, text_memory};
+use crate::command::{MemoryClaim, Reserved, text_memory};
 use crate::security::Right;
 
 const ROWS_MAX: usize = 4096;
@@ -81,7 +81,7 @@ struct Bytes {
 }
 
 #[derive(Debug)]
-struct Row {
+struct ClientRow {
     name: ClientName,
     caller: Arc<Caller>,
     /// It is empty in a row that sums up others.
@@ -96,7 +96,7 @@ const fn window_of(time: Duration) -> u64 {
     time.as_secs() / WINDOW.as_secs()
 }
 
-impl Row {
+impl ClientRow {
     /// Returns the counters with the windows of a later time.
     fn flows_at(&self, now: Duration) -> [Bytes; 2] {
         self.flows.map(|Bytes { total, recent }| {
@@ -133,20 +133,20 @@ impl Row {
 }
 
 #[derive(Default, Debug)]
-struct Table {
+struct ClientTable {
     /// The key is a hash of the name, the caller and the topic, so that a search needs no copy of them.
-    rows: HashMap<u64, Row>,
+    rows: HashMap<u64, ClientRow>,
     hasher: RandomState,
 }
 
-impl Table {
+impl ClientTable {
     fn row(
         &mut self,
         (name, caller, topic): (&ClientName, &Arc<Caller>, &str),
         now: Duration,
-    ) -> &mut Row {
+    ) -> &mut ClientRow {
         let key = self.hasher.hash_one((name.as_str(), caller, topic));
-        self.rows.entry(key).or_insert_with(|| Row {
+        self.rows.entry(key).or_insert_with(|| ClientRow {
             name: name.clone(),
             caller: Arc::clone(caller),
             topic: topic.to_owned(),
@@ -193,7 +193,7 @@ impl Table {
 #[derive(Debug)]
 pub(crate) struct Clients {
     started: Instant,
-    table: Mutex<Table>,
+    table: Mutex<ClientTable>,
     pub(super) fetch_starts: FetchStarts,
     pub(super) first_reads: FirstReads,
 }
@@ -210,7 +210,7 @@ impl Default for Clients {
 }
 
 impl Clients {
-    fn lock(&self) -> (MutexGuard<'_, Table>, Duration) {
+    fn lock(&self) -> (MutexGuard<'_, ClientTable>, Duration) {
         (self.table.lock().unwrap_or_else(PoisonError::into_inner), self.started.elapsed())
     }
 }
@@ -243,10 +243,10 @@ impl Context {
             self.allow(Right::Read, &name_of("topic", topic)?)?;
         }
         let rights = rights_of(self.principal()?);
-        let is_wanted = |row: &&Row| {
+        let is_wanted = |row: &&ClientRow| {
             rights.may_read(&row.topic) && topic.as_ref().is_none_or(|it| *it == row.topic)
         };
-        let list = |claim: Claim, _| {
+        let list = |claim: MemoryClaim, _| {
             let (table, now) = self.node.clients.lock();
             let mut rows = Vec::from_iter(table.rows.values().filter(is_wanted));
             rows.sort_by_cached_key(|row| row.rank(now));
@@ -261,7 +261,7 @@ impl Context {
     }
 }
 
-fn message_of(row: &Row, now: Duration) -> v1::ClientUsage {
+fn message_of(row: &ClientRow, now: Duration) -> v1::ClientUsage {
     let ([written, read], [written_bytes_per_s, read_bytes_per_s]) = (row.flows, row.rates(now));
     v1::ClientUsage {
         name: row.name.to_string(),
@@ -281,7 +281,13 @@ fn message_of(row: &Row, now: Duration) -> v1::ClientUsage {
 mod tests {
     use super::*;
 
-    fn write(table: &mut Table, (id, host): (&str, u32), topic: &str, bytes: u64, second: u64) {
+    fn write(
+        table: &mut ClientTable,
+        (id, host): (&str, u32),
+        topic: &str,
+        bytes: u64,
+        second: u64,
+    ) {
         let caller = Caller::new(id, IpAddr::V4(host.into()), "kafka");
         let now = Duration::from_secs(second);
         table.add((&ClientName::ANONYMOUS, &caller, topic), Flow::Written, bytes, now);
@@ -289,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_rate_is_true_from_the_start_and_ends_within_a_minute() {
-        let mut table = Table::default();
+        let mut table = ClientTable::default();
         for second in 100..200 {
             write(&mut table, ("a", 1), "t", 1000, second);
             let row = table.rows.values().next().unwrap();
@@ -301,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_full_table_keeps_the_large_rows_and_sums_up_the_small() {
-        let mut table = Table::default();
+        let mut table = ClientTable::default();
         write(&mut table, ("large", 1), "t", 1 << 30, 0);
         (0..30_000).for_each(|at| write(&mut table, (&at.to_string(), 2), "t", 10, 1));
         let total = |host: u32| -> u64 {

@@ -12,7 +12,7 @@ use tercet_replica::{CompactionInfo, Position, Start, StreamInfo};
 use super::warnings::warn;
 use super::{Cursor, Mode, NodeHandle};
 use crate::command::steps::{millis, retention_message};
-use crate::command::{Source, described_memory};
+use crate::command::{ReadSource, described_memory};
 
 /// How long the reads for one answer may take together. The counts that are left stay upper bounds.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -95,7 +95,7 @@ impl<'a> Counter<'a> {
 
     async fn read(&self, info: &StreamInfo, from: u64) -> Option<u64> {
         let mut cursor =
-            Cursor::new(self.node.clone(), Source::of(info), Start::Seq(from)).with_pages(1, 1);
+            Cursor::new(self.node.clone(), ReadSource::of(info), Start::Seq(from)).with_pages(1, 1);
         let page = cursor.read(Mode { deadline: self.deadline, ..Mode::local() }).await.ok()?;
         let newer = page.end_seq().saturating_sub(info.next_seq);
         Some((page.records.len() as u64 + page.records_left?).saturating_sub(newer))
@@ -119,14 +119,14 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::Progress;
+    use crate::command::NodeProgress;
     use crate::service::warnings;
 
     #[tokio::test]
     async fn long_names_are_not_repeated_in_all_partitions() {
         let node = NodeHandle::of_stand_in(
             mpsc::unbounded_channel().0,
-            watch::channel(Progress::default()).1,
+            watch::channel(NodeProgress::default()).1,
         );
         let offset = (
             "\u{1}".repeat(32_000).parse().unwrap(),

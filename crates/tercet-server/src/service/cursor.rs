@@ -26,8 +26,8 @@ use super::handle::LEAST_TIME;
 use super::{Context, NodeHandle, Subscription};
 use crate::budget::{self, Reservation};
 use crate::command::{
-    Bounds, Command, Found, Page, Pages, Range, ReadReply, Source, invalid, lost_state, of_stream,
-    require_one_partition,
+    DriverCommand, Page, Pages, Range, ReadAnswer, ReadReply, ReadSource, StreamBounds, invalid,
+    lost_state, of_stream, require_one_partition,
 };
 
 /// The most records in a page, unless the reader sets another size.
@@ -67,7 +67,7 @@ impl Mode {
 
 /// The form of a page in a protocol. Followers whose formats have the same name share the bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Format {
+pub(crate) struct PageFormat {
     pub(crate) name: &'static str,
     pub(crate) encode: fn(Page) -> Vec<u8>,
 }
@@ -102,13 +102,13 @@ pub(crate) struct Cursor {
     /// The highest `purged_seq` that the reader has seen; `None` before the first page of a new reader.
     purged_seq: Option<u64>,
     subscription: Option<Arc<Subscription>>,
-    bounds: Option<Bounds>,
+    bounds: Option<StreamBounds>,
     /// If the reader follows the stream: completes when it must end.
     ended: Option<BoxFuture<'static, ApiError>>,
 }
 
 impl Cursor {
-    pub(crate) const fn new(node: NodeHandle, source: Source, start: Start) -> Self {
+    pub(crate) const fn new(node: NodeHandle, source: ReadSource, start: Start) -> Self {
         let range = Range {
             source,
             is_for_topic: false,
@@ -138,7 +138,7 @@ impl Cursor {
     }
 
     /// Returns a cursor whose records go to the client.
-    pub(crate) fn of_client(node: NodeHandle, source: Source, start: Start) -> Self {
+    pub(crate) fn of_client(node: NodeHandle, source: ReadSource, start: Start) -> Self {
         Self { is_of_client: true, ..Self::new(node, source, start) }
     }
 
@@ -306,7 +306,7 @@ impl Cursor {
     pub(crate) async fn read_shared(
         &mut self,
         mode: Mode,
-        format: Format,
+        format: PageFormat,
     ) -> Result<Encoded, ApiError> {
         self.range.up_to_damage = true;
         if let Some(follower) = self.subscription.as_deref().zip(self.bounds.as_ref())
@@ -378,7 +378,7 @@ impl Cursor {
         context: &Context,
         mode: Mode,
         follows: bool,
-        format: Format,
+        format: PageFormat,
     ) -> Result<(Page, impl Stream<Item = Result<Bytes, ApiError>> + use<>), ApiError> {
         self.range.up_to_damage = true;
         let first = if mode.is_linearizable && !follows {
@@ -525,10 +525,10 @@ async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservat
 /// Returns the page that all followers get, or `None` if this one must read by itself.
 pub(crate) async fn shared_page(
     node: &NodeHandle,
-    (subscription, bounds): (&Subscription, &Bounds),
+    (subscription, bounds): (&Subscription, &StreamBounds),
     range: &Range,
     mode: Mode,
-    format: Format,
+    format: PageFormat,
 ) -> Result<Option<Encoded>, ApiError> {
     let resize =
         if mode.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
@@ -553,8 +553,12 @@ pub(crate) async fn read_many(
     bytes_max: usize,
     mode: Mode,
 ) -> Result<(Pages, Reservation), ApiError> {
-    ask(node, mode, 0, |reply| Command::ReadMany { ranges: ranges.to_vec(), bytes_max, reply })
-        .await
+    ask(node, mode, 0, |reply| DriverCommand::ReadMany {
+        ranges: ranges.to_vec(),
+        bytes_max,
+        reply,
+    })
+    .await
 }
 
 /// Reads a page, with a reservation of at least `bytes_min`.
@@ -564,8 +568,11 @@ async fn fetch(
     mode: Mode,
     bytes_min: usize,
 ) -> Result<Page, ApiError> {
-    let command =
-        |reply| Command::Read { range: range.clone(), linearizable: mode.is_linearizable, reply };
+    let command = |reply| DriverCommand::Read {
+        range: range.clone(),
+        linearizable: mode.is_linearizable,
+        reply,
+    };
     let (mut pages, taken) = ask(node, mode, bytes_min, command).await?;
     let generation_id = node.condition.borrow().cluster_id;
     Ok(Page { taken: Some(taken), generation_id, ..pages.pop().expect("a read has a page")? })
@@ -576,7 +583,7 @@ async fn ask(
     node: &NodeHandle,
     mode: Mode,
     bytes_min: usize,
-    command: impl Fn(ReadReply) -> Command,
+    command: impl Fn(ReadReply) -> DriverCommand,
 ) -> Result<(Pages, Reservation), ApiError> {
     let mut needed = bytes_min;
     loop {
@@ -587,8 +594,8 @@ async fn ask(
         };
         needed = match node.ask_again(mode.deadline, read).await? {
             // The check comes last, because the node may have got another log in the meantime.
-            Found::Pages(pages, taken) => return node.check_reader().map(|()| (pages, taken)),
-            Found::Needs(bytes) => bytes,
+            ReadAnswer::Pages(pages, taken) => return node.check_reader().map(|()| (pages, taken)),
+            ReadAnswer::Needs(bytes) => bytes,
         };
     }
 }
@@ -598,22 +605,24 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::Progress;
+    use crate::command::NodeProgress;
 
     const MIB: usize = 1 << 20;
 
     #[tokio::test]
     async fn a_read_waits_for_the_memory_of_its_entries_and_of_its_text() {
         let (commands, mut inbox) = mpsc::unbounded_channel();
-        let node = NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1);
+        let node = NodeHandle::of_stand_in(commands, watch::channel(NodeProgress::default()).1);
         let mut others = node.budget.take_anyway(48 * MIB);
-        let mut cursor = Cursor::new(node, Source::default(), Start::First);
+        let mut cursor = Cursor::new(node, ReadSource::default(), Start::First);
         let range = cursor.range();
         let page = || Ok(Page::of_stand_in(&range, 2, |_| vec![0; MIB].into()));
         let mut read = Box::pin(cursor.read_as(Mode::local(), |_| ((), 30 * MIB)));
         let mut next_attempt = || {
             assert!(read.as_mut().now_or_never().is_none());
-            let Command::Read { reply, .. } = inbox.try_recv().ok()? else { panic!("no read") };
+            let DriverCommand::Read { reply, .. } = inbox.try_recv().ok()? else {
+                panic!("no read")
+            };
             Some(reply)
         };
         assert!(next_attempt().unwrap().reserve(2 * MIB).is_none());

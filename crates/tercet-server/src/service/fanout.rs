@@ -17,9 +17,9 @@ use bytes::Bytes;
 use tercet_replica::{Isolation, Name, Start, Undecoded};
 use tokio::sync::watch;
 
-use super::{Cursor, Encoded, Format, Mode, NodeHandle, PAGE_RECORDS};
+use super::{Cursor, Encoded, Mode, NodeHandle, PAGE_RECORDS, PageFormat};
 use crate::budget::Budget;
-use crate::command::{Bounds, Page, Range, Source};
+use crate::command::{Page, Range, ReadSource, StreamBounds};
 
 /// The most bytes of the pages of all streams, with their encodings. One page is always kept.
 const KEPT_BYTES: usize = 4 << 20;
@@ -34,19 +34,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The generation, the id and the name of a stream. Rights are checked by name, so that must match, too. Last
 /// is the form of its pages: Kafka's consumers get batches that others must have decoded, or must not see.
-type Key = (u64, u64, Name, (Undecoded, Isolation));
+type FeedKey = (u64, u64, Name, (Undecoded, Isolation));
 
 /// The pages that the followers of all streams share.
 #[derive(Debug)]
 pub(crate) struct Fanout {
     node: NodeHandle,
-    state: Mutex<State>,
+    state: Mutex<FanoutState>,
 }
 
 #[derive(Default, Debug)]
-struct State {
+struct FanoutState {
     /// The streams that have followers.
-    feeds: BTreeMap<Key, Feed>,
+    feeds: BTreeMap<FeedKey, Feed>,
     /// Their pages, from the oldest to the newest, each with the bytes that it takes.
     pages: VecDeque<(Arc<SharedPage>, usize)>,
 }
@@ -64,7 +64,7 @@ struct Feed {
 
 #[derive(Debug)]
 struct SharedPage {
-    key: Key,
+    key: FeedKey,
     seqs: std::ops::Range<u64>,
     page: Page,
     /// See [`Page::size`].
@@ -76,7 +76,7 @@ struct SharedPage {
 #[derive(Debug)]
 pub(crate) struct Subscription {
     fanout: Arc<Fanout>,
-    key: Key,
+    key: FeedKey,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -93,7 +93,7 @@ impl Fanout {
     /// Adds a follower, unless the id of its stream or the generation is unknown.
     pub(crate) fn subscribe(
         self: &Arc<Self>,
-        source: &Source,
+        source: &ReadSource,
         generation: Option<u64>,
         form: (Undecoded, Isolation),
     ) -> Option<Arc<Subscription>> {
@@ -103,13 +103,19 @@ impl Fanout {
     }
 
     /// Reads a page, and keeps it. After an error each follower reads by itself, and meets the error.
-    async fn read(self: Arc<Self>, key: Key, from: u64, pause: Duration, _done: watch::Sender<()>) {
+    async fn read(
+        self: Arc<Self>,
+        key: FeedKey,
+        from: u64,
+        pause: Duration,
+        _done: watch::Sender<()>,
+    ) {
         // Timers have a resolution of a millisecond, so a few followers are not delayed at all.
         if pause >= Duration::from_millis(1) {
             tokio::time::sleep(pause).await;
         }
         let (mut node, source) =
-            (self.node.clone(), Source { name: key.2.clone(), id: Some(key.1) });
+            (self.node.clone(), ReadSource { name: key.2.clone(), id: Some(key.1) });
         node.generation = Some(key.0);
         let mut cursor = Cursor::new(node, source, Start::Seq(from))
             .with_pages(PAGE_RECORDS, SHARED_BYTES)
@@ -130,7 +136,7 @@ impl Fanout {
     }
 }
 
-impl State {
+impl FanoutState {
     /// Adds to the bytes of a page, and drops the oldest pages beyond the limits.
     fn count(&mut self, page: &Arc<SharedPage>, bytes: usize) {
         let mut total = 0;
@@ -148,8 +154,8 @@ impl Subscription {
     pub(super) async fn page(
         &self,
         range: &Range,
-        bounds: &Bounds,
-        format: Format,
+        bounds: &StreamBounds,
+        format: PageFormat,
     ) -> Option<Encoded> {
         let Start::Seq(seq) = range.start else { return None };
         // The first read goes on after the newest page, where others may be. The second begins at `seq`.
@@ -202,7 +208,7 @@ impl Subscription {
         shared: &Arc<SharedPage>,
         seq: u64,
         range: &Range,
-        format: Format,
+        format: PageFormat,
     ) -> Option<Encoded> {
         let SharedPage { seqs, page, size, encodings, .. } = &**shared;
         // A page is full with the record that reaches its limit.

@@ -16,10 +16,10 @@ const PLACES_MAX: usize = 1 << 15;
 const STREAMS_MAX: usize = 4096;
 
 /// The id of a stream, and who fetches it.
-type Key = (u64, Arc<Caller>);
+type FetchKey = (u64, Arc<Caller>);
 
 #[derive(Clone, Debug)]
-struct Place {
+struct FetchStart {
     seq: u64,
     /// The place outlives its connection, which a consumer that is stuck may leave idle until it is closed.
     connection: Weak<()>,
@@ -31,16 +31,16 @@ pub(crate) struct FetchStarts(Mutex<Halves>);
 
 #[derive(Default, Debug)]
 struct Halves {
-    newer: HashMap<Key, Place>,
-    older: HashMap<Key, Place>,
+    newer: HashMap<FetchKey, FetchStart>,
+    older: HashMap<FetchKey, FetchStart>,
 }
 
 impl Halves {
-    fn get(&self, key: &Key) -> Option<&Place> {
+    fn get(&self, key: &FetchKey) -> Option<&FetchStart> {
         self.newer.get(key).or_else(|| self.older.get(key))
     }
 
-    fn insert(&mut self, key: Key, place: Place) {
+    fn insert(&mut self, key: FetchKey, place: FetchStart) {
         self.newer.insert(key, place);
         if self.newer.len() >= PLACES_MAX {
             self.older = std::mem::take(&mut self.newer);
@@ -68,9 +68,9 @@ impl FetchStarts {
         Some(seq)
     }
 
-    fn note(&self, key: Key, place: Place) {
+    fn note(&self, key: FetchKey, place: FetchStart) {
         let mut halves = self.lock();
-        let is_ahead = |old: &Place| old.connection.strong_count() > 0 && old.seq >= place.seq;
+        let is_ahead = |old: &FetchStart| old.connection.strong_count() > 0 && old.seq >= place.seq;
         if !halves.get(&key).is_some_and(is_ahead) {
             halves.insert(key, place);
         }
@@ -91,7 +91,7 @@ impl FetchedStreams {
             && self.ids.insert(stream_id)
             && let Some(caller) = &node.caller
         {
-            let place = Place { seq, connection: Arc::downgrade(&self.connection) };
+            let place = FetchStart { seq, connection: Arc::downgrade(&self.connection) };
             node.clients.fetch_starts.note((stream_id, Arc::clone(caller)), place);
             node.note_first_fetch(stream_id, seq);
         }
@@ -109,7 +109,7 @@ mod tests {
         let starts = FetchStarts::default();
         let caller = Caller::new("rdkafka", Ipv4Addr::LOCALHOST.into(), "kafka");
         let note = |stream_id, seq, connection: &Arc<()>| {
-            let place = Place { seq, connection: Arc::downgrade(connection) };
+            let place = FetchStart { seq, connection: Arc::downgrade(connection) };
             starts.note((stream_id, Arc::clone(&caller)), place);
         };
         let at_the_end = Arc::new(());

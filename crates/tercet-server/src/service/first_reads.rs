@@ -25,11 +25,11 @@ const KEPT_FOR: Duration = Duration::from_hours(1);
 const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
 /// A group, and the id of a stream.
-type Key = (ConsumerName, u64);
+type ReaderKey = (ConsumerName, u64);
 
 /// The member that has last asked for an offset that is not there.
 #[derive(Debug)]
-struct Reader {
+struct FirstReader {
     caller: Arc<Caller>,
     asked: Instant,
     /// Whether it has fetched since then. Until it does, `began` is that of the member before it.
@@ -39,19 +39,19 @@ struct Reader {
 }
 
 #[derive(Default, Debug)]
-struct Table {
+struct FirstReadTable {
     /// The term in which this node has learned all this as the leader.
     term: Option<u64>,
-    readers: BTreeMap<Key, Reader>,
+    readers: BTreeMap<ReaderKey, FirstReader>,
     /// The groups of `readers`, by the id of the stream.
     groups: BTreeMap<u64, BTreeSet<ConsumerName>>,
     /// When the table was last searched for room.
     swept: Option<Instant>,
 }
 
-impl Table {
+impl FirstReadTable {
     /// Notes a member's request for an offset. A full table takes no new partitions.
-    fn note_request(&mut self, key: Key, caller: &Arc<Caller>, now: Instant) {
+    fn note_request(&mut self, key: ReaderKey, caller: &Arc<Caller>, now: Instant) {
         let may_sweep = self.swept.is_none_or(|swept| now - swept > Duration::from_secs(1));
         if self.readers.len() >= PARTITIONS_MAX && may_sweep {
             self.swept = Some(now);
@@ -66,7 +66,7 @@ impl Table {
         let caller = Arc::clone(caller);
         self.groups.entry(key.1).or_default().insert(key.0.clone());
         self.readers
-            .insert(key, Reader { caller, asked: now, has_fetched: false, began, seen: now });
+            .insert(key, FirstReader { caller, asked: now, has_fetched: false, began, seen: now });
     }
 
     /// Notes the first fetch of a stream on a connection.
@@ -109,7 +109,7 @@ impl Table {
         places
     }
 
-    fn remove(&mut self, key @ (group, stream_id): &Key) {
+    fn remove(&mut self, key @ (group, stream_id): &ReaderKey) {
         self.readers.remove(key);
         let groups = self.groups.get_mut(stream_id).expect("each reader is listed");
         groups.remove(group);
@@ -128,7 +128,7 @@ pub(super) struct FirstRead {
 
 /// The table of a node.
 #[derive(Default, Debug)]
-pub(crate) struct FirstReads(Mutex<Table>);
+pub(crate) struct FirstReads(Mutex<FirstReadTable>);
 
 fn has_members(group: ConsumerInfo<'_>) -> bool {
     group.group().is_some_and(|group| group.members.is_some())
@@ -136,11 +136,11 @@ fn has_members(group: ConsumerInfo<'_>) -> bool {
 
 impl NodeHandle {
     /// Returns the table, if this node leads.
-    fn first_reads_table(&self) -> Option<MutexGuard<'_, Table>> {
+    fn first_reads_table(&self) -> Option<MutexGuard<'_, FirstReadTable>> {
         let term = self.condition.borrow().led_term;
         let mut table = self.clients.first_reads.0.lock().unwrap_or_else(PoisonError::into_inner);
         if table.term != term {
-            *table = Table { term, ..Table::default() };
+            *table = FirstReadTable { term, ..FirstReadTable::default() };
         }
         term.map(|_| table)
     }
@@ -205,12 +205,12 @@ mod tests {
 
     #[test]
     fn only_the_fetch_after_a_request_for_the_offset_counts() {
-        let mut table = Table::default();
+        let mut table = FirstReadTable::default();
         let group: ConsumerName = "billing".parse().unwrap();
         let member = caller("app");
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let began = |table: &mut Table| table.places(&group, true, at(100), |_| false);
+        let began = |table: &mut FirstReadTable| table.places(&group, true, at(100), |_| false);
 
         table.note_fetch(1, 50, &member, at(0));
         table.note_request((group.clone(), 1), &member, at(1));
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn places_expire_and_the_table_is_bounded() {
-        let mut table = Table::default();
+        let mut table = FirstReadTable::default();
         let [billing, flood] =
             ["billing", "flood"].map(|name| name.parse::<ConsumerName>().unwrap());
         let member = caller("app");

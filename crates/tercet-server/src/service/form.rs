@@ -7,7 +7,7 @@ use tercet_raft::{NodeId, NodeSet};
 use tercet_replica::Formation;
 
 use super::NodeHandle;
-use crate::command::{Command, invalid};
+use crate::command::{DriverCommand, invalid};
 
 /// The pause before the order is repeated.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -49,7 +49,7 @@ impl NodeHandle {
         members: NodeSet,
         deadline: Instant,
     ) -> Result<Formation, ApiError> {
-        self.ask(deadline, |reply| Command::Form { members, reply }).await
+        self.ask(deadline, |reply| DriverCommand::Form { members, reply }).await
     }
 }
 

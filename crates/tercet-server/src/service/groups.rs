@@ -27,11 +27,11 @@ use super::counts::Counter;
 use super::first_reads::FirstRead;
 use super::intake::is_linearizable;
 use super::operations::LIST_MAX;
-use super::ranking::Selection;
+use super::ranking::GroupSelection;
 use super::{Context, Cursor, Mode, NodeHandle};
 use crate::budget::Budget;
 use crate::command::steps::{millis, name_of};
-use crate::command::{Claim, LIST_BYTES, Listing, Reserved, Source, quoted, text_memory};
+use crate::command::{LIST_BYTES, Listing, MemoryClaim, ReadSource, Reserved, quoted, text_memory};
 use crate::security::{Principal, Right};
 
 /// The most groups that are copied from the catalog at once, while the driver waits.
@@ -45,16 +45,16 @@ const ELEMENT_MEMORY: usize = 64;
 /// The memory for reading and decoding members, for each byte that they take in the log.
 const MEMBERS_WEIGHT: usize = 8;
 
-type Lags<'a> = (Counter<'a>, Ages<'a>);
+type LagReaders<'a> = (Counter<'a>, Ages<'a>);
 
 /// The groups with which a list goes on.
-enum Next {
+enum NextGroups {
     After(Option<String>),
     Named(Vec<ConsumerName>),
 }
 
 /// The stored state of a group, with the offsets that a client may read.
-pub(super) struct Group {
+pub(super) struct VisibleGroup {
     pub(super) name: ConsumerName,
     stored: Option<GroupInfo>,
     pub(super) idle: Option<Duration>,
@@ -80,7 +80,7 @@ pub(crate) fn rights_of(principal: &Principal) -> Rights {
     Rights { name: principal.name.as_str().to_owned(), prefixes: principal.narrow("") }
 }
 
-impl Group {
+impl VisibleGroup {
     /// Returns a group that does not exist yet.
     pub(super) const fn new(name: ConsumerName) -> Self {
         Self {
@@ -126,7 +126,7 @@ impl Group {
     }
 
     /// Adds the memory of this copy, and of its texts in a message, to a claim.
-    fn claimed(self, claim: &Claim) -> Result<Self, ApiError> {
+    fn claimed(self, claim: &MemoryClaim) -> Result<Self, ApiError> {
         let texts = (self.offsets.values().map(|(_, note)| note))
             .chain(&self.topics)
             .chain(self.stored.as_ref().map(|stored| &stored.protocol_type));
@@ -179,7 +179,7 @@ impl Group {
         }
     }
 
-    fn member_messages(&self, claim: &Claim) -> Result<Vec<v1::GroupMember>, ApiError> {
+    fn member_messages(&self, claim: &MemoryClaim) -> Result<Vec<v1::GroupMember>, ApiError> {
         // Only the assignments of consumers are known to be partitions.
         let has_partitions = self.stored.as_ref().is_some_and(|it| it.protocol_type == CONSUMER);
         let members = self.members.iter().flat_map(|it| &it.members);
@@ -234,7 +234,7 @@ fn partitions_in(catalog: &Catalog, topics: &BTreeSet<String>) -> Vec<StreamInfo
 impl NodeHandle {
     /// Reads the members of a group from its internal stream. `None` means that they are gone or corrupt.
     pub(crate) async fn read_members(&self, name: Name) -> Result<Option<Bytes>, ApiError> {
-        let mut cursor = Cursor::new(self.clone(), Source { name, id: None }, Start::Last(1));
+        let mut cursor = Cursor::new(self.clone(), ReadSource { name, id: None }, Start::Last(1));
         match cursor.read(Mode::local()).await {
             Ok(mut page) => Ok(page.records.pop().and_then(|record| record.value)),
             // A busy node says nothing about the record.
@@ -266,7 +266,7 @@ impl Context {
         &self,
         request: v1::ListGroupsRequest,
         listing: &Listing,
-        claim: Claim,
+        claim: MemoryClaim,
         deadline: Instant,
     ) -> Result<v1::ListGroupsResponse, ApiError> {
         let v1::ListGroupsRequest { prefix, mut after, limit, consistency, topic } = request;
@@ -275,20 +275,21 @@ impl Context {
         if let Some(topic) = &topic {
             self.allow(Right::Read, &name_of("topic", topic)?)?;
         }
-        let selection = Selection { prefix, topic: topic.clone(), listing: listing.clone() };
+        let selection = GroupSelection { prefix, topic: topic.clone(), listing: listing.clone() };
         let mut lags = self.lags(linearizable, deadline).await?;
         let mut ranking = self.rank_groups(&selection, &mut lags.1, &claim, deadline).await?;
         let (mut groups, mut bytes, mut skip) = (Vec::new(), 0, listing.skip);
         loop {
             let next = match &mut ranking {
-                Some(names) => Next::Named(names.by_ref().take(BATCH).collect()),
-                None => Next::After(after.take()),
+                Some(names) => NextGroups::Named(names.by_ref().take(BATCH).collect()),
+                None => NextGroups::After(after.take()),
             };
             let batch = self.batch(selection.clone(), next, claim.clone(), deadline).await?;
             let is_last = ranking.as_ref().map_or(batch.len() < BATCH, |names| names.len() == 0);
             for group in batch {
                 after = Some(group.name.to_string());
-                let is_wanted = |it: &Group| topic.as_ref().is_none_or(|t| it.topics.contains(t));
+                let is_wanted =
+                    |it: &VisibleGroup| topic.as_ref().is_none_or(|t| it.topics.contains(t));
                 let before = claim.bytes();
                 let Some(group) = self.add_members(group, &claim).await?.filter(is_wanted) else {
                     claim.set(before)?;
@@ -313,28 +314,32 @@ impl Context {
     }
 
     /// Returns what measures the lags of one answer.
-    async fn lags(&self, linearizable: bool, deadline: Instant) -> Result<Lags<'_>, ApiError> {
+    async fn lags(
+        &self,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<LagReaders<'_>, ApiError> {
         let log_ms = self.node.view(linearizable, deadline).await?.log_ms;
         Ok((Counter::new(&self.node), Ages::new(&self.node, log_ms)))
     }
 
     async fn batch(
         &self,
-        selection: Selection,
-        next: Next,
-        claim: Claim,
+        selection: GroupSelection,
+        next: NextGroups,
+        claim: MemoryClaim,
         deadline: Instant,
-    ) -> Result<Vec<Group>, ApiError> {
+    ) -> Result<Vec<VisibleGroup>, ApiError> {
         let rights = rights_of(self.principal()?);
         let look = move |catalog: &Catalog, log_ms| {
             let consumers: Box<dyn Iterator<Item = _>> = match &next {
-                Next::After(name) => Box::new(selection.consumers(catalog, name.as_deref())),
-                Next::Named(names) => {
+                NextGroups::After(name) => Box::new(selection.consumers(catalog, name.as_deref())),
+                NextGroups::Named(names) => {
                     Box::new(names.iter().filter_map(|name| catalog.consumer(name.as_str())))
                 }
             };
             consumers
-                .filter_map(|consumer| Group::of(consumer, &rights, log_ms))
+                .filter_map(|consumer| VisibleGroup::of(consumer, &rights, log_ms))
                 .take(BATCH)
                 .map(|group| group.claimed(&claim))
                 .collect::<Result<Vec<_>, _>>()
@@ -350,7 +355,7 @@ impl Context {
         deadline: Instant,
     ) -> Result<Reserved<v1::GroupInfo>, ApiError> {
         let name = &name;
-        let describe = |claim: Claim, deadline| async move {
+        let describe = |claim: MemoryClaim, deadline| async move {
             let group =
                 self.load_group(name.clone(), linearizable, claim.clone(), deadline).await?;
             if group.is_queue() && !group.has_members() {
@@ -410,7 +415,7 @@ impl Context {
         name: ConsumerName,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<Group, ApiError> {
+    ) -> Result<VisibleGroup, ApiError> {
         let load = |claim, deadline| self.load_group(name.clone(), linearizable, claim, deadline);
         Ok(self.node.reserved(deadline, load).await?.0)
     }
@@ -419,13 +424,16 @@ impl Context {
         &self,
         name: ConsumerName,
         linearizable: bool,
-        claim: Claim,
+        claim: MemoryClaim,
         deadline: Instant,
-    ) -> Result<Group, ApiError> {
+    ) -> Result<VisibleGroup, ApiError> {
         let why = format!("there is no group {}: see tercet groups", quoted(name.as_str()));
         let (rights, shared) = (rights_of(self.principal()?), claim.clone());
         let look = move |catalog: &Catalog, log_ms| {
-            Some(Group::of(catalog.consumer(name.as_str())?, &rights, log_ms)?.claimed(&shared))
+            Some(
+                VisibleGroup::of(catalog.consumer(name.as_str())?, &rights, log_ms)?
+                    .claimed(&shared),
+            )
         };
         let found = match self
             .node
@@ -442,9 +450,9 @@ impl Context {
     /// Hides the group if a member reads a topic that the client may not read.
     async fn add_members(
         &self,
-        mut group: Group,
-        claim: &Claim,
-    ) -> Result<Option<Group>, ApiError> {
+        mut group: VisibleGroup,
+        claim: &MemoryClaim,
+    ) -> Result<Option<VisibleGroup>, ApiError> {
         if let Some(stream) = group.stored.as_ref().and_then(|stored| stored.members.clone()) {
             claim.add(MEMBERS_WEIGHT * group.members_bytes)?;
             // The claim covers this read. In the node's budget, it could wait for the memory of its own request.
@@ -467,7 +475,11 @@ impl Context {
         Ok(Some(group))
     }
 
-    async fn add_first_reads(&self, group: &mut Group, claim: &Claim) -> Result<(), ApiError> {
+    async fn add_first_reads(
+        &self,
+        group: &mut VisibleGroup,
+        claim: &MemoryClaim,
+    ) -> Result<(), ApiError> {
         if group.stored.is_none() || group.is_queue() || !self.node.knows_first_reads() {
             return Ok(());
         }
@@ -497,9 +509,9 @@ impl Context {
 
     async fn message_of(
         &self,
-        mut group: Group,
-        (counter, ages): &mut Lags<'_>,
-        claim: Claim,
+        mut group: VisibleGroup,
+        (counter, ages): &mut LagReaders<'_>,
+        claim: MemoryClaim,
         deadline: Instant,
     ) -> Result<v1::GroupInfo, ApiError> {
         let (members, mut offsets) = (group.member_messages(&claim)?, Vec::new());

@@ -1,5 +1,5 @@
 //! [`NodeHandle`], through which every request reaches the driver. The driver owns the state of the node,
-//! so a call sends it a [`Command`] with a channel for the answer, and waits:
+//! so a call sends it a [`DriverCommand`] with a channel for the answer, and waits:
 //! `node.ask(deadline, |reply| Command::Status { reply })`. The files beside this one add further methods.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ use super::turns::Turns;
 use super::{Cursor, Mode, submit};
 use crate::budget::Budget;
 use crate::command::{
-    Bounds, Claim, Command, Condition, Progress, Reserved, Source, Submit, stopping,
+    Condition, DriverCommand, MemoryClaim, NodeProgress, ReadSource, Reserved, StreamBounds,
+    Submit, stopping,
 };
 use crate::history::History;
 use crate::metrics::Metrics;
@@ -50,8 +51,8 @@ pub struct NodeHandle {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Shared {
-    pub(crate) commands: mpsc::UnboundedSender<Command>,
-    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) commands: mpsc::UnboundedSender<DriverCommand>,
+    pub(crate) progress: watch::Receiver<NodeProgress>,
     pub(crate) condition: watch::Receiver<Condition>,
     /// The index up to which this node's catalog has seen the log. All entries up to it are committed.
     pub(crate) catalog_index: Arc<AtomicU64>,
@@ -121,7 +122,7 @@ impl NodeHandle {
         let from = self.caller.as_ref().map(tracing::field::display);
         tracing::info!(target: "audit", client = client.as_str(), from, "{text}");
         // A node that stops has nobody who watches it.
-        let _ = self.commands.send(Command::Audit { client: client.clone(), text });
+        let _ = self.commands.send(DriverCommand::Audit { client: client.clone(), text });
     }
 
     /// Returns this node's slot.
@@ -155,7 +156,7 @@ impl NodeHandle {
     /// - `QUARANTINED` if this node has lost its state and is not readmitted: ask another node.
     /// - `DEADLINE` if the deadline passed.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), ApiError> {
-        self.ask_again(deadline, |reply| Command::Barrier { reply }).await?;
+        self.ask_again(deadline, |reply| DriverCommand::Barrier { reply }).await?;
         self.check_generation()
     }
 
@@ -164,7 +165,7 @@ impl NodeHandle {
     pub(super) async fn ask_again<T>(
         &self,
         deadline: Instant,
-        mut command: impl FnMut(oneshot::Sender<Result<T, ApiError>>) -> Command,
+        mut command: impl FnMut(oneshot::Sender<Result<T, ApiError>>) -> DriverCommand,
     ) -> Result<T, ApiError> {
         loop {
             let answer = self.ask(deadline, &mut command).await;
@@ -199,18 +200,18 @@ impl NodeHandle {
         limit: u64,
         bytes_max: u64,
     ) -> Result<Vec<Record>, ApiError> {
-        let cursor = Cursor::new(self.clone(), Source::default(), Start::Seq(from_seq.max(1)));
+        let cursor = Cursor::new(self.clone(), ReadSource::default(), Start::Seq(from_seq.max(1)));
         let page = cursor.with_pages(limit, bytes_max).read(Mode::local()).await?;
         Ok(page.records.into_iter().map(Record::from).collect())
     }
 
-    /// Builds a list or a description within the client's budget. See [`Claim`].
+    /// Builds a list or a description within the client's budget. See [`MemoryClaim`].
     pub(crate) async fn reserved<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         deadline: Instant,
-        attempt: impl Fn(Claim, Instant) -> F,
+        attempt: impl Fn(MemoryClaim, Instant) -> F,
     ) -> Result<Reserved<T>, ApiError> {
-        Claim::run(&self.budget, MEMORY_TIMEOUT, deadline, attempt).await
+        MemoryClaim::run(&self.budget, MEMORY_TIMEOUT, deadline, attempt).await
     }
 
     /// Finds the bounds of streams as this node has applied them. `None` stands for an unknown one.
@@ -218,13 +219,13 @@ impl NodeHandle {
         &self,
         streams: Vec<Name>,
         deadline: Instant,
-    ) -> Result<Vec<Option<Bounds>>, ApiError> {
-        let bounds = self.ask(deadline, |reply| Command::Bounds { streams, reply }).await??;
+    ) -> Result<Vec<Option<StreamBounds>>, ApiError> {
+        let bounds = self.ask(deadline, |reply| DriverCommand::Bounds { streams, reply }).await??;
         self.check_reader().map(|()| bounds)
     }
 
     /// Returns a receiver that holds the node's latest progress and reports changes.
-    pub fn progress(&self) -> watch::Receiver<Progress> {
+    pub fn progress(&self) -> watch::Receiver<NodeProgress> {
         self.progress.clone()
     }
 
@@ -234,7 +235,8 @@ impl NodeHandle {
     /// `NO_LEADER` if the node is shutting down, `DEADLINE` if the driver does not answer within 5
     /// seconds.
     pub async fn status(&self) -> Result<v1::StatusResponse, ApiError> {
-        self.ask(Instant::now() + Duration::from_secs(5), |reply| Command::Status { reply }).await
+        self.ask(Instant::now() + Duration::from_secs(5), |reply| DriverCommand::Status { reply })
+            .await
     }
 
     /// Returns the members, as far as this node's log knows them. Only a leader knows how far each of
@@ -243,7 +245,8 @@ impl NodeHandle {
     /// # Errors
     /// As [`Self::status`].
     pub async fn members(&self) -> Result<v1::MembersResponse, ApiError> {
-        self.ask(Instant::now() + Duration::from_secs(5), |reply| Command::Members { reply }).await
+        self.ask(Instant::now() + Duration::from_secs(5), |reply| DriverCommand::Members { reply })
+            .await
     }
 
     /// Returns the node's metrics.
@@ -255,7 +258,7 @@ impl NodeHandle {
     pub(crate) async fn ask<T>(
         &self,
         deadline: Instant,
-        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+        command: impl FnOnce(oneshot::Sender<T>) -> DriverCommand,
     ) -> Result<T, ApiError> {
         wait_for(self.send(command)?, deadline).await
     }
@@ -263,7 +266,7 @@ impl NodeHandle {
     /// Sends a command to the driver, and returns the channel of its answer.
     pub(super) fn send<T>(
         &self,
-        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+        command: impl FnOnce(oneshot::Sender<T>) -> DriverCommand,
     ) -> Result<oneshot::Receiver<T>, ApiError> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(command(reply)).map(|()| answer).map_err(|_| stopping())

@@ -14,7 +14,7 @@ use tercet_client::{ApiError, Outcome, Reason};
 
 use super::handle::LEAST_TIME;
 use super::{Mode, NodeHandle};
-use crate::command::{Source, of_stream};
+use crate::command::{ReadSource, of_stream};
 
 /// The wait ends this long before the deadline, so that the client learns the cause before it gives up.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ impl NodeHandle {
     /// `DEADLINE` with `next_seq`, by which clients tell it from a node that does not answer.
     pub(super) async fn await_stable(
         &self,
-        source: &Source,
+        source: &ReadSource,
         end_seq: u64,
         deadline: Instant,
     ) -> Result<(), ApiError> {
@@ -59,7 +59,7 @@ impl NodeHandle {
     }
 }
 
-fn held_back(source: &Source, stable_seq: u64, end_seq: u64) -> ApiError {
+fn held_back(source: &ReadSource, stable_seq: u64, end_seq: u64) -> ApiError {
     let why = format!(
         "an open transaction has hidden the records from {stable_seq} on until the deadline: try again, or see \
          tercet transactions. A local read (--local, consistency=local) gets those before it"

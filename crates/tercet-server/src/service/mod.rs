@@ -50,7 +50,7 @@ use crate::config::Limits;
 use crate::security::Principal;
 
 pub(crate) use self::cursor::{
-    Cursor, Encoded, Format, Mode, PAGE_RECORDS, read_many, shared_page,
+    Cursor, Encoded, Mode, PAGE_RECORDS, PageFormat, read_many, shared_page,
 };
 pub(crate) use self::fanout::{SHARED_BYTES, Subscription};
 pub use self::handle::{NodeHandle, Shared};

@@ -17,7 +17,7 @@ use super::intake::is_linearizable;
 use super::{Context, tombstones};
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
-use crate::command::steps::{Append, Step, millis};
+use crate::command::steps::{Append, WireStep, millis};
 use crate::command::{
     LIST_BYTES, Listing, Query, Reserved, Submission, Target, invalid, listed_bytes, of_stream,
     quoted,
@@ -50,9 +50,9 @@ pub(crate) fn operations_of(
             "a request has one append, position or trim at least, or an acknowledgement",
         ));
     }
-    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation()))
+    (trims.into_iter().map(|trim| WireStep::Trim(trim).into_operation()))
         .chain(appends.into_iter().map(Append::into_operation))
-        .chain(positions.into_iter().map(|change| Step::Position(change).into_operation()))
+        .chain(positions.into_iter().map(|change| WireStep::Position(change).into_operation()))
         .chain(acks.into_iter().map(Ok))
         .collect()
 }

@@ -12,20 +12,20 @@ use super::Context;
 use super::ages::{Ages, Unread};
 use super::first_reads::FirstRead;
 use super::groups::rights_of;
-use crate::command::{Claim, Listing, Order};
+use crate::command::{ListOrder, Listing, MemoryClaim};
 
 /// The memory of a group or of an offset while the groups are ranked. They share their names with the catalog.
 const RANKED_MEMORY: usize = 192;
 
 /// The groups that a list has.
 #[derive(Clone)]
-pub(super) struct Selection {
+pub(super) struct GroupSelection {
     pub(super) prefix: String,
     pub(super) topic: Option<String>,
     pub(super) listing: Listing,
 }
 
-impl Selection {
+impl GroupSelection {
     /// Returns the groups after a name. One with members or without offsets passes the filter by topic,
     /// because the catalog does not say what it reads.
     pub(super) fn consumers<'a>(
@@ -53,13 +53,13 @@ impl Context {
     /// Returns the names of the selected groups in their order, unless that is the order of their names.
     pub(super) async fn rank_groups(
         &self,
-        selection: &Selection,
+        selection: &GroupSelection,
         ages: &mut Ages<'_>,
-        claim: &Claim,
+        claim: &MemoryClaim,
         deadline: Instant,
     ) -> Result<Option<std::vec::IntoIter<ConsumerName>>, ApiError> {
         let order = selection.listing.order;
-        if order == Order::Name {
+        if order == ListOrder::Name {
             return Ok(None);
         }
         let (selection, claim, rights) =
@@ -91,7 +91,7 @@ impl Context {
             Ok::<_, ApiError>((groups, unread))
         };
         let (mut groups, unread) = self.node.scan(false, deadline, look).await??;
-        if order == Order::Age {
+        if order == ListOrder::Age {
             let ages = ages.of(&unread).await;
             groups.sort_by_cached_key(|(_, own, _)| {
                 Reverse(ages[own.clone()].iter().max().copied().flatten())

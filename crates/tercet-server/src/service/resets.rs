@@ -13,11 +13,11 @@ use tercet_replica::{
 };
 use tercet_text::show_time;
 
-use super::groups::{Group, rights_of};
+use super::groups::{VisibleGroup, rights_of};
 use super::topics::{no_such_partition, no_such_topic};
 use super::{Context, Cursor, Mode};
 use crate::command::steps::{consumer_name, group_name, name_of};
-use crate::command::{Source, Submission, invalid, of_stream, quoted, stream_error};
+use crate::command::{ReadSource, Submission, invalid, of_stream, quoted, stream_error};
 use crate::security::{Right, now_ms};
 
 /// How far a client's clock may be ahead when it asks for the records from now on.
@@ -131,7 +131,7 @@ impl Context {
     }
 
     fn cursor(&self, stream: &StreamInfo, start: Start) -> Cursor {
-        Cursor::new(self.node.clone(), Source::of(stream), start)
+        Cursor::new(self.node.clone(), ReadSource::of(stream), start)
     }
 
     /// Returns the number after `seq`, if that is the next record of a group at `stored`, or else at `began`. A record
@@ -248,17 +248,17 @@ impl Context {
         &self,
         name: ConsumerName,
         deadline: Instant,
-    ) -> Result<Option<Group>, ApiError> {
+    ) -> Result<Option<VisibleGroup>, ApiError> {
         let rights = rights_of(self.principal()?);
         let look = move |catalog: &Catalog| {
             let is_free = in_log(catalog.consumer(name.as_str()), &rights) == InLog::Missing;
-            is_free.then(|| Group::new(name.clone()))
+            is_free.then(|| VisibleGroup::new(name.clone()))
         };
         self.node.inspect(false, deadline, look).await
     }
 
     /// Refuses at once what the log would refuse, so that a dry run says it, too.
-    fn check_empty(group: &Group) -> Result<(), ApiError> {
+    fn check_empty(group: &VisibleGroup) -> Result<(), ApiError> {
         let why = match (group.is_queue(), group.has_members()) {
             (true, _) => QueueRefusal::IsQueue.into(),
             (false, true) => StreamRefusal::HasMembers,
@@ -270,7 +270,7 @@ impl Context {
     /// Changes offsets in as few requests as possible.
     async fn change_offsets(
         &self,
-        group: &Group,
+        group: &VisibleGroup,
         idle: Duration,
         positions: &[Operation],
         deadline: Instant,
@@ -298,7 +298,7 @@ impl Context {
 }
 
 /// With the prefixes that a client may read, the operation deletes the group.
-fn require_idle(group: &Group, idle: Duration, prefixes: Option<Vec<String>>) -> Operation {
+fn require_idle(group: &VisibleGroup, idle: Duration, prefixes: Option<Vec<String>>) -> Operation {
     let (deletes, prefixes) = (prefixes.is_some(), prefixes.unwrap_or_default());
     let action = Action::RequireIdle { group: group.name.clone(), idle, deletes, prefixes };
     Operation::new(Name::default_stream(), action)
@@ -320,7 +320,7 @@ fn check_place(stream: &StreamInfo, seq: u64) -> Result<u64, ApiError> {
 }
 
 fn position(
-    group: &Group,
+    group: &VisibleGroup,
     stream: &StreamInfo,
     next_seq: Option<u64>,
     expect_seq: Option<u64>,

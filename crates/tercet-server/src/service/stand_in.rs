@@ -8,7 +8,7 @@ use tercet_replica::{Ends, Start, StreamRecord};
 use tokio::sync::{mpsc, watch};
 
 use super::{NodeHandle, Shared};
-use crate::command::{Command, Condition, Page, Progress, Range};
+use crate::command::{Condition, DriverCommand, NodeProgress, Page, Range};
 use crate::config::Limits;
 use crate::history::History;
 use crate::metrics::Metrics;
@@ -68,8 +68,8 @@ impl NodeHandle {
     /// Returns the handle of a node with slot 1 that has no driver. The caller answers the
     /// commands. It is used for tests and fuzzing.
     pub(crate) fn of_stand_in(
-        commands: mpsc::UnboundedSender<Command>,
-        progress: watch::Receiver<Progress>,
+        commands: mpsc::UnboundedSender<DriverCommand>,
+        progress: watch::Receiver<NodeProgress>,
     ) -> Self {
         // A handle takes a closed channel for the end of its node.
         static STAND_IN: LazyLock<watch::Sender<Condition>> = LazyLock::new(|| {

@@ -20,8 +20,8 @@ use tokio::sync::{oneshot, watch};
 use super::NodeHandle;
 use super::handle::{LEAST_TIME, wait_for};
 use crate::budget::Reservation;
-use crate::command::{Answered, Command, Memory, Progress, Submission, stopping};
-use crate::metrics::Stage;
+use crate::command::{Answered, DriverCommand, NodeProgress, Submission, SubmitMemory, stopping};
+use crate::metrics::SubmitStage;
 
 /// How long to wait before the next attempt if the node's progress does not change.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -107,11 +107,11 @@ async fn run_named(
 pub(crate) fn hand_over(
     node: &NodeHandle,
     request: Request,
-    memory: Option<Arc<Memory>>,
+    memory: Option<Arc<SubmitMemory>>,
 ) -> InFlight {
     let ((reply, answer), handed_over) = (oneshot::channel(), Instant::now());
     // If the driver has ended, the channel of the answer says so.
-    let _ = node.commands.send(Command::SubmitHere { request, memory, handed_over, reply });
+    let _ = node.commands.send(DriverCommand::SubmitHere { request, memory, handed_over, reply });
     InFlight(answer)
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn begin_here(
     deadline: Instant,
 ) -> impl Future<Output = Result<Submitted, ApiError>> + use<> {
     let request = Request { client: node.client.clone(), ..request };
-    let submit = |reply| Command::Submit { request, handed_over: Instant::now(), reply };
+    let submit = |reply| DriverCommand::Submit { request, handed_over: Instant::now(), reply };
     let answer = node.check_generation().and_then(|()| node.send(submit));
     async move { wait_for(answer?, deadline).await?.result }
 }
@@ -171,7 +171,7 @@ pub(crate) async fn trim(
         Trim::OlderThanMs(age_ms) => {
             node.read_barrier(deadline).await?;
             let age = Duration::from_millis(age_ms);
-            node.ask(deadline, |reply| Command::FirstSince { age, reply }).await??
+            node.ask(deadline, |reply| DriverCommand::FirstSince { age, reply }).await??
         }
     };
     // With a number, the trim can be repeated without a name, and leaders of all releases understand it.
@@ -226,7 +226,7 @@ async fn repeat(
     maybe_appended: &mut bool,
 ) -> Result<Submitted, ApiError> {
     let mut handed_over = begun;
-    let mut waits_for: Option<watch::Receiver<Progress>> = None;
+    let mut waits_for: Option<watch::Receiver<NodeProgress>> = None;
     let deadline = submit.deadline;
     loop {
         // Subscribe to changes only after a failed attempt. Most submits succeed at the first one.
@@ -239,15 +239,17 @@ async fn repeat(
             // The node may have joined another generation while this request waited.
             _ if let Err(error) = node.check_generation() => Err(error),
             Some(to) if to != node.id && !submit.never_forward => {
-                node.ask(deadline, |reply| Command::Forward { to, request, deadline, reply }).await
+                node.ask(deadline, |reply| DriverCommand::Forward { to, request, deadline, reply })
+                    .await
             }
             Some(_) | None => {
-                node.ask(deadline, |reply| Command::Submit { request, handed_over, reply }).await
+                node.ask(deadline, |reply| DriverCommand::Submit { request, handed_over, reply })
+                    .await
             }
         };
         let answered = attempt.and_then(|answered: Answered| {
             if let Some(at) = answered.at {
-                node.metrics.observe_stage(Stage::Answer, at.elapsed());
+                node.metrics.observe_stage(SubmitStage::Answer, at.elapsed());
             }
             answered.result
         });
@@ -294,15 +296,15 @@ mod tests {
     use crate::command::Submit;
 
     /// Returns a node whose driver answers at once that no leader is known.
-    fn without_a_leader() -> (NodeHandle, watch::Sender<Progress>) {
+    fn without_a_leader() -> (NodeHandle, watch::Sender<NodeProgress>) {
         let (commands, mut inbox) = mpsc::unbounded_channel();
-        let progress = watch::Sender::new(Progress::default());
+        let progress = watch::Sender::new(NodeProgress::default());
         tokio::spawn(async move {
             let refusal = || ApiError::new(Reason::NoLeader, "no leader");
             while let Some(command) = inbox.recv().await {
-                if let Command::Submit { reply, .. } = command {
+                if let DriverCommand::Submit { reply, .. } = command {
                     let _ = reply.send(Err(refusal()).into());
-                } else if let Command::Barrier { reply } = command {
+                } else if let DriverCommand::Barrier { reply } = command {
                     let _ = reply.send(Err(refusal()));
                 }
             }

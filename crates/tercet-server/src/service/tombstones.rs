@@ -20,7 +20,7 @@ use tercet_replica::{
 };
 
 use super::{Cursor, Mode, NodeHandle};
-use crate::command::{Page, Source, of_stream};
+use crate::command::{Page, ReadSource, of_stream};
 
 /// The most places of keys in a request. It must fit into one message to the leader.
 const LIVE_KEYS_MAX: usize = 100_000;
@@ -147,7 +147,7 @@ fn too_many(operation: &Operation) -> ApiError {
 }
 
 /// A partition, with what is known of its keys.
-struct Partition {
+struct SearchedPartition {
     number: u32,
     stream: StreamInfo,
     placement: Placement,
@@ -198,7 +198,7 @@ fn values_by_hand<'a>(
     })
 }
 
-fn count_of(partitions: &[Partition]) -> u32 {
+fn count_of(partitions: &[SearchedPartition]) -> u32 {
     partitions.first().map_or(1, |first| first.placement.partitions)
 }
 
@@ -207,7 +207,7 @@ async fn examine_topic(
     node: &NodeHandle,
     append: &Operation,
     deadline: Instant,
-) -> Result<Vec<Partition>, ApiError> {
+) -> Result<Vec<SearchedPartition>, ApiError> {
     let view = node.view(true, deadline).await?;
     node.placements.tidy(&view.catalog, node.present_generation());
     let streams = view.catalog.partitions_of(append.stream.as_str());
@@ -220,7 +220,7 @@ async fn examine_topic(
     let mut partitions = Vec::new();
     for (number, stream) in (0..).zip(streams) {
         let placement = examine(node, &stream, number, count).await?;
-        partitions.push(Partition { number, stream, placement });
+        partitions.push(SearchedPartition { number, stream, placement });
     }
     Ok(partitions)
 }
@@ -255,7 +255,7 @@ async fn examine(
 /// Returns the partitions of each key that is, or may be, outside of its own one.
 async fn find_places(
     node: &NodeHandle,
-    partitions: &[Partition],
+    partitions: &[SearchedPartition],
     keys: &BTreeSet<Bytes>,
 ) -> Result<BTreeMap<Bytes, BTreeSet<u32>>, ApiError> {
     let mut places = BTreeMap::<Bytes, BTreeSet<u32>>::new();
@@ -263,7 +263,7 @@ async fn find_places(
     let own_partition = |key: &[u8]| &partitions[partition_of(key, count) as usize];
     let has_choices = partitions.iter().any(|partition| partition.placement.by_choice);
 
-    for Partition { number, stream, placement } in partitions {
+    for SearchedPartition { number, stream, placement } in partitions {
         let mut wanted = BTreeSet::new();
         for key in keys.iter().filter(|key| placement.may_hold(*number, key)) {
             let own = own_partition(key);
@@ -329,7 +329,7 @@ async fn read_from(
     isolation: Isolation,
 ) -> Result<Page, ApiError> {
     let cursor =
-        |start| Cursor::new(node.clone(), Source::of(stream), start).with_isolation(isolation);
+        |start| Cursor::new(node.clone(), ReadSource::of(stream), start).with_isolation(isolation);
     match cursor(Start::Seq(seq.max(1))).read(Mode::local()).await {
         Err(error) if error.reason == Reason::Trimmed => {
             cursor(Start::First).read(Mode::local()).await

@@ -17,7 +17,7 @@ use super::NodeHandle;
 use super::clients::Caller;
 use super::first_reads::FirstRead;
 use crate::budget::Budget;
-use crate::command::Claim;
+use crate::command::MemoryClaim;
 
 /// The most groups whose members are read, and the most partitions that are found.
 const FOUND_MAX: usize = 1000;
@@ -41,7 +41,7 @@ impl NodeHandle {
     pub(crate) async fn uncommitted(
         &self,
         catalog: &Catalog,
-        claim: &Claim,
+        claim: &MemoryClaim,
     ) -> Result<Vec<Uncommitted>, ApiError> {
         let mut found = Vec::new();
         if self.clients.fetch_starts.is_empty() {
@@ -80,7 +80,7 @@ impl NodeHandle {
     async fn members_of(
         &self,
         group: ConsumerInfo<'_>,
-        claim: &Claim,
+        claim: &MemoryClaim,
     ) -> Result<Option<Snapshot>, ApiError> {
         let Some(stream) = group.group().and_then(|group| group.members) else { return Ok(None) };
         let bytes = usize::try_from(group.members_bytes()).expect("the size of a group is limited");

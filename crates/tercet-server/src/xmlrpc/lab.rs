@@ -10,7 +10,7 @@ use tercet_replica::LabInput;
 use tercet_replica::gate::GateChange;
 
 use super::{Method, bad_params, fault_of, positive, takes_nothing, text};
-use crate::lab::Action;
+use crate::lab::LabAction;
 use crate::security::Right;
 use crate::service::Context;
 
@@ -98,7 +98,7 @@ pub(crate) fn check_token(context: &Context, headers: &HeaderMap, name: &str) ->
 }
 
 /// Lets the driver carry out an action of the lab, and returns the sentence `done`.
-async fn interfere(context: &Context, action: Action, done: &str) -> Result<Value, Fault> {
+async fn interfere(context: &Context, action: LabAction, done: &str) -> Result<Value, Fault> {
     context.node.interfere(action).await.map_err(|error| fault_of(&error))?;
     Ok(text(done))
 }
@@ -128,7 +128,7 @@ async fn set_heartbeat_interval(context: Context, params: Vec<Value>) -> Result<
         Some(_) => format!("The heartbeat interval is {seconds} s until this node steps down."),
         None => "The heartbeat interval is as configured.".to_owned(),
     };
-    interfere(&context, Action::Replica(action), &done).await
+    interfere(&context, LabAction::Replica(action), &done).await
 }
 
 async fn simulate_replication_failure(
@@ -140,12 +140,12 @@ async fn simulate_replication_failure(
     };
     if !fails {
         let done = "This node's messages arrive again.";
-        return interfere(&context, Action::Gate(GateChange::Heal), done).await;
+        return interfere(&context, LabAction::Gate(GateChange::Heal), done).await;
     }
     let status = context.node.status().await.map_err(|error| fault_of(&error))?;
     let slots = status.peers.iter().filter_map(|peer| u8::try_from(peer.id).ok());
     for peer in slots.filter_map(NodeId::new) {
-        interfere(&context, Action::Gate(GateChange::Cut(peer)), "").await?;
+        interfere(&context, LabAction::Gate(GateChange::Cut(peer)), "").await?;
     }
     Ok(text("All that this node sends to the others is lost now."))
 }
@@ -153,7 +153,7 @@ async fn simulate_replication_failure(
 async fn delete_log_file(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     takes_nothing(&params)?;
     let done = "The files of this node's log are deleted: it loses its state and rejoins.";
-    interfere(&context, Action::DeleteLog, done).await
+    interfere(&context, LabAction::DeleteLog, done).await
 }
 
 async fn restart_election(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
@@ -167,7 +167,7 @@ async fn restart_election(context: Context, params: Vec<Value>) -> Result<Value,
         return Err(fault_of(&ApiError::new(Reason::Invalid, why)));
     }
     let done = "The election timer of this node has fired.";
-    interfere(&context, Action::Replica(LabInput::Campaign), done).await
+    interfere(&context, LabAction::Replica(LabInput::Campaign), done).await
 }
 
 async fn freeze_election_timer(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
@@ -175,7 +175,7 @@ async fn freeze_election_timer(context: Context, params: Vec<Value>) -> Result<V
         return Err(bad_params("FreezeElectionTimer takes a boolean"));
     };
     let state = if frozen { "stands still" } else { "runs again" };
-    let action = Action::Replica(LabInput::FreezeElectionTimer { frozen });
+    let action = LabAction::Replica(LabInput::FreezeElectionTimer { frozen });
     interfere(&context, action, &format!("The election timer of this node {state}.")).await
 }
 
@@ -187,7 +187,7 @@ async fn cut_link(context: Context, params: Vec<Value>) -> Result<Value, Fault> 
         return Err(bad_params("CutLink takes the number of another node"));
     };
     let done = format!("All that this node sends to {peer} is lost now.");
-    interfere(&context, Action::Gate(GateChange::Cut(peer)), &done).await
+    interfere(&context, LabAction::Gate(GateChange::Cut(peer)), &done).await
 }
 
 async fn transfer_leadership(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
@@ -198,5 +198,5 @@ async fn transfer_leadership(context: Context, params: Vec<Value>) -> Result<Val
 
 async fn crash_node(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     takes_nothing(&params)?;
-    interfere(&context, Action::Crash, "").await
+    interfere(&context, LabAction::Crash, "").await
 }

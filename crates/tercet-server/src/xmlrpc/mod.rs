@@ -23,7 +23,7 @@ use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
 use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::{Operation, Record, RequestName, Start, StreamRecord};
 
-use crate::command::{Page, Source, Submission};
+use crate::command::{Page, ReadSource, Submission};
 use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
@@ -47,7 +47,7 @@ const BAD_ENCODING: (i32, &str) = (-32701, "UNSUPPORTED_ENCODING");
 const UNKNOWN_METHOD: (i32, &str) = (-32601, "UNKNOWN_METHOD");
 const BAD_PARAMS: (i32, &str) = (-32602, "INVALID_PARAMS");
 
-type Answer = Pin<Box<dyn Future<Output = Result<Value, Fault>> + Send>>;
+type MethodFuture = Pin<Box<dyn Future<Output = Result<Value, Fault>> + Send>>;
 
 /// A method that clients can call.
 pub(crate) struct Method {
@@ -58,7 +58,7 @@ pub(crate) struct Method {
     pub(crate) help: &'static str,
     /// The right that the caller needs in a cluster with a secret.
     pub(crate) right: Right,
-    pub(crate) call: fn(Context, Vec<Value>) -> Answer,
+    pub(crate) call: fn(Context, Vec<Value>) -> MethodFuture,
 }
 
 /// The methods for the log.
@@ -219,7 +219,7 @@ fn called_method(
 ) -> Result<&'static Method, Fault> {
     let method = find(lab::methods(context), name)?;
     if !caller.name.is_anonymous() {
-        let default = Source::default().name;
+        let default = ReadSource::default().name;
         let scope = match name {
             "SubmitValue" | "GetLog" => Scope::Stream(&default),
             _ if name.starts_with("system.") => Scope::Any,
@@ -289,7 +289,7 @@ async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     };
     let mode = Mode::new(true, context.deadline(None));
     let mut cursor =
-        Cursor::of_client(context.node, Source::default(), from).with_pages(limit, LOG_BYTES);
+        Cursor::of_client(context.node, ReadSource::default(), from).with_pages(limit, LOG_BYTES);
     cursor
         .open(mode)
         .await

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Profile, RoleKind, Time, Violation, quorum};
 use tercet_replica::prepare::prepare;
 use tercet_replica::{IdentityState, LoggedContent, MessageKind, Replica};
-use tercet_wal::{CrashSurvival, Disk as _, HardState};
+use tercet_wal::{CrashSurvival, Disk as _, StoredHardState};
 
 use super::check::check;
 use super::faults::{Faults, leader};
@@ -274,7 +274,7 @@ impl<'a> SimulationRun<'a> {
                     identity.version = own.first_version;
                 }
                 let disk = self.world.disk(identity.node);
-                let made = prepare(disk, &identity, HardState::default(), &[], wal.clone());
+                let made = prepare(disk, &identity, StoredHardState::default(), &[], wal.clone());
                 made.map_err(|error| Violation::new(Invariant::NodeState, error.to_string()))?;
             }
         }

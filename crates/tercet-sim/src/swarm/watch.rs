@@ -12,7 +12,7 @@ use tercet_replica::gate::MessageKind;
 use tercet_replica::{
     Fatal, Identity, IdentityState, LoggedContent, Notice, NoticeKind, Submitted,
 };
-use tercet_wal::{CrashSurvival, Entry, HardState, MemDisk, Wal};
+use tercet_wal::{CrashSurvival, Entry, MemDisk, StoredHardState, Wal};
 
 use super::roster::Roster;
 use super::run::Found;
@@ -94,7 +94,7 @@ pub struct Watch {
 /// The durable state of a node: what a power cut at this moment would leave.
 struct DurableState {
     wal: Wal<MemDisk>,
-    hard_state: HardState,
+    hard_state: StoredHardState,
 }
 
 impl DurableState {
@@ -763,7 +763,7 @@ impl Watch {
         }
         self.count("a vote looked up on the disk");
         let durable = DurableState::of(world, said.from);
-        let state = durable.map_or_else(HardState::default, |durable| durable.hard_state);
+        let state = durable.map_or_else(StoredHardState::default, |durable| durable.hard_state);
         let is_there = state.term > said.term.0
             || state.term == said.term.0 && state.vote == Some(said.to.slot());
         if !is_there {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::escape_value;
-use tercet_wal::{CrashSurvival, HardState};
+use tercet_wal::{CrashSurvival, StoredHardState};
 
 use super::image::{DirectoryContents, Image, value};
 use super::play::{PATIENCE, Play, config};
@@ -20,7 +20,7 @@ const SUBSETS: u64 = 20;
 
 /// Returns the suite of crash points.
 pub fn suites() -> Vec<Suite> {
-    let holds = DirectoryContents { hard_state: HardState::default(), log: Vec::new() };
+    let holds = DirectoryContents { hard_state: StoredHardState::default(), log: Vec::new() };
     let image = Image::new(config(3, 1), &vec![holds; 3]);
     // Each victim has the same number of cases. A victim that makes fewer steps than this survives
     // the last of its cases.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tercet_raft::{Event, NodeId, Random};
 use tercet_replica::prepare::PreparedEntry;
 use tercet_replica::{ClientName, RequestId, records_body};
-use tercet_wal::{ENTRY_HEADER_BYTES, HardState};
+use tercet_wal::{ENTRY_HEADER_BYTES, StoredHardState};
 
 use super::Suite;
 use super::image::{BLOCK, Damage, DirectoryContents, Image, Place, harm, value};
@@ -155,7 +155,7 @@ fn targeted(
     // The first entry is never damaged. The entries belong to two terms.
     let log = aligned((0..=entries).map(|at| if at > entries / 2 { 2 } else { 1 }));
     let acked = acked(&log);
-    let hard_state = HardState { term: 2, vote: None };
+    let hard_state = StoredHardState { term: 2, vote: None };
     let image = Image::new(
         config(nodes, 1),
         &vec![DirectoryContents { hard_state, log }; usize::from(nodes)],
@@ -230,7 +230,7 @@ fn blocks(name: &'static str, nodes: u8, how: Damage, reported: &'static str) ->
         })
         .collect();
     let acked = acked(&log);
-    let hard_state = HardState { term: 4, vote: None };
+    let hard_state = StoredHardState { term: 4, vote: None };
     let image = Image::new(
         config(nodes, 1),
         &vec![DirectoryContents { hard_state, log }; usize::from(nodes)],
@@ -345,7 +345,10 @@ fn lagging() -> Suite {
                 }
             }
             held.push((end, log.len()));
-            holds.push(DirectoryContents { hard_state: HardState { term: 200, vote: None }, log });
+            holds.push(DirectoryContents {
+                hard_state: StoredHardState { term: 200, vote: None },
+                log,
+            });
         }
         let image = Image::new(config(nodes, case), &holds);
         let mut play = Play::new(image.world(), &acked);
@@ -412,7 +415,7 @@ pub struct RepairCost {
 pub fn repair_one(entries: u64) -> Result<RepairCost, String> {
     let log: Vec<PreparedEntry> =
         (1..=entries).map(|index| record(1, value(index, 1000))).collect();
-    let hard_state = HardState { term: 1, vote: None };
+    let hard_state = StoredHardState { term: 1, vote: None };
     let acked = acked(&log);
     let image = Image::new(config(3, 1), &vec![DirectoryContents { hard_state, log }; 3]);
     let mut play = Play::new(image.world(), &acked);

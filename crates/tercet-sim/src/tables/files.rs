@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tercet_raft::{NodeId, Random};
 use tercet_replica::prepare::PreparedEntry;
-use tercet_wal::{Disk, DiskFile, HardState, MemDisk};
+use tercet_wal::{Disk, DiskFile, MemDisk, StoredHardState};
 
 use super::Suite;
 use super::image::{DirectoryContents, Image, value};
@@ -143,7 +143,7 @@ fn faults(name: &'static str, nodes: u8, cases: u64, reported: &'static str) -> 
             Some(Acked { index, term: entry.term, value: entry.value.clone()? })
         })
         .collect();
-    let hard_state = HardState { term: 3, vote: None };
+    let hard_state = StoredHardState { term: 3, vote: None };
     let image = Image::new(
         config(nodes, 1),
         &vec![DirectoryContents { hard_state, log }; usize::from(nodes)],

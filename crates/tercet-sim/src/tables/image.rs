@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::Identity;
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
-use tercet_wal::{Batch, CrashSurvival, Disk, Entry, HardState, MemDisk, Wal};
+use tercet_wal::{CrashSurvival, Disk, Entry, MemDisk, StoredHardState, Wal, WalBatch};
 
 use crate::{World, WorldConfig};
 
@@ -36,7 +36,7 @@ pub(crate) struct Place {
 /// The hard state and the log that a node's directory is built with.
 #[derive(Clone, Debug)]
 pub(crate) struct DirectoryContents {
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     pub(crate) log: Vec<PreparedEntry>,
 }
 
@@ -105,12 +105,12 @@ fn make(
     }
     let mut hard_state = Some(holds.hard_state);
     if entries.is_empty() {
-        wal.stage(Batch { hard_state, ..Batch::default() });
+        wal.stage(WalBatch { hard_state, ..WalBatch::default() });
         wal.commit(&mut disk).expect(MADE);
     }
     for entry in &entries {
         let entries = vec![entry.clone()];
-        wal.stage(Batch { hard_state: hard_state.take(), entries, ..Batch::default() });
+        wal.stage(WalBatch { hard_state: hard_state.take(), entries, ..WalBatch::default() });
         wal.commit(&mut disk).expect(MADE);
     }
     drop(wal);

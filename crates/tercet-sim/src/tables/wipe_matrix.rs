@@ -21,7 +21,7 @@ use bytes::Bytes;
 use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::IdentityState;
 use tercet_replica::prepare::prepare;
-use tercet_wal::{CrashSurvival, Disk as _, HardState};
+use tercet_wal::{CrashSurvival, Disk as _, StoredHardState};
 
 use super::{Outcome, Suite, Verdict};
 use crate::swarm::{Watch, identity};
@@ -158,7 +158,7 @@ impl Staged {
         let options = world.config().wal();
         for identity in world.identities() {
             let disk = world.disk(identity.node);
-            prepare(disk, &identity, HardState::default(), &[], options.clone())
+            prepare(disk, &identity, StoredHardState::default(), &[], options.clone())
                 .map_err(|error| error.to_string())?;
         }
         for id in world.node_ids() {

@@ -1,8 +1,8 @@
 //! A commit of offsets that the log refuses costs about as much as one that it takes.
 
 use tercet_kafka::Code;
-use tercet_kafka::groups::{Committed, MemberId, Membership};
-use tercet_kafka::host::{OffsetChange, Purpose};
+use tercet_kafka::groups::{CommittedOffset, MemberId, Membership};
+use tercet_kafka::host::{OffsetChange, OffsetPurpose};
 use tercet_sim::broker::{Anonymous, Broker, Step};
 
 use super::*;
@@ -19,8 +19,8 @@ fn partition(number: u32) -> Name {
 }
 
 /// Returns an offset for each of the first partitions of `t`.
-fn offsets(count: u32, offset: i64) -> BTreeMap<Name, Committed> {
-    let committed = Committed { offset: Some(offset), ..Committed::default() };
+fn offsets(count: u32, offset: i64) -> BTreeMap<Name, CommittedOffset> {
+    let committed = CommittedOffset { offset: Some(offset), ..CommittedOffset::default() };
     (0..count).map(|number| (partition(number), committed.clone())).collect()
 }
 
@@ -35,12 +35,12 @@ impl Cluster {
         cluster
     }
 
-    fn commit_offsets(&mut self, group: &str, offsets: BTreeMap<Name, Committed>) -> Outcome {
+    fn commit_offsets(&mut self, group: &str, offsets: BTreeMap<Name, CommittedOffset>) -> Outcome {
         let leader = await_leader(&mut self.world);
         let mut broker = Broker::start(&self.world, leader, Duration::ZERO);
         let of =
             Membership { group: group.to_owned(), generation: -1, member: MemberId::default() };
-        let change = OffsetChange::new(group.parse().unwrap(), Purpose::Commit(of), offsets);
+        let change = OffsetChange::new(group.parse().unwrap(), OffsetPurpose::Commit(of), offsets);
         let mut response =
             broker.request(|host| async move { host.change_offsets(&Anonymous, change).await });
         let mut operations = 0;

@@ -3,8 +3,8 @@
 
 use tercet_replica::{
     Compaction, ConsumerName, Dispatcher, FoundRecords, Holder, ImportAction, ImportedBatch,
-    ImportedPart, QueueAction, QueueScope, QueueSettings, QueueTask, RecordPage, Restoring, Ticket,
-    Undecoded, VERSION_MAX, Want,
+    ImportedPart, QueueAction, QueueScope, QueueSettings, QueueTask, RecordPage, Restoring,
+    Undecoded, VERSION_MAX, WaitTicket, Want,
 };
 use tercet_sim::source::{LIMITS, Source};
 use tercet_streams::format::kafka::BatchWriter;
@@ -173,7 +173,7 @@ fn a_queue_works_through_wide_gaps() {
             let (holder, scope) =
                 (Holder::of_lease(2 * number + 2), QueueScope::Prefixes([String::new()].into()));
             let want = Want { holder, limit: 3, bytes_max: usize::MAX, lease: None, scope };
-            dispatcher.wait(Ticket(number), want, ());
+            dispatcher.wait(WaitTicket(number), want, ());
             match dispatcher.poll(&catalog(&cluster.world), 0) {
                 Some(QueueTask::Read(read, ())) => {
                     let page = cluster.world.replica(leader).unwrap().read_page(read.reading());

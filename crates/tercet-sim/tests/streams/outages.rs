@@ -1,7 +1,7 @@
 //! Nothing expires early when a node leads whose clock has counted more time than the log.
 
 use tercet_replica::{
-    Catalog, Command, Compaction, Connection, NewRecord, ProducerEpoch, Request,
+    Catalog, Command, Compaction, NewRecord, ProducerConnection, ProducerEpoch, Request,
     TransactionRequest, TransactionStep,
 };
 
@@ -60,7 +60,7 @@ fn check_all_expire_in_time(mut cluster: Cluster, next: NodeId) {
     for (new_producer, id) in [(1, "open"), (2, "idle")] {
         cluster.transact(id, TransactionStep::Init { timeout: LIMIT, new_producer, holds: None });
     }
-    let over = Connection { id: 1, opened_at: u64::MAX };
+    let over = ProducerConnection { id: 1, opened_at: u64::MAX };
     cluster.transact("open", TransactionStep::Add(ProducerEpoch::new(1, 0), over, Vec::new()));
     let has_key = cluster.remembers(RequestId::Key("k".into()));
     let has_producer = cluster.remembers(batch_of(3));

@@ -7,21 +7,21 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures_channel::oneshot;
-use tercet_kafka::coordinator::{Answer as Reply, Ask, Joiner};
+use tercet_kafka::coordinator::{Ask, GroupAnswer, Joiner};
 use tercet_kafka::embedded::{assigned, encode_subscription};
-use tercet_kafka::groups::{CONSUMER, Committed, Join, MemberId, Membership, SyncRequest};
-use tercet_kafka::host::{Host, InTransaction, OffsetChange, Purpose};
+use tercet_kafka::groups::{CONSUMER, CommittedOffset, Join, MemberId, Membership, SyncRequest};
+use tercet_kafka::host::{Host, InTransaction, OffsetChange, OffsetPurpose};
 use tercet_kafka::pipeline::{Gaps, Pipeline};
 use tercet_replica::{
-    Catalog, Connection, Isolation, NewRecord, ProducerEpoch, RecordBatch, Request, RequestName,
-    StreamRecord, TransactionRequest, TransactionStep, offset_of_seq,
+    Catalog, Isolation, NewRecord, ProducerConnection, ProducerEpoch, RecordBatch, Request,
+    RequestName, StreamRecord, TransactionRequest, TransactionStep, offset_of_seq,
 };
 use tercet_sim::broker::{Anonymous, Broker, SimNode};
 
 use super::*;
 
 const GROUP: &str = "g";
-const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
+const OVER: ProducerConnection = ProducerConnection { id: 1, opened_at: u64::MAX };
 const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(1);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,7 +35,7 @@ struct Client {
     instance: Option<String>,
     /// Its generation, if it has joined the group.
     generation: Option<i32>,
-    waiting: Option<oneshot::Receiver<Reply>>,
+    waiting: Option<oneshot::Receiver<GroupAnswer>>,
 }
 
 struct Player {
@@ -260,19 +260,27 @@ impl Player {
         };
         let ask = match *words {
             ["commit", stream, offset] => {
-                return self.change_offsets(Purpose::Commit(of), &[stream], offset.parse().ok());
+                return self.change_offsets(
+                    OffsetPurpose::Commit(of),
+                    &[stream],
+                    offset.parse().ok(),
+                );
             }
             ["send", stream, offset] => {
                 self.transact(client, &["begin"]);
                 let (id, by) = client.holds.clone().unwrap();
-                let purpose =
-                    Purpose::CommitPending(of, InTransaction { id, by, over: OVER, opens: false });
+                let purpose = OffsetPurpose::CommitPending(
+                    of,
+                    InTransaction { id, by, over: OVER, opens: false },
+                );
                 return self.change_offsets(purpose, &[stream], offset.parse().ok());
             }
             ["delete", "offset", stream] => {
-                return self.change_offsets(Purpose::DeleteOffsets, &[stream], None);
+                return self.change_offsets(OffsetPurpose::DeleteOffsets, &[stream], None);
             }
-            ["delete", "group"] => return self.change_offsets(Purpose::DeleteGroup, &[], None),
+            ["delete", "group"] => {
+                return self.change_offsets(OffsetPurpose::DeleteGroup, &[], None);
+            }
             ["write", stream, word] => return self.write(client, stream, word, None),
             ["write", stream, word, "as", first] => {
                 return self.write(client, stream, word, first.parse().ok());
@@ -312,38 +320,38 @@ impl Player {
     fn hear(&mut self, client: &mut Client) -> String {
         match self.response(client.waiting.as_mut().unwrap()) {
             None => "waits".to_owned(),
-            Some(Reply::Joined(joined)) => {
+            Some(GroupAnswer::Joined(joined)) => {
                 client.generation = Some(joined.generation);
                 let leader = if joined.leader.is_empty() { "the node" } else { &joined.leader };
                 format!("generation {}, {leader} assigns", joined.generation)
             }
-            Some(Reply::Assigned(answer)) => {
+            Some(GroupAnswer::Assigned(answer)) => {
                 client.generation = Some(answer.epoch).filter(|epoch| *epoch > 0);
                 self.show_assigned(answer)
             }
-            Some(Reply::Synced(synced)) if synced.assignment.starts_with(&[0]) => {
+            Some(GroupAnswer::Synced(synced)) if synced.assignment.starts_with(&[0]) => {
                 format!("gets {}", consumers::show(assigned(synced.assignment)))
             }
-            Some(Reply::Synced(synced)) => {
+            Some(GroupAnswer::Synced(synced)) => {
                 format!("gets {:?}", str::from_utf8(&synced.assignment).unwrap())
             }
-            Some(Reply::Alive) => "ok".to_owned(),
-            Some(Reply::Left(codes)) => format!("{:?}", codes[0]).replace("None", "ok"),
-            Some(Reply::Refused(code)) => format!("{code:?}"),
-            Some(Reply::Denied(refusal)) => format!("{:?}", refusal.code),
+            Some(GroupAnswer::Alive) => "ok".to_owned(),
+            Some(GroupAnswer::Left(codes)) => format!("{:?}", codes[0]).replace("None", "ok"),
+            Some(GroupAnswer::Refused(code)) => format!("{code:?}"),
+            Some(GroupAnswer::Denied(refusal)) => format!("{:?}", refusal.code),
             Some(other) => format!("{other:?}"),
         }
     }
 
     fn change_offsets(
         &mut self,
-        purpose: Purpose,
+        purpose: OffsetPurpose,
         streams: &[&str],
         offset: Option<i64>,
     ) -> String {
         let offsets = streams
             .iter()
-            .map(|stream| (name(stream), Committed { offset, ..Committed::default() }));
+            .map(|stream| (name(stream), CommittedOffset { offset, ..CommittedOffset::default() }));
         let change = OffsetChange::new(GROUP.parse().unwrap(), purpose, offsets.collect());
         let failed = self.call(async |host| host.change_offsets(&Anonymous, change).await);
         ok_or(failed.and_then(|failed| failed.into_values().next().map_or(Ok(()), Err)))

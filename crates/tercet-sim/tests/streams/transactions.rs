@@ -1,13 +1,13 @@
 //! Transactions in situations that the swarm reaches rarely or never: very many aborts, and recoveries.
 
 use tercet_replica::{
-    Command, Connection, NewRecord, ProducerEpoch, RecordBatch, RecordPage, Request,
+    Command, NewRecord, ProducerConnection, ProducerEpoch, RecordBatch, RecordPage, Request,
     TRANSACTION_TIMEOUT_MAX, TransactionRequest, TransactionStep,
 };
 
 use super::*;
 
-const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
+const OVER: ProducerConnection = ProducerConnection { id: 1, opened_at: u64::MAX };
 
 /// A transactional producer.
 #[derive(Clone, Copy)]

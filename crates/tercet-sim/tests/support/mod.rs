@@ -8,7 +8,7 @@ use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::prepare::prepare;
 use tercet_replica::{Identity, IdentityState, Operation, Request, Submitted};
 use tercet_sim::{Answer, OpId, World, WorldConfig};
-use tercet_wal::{CrashSurvival, Disk, HardState};
+use tercet_wal::{CrashSurvival, Disk, StoredHardState};
 
 /// The part of a node's directory that a test removes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,7 +62,7 @@ pub(crate) fn formed(config: WorldConfig) -> World {
     let options = world.config().wal();
     for identity in world.identities() {
         let disk = world.disk(identity.node);
-        prepare(disk, &identity, HardState::default(), &[], options.clone()).unwrap();
+        prepare(disk, &identity, StoredHardState::default(), &[], options.clone()).unwrap();
     }
     for id in world.node_ids() {
         world.start(id).unwrap();

@@ -35,12 +35,12 @@ use std::ops::{Bound, Range};
 
 use tercet_wal::{Entry, EntryHeader};
 
-pub(crate) use self::compaction::{Base, Compacted, Outcome, PassStep};
+pub(crate) use self::compaction::{Base, Compacted, PassOutcome, PassStep};
 use self::consumers::Consumers;
 pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
 pub(crate) use self::imports::ImportChange;
-pub(crate) use self::needs::{Unfinished, Waiters};
+pub(crate) use self::needs::{Unfinished, WaitingQueues};
 pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers, Written};
 pub use self::queries::*;
 use self::queues::Queues;
@@ -55,9 +55,9 @@ pub(crate) use self::transactions::{
     Transactions, Uses,
 };
 use self::usage::Usage;
-pub use self::usage::{Room, Table};
+pub use self::usage::{Room, TableKind};
 pub(crate) use self::version::{Feature, Version};
-use crate::format::{Batch, Beginning, Body, Change, KIND_CATALOG, Span};
+use crate::format::{Beginning, Change, EncodedBatch, EntryBody, KIND_CATALOG, Span};
 use crate::{DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
 
 /// An entry contradicts the entries before it. To skip it would lose records or give them other numbers, so
@@ -131,7 +131,7 @@ impl Catalog {
             queues: Queues::new(),
             streams: SharedMap::default(),
             ids: SharedMap::default(),
-            stream_usage: Usage::new(Table::Streams, Version::Three),
+            stream_usage: Usage::new(TableKind::Streams, Version::Three),
             live_bytes: 0,
             first_seqs: 0,
             configured: SharedSet::default(),
@@ -258,7 +258,7 @@ impl Catalog {
 
     fn apply_next(&mut self, entry: &Entry, touched: &mut Touched) -> Checked {
         let EntryHeader { term, index, first_seq, kind, .. } = entry.header;
-        let (was_plain, seqs, body) = (self.is_plain(), self.default_seqs(), Body::of(entry));
+        let (was_plain, seqs, body) = (self.is_plain(), self.default_seqs(), EntryBody::of(entry));
         if was_plain && kind != KIND_CATALOG {
             require(body.is_none(), "no entry before it begins the catalog")?;
             require(first_seq == seqs.end, "its records do not continue default")?;
@@ -272,7 +272,7 @@ impl Catalog {
         }
         match body {
             None => {}
-            Some(body @ Body { cleaned: Some(cleaned), .. }) => {
+            Some(body @ EntryBody { cleaned: Some(cleaned), .. }) => {
                 // A copy changes no stream.
                 body.batches().try_for_each(|copy| self.check_copy(&copy.span))?;
                 self.cleaned = self.cleaned.max(cleaned);
@@ -341,7 +341,7 @@ impl Catalog {
 
     /// Checks that only an extended catalog gets Kafka's encoding, only a base or an import gets holes, and only
     /// an open transaction gets records.
-    fn check_encoding(&self, batch: &Batch<'_>) -> Checked {
+    fn check_encoding(&self, batch: &EncodedBatch<'_>) -> Checked {
         let (stream, embedded) = (self.get(batch.span.stream), batch.embedded());
         let is_imported = embedded.is_some_and(|it| it.is_imported);
         require(

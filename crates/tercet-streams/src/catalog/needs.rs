@@ -24,14 +24,14 @@ pub(crate) struct Unfinished<'a> {
 /// The queues that retention and compaction wait for, by their topics. A share group that a Kafka client has created
 /// is not among them: as in Kafka, they overtake it. They also wait for the dead letters from which jobs are read.
 #[derive(Debug)]
-pub(crate) struct Waiters<'a> {
+pub(crate) struct WaitingQueues<'a> {
     catalog: &'a Catalog,
     by_topic: BTreeMap<&'a str, Vec<QueueInfo<'a>>>,
     /// The first such letter of each stream, by its id.
     letters: BTreeMap<u64, Unfinished<'a>>,
 }
 
-impl<'a> Waiters<'a> {
+impl<'a> WaitingQueues<'a> {
     pub(crate) fn of(catalog: &'a Catalog) -> Self {
         let mut by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let mut letters: BTreeMap<_, Unfinished<'_>> = BTreeMap::new();
@@ -71,7 +71,7 @@ impl Catalog {
 
     /// Returns the queue at whose job retention and compaction must stop in a stream, and the number of that job.
     pub fn awaited_job(&self, id: u64) -> Option<(&ConsumerName, u64)> {
-        Waiters::of(self).first_in(id).map(|job| (job.queue, job.seq))
+        WaitingQueues::of(self).first_in(id).map(|job| (job.queue, job.seq))
     }
 
     /// Returns the first unfinished job of any queue or share group in the stream with an id.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tercet_wal::Entry;
 
-use super::consumers::{Offset, Row};
+use super::consumers::{ConsumerRow, Offset};
 use super::{Catalog, Stream, Written, shared};
-use crate::format::{Batch, Body, has_new_records};
+use crate::format::{EncodedBatch, EntryBody, has_new_records};
 use crate::{ConsumerName, GroupKind, Name, Position, Retention, StreamInfo};
 
 /// A stream with its further partitions.
@@ -43,7 +43,7 @@ pub struct PartitionInfo {
 pub struct ConsumerInfo<'a> {
     /// The name.
     pub name: &'a ConsumerName,
-    row: &'a Row,
+    row: &'a ConsumerRow,
     catalog: &'a Catalog,
 }
 
@@ -350,11 +350,11 @@ impl Catalog {
     /// Returns the streams to which an entry appends, each with the number of its records. It leaves out those
     /// that neither this catalog nor the entry names.
     pub fn appends_in(&self, entry: &Entry) -> Vec<(String, u64)> {
-        let Some(body) = Body::of(entry).filter(|_| has_new_records(entry)) else {
+        let Some(body) = EntryBody::of(entry).filter(|_| has_new_records(entry)) else {
             return Vec::new();
         };
         let created = body.created();
-        let named = |batch: Batch<'_>| {
+        let named = |batch: EncodedBatch<'_>| {
             let (span, count) = (batch.span, batch.imported().map(|it| it.count.cast_unsigned()));
             let name = created.get(&span.stream).or_else(|| Some(&self.get(span.stream)?.name))?;
             (!name.is_internal()).then(|| (name.to_string(), count.unwrap_or(span.count).into()))

@@ -15,7 +15,7 @@ use super::producers::{ProducerEdit, ProducerTable};
 use super::queues::{QueueEdit, QueueTable};
 use super::streams::{StreamEdit, StreamTable};
 use super::transactions::{TransactionEdit, TransactionTable};
-use super::{Catalog, Checked, Extent, Room, Stream, Table, Usage, Version, require};
+use super::{Catalog, Checked, Extent, Room, Stream, TableKind, Usage, Version, require};
 use crate::format::Change;
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
@@ -176,17 +176,17 @@ impl Catalog {
 
     /// Returns about how many bytes the catalog takes in a head.
     pub fn bytes(&self) -> usize {
-        let own = self.usages().filter(|usage| usage.table != Table::Jobs);
+        let own = self.usages().filter(|usage| usage.table != TableKind::Jobs);
         if self.is_plain() { 0 } else { own.map(Usage::bytes).sum() }
     }
 
     /// Returns how full a table is.
-    pub fn room(&self, table: Table) -> Room {
+    pub fn room(&self, table: TableKind) -> Room {
         self.usages().find(|usage| usage.table == table).expect("each table is listed").room()
     }
 
     /// Returns how full each table is.
-    pub fn rooms(&self) -> [Room; Table::ALL.len()] {
-        Table::ALL.map(|table| self.room(table))
+    pub fn rooms(&self) -> [Room; TableKind::ALL.len()] {
+        TableKind::ALL.map(|table| self.room(table))
     }
 }

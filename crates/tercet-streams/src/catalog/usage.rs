@@ -7,7 +7,7 @@ use crate::ClientName;
 
 /// A table of the catalog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Table {
+pub enum TableKind {
     /// The streams, with the settings of topics.
     Streams,
     /// The consumers and groups, with their offsets.
@@ -20,7 +20,7 @@ pub enum Table {
     Jobs,
 }
 
-impl Table {
+impl TableKind {
     /// All tables that have a limit.
     pub const ALL: [Self; 5] =
         [Self::Streams, Self::Offsets, Self::Producers, Self::Transactions, Self::Jobs];
@@ -41,7 +41,7 @@ impl Table {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Room {
     /// The table.
-    pub table: Table,
+    pub table: TableKind,
     /// Its size in bytes.
     pub used: usize,
     /// The size from which it refuses to grow.
@@ -53,7 +53,7 @@ pub struct Room {
 /// The encoded size of a table, and the part of each client with a name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Usage {
-    pub(super) table: Table,
+    pub(super) table: TableKind,
     /// The version whose sizes and limits count.
     pub(super) version: Version,
     bytes: usize,
@@ -61,7 +61,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(super) fn new(table: Table, version: Version) -> Self {
+    pub(super) fn new(table: TableKind, version: Version) -> Self {
         Self { table, version, bytes: 0, shares: SharedMap::default() }
     }
 

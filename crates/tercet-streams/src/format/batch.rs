@@ -14,9 +14,9 @@ use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use super::kafka::{self, Head, ImportedBatch, RecordBatch};
+use super::kafka::{self, BatchHead, ImportedBatch, RecordBatch};
 use super::list::{get_bytes, length, put_record};
-use super::records::{Encoding, Records};
+use super::records::{BatchRecords, RecordEncoding};
 use super::{Marker, TransactionPart, get_number};
 use crate::{ClientName, DEFAULT_ID, NewRecord};
 
@@ -93,7 +93,7 @@ impl Span {
 
 /// The records of a new batch.
 #[derive(Debug)]
-pub(crate) enum Content<'a> {
+pub(crate) enum BatchContent<'a> {
     List(Cow<'a, [NewRecord]>),
     /// The batch of a producer, and whether its records get the leader's time.
     Sent(&'a RecordBatch, bool),
@@ -122,12 +122,13 @@ impl Survivors {
     /// Returns the size that they add to their base.
     pub(crate) fn size(&self) -> u64 {
         let empty = Self { seqs: self.seqs.clone(), bytes: Vec::new(), ..*self };
-        let framing = Batch::length_of(&ClientName::ANONYMOUS, &Content::Survivors(empty));
+        let framing =
+            EncodedBatch::length_of(&ClientName::ANONYMOUS, &BatchContent::Survivors(empty));
         (framing + self.bytes.len()) as u64 + OVERHEAD_BYTES
     }
 }
 
-impl Content<'_> {
+impl BatchContent<'_> {
     /// Returns how many sequence numbers the records cover.
     pub(crate) fn count(&self) -> u32 {
         let count = match self {
@@ -208,7 +209,7 @@ impl Content<'_> {
 
 /// An encoded batch. Its records are decoded when they are needed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Batch<'a> {
+pub(crate) struct EncodedBatch<'a> {
     pub(crate) span: Span,
     /// The latest time of a record in this batch or an earlier one. A search by time relies on it.
     pub(crate) greatest_ms: u64,
@@ -219,10 +220,10 @@ pub(crate) struct Batch<'a> {
     client_and_records: &'a [u8],
 }
 
-/// The record batch of Kafka in a [`Batch`].
+/// The record batch of Kafka in a [`EncodedBatch`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Embedded<'a> {
-    pub(crate) head: Head,
+    pub(crate) head: BatchHead,
     pub(crate) bytes: &'a [u8],
     /// The length of its records without compression.
     pub(crate) plain_bytes: usize,
@@ -232,9 +233,9 @@ pub(crate) struct Embedded<'a> {
     pub(crate) is_imported: bool,
 }
 
-impl<'a> Batch<'a> {
+impl<'a> EncodedBatch<'a> {
     /// Returns the length of the batch that [`Self::encode`] makes.
-    pub(crate) fn length_of(client: &ClientName, content: &Content<'_>) -> usize {
+    pub(crate) fn length_of(client: &ClientName, content: &BatchContent<'_>) -> usize {
         4 + Span::BYTES + 2 * 8 + client.encoded_bytes() + content.length()
     }
 
@@ -244,7 +245,7 @@ impl<'a> Batch<'a> {
         span: &Span,
         times: (u64, u64),
         client: &ClientName,
-        content: &Content<'_>,
+        content: &BatchContent<'_>,
     ) {
         let start = out.len();
         out.put_u32_le(0);
@@ -308,12 +309,12 @@ impl<'a> Batch<'a> {
             rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS | IMPORTED))?;
         let plain_bytes = rest.try_get_u32_le().ok()? as usize;
         let records_before = if tag == SURVIVORS { Some(get_number(&mut rest)?) } else { None };
-        let (head, is_imported) = (Head::of(rest)?, tag == IMPORTED);
+        let (head, is_imported) = (BatchHead::of(rest)?, tag == IMPORTED);
         Some(Embedded { head, bytes: rest, plain_bytes, records_before, is_imported })
     }
 
     /// Returns the head of its record batch, if that was imported.
-    pub(crate) fn imported(&self) -> Option<Head> {
+    pub(crate) fn imported(&self) -> Option<BatchHead> {
         self.embedded().filter(|it| it.is_imported).map(|it| it.head)
     }
 
@@ -338,19 +339,21 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the records in what [`Self::unpack`] has returned.
-    pub(crate) fn records<'b>(&self, unpacked: &'b [u8]) -> Records<'b> {
+    pub(crate) fn records<'b>(&self, unpacked: &'b [u8]) -> BatchRecords<'b> {
         let (count, encoding) = match self.embedded() {
-            Some(Embedded { head, .. }) => (head.count.cast_unsigned(), Encoding::Kafka(head)),
+            Some(Embedded { head, .. }) => {
+                (head.count.cast_unsigned(), RecordEncoding::Kafka(head))
+            }
             None => {
                 let count = if self.marker().is_some() { 0 } else { self.span.count };
-                (count, Encoding::List { time_of_day_ms: self.time_of_day_ms })
+                (count, RecordEncoding::List { time_of_day_ms: self.time_of_day_ms })
             }
         };
-        Records { rest: unpacked, count, seqs: self.span.seqs(), encoding }
+        BatchRecords { rest: unpacked, count, seqs: self.span.seqs(), encoding }
     }
 
     /// Returns the records of a list. All batches of `default` are lists.
-    pub(crate) fn listed(&self) -> Records<'a> {
+    pub(crate) fn listed(&self) -> BatchRecords<'a> {
         self.records(self.record_bytes().filter(|_| self.embedded().is_none()).unwrap_or_default())
     }
 

@@ -5,7 +5,7 @@
 //!  Append     receipt │ changes: "create orders as id 4", "trim id 2 before 90" │ batches of new records
 //!  Relocate   "all live batches up to entry 800 have copies"                   │ copies of batches
 //! ```
-//! A [`Body`] only borrows the parts of an entry, and decodes each when it is asked for.
+//! A [`EntryBody`] only borrows the parts of an entry, and decodes each when it is asked for.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use bytes::{Buf as _, BufMut as _};
 use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
 
 use super::{
-    Batch, KIND_CATALOG, Receipt, get_client, get_long_text, get_name, get_number, get_position,
-    get_retention, get_settings, get_text, put_long_text, put_position, put_retention,
-    put_settings, put_text,
+    EncodedBatch, KIND_CATALOG, Receipt, get_client, get_long_text, get_name, get_number,
+    get_position, get_retention, get_settings, get_text, put_long_text, put_position,
+    put_retention, put_settings, put_text,
 };
 use crate::catalog::{
     Consumer, Cut, ImportChange, Offset, PassStep, ProducerChange, ProducerKey, QueueChange,
@@ -223,7 +223,7 @@ impl Change {
 
 /// The parts of an entry of the kind Append or Relocate.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Body<'a> {
+pub(crate) struct EntryBody<'a> {
     /// The encoded [`Receipt`] of an Append.
     pub(super) receipt: &'a [u8],
     changes: &'a [u8],
@@ -232,7 +232,7 @@ pub(crate) struct Body<'a> {
     batches: &'a [u8],
 }
 
-impl<'a> Body<'a> {
+impl<'a> EntryBody<'a> {
     /// Splits the body of an entry. Returns `None` for another kind.
     pub(crate) fn of(entry: &'a Entry) -> Option<Self> {
         Self::split(entry.header.kind, entry.body())
@@ -275,17 +275,17 @@ impl<'a> Body<'a> {
         std::iter::from_fn(move || Change::decode(&mut self.changes))
     }
 
-    pub(crate) fn batches(mut self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
-        std::iter::from_fn(move || Batch::decode(&mut self.batches))
+    pub(crate) fn batches(mut self) -> impl Iterator<Item = EncodedBatch<'a>> + use<'a> {
+        std::iter::from_fn(move || EncodedBatch::decode(&mut self.batches))
     }
 
     /// Returns the batches that are no copies.
-    pub(crate) fn new_batches(self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
+    pub(crate) fn new_batches(self) -> impl Iterator<Item = EncodedBatch<'a>> + use<'a> {
         self.batches().take_while(move |_| self.cleaned.is_none())
     }
 
     /// Returns the new batches of `default`, whose records the entry's header counts.
-    pub(crate) fn new_of_default(self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
+    pub(crate) fn new_of_default(self) -> impl Iterator<Item = EncodedBatch<'a>> + use<'a> {
         self.new_batches().filter(|batch| batch.span.stream == DEFAULT_ID)
     }
 
@@ -298,7 +298,7 @@ impl<'a> Body<'a> {
             }
         }
         while !batches.is_empty() {
-            if !Batch::decode(&mut batches).is_some_and(|batch| batch.is_valid()) {
+            if !EncodedBatch::decode(&mut batches).is_some_and(|batch| batch.is_valid()) {
                 return false;
             }
         }
@@ -307,7 +307,7 @@ impl<'a> Body<'a> {
 
     pub(super) fn is_valid(self, entry: &Entry) -> bool {
         let continues =
-            |next, Batch { span, .. }| (span.first_seq == next).then(|| span.next_seq());
+            |next, EncodedBatch { span, .. }| (span.first_seq == next).then(|| span.next_seq());
         self.decodes()
             && self.new_of_default().try_fold(entry.header.first_seq, continues)
                 == Some(entry.header.next_seq())
@@ -326,7 +326,8 @@ impl<'a> Body<'a> {
 /// Returns the body of a valid Append without its trims and compactions, for a restore that undoes them. The jobs
 /// that they have deleted return, too.
 pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
-    let body = Body::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
+    let body =
+        EntryBody::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
     let mut changes = Vec::new();
     // Only changes of the new base follow a switch, and the restored log has no such base.
     let kept = (body.changes())
@@ -334,9 +335,10 @@ pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
         .filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)))
         .filter(|(_, change)| !matches!(change, Change::Queue(_, change) if change.is_loss()));
     kept.for_each(|(id, change)| change.encode(id, &mut changes));
-    let mut out = Body::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
+    let mut out =
+        EntryBody::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
     let has_survivors =
-        |it: &Batch<'_>| it.embedded().is_some_and(|it| it.records_before.is_some());
+        |it: &EncodedBatch<'_>| it.embedded().is_some_and(|it| it.records_before.is_some());
     body.batches().filter(|it| !has_survivors(it)).for_each(|it| out.put_slice(it.bytes));
     Some(out)
 }
@@ -362,5 +364,5 @@ pub fn without_limits(catalog: &Catalog) -> (Vec<u8>, usize) {
         }
         count += usize::from(is_limited || catalog.policy_of(stream).is_some());
     }
-    (Body::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0), count)
+    (EntryBody::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0), count)
 }

@@ -27,8 +27,10 @@ mod transaction;
 
 use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
 
-pub(crate) use self::batch::{BATCH_BYTES_MIN, Batch, Content, OVERHEAD_BYTES, Span, Survivors};
-pub(crate) use self::body::{Beginning, Body, Change};
+pub(crate) use self::batch::{
+    BATCH_BYTES_MIN, BatchContent, EncodedBatch, OVERHEAD_BYTES, Span, Survivors,
+};
+pub(crate) use self::body::{Beginning, Change, EntryBody};
 pub use self::body::{begins_at, without_limits, without_trims};
 pub(crate) use self::fields::{
     get_client, get_list, get_long_text, get_name, get_number, get_position, get_range,
@@ -38,7 +40,7 @@ pub(crate) use self::fields::{
 };
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};
-pub(crate) use self::records::{OwnedRecords, RecordRef, Records};
+pub(crate) use self::records::{BatchRecords, OwnedRecords, RecordRef};
 pub(crate) use self::transaction::{Marker, TransactionPart};
 
 /// The kind of the entry that begins the catalog.
@@ -107,14 +109,19 @@ pub const fn check_kind(entry: &Entry) -> Result<(), Unsupported> {
 pub fn is_valid(entry: &Entry) -> bool {
     match entry.header.kind {
         KIND_CATALOG => Beginning::of(entry).is_some(),
-        KIND_APPEND | KIND_RELOCATE => Body::of(entry).is_some_and(|body| body.is_valid(entry)),
+        KIND_APPEND | KIND_RELOCATE => {
+            EntryBody::of(entry).is_some_and(|body| body.is_valid(entry))
+        }
         _ => plain::Plain::of(entry).is_ok(),
     }
 }
 
 /// Returns whether all records of a valid entry can be decoded. It decompresses them, so it is for tools.
 pub fn is_readable(entry: &Entry) -> bool {
-    Body::of(entry).into_iter().flat_map(Body::batches).all(|it| it.is_readable(&entry.frame))
+    EntryBody::of(entry)
+        .into_iter()
+        .flat_map(EntryBody::batches)
+        .all(|it| it.is_readable(&entry.frame))
 }
 
 /// Returns whether an entry has new records of a client. Those of a group or a compaction come without an
@@ -129,15 +136,15 @@ pub fn has_new_records(entry: &Entry) -> bool {
 /// # Errors
 /// Returns [`RecordsError`] if the body does not match the header.
 pub fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, RecordsError> {
-    let body = Body::of(entry);
+    let body = EntryBody::of(entry);
     let plain = body.is_none().then(|| plain::Plain::of(entry)).transpose()?;
-    let records = body.into_iter().flat_map(Body::new_of_default).flat_map(|it| it.listed());
+    let records = body.into_iter().flat_map(EntryBody::new_of_default).flat_map(|it| it.listed());
     let values = records.map(|record| record.value.unwrap_or_default());
     Ok(plain.into_iter().flat_map(|plain| plain.values(0)).chain(values))
 }
 
 /// Returns the leader's time of day in an entry with new records, in milliseconds since 1970.
 pub fn time_of_day_ms(entry: &Entry) -> Option<u64> {
-    let receipt = Body::of(entry).map_or(entry.body(), |body| body.receipt);
+    let receipt = EntryBody::of(entry).map_or(entry.body(), |body| body.receipt);
     receipt.first_chunk().filter(|_| has_new_records(entry)).copied().map(u64::from_le_bytes)
 }

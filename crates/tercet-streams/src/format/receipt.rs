@@ -10,7 +10,7 @@ use crc32c::crc32c_append;
 use tercet_wal::{Entry, KIND_RECORDS};
 
 use super::list::{length, put_record};
-use super::{Body, get_number, get_text, millis, plain, put_text};
+use super::{EntryBody, get_number, get_text, millis, plain, put_text};
 use crate::{Action, ClientName, Operation, Retention, TrimTo};
 
 /// The first byte of the label of an entry that opens a session.
@@ -69,10 +69,10 @@ impl<'a> Receipt<'a> {
                 ..Self::new(plain.time_of_day_ms, plain.client, plain.label)
             });
         }
-        Self::in_body(Body::of(entry)?)
+        Self::in_body(EntryBody::of(entry)?)
     }
 
-    pub(super) fn in_body(body: Body<'a>) -> Option<Self> {
+    pub(super) fn in_body(body: EntryBody<'a>) -> Option<Self> {
         let mut rest = body.receipt;
         let time_of_day_ms = rest.try_get_u64_le().ok()?;
         let (client, label) = (ClientName::decode(&mut rest)?, get_label(&mut rest)?);

@@ -84,34 +84,34 @@ impl<'a> Iterator for HeaderBytes<'a> {
 
 /// How the records of a batch are encoded, and what they need from it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Encoding {
+pub(super) enum RecordEncoding {
     List { time_of_day_ms: u64 },
-    Kafka(kafka::Head),
+    Kafka(kafka::BatchHead),
 }
 
 /// The records of a batch, in order. It ends early at one that is malformed.
 #[derive(Clone, Debug)]
-pub(crate) struct Records<'a> {
+pub(crate) struct BatchRecords<'a> {
     /// The records that are left, without compression, and their number.
     pub(super) rest: &'a [u8],
     pub(super) count: u32,
     /// The numbers that these may have.
     pub(crate) seqs: Range<u64>,
-    pub(super) encoding: Encoding,
+    pub(super) encoding: RecordEncoding,
 }
 
-/// [`Records`] that own their bytes.
+/// [`BatchRecords`] that own their bytes.
 #[derive(Debug)]
 pub(crate) struct OwnedRecords {
     pub(crate) bytes: Bytes,
     count: u32,
     seqs: Range<u64>,
-    encoding: Encoding,
+    encoding: RecordEncoding,
 }
 
 impl OwnedRecords {
-    pub(crate) fn records(&self) -> Records<'_> {
-        Records {
+    pub(crate) fn records(&self) -> BatchRecords<'_> {
+        BatchRecords {
             rest: &self.bytes,
             count: self.count,
             seqs: self.seqs.clone(),
@@ -120,7 +120,7 @@ impl OwnedRecords {
     }
 }
 
-impl Records<'_> {
+impl BatchRecords<'_> {
     /// Returns the records that are left, as a slice of `owner`.
     pub(crate) fn into_owned(self, owner: &Bytes) -> OwnedRecords {
         let Self { rest, count, seqs, encoding } = self;
@@ -145,18 +145,18 @@ impl Records<'_> {
     }
 }
 
-impl<'a> Iterator for Records<'a> {
+impl<'a> Iterator for BatchRecords<'a> {
     type Item = RecordRef<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let left = self.count.checked_sub(1)?;
         let record = match &self.encoding {
-            Encoding::List { time_of_day_ms } => {
+            RecordEncoding::List { time_of_day_ms } => {
                 list::get_record(&mut self.rest, self.seqs.start, *time_of_day_ms)?
             }
-            Encoding::Kafka(head) => {
-                let record = kafka::Record::decode(&mut self.rest)?;
+            RecordEncoding::Kafka(head) => {
+                let record = kafka::BorrowedRecord::decode(&mut self.rest)?;
                 let offset = head.first_offset.wrapping_add(record.offset_delta.into());
                 RecordRef {
                     seq: Some(offset.cast_unsigned().wrapping_add(1))

@@ -32,12 +32,12 @@ const SLICE_ROWS: u64 = 1024 * BLOCK_ROWS;
 
 /// A batch, and the entry that holds it or a copy of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Row {
+pub(crate) struct IndexRow {
     pub(crate) span: Span,
     pub(crate) place: EntryPlace,
 }
 
-impl Row {
+impl IndexRow {
     /// Returns the key by which rows are sorted. A later copy comes before an earlier one.
     pub(crate) const fn key(&self) -> (u64, u64, u64) {
         (self.span.stream, self.span.first_seq, u64::MAX - self.place.index)
@@ -127,7 +127,7 @@ pub(crate) struct IndexFile<F> {
     pub(super) file: F,
     is_corrupt: AtomicBool,
     /// The last rows of the blocks with which searches begin. They save reading these blocks again.
-    fences: Mutex<BTreeMap<u64, Row>>,
+    fences: Mutex<BTreeMap<u64, IndexRow>>,
 }
 
 impl<F: DiskFile> IndexFile<F> {
@@ -155,13 +155,13 @@ impl<F: DiskFile> IndexFile<F> {
     }
 
     /// Reads and verifies the rows of a block.
-    pub(crate) fn block(&self, block: u64) -> Result<Vec<Row>, Corrupt> {
+    pub(crate) fn block(&self, block: u64) -> Result<Vec<IndexRow>, Corrupt> {
         let start = HEADER_BYTES + block * BLOCK_BYTES;
         let bytes = read(&self.file, start..self.label.bytes().min(start + BLOCK_BYTES));
         match bytes.as_ref().and_then(|bytes| bytes.split_last_chunk()) {
             Some((rows, crc)) if *crc == self.label.checksum(block, rows) => {
                 let (rows, _) = rows.as_chunks::<ROW_BYTES>();
-                Ok(rows.iter().map(|row| Row::decode(row)).collect())
+                Ok(rows.iter().map(|row| IndexRow::decode(row)).collect())
             }
             Some(_) | None => {
                 self.is_corrupt.store(true, Ordering::Relaxed);
@@ -173,8 +173,8 @@ impl<F: DiskFile> IndexFile<F> {
     /// Returns the rows from the first one for which `is_before` is false.
     pub(crate) fn seek(
         self: &Arc<Self>,
-        is_before: impl Fn(&Row) -> bool,
-    ) -> Result<Cursor<F>, Corrupt> {
+        is_before: impl Fn(&IndexRow) -> bool,
+    ) -> Result<RowCursor<F>, Corrupt> {
         let fences = || self.fences.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut low, mut high, mut steps) = (0, self.block_count(), 0);
         while low < high {
@@ -187,7 +187,7 @@ impl<F: DiskFile> IndexFile<F> {
             (low, high) = if is_before(&last) { (middle + 1, high) } else { (low, middle) };
             steps += 1;
         }
-        let mut cursor = Cursor { next_block: low, ..Cursor::new(Arc::clone(self)) };
+        let mut cursor = RowCursor { next_block: low, ..RowCursor::new(Arc::clone(self)) };
         cursor.peek()?;
         cursor.at = cursor.rows.partition_point(is_before);
         Ok(cursor)
@@ -207,19 +207,19 @@ pub(crate) fn read<F: DiskFile>(file: &F, range: Range<u64>) -> Option<Vec<u8>> 
 
 /// A position in a file.
 #[derive(Debug)]
-pub(crate) struct Cursor<F> {
+pub(crate) struct RowCursor<F> {
     file: Arc<IndexFile<F>>,
-    rows: Vec<Row>,
+    rows: Vec<IndexRow>,
     at: usize,
     next_block: u64,
 }
 
-impl<F: DiskFile> Cursor<F> {
+impl<F: DiskFile> RowCursor<F> {
     const fn new(file: Arc<IndexFile<F>>) -> Self {
         Self { file, rows: Vec::new(), at: 0, next_block: 0 }
     }
 
-    pub(crate) fn peek(&mut self) -> Result<Option<Row>, Corrupt> {
+    pub(crate) fn peek(&mut self) -> Result<Option<IndexRow>, Corrupt> {
         if self.at == self.rows.len() && self.next_block < self.file.block_count() {
             (self.rows, self.at) = (self.file.block(self.next_block)?, 0);
             self.next_block += 1;
@@ -235,7 +235,7 @@ impl<F: DiskFile> Cursor<F> {
 
 /// A file that is being written. It gets its name when it is complete and durable.
 #[derive(Debug)]
-pub(crate) struct Writer<F> {
+pub(crate) struct IndexWriter<F> {
     label: Label,
     file: F,
     /// The bytes that are not written yet. They end with the rows of the current block.
@@ -244,15 +244,15 @@ pub(crate) struct Writer<F> {
     last: Option<Span>,
 }
 
-impl<F: DiskFile> Writer<F> {
+impl<F: DiskFile> IndexWriter<F> {
     pub(crate) fn create<D: Disk<File = F>>(disk: &mut D, label: Label) -> io::Result<Self> {
         let file = create(disk, &label.new_name())?;
         let label = Label { row_count: 0, ..label };
         Ok(Self { label, file, buffer: Vec::new(), written: HEADER_BYTES, last: None })
     }
 
-    /// Adds the next row by [`Row::key`], unless it is an earlier copy of the last one.
-    pub(crate) fn push(&mut self, row: &Row) -> io::Result<()> {
+    /// Adds the next row by [`IndexRow::key`], unless it is an earlier copy of the last one.
+    pub(crate) fn push(&mut self, row: &IndexRow) -> io::Result<()> {
         if self.last.replace(row.span) == Some(row.span) {
             return Ok(());
         }
@@ -315,15 +315,15 @@ pub(crate) fn discard<D: Disk>(disk: &mut D, label: &Label) {
 #[derive(Debug)]
 pub(crate) struct Merge<F> {
     pub(crate) label: Label,
-    inputs: Vec<Cursor<F>>,
-    writer: Option<Writer<F>>,
+    inputs: Vec<RowCursor<F>>,
+    writer: Option<IndexWriter<F>>,
 }
 
 impl<F: DiskFile> Merge<F> {
     pub(crate) fn new(files: &[Arc<IndexFile<F>>]) -> Self {
         let (first, last) = (&files[0].label, &files[files.len() - 1].label);
         let entries = first.entries.start..last.entries.end;
-        let inputs = files.iter().cloned().map(Cursor::new).collect();
+        let inputs = files.iter().cloned().map(RowCursor::new).collect();
         Self {
             label: Label { entries, level: last.level + 1, ..last.clone() },
             inputs,
@@ -339,10 +339,10 @@ impl<F: DiskFile> Merge<F> {
     ) -> io::Result<Option<IndexFile<F>>> {
         let mut writer = match self.writer.take() {
             Some(writer) => writer,
-            None => Writer::create(disk, self.label.clone())?,
+            None => IndexWriter::create(disk, self.label.clone())?,
         };
         for _ in 0..SLICE_ROWS {
-            let mut least: Option<(Row, &mut Cursor<F>)> = None;
+            let mut least: Option<(IndexRow, &mut RowCursor<F>)> = None;
             for input in &mut self.inputs {
                 let row =
                     input.peek().map_err(|Corrupt| io::Error::other("a file of it is corrupt"))?;

@@ -1,4 +1,4 @@
-//! A search in the index for the first batch that reaches some [`Bounds`]. A read asks for "the batch with
+//! A search in the index for the first batch that reaches some [`LookupBounds`]. A read asks for "the batch with
 //! record 17", and retention for "the first batch that is younger than a week".
 //!
 //! The numbers, times and sizes of a stream's batches only rise, so one binary search serves all bounds. A
@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use tercet_wal::DiskFile;
 
-use super::{Corrupt, Index, IndexFile, Row};
+use super::{Corrupt, IndexFile, IndexRow, StreamIndex};
 use crate::format::Span;
 
 /// A search for the first batch of a stream that reaches all of these bounds.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct LookupBounds {
     pub(crate) stream: u64,
     /// The batch has this record or later ones.
     pub(crate) seq: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Bounds {
     pub(crate) bytes_before: u64,
 }
 
-impl Bounds {
+impl LookupBounds {
     pub(crate) const fn are_reached(&self, span: &Span) -> bool {
         span.stream == self.stream
             && span.next_seq() > self.seq
@@ -29,7 +29,7 @@ impl Bounds {
             && span.bytes_before >= self.bytes_before
     }
 
-    const fn is_before(&self, row: &Row) -> bool {
+    const fn is_before(&self, row: &IndexRow) -> bool {
         row.span.stream <= self.stream && !self.are_reached(&row.span)
     }
 }
@@ -37,13 +37,13 @@ impl Bounds {
 /// A search in progress. The driver has searched the memory, and any thread can search the files.
 #[derive(Debug)]
 pub(crate) struct Lookup<F> {
-    bounds: Bounds,
+    bounds: LookupBounds,
     /// The number of records from `bounds.seq` on for which rows are wanted.
     record_count: u64,
     rows_max: usize,
     first_index: u64,
     /// The best row so far, and those that continue it.
-    rows: Vec<Row>,
+    rows: Vec<IndexRow>,
     files: Vec<Arc<IndexFile<F>>>,
 }
 
@@ -58,7 +58,7 @@ impl<F: DiskFile> Lookup<F> {
     }
 
     /// Considers a row as the first one. Returns `false` if its entry is trimmed: a live batch then has a copy.
-    fn offer(&mut self, row: Row) -> bool {
+    fn offer(&mut self, row: IndexRow) -> bool {
         let is_kept = row.place.index >= self.first_index;
         if is_kept && self.rows.first().is_none_or(|best| row.key() <= best.key()) {
             self.rows = vec![row];
@@ -67,7 +67,7 @@ impl<F: DiskFile> Lookup<F> {
     }
 
     /// Adds a row if it is the next one. Returns whether the row after it may be of use.
-    fn extend(&mut self, row: Row) -> bool {
+    fn extend(&mut self, row: IndexRow) -> bool {
         let Some(next_seq) = self.rows.last().map(|last| last.span.next_seq()) else {
             return false;
         };
@@ -82,7 +82,7 @@ impl<F: DiskFile> Lookup<F> {
     }
 
     /// Searches the files, the newest first, and follows the stream through those that it has searched.
-    pub(crate) fn run(mut self) -> Result<Vec<Row>, Corrupt> {
+    pub(crate) fn run(mut self) -> Result<Vec<IndexRow>, Corrupt> {
         let mut cursors = Vec::new();
         while let Some(file) = self.files.pop().filter(|_| !self.has_first()) {
             let mut cursor = file.seek(|row| self.bounds.is_before(row))?;
@@ -104,16 +104,16 @@ impl<F: DiskFile> Lookup<F> {
     }
 }
 
-impl<F: DiskFile> Index<F> {
+impl<F: DiskFile> StreamIndex<F> {
     /// Begins a search for a batch. Unless the index is complete, it may find a later one, or none.
-    pub(crate) fn lookup(&self, bounds: Bounds) -> Lookup<F> {
+    pub(crate) fn lookup(&self, bounds: LookupBounds) -> Lookup<F> {
         self.lookup_many(bounds, 1, 1)
     }
 
     /// Does the same, and adds following batches, up to so many records and rows.
     pub(crate) fn lookup_many(
         &self,
-        bounds: Bounds,
+        bounds: LookupBounds,
         record_count: u64,
         rows_max: usize,
     ) -> Lookup<F> {

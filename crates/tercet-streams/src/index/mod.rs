@@ -25,11 +25,11 @@ use std::sync::Arc;
 
 use tercet_wal::{Disk, DiskFile, Entry, EntryPlace};
 
-pub(crate) use self::file::{Corrupt, IndexFile, Row};
-use self::file::{FOLDER, Label, Merge, Writer};
-pub(crate) use self::lookup::{Bounds, Lookup};
+pub(crate) use self::file::{Corrupt, IndexFile, IndexRow};
+use self::file::{FOLDER, IndexWriter, Label, Merge};
+pub(crate) use self::lookup::{Lookup, LookupBounds};
 use crate::catalog::Catalog;
-use crate::format::Body;
+use crate::format::EntryBody;
 
 /// The number of files that a merge takes.
 const MERGED: usize = 8;
@@ -38,17 +38,17 @@ const ROWS_MAX: usize = 1 << 17;
 
 /// The rows of a range of entries, in memory.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct IndexTable {
     entries: Range<u64>,
     /// The term of the last entry.
     term: u64,
     /// The rows of each stream, in runs without gaps. Copies begin runs of their own.
-    runs: BTreeMap<u64, Vec<Vec<Row>>>,
+    runs: BTreeMap<u64, Vec<Vec<IndexRow>>>,
     row_count: usize,
     entry_bytes: u64,
 }
 
-impl Table {
+impl IndexTable {
     const fn new(first: u64) -> Self {
         Self { entries: first..first, term: 0, runs: BTreeMap::new(), row_count: 0, entry_bytes: 0 }
     }
@@ -57,18 +57,18 @@ impl Table {
         assert_eq!(place.index, self.entries.end, "the index sees each entry once");
         (self.entries.end, self.term) = (place.index + 1, entry.header.term);
         self.entry_bytes += entry.frame.len() as u64;
-        for batch in Body::of(entry).into_iter().flat_map(Body::batches) {
-            self.push(Row { span: batch.span, place });
+        for batch in EntryBody::of(entry).into_iter().flat_map(EntryBody::batches) {
+            self.push(IndexRow { span: batch.span, place });
             if let Some(marker) = batch.marker() {
-                self.push(Row { span: marker.row_for(batch.span), place });
+                self.push(IndexRow { span: marker.row_for(batch.span), place });
             }
         }
     }
 
-    fn push(&mut self, row: Row) {
+    fn push(&mut self, row: IndexRow) {
         let runs = self.runs.entry(row.span.stream).or_default();
         let continues =
-            |run: &&mut Vec<Row>| run[run.len() - 1].span.next_seq() == row.span.first_seq;
+            |run: &&mut Vec<IndexRow>| run[run.len() - 1].span.next_seq() == row.span.first_seq;
         match runs.iter_mut().rev().take(4).find(continues) {
             Some(run) => run.push(row),
             None => runs.push(vec![row]),
@@ -81,9 +81,9 @@ impl Table {
     }
 
     fn write<D: Disk>(&self, disk: &mut D, label: Label) -> io::Result<IndexFile<D::File>> {
-        let mut writer = Writer::create(disk, label)?;
+        let mut writer = IndexWriter::create(disk, label)?;
         for runs in self.runs.values() {
-            let mut rows: Vec<&Row> = runs.iter().flatten().collect();
+            let mut rows: Vec<&IndexRow> = runs.iter().flatten().collect();
             rows.sort_by_key(|row| row.key());
             rows.into_iter().try_for_each(|row| writer.push(row))?;
         }
@@ -92,16 +92,16 @@ impl Table {
 }
 
 #[derive(Debug)]
-pub(crate) struct Index<F> {
+pub(crate) struct StreamIndex<F> {
     incarnation: u128,
     /// The files, by their first entry.
     files: Vec<Arc<IndexFile<F>>>,
     /// The tables that wait for their files, the oldest first.
-    frozen: VecDeque<Arc<Table>>,
+    frozen: VecDeque<Arc<IndexTable>>,
     /// The rows of the entries up to the catalog index.
-    recent: Table,
+    recent: IndexTable,
     /// The rows of the first gap, as far as it is filled.
-    filling: Option<Table>,
+    filling: Option<IndexTable>,
     /// The first entry that needs rows.
     first_index: u64,
     /// The first gap, as of the last [`Self::refresh`].
@@ -115,14 +115,14 @@ pub(crate) struct Index<F> {
     obsolete: Vec<Arc<IndexFile<F>>>,
 }
 
-impl<F: DiskFile> Index<F> {
+impl<F: DiskFile> StreamIndex<F> {
     /// Returns an index without rows for a catalog at this index.
     pub(crate) const fn new(incarnation: u128, catalog_index: u64) -> Self {
         Self {
             incarnation,
             files: Vec::new(),
             frozen: VecDeque::new(),
-            recent: Table::new(catalog_index + 1),
+            recent: IndexTable::new(catalog_index + 1),
             filling: None,
             first_index: 0,
             gap: None,
@@ -208,7 +208,7 @@ impl<F: DiskFile> Index<F> {
         corrupt
     }
 
-    fn tables(&self) -> impl DoubleEndedIterator<Item = &Table> {
+    fn tables(&self) -> impl DoubleEndedIterator<Item = &IndexTable> {
         self.frozen.iter().map(Arc::as_ref).chain(&self.filling).chain([&self.recent])
     }
 
@@ -238,7 +238,7 @@ impl<F: DiskFile> Index<F> {
     }
 
     /// Returns all rows: those in memory, and the files with the others.
-    pub(crate) fn rows(&self) -> (impl Iterator<Item = &Row>, Vec<Arc<IndexFile<F>>>) {
+    pub(crate) fn rows(&self) -> (impl Iterator<Item = &IndexRow>, Vec<Arc<IndexFile<F>>>) {
         (
             self.tables().flat_map(|table| table.runs.values().flatten().flatten()),
             self.files.clone(),
@@ -288,11 +288,11 @@ impl<F: DiskFile> Index<F> {
 
     /// Freezes the recent rows, and goes on after this entry.
     pub(crate) fn skip_to(&mut self, catalog_index: u64) {
-        let table = std::mem::replace(&mut self.recent, Table::new(catalog_index + 1));
+        let table = std::mem::replace(&mut self.recent, IndexTable::new(catalog_index + 1));
         self.freeze(table);
     }
 
-    fn freeze(&mut self, table: Table) {
+    fn freeze(&mut self, table: IndexTable) {
         if !table.entries.is_empty() {
             self.frozen.push_back(Arc::new(table));
         }
@@ -304,7 +304,7 @@ impl<F: DiskFile> Index<F> {
         if let Some(other) = self.filling.take_if(|table| table.entries.end != gap.start) {
             self.freeze(other);
         }
-        let mut table = self.filling.take().unwrap_or_else(|| Table::new(gap.start));
+        let mut table = self.filling.take().unwrap_or_else(|| IndexTable::new(gap.start));
         table.add(entry, place);
         self.gap = Some(gap.start + 1..gap.end);
         if table.entries.end == gap.end || table.is_full(entry_bytes_max) {
@@ -321,15 +321,15 @@ impl<F: DiskFile> Index<F> {
             let (entries, term) = (table.entries.clone(), table.term);
             let label =
                 Label { incarnation: self.incarnation, entries, term, level: 0, row_count: 0 };
-            Work::Table(Arc::clone(table), label)
+            IndexWork::Table(Arc::clone(table), label)
         } else if let Some(checkpoint) = self.checkpoint.take() {
-            Work::Checkpoint(self.incarnation, checkpoint)
+            IndexWork::Checkpoint(self.incarnation, checkpoint)
         } else if let Some(merge) = self.merge.take().or_else(|| self.plan_merge(spare_bytes)) {
-            Work::Merge(Box::new(merge), self.first_index)
+            IndexWork::Merge(Box::new(merge), self.first_index)
         } else if self.obsolete.is_empty() {
             return None;
         } else {
-            Work::Nothing
+            IndexWork::Nothing
         };
         Some(IndexJob { obsolete: std::mem::take(&mut self.obsolete), work, result: Ok(None) })
     }
@@ -350,13 +350,13 @@ impl<F: DiskFile> Index<F> {
     pub(crate) fn end_job(&mut self, job: IndexJob<F>) -> io::Result<()> {
         match (job.result?, job.work) {
             (Some(file), work) => {
-                if let Work::Table(written, _) = work {
+                if let IndexWork::Table(written, _) = work {
                     self.frozen.retain(|table| !Arc::ptr_eq(table, &written));
                 }
                 self.insert(file);
             }
-            (None, Work::Merge(merge, _)) => self.merge = Some(*merge),
-            (None, Work::Table(..) | Work::Checkpoint(..) | Work::Nothing) => {}
+            (None, IndexWork::Merge(merge, _)) => self.merge = Some(*merge),
+            (None, IndexWork::Table(..) | IndexWork::Checkpoint(..) | IndexWork::Nothing) => {}
         }
         Ok(())
     }
@@ -366,13 +366,13 @@ impl<F: DiskFile> Index<F> {
 #[derive(Debug)]
 pub(crate) struct IndexJob<F> {
     obsolete: Vec<Arc<IndexFile<F>>>,
-    work: Work<F>,
+    work: IndexWork<F>,
     result: io::Result<Option<IndexFile<F>>>,
 }
 
 #[derive(Debug)]
-enum Work<F> {
-    Table(Arc<Table>, Label),
+enum IndexWork<F> {
+    Table(Arc<IndexTable>, Label),
     /// The incarnation, and the catalog.
     Checkpoint(u128, Box<Catalog>),
     /// A slice of a merge, with the first index of the log.
@@ -387,17 +387,17 @@ impl<F: DiskFile> IndexJob<F> {
             let _ = disk.discard(&file.label.name(), &file.file);
         }
         self.result = match &mut self.work {
-            Work::Table(table, label) => table
+            IndexWork::Table(table, label) => table
                 .write(disk, label.clone())
                 .map(Some)
                 .inspect_err(|_| file::discard(disk, label)),
-            Work::Merge(merge, first_index) => {
+            IndexWork::Merge(merge, first_index) => {
                 merge.run(disk, *first_index).inspect_err(|_| file::discard(disk, &merge.label))
             }
-            Work::Checkpoint(incarnation, catalog) => {
+            IndexWork::Checkpoint(incarnation, catalog) => {
                 checkpoint::store(disk, &checkpoint::encode(*incarnation, catalog)).map(|()| None)
             }
-            Work::Nothing => Ok(None),
+            IndexWork::Nothing => Ok(None),
         };
     }
 }

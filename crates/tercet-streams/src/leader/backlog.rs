@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::account::Sizes;
-use super::{NodeView, Refusal, Write};
-use crate::catalog::{Catalog, Waiters};
+use super::{NoEntry, NodeView, StreamWrite};
+use crate::catalog::{Catalog, WaitingQueues};
 use crate::{
     Action, ConsumerName, DEFAULT_ID, Operation, QueueAction, Retention, StreamRefusal, Verdict,
 };
@@ -37,7 +37,7 @@ pub struct Backlog {
 }
 
 #[derive(Debug)]
-struct Topic {
+struct BackloggedTopic {
     stream_id: u64,
     queue: ConsumerName,
     /// Its size at the end of the log; while it is within its limits, only that of its unfinished jobs.
@@ -49,7 +49,7 @@ struct Topic {
 /// The topics with a backlog, by the id of each one's partition 0.
 #[derive(Default, Debug)]
 pub(crate) struct Backlogs {
-    topics: BTreeMap<u64, Topic>,
+    topics: BTreeMap<u64, BackloggedTopic>,
     /// The bytes that records can still take, at the end of the log.
     room: u64,
     /// The growth that is allowed to results, however small the room is.
@@ -81,7 +81,7 @@ impl Backlogs {
                 let partitions =
                     tip.partitions(&stream.name).into_iter().filter_map(|id| tip.get(id));
                 let bytes = partitions.map(|partition| tip.bytes_of(partition)).sum();
-                Topic { stream_id, queue: queue.clone(), bytes, held_at: None }
+                BackloggedTopic { stream_id, queue: queue.clone(), bytes, held_at: None }
             });
         }
         // Half of the room is early enough for `note_proposed` to catch a burst.
@@ -100,7 +100,7 @@ impl Backlogs {
     }
 
     /// Checks that no topic of a request holds it back.
-    pub(crate) fn check(&self, tip: &Catalog, write: &Write<'_>) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, tip: &Catalog, write: &StreamWrite<'_>) -> Result<(), NoEntry> {
         if self.topics.is_empty() {
             return Ok(());
         }
@@ -115,14 +115,14 @@ impl Backlogs {
             let growth = topic.bytes.saturating_sub(held_at);
             if !finishes_jobs || growth >= self.room.max(self.allowance_min) {
                 let why = StreamRefusal::Backlog(topic.queue.clone());
-                return Err(Refusal::of(&append.stream)(why));
+                return Err(NoEntry::of(&append.stream)(why));
             }
         }
         Ok(())
     }
 
     /// Counts the entry of a request, because a burst is faster than the next measurement.
-    pub(crate) fn note_proposed(&mut self, tip: &Catalog, write: &Write<'_>, bytes: u64) {
+    pub(crate) fn note_proposed(&mut self, tip: &Catalog, write: &StreamWrite<'_>, bytes: u64) {
         if self.topics.is_empty() {
             return;
         }
@@ -153,8 +153,12 @@ impl Backlogs {
 
 /// Returns the topics that have a limit, and at least `bytes_min` in unfinished jobs, by the id of each one's
 /// partition 0.
-fn unfinished_within_limits(tip: &Catalog, node: &NodeView, bytes_min: u64) -> Vec<(u64, Topic)> {
-    let waiters = Waiters::of(tip);
+fn unfinished_within_limits(
+    tip: &Catalog,
+    node: &NodeView,
+    bytes_min: u64,
+) -> Vec<(u64, BackloggedTopic)> {
+    let waiters = WaitingQueues::of(tip);
     let mut found = Vec::new();
     for (topic_id, first) in waiters.topics().filter_map(|name| tip.find(name)) {
         let limits = if topic_id == DEFAULT_ID { node.retention } else { first.extent.retention };
@@ -166,24 +170,31 @@ fn unfinished_within_limits(tip: &Catalog, node: &NodeView, bytes_min: u64) -> V
         let bytes = backlogs.iter().map(|backlog| backlog.bytes).sum();
         if bytes >= bytes_min {
             let largest = backlogs.into_iter().max_by_key(|backlog| backlog.bytes);
-            found.extend(largest.map(|largest| (topic_id, Topic { bytes, ..largest })));
+            found.extend(largest.map(|largest| (topic_id, BackloggedTopic { bytes, ..largest })));
         }
     }
     found
 }
 
 /// Estimates the size of a partition from its first unfinished job on, as if all records were equally large.
-fn backlog_in(tip: &Catalog, waiters: &Waiters<'_>, stream_id: u64) -> Option<Topic> {
+fn backlog_in(
+    tip: &Catalog,
+    waiters: &WaitingQueues<'_>,
+    stream_id: u64,
+) -> Option<BackloggedTopic> {
     let job = waiters.first_in(stream_id)?;
     let stream = tip.get(stream_id)?;
     let seqs = tip.seqs_of(stream);
     let record_bytes = tip.bytes_of(stream) / (seqs.end - seqs.start);
     let bytes = record_bytes * (seqs.end - job.seq);
-    Some(Topic { stream_id, queue: job.queue.clone(), bytes, held_at: None })
+    Some(BackloggedTopic { stream_id, queue: job.queue.clone(), bytes, held_at: None })
 }
 
 /// Returns the operations of a request that have records, each with the id of its topic.
-fn appends_of<'a>(tip: &Catalog, write: &Write<'a>) -> impl Iterator<Item = (&'a Operation, u64)> {
+fn appends_of<'a>(
+    tip: &Catalog,
+    write: &StreamWrite<'a>,
+) -> impl Iterator<Item = (&'a Operation, u64)> {
     let appends = write.operations().iter().filter(|operation| operation.record_count() > 0);
     appends.filter_map(|append| Some((append, tip.id_of(append.stream.split().0)?)))
 }

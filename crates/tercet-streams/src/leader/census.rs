@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use tercet_wal::DiskFile;
 
-use super::view::View;
+use super::view::LeaderView;
 use crate::DEFAULT_ID;
 use crate::format::{OVERHEAD_BYTES, Span};
-use crate::index::{Corrupt, Index, IndexFile, Row};
+use crate::index::{Corrupt, IndexFile, IndexRow, StreamIndex};
 use crate::runs::Runs;
 
 /// The pause after a census is this many times its duration, and [`PAUSE_MIN`] at least.
@@ -60,11 +60,11 @@ pub(crate) struct Census<F> {
     pub(crate) tally: Tally,
     /// The catalog index and the corrupt entries with which the last one began.
     basis: Option<(u64, BTreeSet<u64>)>,
-    stage: Stage<F>,
+    stage: CensusStage<F>,
 }
 
 #[derive(Debug)]
-enum Stage<F> {
+enum CensusStage<F> {
     /// The next one may begin at this time.
     Idle(Duration),
     /// The job is here between two of its slices.
@@ -73,36 +73,39 @@ enum Stage<F> {
 
 impl<F: DiskFile> Census<F> {
     pub(super) fn new() -> Self {
-        Self { tally: Tally::default(), basis: None, stage: Stage::Idle(Duration::ZERO) }
+        Self { tally: Tally::default(), basis: None, stage: CensusStage::Idle(Duration::ZERO) }
     }
 
     /// Begins a census, if one may find something new.
-    pub(super) fn plan(&mut self, view: &View<'_>, index: &Index<F>) {
-        if !matches!(self.stage, Stage::Idle(at) if at <= view.node.now) || index.gap().is_some() {
+    pub(super) fn plan(&mut self, view: &LeaderView<'_>, index: &StreamIndex<F>) {
+        if !matches!(self.stage, CensusStage::Idle(at) if at <= view.node.now)
+            || index.gap().is_some()
+        {
             return;
         }
         let is_lost = |index: &u64| view.node.has_lost_entry && *index <= view.catalog.index();
         let corrupt: BTreeSet<u64> = view.corrupt.iter().copied().filter(is_lost).collect();
         let basis = (view.catalog.index(), corrupt.clone());
         if self.basis.replace(basis) != self.basis {
-            self.stage = Stage::Counting(Some(Box::new(CensusJob::new(view, index, corrupt))));
+            self.stage =
+                CensusStage::Counting(Some(Box::new(CensusJob::new(view, index, corrupt))));
         }
     }
 
     pub(crate) const fn take_job(&mut self) -> Option<Box<CensusJob<F>>> {
-        if let Stage::Counting(job) = &mut self.stage { job.take() } else { None }
+        if let CensusStage::Counting(job) = &mut self.stage { job.take() } else { None }
     }
 
     pub(crate) fn end_job(&mut self, now: Duration, mut job: Box<CensusJob<F>>) {
         // Otherwise it was begun in an earlier term.
-        let Stage::Counting(next @ None) = &mut self.stage else { return };
+        let CensusStage::Counting(next @ None) = &mut self.stage else { return };
         match job.is_done {
             Ok(false) => return *next = Some(job),
             Ok(true) => self.tally = job.finish(),
             Err(Corrupt) => self.basis = None,
         }
         self.stage =
-            Stage::Idle(now + PAUSE_MIN.max(now.saturating_sub(job.begun_at) * PAUSE_TIMES));
+            CensusStage::Idle(now + PAUSE_MIN.max(now.saturating_sub(job.begun_at) * PAUSE_TIMES));
     }
 }
 
@@ -130,7 +133,7 @@ pub(crate) struct CensusJob<F> {
 }
 
 impl<F: DiskFile> CensusJob<F> {
-    fn new(view: &View<'_>, index: &Index<F>, corrupt: BTreeSet<u64>) -> Self {
+    fn new(view: &LeaderView<'_>, index: &StreamIndex<F>, corrupt: BTreeSet<u64>) -> Self {
         let (catalog, (in_memory, files)) = (view.catalog, index.rows());
         let mut census = Self {
             begun_at: view.node.now,
@@ -152,7 +155,7 @@ impl<F: DiskFile> CensusJob<F> {
     }
 
     /// Counts the plain entries, which have no rows, by their headers.
-    fn count_plain(&mut self, view: &View<'_>) {
+    fn count_plain(&mut self, view: &LeaderView<'_>) {
         let (catalog, plain) = (view.catalog, self.from..view.catalog.since.unwrap_or(0));
         if plain.is_empty() {
             return;
@@ -208,7 +211,7 @@ impl<F: DiskFile> CensusJob<F> {
         tally
     }
 
-    fn count(&mut self, Row { span, place }: &Row) {
+    fn count(&mut self, IndexRow { span, place }: &IndexRow) {
         let is_live = self.live.get(&span.stream).is_some_and(|live| span.next_seq() > live.start);
         if !is_live || place.index < self.from {
             return;

@@ -39,9 +39,9 @@ use super::Proposal;
 use super::census::Tally;
 use super::copies::{Copies, Duplicates, bytes_of, live_batches, relocate};
 use super::plain_sizes::PlainSizes;
-use super::view::{HEAD_TIMES, MemberWait, PART, View};
+use super::view::{HEAD_TIMES, LeaderView, MemberWait, PART};
 use crate::catalog::Catalog;
-use crate::format::{Body, Span};
+use crate::format::{EntryBody, Span};
 
 /// The most bytes of copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
@@ -51,7 +51,7 @@ const GROUP_BYTES: usize = 2 << 20;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Stage {
+pub(crate) enum CleanerStage {
     /// The scan passes dead batches.
     Skipping,
     /// It has stopped at this live batch.
@@ -62,7 +62,7 @@ pub(crate) enum Stage {
 
 #[derive(Debug)]
 pub(crate) struct Cleaner {
-    pub(crate) stage: Stage,
+    pub(crate) stage: CleanerStage,
     scanned: u64,
     secured: u64,
     /// The index that the catalog must reach before the scan goes on: that of the last copies, or at first
@@ -97,7 +97,7 @@ pub(crate) struct Cleaner {
 impl Cleaner {
     pub(crate) const fn new(last_index: u64) -> Self {
         Self {
-            stage: Stage::Skipping,
+            stage: CleanerStage::Skipping,
             scanned: 0,
             secured: 0,
             awaited: last_index,
@@ -122,7 +122,7 @@ impl Cleaner {
         let index = catalog.index();
         assert!(secured.max(scanned) <= index, "{secured} and {scanned} are applied at {index}");
         assert!(secured <= scanned.max(catalog.cleaned), "entry {secured} has been scanned");
-        if let Stage::Copying { until, waiting } = &self.stage {
+        if let CleanerStage::Copying { until, waiting } = &self.stage {
             assert!(scanned < *until, "copying ends at entry {until}");
             assert!(
                 waiting.is_empty() || secured < scanned.max(catalog.cleaned + 1),
@@ -134,7 +134,7 @@ impl Cleaner {
     /// Decides how the scan goes on, and returns what is to be appended now.
     pub(crate) fn plan(
         &mut self,
-        view: &View<'_>,
+        view: &LeaderView<'_>,
         tally: &Tally,
         wait: &mut MemberWait,
     ) -> Vec<Proposal> {
@@ -168,25 +168,25 @@ impl Cleaner {
             self.partly_deleted.retain(|_, span| catalog.is_live(span));
             return vec![Proposal::Trim { last, corrupt }];
         }
-        if matches!(self.stage, Stage::Blocked(_)) && view.has_room {
+        if matches!(self.stage, CleanerStage::Blocked(_)) && view.has_room {
             let step = view.segments.get(view.count_with(step_bytes(view)) - 1);
             let for_goal =
                 goal.max(wanted).map(|goal| step.map_or(goal, |step| goal.min(step.index)));
             let for_space =
                 self.plan_copies(view, tally).filter(|_| self.scanned < catalog.changed);
             if let Some(until) = for_space.max(for_goal).filter(|until| *until > self.scanned) {
-                self.stage = Stage::Copying { until, waiting: Vec::new() };
+                self.stage = CleanerStage::Copying { until, waiting: Vec::new() };
             }
         }
         Vec::new()
     }
 
     /// Takes note of what has happened since the last call. `goal` is the last corrupt entry to get rid of.
-    fn observe(&mut self, view: &View<'_>, goal: Option<u64>) {
+    fn observe(&mut self, view: &LeaderView<'_>, goal: Option<u64>) {
         let (catalog, node) = (view.catalog, &view.node);
         let is_urgent = self.is_short_of_space(view) || goal.is_some();
         let has_copies =
-            matches!(&self.stage, Stage::Copying { waiting, .. } if !waiting.is_empty());
+            matches!(&self.stage, CleanerStage::Copying { waiting, .. } if !waiting.is_empty());
         if catalog.index() >= self.awaited && !has_copies {
             self.secured = self.scanned;
         }
@@ -205,15 +205,17 @@ impl Cleaner {
         self.end =
             view.segments.last().map(|end| end.index).max(goal).unwrap_or(0).max(self.wanted);
         match &self.stage {
-            Stage::Blocked(span) if !catalog.is_live(span) => self.stage = Stage::Skipping,
-            Stage::Copying { until, .. } if view.has_room => self.end = self.end.max(*until),
+            CleanerStage::Blocked(span) if !catalog.is_live(span) => {
+                self.stage = CleanerStage::Skipping
+            }
+            CleanerStage::Copying { until, .. } if view.has_room => self.end = self.end.max(*until),
             // Without room for copies, the scan still passes the batches that die.
-            Stage::Copying { .. } => {
-                self.stage = Stage::Skipping;
+            CleanerStage::Copying { .. } => {
+                self.stage = CleanerStage::Skipping;
                 self.duplicates = Duplicates::NONE;
                 self.scanned = if has_copies { self.secured } else { self.scanned };
             }
-            Stage::Skipping | Stage::Blocked(_) => {}
+            CleanerStage::Skipping | CleanerStage::Blocked(_) => {}
         }
         if self.slowest.0 != node.slowest {
             self.slowest = (node.slowest, node.now);
@@ -225,12 +227,12 @@ impl Cleaner {
     }
 
     /// Returns whether a member lacks an entry, and makes progress.
-    fn awaits_member(&self, View { node, .. }: &View<'_>, index: u64) -> bool {
+    fn awaits_member(&self, LeaderView { node, .. }: &LeaderView<'_>, index: u64) -> bool {
         node.slowest < index && node.now.saturating_sub(self.slowest.1) < PROGRESS_TIMEOUT
     }
 
     /// Returns whether so much is dead that cleaning goes on, and nothing is in its way.
-    pub(super) fn can_free(&self, view: &View<'_>, tally: &Tally) -> bool {
+    pub(super) fn can_free(&self, view: &LeaderView<'_>, tally: &Tally) -> bool {
         view.has_room
             && view.corrupt.is_empty()
             && view.head_fits()
@@ -240,14 +242,14 @@ impl Cleaner {
 
     /// Returns whether this disk will soon be full, a rescue goes on, or records were refused within the last round and a
     /// disk still is. A full minority alone is no reason for all nodes to copy.
-    pub(crate) fn is_short_of_space(&self, view: &View<'_>) -> bool {
+    pub(crate) fn is_short_of_space(&self, view: &LeaderView<'_>) -> bool {
         view.sizes.is_short()
             || self.rescue.is_some()
             || self.refused_at >= view.log.first_index() && view.node.has_full_peers
     }
 
     /// Returns the last entry of the segments that a trim should remove now.
-    fn plan_trim(&self, view: &View<'_>, wait: &mut MemberWait) -> Option<u64> {
+    fn plan_trim(&self, view: &LeaderView<'_>, wait: &mut MemberWait) -> Option<u64> {
         let least = view.count_with(step_bytes(view));
         let secured = view.count_with_head(view.count_up_to(self.secured));
         let ready = if secured < least { 0 } else { secured };
@@ -260,20 +262,20 @@ impl Cleaner {
             .filter(|to| *to >= view.log.first_index())
     }
 
-    fn live_bytes(&self, view: &View<'_>) -> u64 {
+    fn live_bytes(&self, view: &LeaderView<'_>) -> u64 {
         // The excess is an estimate, and must not keep a full disk from being cleaned.
         let is_full = view.node.is_full || view.node.refuses_records;
         let excess = self.plain.excess().bytes_from(view.catalog.default_seqs().start);
         view.catalog.live_bytes().saturating_add(if is_full { 0 } else { excess })
     }
 
-    fn dead_bytes(&self, view: &View<'_>, tally: &Tally) -> u64 {
+    fn dead_bytes(&self, view: &LeaderView<'_>, tally: &Tally) -> u64 {
         // Small batches count for several times the bytes that their copies take.
         view.sizes.used.saturating_sub(self.live_bytes(view).saturating_sub(tally.overcount()))
     }
 
     /// While records are refused, fewer dead bytes than usual are worth one round through the log.
-    fn plan_rescue(&mut self, view: &View<'_>, tally: &Tally) {
+    fn plan_rescue(&mut self, view: &LeaderView<'_>, tally: &Tally) {
         let (dead, sizes) = (self.dead_bytes(view, tally), &view.sizes);
         let least = sizes.files / PART / 2 + sizes.segment / 2;
         let live = view.catalog.live_bytes();
@@ -289,7 +291,7 @@ impl Cleaner {
     }
 
     /// Returns the index up to which live batches are worth copying now.
-    fn plan_copies(&self, view: &View<'_>, tally: &Tally) -> Option<u64> {
+    fn plan_copies(&self, view: &LeaderView<'_>, tally: &Tally) -> Option<u64> {
         let (sizes, reserve) = (&view.sizes, view.sizes.reserve());
         let live = self.live_bytes(view);
         let overdue = if self.is_short_of_space(view) {
@@ -314,9 +316,9 @@ impl Cleaner {
     pub(crate) fn next_slice(&self, catalog: &Catalog, first_index: u64) -> Option<(u64, u64)> {
         let next = first_index.max(self.scanned.max(catalog.cleaned) + 1);
         let waits = match self.stage {
-            Stage::Skipping => false,
-            Stage::Blocked(_) => true,
-            Stage::Copying { until, .. } => self.is_paused && next <= until,
+            CleanerStage::Skipping => false,
+            CleanerStage::Blocked(_) => true,
+            CleanerStage::Copying { until, .. } => self.is_paused && next <= until,
         };
         (!waits && catalog.index() >= self.awaited).then(|| (next, self.end.min(catalog.index())))
     }
@@ -343,9 +345,10 @@ impl Cleaner {
         entries: impl Iterator<Item = (u64, Option<&'a Entry>)>,
     ) -> Vec<Proposal> {
         let entry_bytes = self.group_bytes.map(|_| self.entry_bytes);
-        let (until, mut waiting) = match std::mem::replace(&mut self.stage, Stage::Skipping) {
-            Stage::Copying { until, waiting } => (until, waiting),
-            Stage::Skipping | Stage::Blocked(_) => (0, Vec::new()),
+        let (until, mut waiting) = match std::mem::replace(&mut self.stage, CleanerStage::Skipping)
+        {
+            CleanerStage::Copying { until, waiting } => (until, waiting),
+            CleanerStage::Skipping | CleanerStage::Blocked(_) => (0, Vec::new()),
         };
         // A record that was deleted meanwhile must not get a later copy, which `tercet clean` would miss.
         waiting.retain(|(span, _)| catalog.is_live(span));
@@ -355,7 +358,7 @@ impl Cleaner {
             live.retain(|(span, _)| !self.duplicates.is_copied(index, span));
             self.scanned = index - 1;
             if let Some((span, _)) = live.first().filter(|_| index > until) {
-                self.stage = Stage::Blocked(*span);
+                self.stage = CleanerStage::Blocked(*span);
                 break;
             }
             if bytes + bytes_of(&live) > self.group_bytes.unwrap_or(self.entry_bytes) {
@@ -370,7 +373,7 @@ impl Cleaner {
                 }
             }
             self.duplicates.note(
-                entry.and_then(|it| Body::of(it)?.cleaned),
+                entry.and_then(|it| EntryBody::of(it)?.cleaned),
                 &live,
                 catalog.index(),
             );
@@ -378,7 +381,7 @@ impl Cleaner {
             self.scanned = index;
         }
         if self.scanned < until {
-            self.stage = Stage::Copying { until, waiting };
+            self.stage = CleanerStage::Copying { until, waiting };
         } else {
             proposals.extend(relocate(self.scanned, waiting, entry_bytes));
         }
@@ -408,7 +411,7 @@ impl Cleaner {
 }
 
 /// Returns how many bytes one step removes at least.
-fn step_bytes(View { sizes, .. }: &View<'_>) -> u64 {
+fn step_bytes(LeaderView { sizes, .. }: &LeaderView<'_>) -> u64 {
     let room = (sizes.spare - sizes.shortfall).min(sizes.room).saturating_sub(2 * sizes.segment);
     (sizes.files / PART).min(room).max(HEAD_TIMES * sizes.head)
 }

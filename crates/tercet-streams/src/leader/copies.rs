@@ -19,7 +19,7 @@ use super::{NewEntry, Proposal};
 use crate::NewRecord;
 use crate::catalog::Catalog;
 use crate::format::plain::Plain;
-use crate::format::{Batch, Body, Content, Span};
+use crate::format::{BatchContent, EncodedBatch, EntryBody, Span};
 
 /// In a group with more streams, the small ones share entries of this size, which a disk reads whole anyway.
 const STREAMS_MAX: usize = 512;
@@ -89,7 +89,7 @@ impl Duplicates {
         self.copied.get(&(span.stream, span.first_seq)).is_some_and(|after| index <= *after)
     }
 
-    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is from its [`Body`].
+    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is from its [`EntryBody`].
     pub(crate) fn note(&mut self, cleaned: Option<u64>, copies: &Copies, last_index: u64) {
         match cleaned {
             Some(0) => self
@@ -106,7 +106,7 @@ impl Duplicates {
 
 /// Returns copies of the live batches of an entry. They share no memory with it, as they may wait for long.
 pub(crate) fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
-    if let Some(body) = Body::of(entry) {
+    if let Some(body) = EntryBody::of(entry) {
         let live = body.batches().filter(|batch| catalog.is_live(&batch.span));
         return live.map(|batch| (batch.span, Bytes::copy_from_slice(batch.bytes))).collect();
     }
@@ -118,6 +118,12 @@ pub(crate) fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
     let records: Vec<NewRecord> =
         plain.values(0).map(|it| entry.frame.slice_ref(it).into()).collect();
     let (mut copy, times) = (Vec::new(), (plain.time_of_day_ms, plain.time_of_day_ms));
-    Batch::encode(&mut copy, &span, times, &plain.client, &Content::List(records.into()));
+    EncodedBatch::encode(
+        &mut copy,
+        &span,
+        times,
+        &plain.client,
+        &BatchContent::List(records.into()),
+    );
     vec![(span, copy.into())]
 }

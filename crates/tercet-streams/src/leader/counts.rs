@@ -20,7 +20,7 @@ const REST_TIMES: u32 = 10;
 
 /// A count looks for the last `limit` committed records of a stream, before `stable_seq`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Question {
+struct CountQuestion {
     id: u64,
     limit: u64,
     stable_seq: u64,
@@ -29,13 +29,13 @@ struct Question {
 /// A count in progress.
 #[derive(Debug)]
 pub(crate) struct CountJob<F> {
-    question: Question,
+    question: CountQuestion,
     begun_at: Duration,
-    step: Step<F>,
+    step: CountStep<F>,
 }
 
 #[derive(Debug)]
-enum Step<F> {
+enum CountStep<F> {
     Find(Box<Reading>),
     Read(PendingRecords<F>),
     Gone,
@@ -43,25 +43,25 @@ enum Step<F> {
 
 impl<F: DiskFile> CountJob<F> {
     pub(crate) fn run(&mut self) {
-        if let Step::Read(pending) = std::mem::replace(&mut self.step, Step::Gone) {
-            self.step = Step::Find(Box::new(pending.read()));
+        if let CountStep::Read(pending) = std::mem::replace(&mut self.step, CountStep::Gone) {
+            self.step = CountStep::Find(Box::new(pending.read()));
         }
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Counts<F> {
+pub(crate) struct RecordCounts<F> {
     /// The last count of each stream, with the first record that it keeps.
-    answers: BTreeMap<u64, (Question, u64)>,
+    answers: BTreeMap<u64, (CountQuestion, u64)>,
     /// The counts that are due. The streams take turns.
-    due: BTreeMap<u64, Question>,
+    due: BTreeMap<u64, CountQuestion>,
     last_id: u64,
     /// The count is here between two of its jobs.
     paused: Option<Box<CountJob<F>>>,
     rests_until: Duration,
 }
 
-impl<F: DiskFile> Counts<F> {
+impl<F: DiskFile> RecordCounts<F> {
     pub(crate) const fn new() -> Self {
         Self {
             answers: BTreeMap::new(),
@@ -88,7 +88,7 @@ impl<F: DiskFile> Counts<F> {
             self.answers.remove(&id);
             return next_seq - highest_seq;
         }
-        let question = Question { id, limit, stable_seq };
+        let question = CountQuestion { id, limit, stable_seq };
         let answer = self.answers.get(&id).filter(|(asked, _)| asked.limit == limit);
         if answer.is_none_or(|(asked, _)| *asked != question) {
             self.due.insert(id, question);
@@ -109,10 +109,12 @@ impl<F: DiskFile> Counts<F> {
         find: impl FnOnce(Reading) -> Result<FoundRecords<F>, ReadError>,
     ) -> Option<Box<CountJob<F>>> {
         let mut job = self.paused.take().or_else(|| self.begin(now, catalog))?;
-        let Step::Find(reading) = std::mem::replace(&mut job.step, Step::Gone) else { return None };
+        let CountStep::Find(reading) = std::mem::replace(&mut job.step, CountStep::Gone) else {
+            return None;
+        };
         match find(*reading) {
             Ok(FoundRecords::OnDisk(pending)) => {
-                job.step = Step::Read(pending);
+                job.step = CountStep::Read(pending);
                 return Some(job);
             }
             Ok(FoundRecords::All(page)) => {
@@ -139,6 +141,10 @@ impl<F: DiskFile> Counts<F> {
         let question = self.due.remove(&id)?;
         let name = catalog.get(id)?.name.clone();
         let reading = Reading::of(name, Some(id), Start::Last(question.limit), 0, 0);
-        Some(Box::new(CountJob { question, begun_at: now, step: Step::Find(Box::new(reading)) }))
+        Some(Box::new(CountJob {
+            question,
+            begun_at: now,
+            step: CountStep::Find(Box::new(reading)),
+        }))
     }
 }

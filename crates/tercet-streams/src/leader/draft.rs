@@ -22,10 +22,10 @@ use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
-use super::{Lead, NewEntry, Refusal};
+use super::{Lead, NewEntry, NoEntry};
 use crate::catalog::{Catalog, Cut, Edit, Extent, Feature, ImportChange, Stream, Version};
 use crate::cuts::Unknown;
-use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
+use crate::format::{BatchContent, Change, EncodedBatch, EntryBody, Receipt, Span, millis, plain};
 use crate::{
     Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Name,
     Operation, PARTITIONS_MAX, QueueRefusal, Retention, StreamRefusal, TrimTo,
@@ -83,7 +83,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) results: Vec<u64>,
     changes: Vec<u8>,
     /// Each new batch, with the latest time in its stream.
-    batches: Vec<(Span, u64, Content<'a>)>,
+    batches: Vec<(Span, u64, BatchContent<'a>)>,
     batch_bytes: usize,
     /// If the request repeats a producer's batch: the id of its stream, and its first number there.
     pub(crate) repeats: Option<(u64, u64)>,
@@ -131,17 +131,17 @@ impl<'a> Draft<'a> {
     pub(crate) fn finish(mut self) -> Result<NewEntry, StreamRefusal> {
         let Receipt { time_of_day_ms, client, .. } = &self.receipt;
         let put_receipt = |out: &mut _| self.receipt.encode(&self.results, out);
-        let mut body = Body::encode(put_receipt, &self.changes, self.batch_bytes);
+        let mut body = EntryBody::encode(put_receipt, &self.changes, self.batch_bytes);
         if body.len() + self.batch_bytes > BODY_BYTES_MAX {
             return Err(StreamRefusal::Invalid(
                 "the request takes more than 16 MiB in the log: split it",
             ));
         }
         for (span, greatest_ms, records) in &self.batches {
-            Batch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, records);
+            EncodedBatch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, records);
         }
         // Followers would drop such an entry, and a single node would commit what it cannot read.
-        if !Body::split(KIND_APPEND, &body).is_some_and(Body::decodes) {
+        if !EntryBody::split(KIND_APPEND, &body).is_some_and(EntryBody::decodes) {
             return Err(UNDECODABLE);
         }
         Ok(self.entry(KIND_APPEND, body))
@@ -149,7 +149,8 @@ impl<'a> Draft<'a> {
 
     /// Encodes the draft of these operations, which only append values to `default`, as a plain entry.
     pub(crate) fn finish_plain(mut self, operations: &Arc<[Operation]>) -> NewEntry {
-        let ([(_, _, Content::List(records))], []) = (&self.batches[..], &self.changes[..]) else {
+        let ([(_, _, BatchContent::List(records))], []) = (&self.batches[..], &self.changes[..])
+        else {
             unreachable!("a plain entry is one batch");
         };
         let Receipt { time_of_day_ms, client, label, .. } = &self.receipt;
@@ -190,12 +191,12 @@ impl<'a> Draft<'a> {
         &mut self,
         operations: &'a [Operation],
         find_cut: &FindCut<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NoEntry> {
         let first_new_id = self.catalog().next_id;
         let tables = self.tables_configured_by(operations);
         for (at, operation) in operations.iter().enumerate() {
             let Operation { stream, stream_id, action, .. } = operation;
-            let refuse = &Refusal::of(stream);
+            let refuse = &NoEntry::of(stream);
             let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
             check(operation, &operations[..at])
                 .map_err(|why| refuse(StreamRefusal::Invalid(why)))?;
@@ -248,11 +249,11 @@ impl<'a> Draft<'a> {
                 ),
                 (Some((id, _)), Action::RequireIdle { group, idle, deletes, prefixes }) => {
                     let result = self.require_idle(group, *idle, *deletes, prefixes);
-                    result.map_err(Refusal::unnamed)?;
+                    result.map_err(NoEntry::unnamed)?;
                     Ok(id)
                 }
                 (Some((id, _)), Action::GroupSettings(group, changes)) => {
-                    self.configure_group(group, changes).map_err(Refusal::unnamed)?;
+                    self.configure_group(group, changes).map_err(NoEntry::unnamed)?;
                     Ok(id)
                 }
                 (Some((id, _)), Action::Queue(queue, action)) => {
@@ -260,7 +261,7 @@ impl<'a> Draft<'a> {
                     self.step_queue(id, queue, action, operations.get(at + 1)).map_err(|why| {
                         let is_of_job =
                             matches!(why, StreamRefusal::Queue(QueueRefusal::NotHeld(_)));
-                        if is_of_job { refuse(why) } else { Refusal::unnamed(why) }
+                        if is_of_job { refuse(why) } else { NoEntry::unnamed(why) }
                     })?;
                     continue;
                 }
@@ -322,7 +323,7 @@ impl<'a> Draft<'a> {
             matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
         };
         for Operation { stream, .. } in operations.iter().filter(is_setting) {
-            self.check_limits(stream).map_err(Refusal::of(stream))?;
+            self.check_limits(stream).map_err(NoEntry::of(stream))?;
         }
         tables.into_iter().try_for_each(|topic| self.check_keys_stay(topic))
     }

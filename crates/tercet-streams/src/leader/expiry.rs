@@ -16,13 +16,13 @@ use std::time::Duration;
 use tercet_wal::DiskFile;
 
 use super::compactor::allowance;
-use super::counts::Counts;
+use super::counts::RecordCounts;
 use super::draft::Draft;
-use super::view::View;
-use crate::catalog::{Base, Cut, Extent, Stream, Unfinished, Waiters};
+use super::view::LeaderView;
+use crate::catalog::{Base, Cut, Extent, Stream, Unfinished, WaitingQueues};
 use crate::cuts::{cut_at, earliest, find_plain};
 use crate::format::{Span, millis};
-use crate::index::{Bounds, Index, Lookup};
+use crate::index::{Lookup, LookupBounds, StreamIndex};
 use crate::{ConsumerName, DEFAULT_ID, Retention};
 
 /// The time between two checks of all streams.
@@ -34,17 +34,17 @@ const SCANNED_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct Expiry<F> {
-    stage: Stage<F>,
+    stage: ExpiryStage<F>,
     /// When the next round begins, and at which id.
     check_at: Duration,
     next_id: u64,
-    pub(crate) counts: Counts<F>,
+    pub(crate) counts: RecordCounts<F>,
     /// The streams whose limits would delete unfinished jobs, by their ids, each with the queue that is furthest behind.
     pub(crate) waiting: BTreeMap<u64, ConsumerName>,
 }
 
 #[derive(Debug)]
-enum Stage<F> {
+enum ExpiryStage<F> {
     Idle,
     /// The job is here until it begins to run.
     Searching(Option<ExpiryJob<F>>),
@@ -55,20 +55,20 @@ enum Stage<F> {
 impl<F: DiskFile> Expiry<F> {
     pub(crate) const fn new() -> Self {
         Self {
-            stage: Stage::Idle,
+            stage: ExpiryStage::Idle,
             check_at: Duration::ZERO,
             next_id: 0,
-            counts: Counts::new(),
+            counts: RecordCounts::new(),
             waiting: BTreeMap::new(),
         }
     }
 
     /// Begins a round, if one is due.
-    pub(crate) fn plan(&mut self, view: &View<'_>, index: Option<&Index<F>>) {
+    pub(crate) fn plan(&mut self, view: &LeaderView<'_>, index: Option<&StreamIndex<F>>) {
         let (catalog, node) = (view.catalog, &view.node);
         if node.now < self.check_at
-            || matches!(self.stage, Stage::Searching(_))
-            || matches!(self.stage, Stage::Applying(at) if at > catalog.index())
+            || matches!(self.stage, ExpiryStage::Searching(_))
+            || matches!(self.stage, ExpiryStage::Applying(at) if at > catalog.index())
         {
             return;
         }
@@ -78,7 +78,7 @@ impl<F: DiskFile> Expiry<F> {
         }
         // With a gap, the search could miss a batch, and cut too much.
         let index = index.filter(|index| index.is_complete());
-        let waiters = LazyCell::new(|| Waiters::of(catalog));
+        let waiters = LazyCell::new(|| WaitingQueues::of(catalog));
         let mut streams = catalog.by_id(self.next_id);
         let searches = streams.by_ref().take(SCANNED_MAX).filter_map(|(id, stream)| {
             let Some(excess) = self.excess_of(view, id, stream) else {
@@ -92,7 +92,7 @@ impl<F: DiskFile> Expiry<F> {
                 self.waiting.insert(id, job.queue.clone());
                 return None;
             }
-            Search::new(view, index?, id, excess, job)
+            ExpirySearch::new(view, index?, id, excess, job)
         });
         let searches: Vec<_> = searches.take(STREAMS_MAX).collect();
         (self.next_id, self.check_at) = match streams.next() {
@@ -100,15 +100,22 @@ impl<F: DiskFile> Expiry<F> {
             None => (0, node.now + INTERVAL),
         };
         self.stage = match searches.is_empty() {
-            true => Stage::Idle,
-            false => {
-                Stage::Searching(Some(ExpiryJob { searches, cuts: Vec::new(), waits: Vec::new() }))
-            }
+            true => ExpiryStage::Idle,
+            false => ExpiryStage::Searching(Some(ExpiryJob {
+                searches,
+                cuts: Vec::new(),
+                waits: Vec::new(),
+            })),
         };
     }
 
     /// Returns the part of a stream that may exceed its limits.
-    fn excess_of(&mut self, view: &View<'_>, id: u64, stream: &Stream) -> Option<Excess> {
+    fn excess_of(
+        &mut self,
+        view: &LeaderView<'_>,
+        id: u64,
+        stream: &Stream,
+    ) -> Option<ExcessBatches> {
         // An import follows the trims of its source instead.
         if stream.is_importing() {
             return None;
@@ -124,7 +131,7 @@ impl<F: DiskFile> Expiry<F> {
         }
         let Some(base) = stream.base() else {
             let bounds = bounds_of(id, &stream.extent, &limits, view.node.log_ms)?;
-            return Some(Excess { extent: stream.extent, bounds });
+            return Some(ExcessBatches { extent: stream.extent, bounds });
         };
         // The base goes first. The next round sees whether a part of the tail must follow.
         let extent = view.catalog.extent(base.id);
@@ -132,11 +139,14 @@ impl<F: DiskFile> Expiry<F> {
         if let Some(room @ 1..) = &mut limits.bytes {
             *room = room.saturating_add(allowance(view, base.id));
         }
-        Some(Excess { extent, bounds: bounds_of(base.id, &extent, &limits, view.node.log_ms)? })
+        Some(ExcessBatches {
+            extent,
+            bounds: bounds_of(base.id, &extent, &limits, view.node.log_ms)?,
+        })
     }
 
     pub(crate) const fn take_job(&mut self) -> Option<ExpiryJob<F>> {
-        if let Stage::Searching(job) = &mut self.stage { job.take() } else { None }
+        if let ExpiryStage::Searching(job) = &mut self.stage { job.take() } else { None }
     }
 
     pub(crate) fn end_job(&mut self, job: &mut ExpiryJob<F>) {
@@ -146,7 +156,7 @@ impl<F: DiskFile> Expiry<F> {
                 None => self.waiting.remove(&id),
             };
         }
-        self.stage = Stage::Idle;
+        self.stage = ExpiryStage::Idle;
     }
 
     /// Adds the cuts that a job has found to the draft of the next entry.
@@ -154,7 +164,7 @@ impl<F: DiskFile> Expiry<F> {
         // Since the search began, an operator may have raised the limits or reset a queue, or a pass have shrunk
         // the stream.
         let catalog = draft.catalog();
-        let waiters = Waiters::of(catalog);
+        let waiters = WaitingQueues::of(catalog);
         let mut cuts = job.cuts;
         cuts.retain(|(subject, cut)| {
             let now =
@@ -170,13 +180,13 @@ impl<F: DiskFile> Expiry<F> {
             }
             draft.trim_with_jobs(subject.id, cut, &queues);
         }
-        self.stage = Stage::Applying(draft.catalog().index() + 1);
+        self.stage = ExpiryStage::Applying(draft.catalog().index() + 1);
     }
 
     /// Records that Raft has refused an entry, so that the log still ends at `last_index`.
     pub(crate) fn take_back(&mut self, last_index: u64) {
-        if matches!(self.stage, Stage::Applying(at) if at > last_index) {
-            self.stage = Stage::Idle;
+        if matches!(self.stage, ExpiryStage::Applying(at) if at > last_index) {
+            self.stage = ExpiryStage::Idle;
         }
     }
 }
@@ -184,16 +194,16 @@ impl<F: DiskFile> Expiry<F> {
 /// The searches for the first records to keep.
 #[derive(Debug)]
 pub(crate) struct ExpiryJob<F> {
-    searches: Vec<Search<F>>,
+    searches: Vec<ExpirySearch<F>>,
     /// The results: each stream with the cut that its limits ask for.
-    pub(super) cuts: Vec<(Subject, Cut)>,
+    pub(super) cuts: Vec<(ExpiringStream, Cut)>,
     /// The id of each stream, with the queue that keeps it from its limits, if one does.
     waits: Vec<(u64, Option<ConsumerName>)>,
 }
 
 /// A stream as it was when its search began.
 #[derive(Debug)]
-pub(super) struct Subject {
+pub(super) struct ExpiringStream {
     id: u64,
     retention: Retention,
     base: Option<Base>,
@@ -201,14 +211,14 @@ pub(super) struct Subject {
 
 /// The batches of a stream or of its base, with the bounds that the first one must reach.
 #[derive(Clone, Copy, Debug)]
-struct Excess {
+struct ExcessBatches {
     extent: Extent,
-    bounds: Bounds,
+    bounds: LookupBounds,
 }
 
 #[derive(Debug)]
-struct Search<F> {
-    subject: Subject,
+struct ExpirySearch<F> {
+    subject: ExpiringStream,
     extent: Extent,
     by_limits: Probe<F>,
     /// Finds the newest batch, if that stays whatever its size.
@@ -220,13 +230,13 @@ struct Search<F> {
 /// The search for one cut.
 #[derive(Debug)]
 struct Probe<F> {
-    bounds: Bounds,
+    bounds: LookupBounds,
     plain: Option<Span>,
     lookup: Lookup<F>,
 }
 
 impl<F: DiskFile> Probe<F> {
-    fn new(view: &View<'_>, index: &Index<F>, bounds: Bounds) -> Option<Self> {
+    fn new(view: &LeaderView<'_>, index: &StreamIndex<F>, bounds: LookupBounds) -> Option<Self> {
         let plain = find_plain(view.catalog, view.log, bounds).ok()?;
         Some(Self { bounds, plain, lookup: index.lookup(bounds) })
     }
@@ -242,28 +252,29 @@ impl<F: DiskFile> Probe<F> {
     }
 }
 
-impl<F: DiskFile> Search<F> {
+impl<F: DiskFile> ExpirySearch<F> {
     fn new(
-        view: &View<'_>,
-        index: &Index<F>,
+        view: &LeaderView<'_>,
+        index: &StreamIndex<F>,
         id: u64,
-        Excess { extent, bounds }: Excess,
+        ExcessBatches { extent, bounds }: ExcessBatches,
         job: Option<Unfinished<'_>>,
     ) -> Option<Self> {
         let stream = view.catalog.get(id)?;
         let keeps_newest = view.catalog.setting(&stream.name, "retention.bytes").is_some()
             && extent.next_seq == stream.extent.next_seq;
         let of_newest =
-            Bounds { seq: bounds.seq.max(extent.next_seq - 1), bytes_before: 0, ..bounds };
+            LookupBounds { seq: bounds.seq.max(extent.next_seq - 1), bytes_before: 0, ..bounds };
         let by_jobs = match job {
             Some(job) => {
-                let of_job = Bounds { stream: bounds.stream, seq: job.seq, ..Bounds::default() };
+                let of_job =
+                    LookupBounds { stream: bounds.stream, seq: job.seq, ..LookupBounds::default() };
                 Some((Probe::new(view, index, of_job)?, job.queue.clone()))
             }
             None => None,
         };
         Some(Self {
-            subject: Subject { id, retention: stream.extent.retention, base: stream.base() },
+            subject: ExpiringStream { id, retention: stream.extent.retention, base: stream.base() },
             extent,
             by_limits: Probe::new(view, index, bounds)?,
             newest: keeps_newest.then(|| index.lookup(of_newest)),
@@ -274,7 +285,8 @@ impl<F: DiskFile> Search<F> {
 
 impl<F: DiskFile> ExpiryJob<F> {
     pub(crate) fn run(&mut self) {
-        for Search { subject, extent, by_limits, newest, by_jobs } in self.searches.drain(..) {
+        for ExpirySearch { subject, extent, by_limits, newest, by_jobs } in self.searches.drain(..)
+        {
             let Some(mut cut) = by_limits.run(&extent, newest) else { return };
             let mut waits_for = None;
             if let Some((probe, queue)) = by_jobs
@@ -304,9 +316,14 @@ fn limits_of_base(limits: &Retention, tail: &Extent) -> Retention {
 }
 
 /// Returns the bounds that the first batch of a stream must reach, if it may not.
-fn bounds_of(stream: u64, extent: &Extent, limits: &Retention, log_ms: u64) -> Option<Bounds> {
+fn bounds_of(
+    stream: u64,
+    extent: &Extent,
+    limits: &Retention,
+    log_ms: u64,
+) -> Option<LookupBounds> {
     let Cut { first_seq, dead_bytes, oldest_ms } = extent.cut;
-    let bounds = Bounds {
+    let bounds = LookupBounds {
         stream,
         seq: limits.records.map_or(0, |count| extent.next_seq.saturating_sub(count)).max(first_seq),
         log_ms: limits.age.map_or(0, |age| log_ms.saturating_sub(millis(age))),

@@ -41,25 +41,25 @@ pub use self::backlog::Backlog;
 use self::backlog::Backlogs;
 use self::census::Census;
 use self::cleaner::Cleaner;
-use self::compactor::{Compactor, Input, Pass};
+use self::compactor::{Compactor, Pass, PassInput};
 pub use self::compactor::{KEYS_MAX, Obstacle, PassReport};
-use self::counts::{CountJob, Counts};
+use self::counts::{CountJob, RecordCounts};
 use self::draft::{Draft, FindCut, Tip};
 use self::expiry::{Expiry, ExpiryJob};
-pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
+pub use self::proposal::{NewEntry, NoEntry, Origin, Proposal, StreamWrite};
 pub use self::status::CleaningStatus;
 pub use self::sweep::LEASE_GRACE;
 pub use self::throttle::Hold;
 use self::throttle::{Arrears, Throttle};
+use self::view::LeaderView;
 pub use self::view::NodeView;
-use self::view::View;
 use crate::catalog::{Catalog, Cut};
 use crate::cuts::Unknown;
 use crate::format::{Beginning, KIND_CATALOG, Receipt, digest_of};
 use crate::jobs::SLICE;
 use crate::{
-    Failure, FoundRecords, Name, OPERATIONS_MAX, ReadError, Retention, StreamError, StreamRefusal,
-    Streams, TrimTo,
+    FoundRecords, MachineFailure, Name, OPERATIONS_MAX, ReadError, Retention, StreamError,
+    StreamRefusal, Streams, TrimTo,
 };
 
 /// A term in which this node may propose, and what its next entry is stamped with.
@@ -80,7 +80,7 @@ pub struct Lead {
 }
 
 #[derive(Debug)]
-pub(crate) struct Leader<F> {
+pub(crate) struct Leading<F> {
     pub(crate) term: u64,
     /// It is `None` until the catalog has caught up with the applied entries.
     tip: Option<Box<Tip>>,
@@ -95,7 +95,7 @@ pub(crate) struct Leader<F> {
     serves_since: Option<Duration>,
 }
 
-impl<F> Leader<F> {
+impl<F> Leading<F> {
     /// Records that an entry of this term is appended. Its draft has changed the tip already.
     pub(crate) fn note_appended(&mut self, entry: &Entry) {
         let index = entry.header.index;
@@ -112,13 +112,17 @@ impl<F> Leader<F> {
 
 impl<F: DiskFile> Streams<F> {
     /// Brings the tip towards the end of the log, and returns whether it is there.
-    pub(crate) fn catch_up<D: Disk>(&mut self, wal: &Wal<D>, lead: &Lead) -> Result<bool, Failure> {
+    pub(crate) fn catch_up<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        lead: &Lead,
+    ) -> Result<bool, MachineFailure> {
         let (term, last) = (lead.term, wal.last_index());
         self.keep_leader(Some(term));
         let leader = self.leader.get_or_insert_with(|| {
             let (cleaner, expiry, census) = (Cleaner::new(last), Expiry::new(), Census::new());
             let compactor = Compactor::new(last);
-            Leader {
+            Leading {
                 term,
                 tip: None,
                 cleaner,
@@ -163,7 +167,7 @@ impl<F: DiskFile> Streams<F> {
     }
 
     /// Returns whether a request must wait for an entry that begins the catalog.
-    pub fn begins_catalog(&self, write: &Write<'_>) -> bool {
+    pub fn begins_catalog(&self, write: &StreamWrite<'_>) -> bool {
         !self.has_catalog() && !write.is_plain()
     }
 
@@ -178,16 +182,16 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         lead: &Lead,
         origin: Origin<'_>,
-        write: &Write<'_>,
-    ) -> Result<Proposal, Refusal> {
+        write: &StreamWrite<'_>,
+    ) -> Result<Proposal, NoEntry> {
         if let Some(excess) = write.operations().get(OPERATIONS_MAX) {
             const { assert!(OPERATIONS_MAX == 300, "the message names it") };
             let why = StreamRefusal::Invalid("the request has too many parts, over 300: split it");
-            return Err(Refusal::of(&excess.stream)(why));
+            return Err(NoEntry::of(&excess.stream)(why));
         }
         // The next tick reports why this fails.
         if !self.catch_up(wal, lead).unwrap_or(false) {
-            return Err(Refusal::NotReady);
+            return Err(NoEntry::NotReady);
         }
         if self.begins_catalog(write) {
             return self.begin_catalog(wal, lead, origin, write);
@@ -209,9 +213,9 @@ impl<F: DiskFile> Streams<F> {
         tip: &mut Tip,
         lead: &Lead,
         origin: Origin<'_>,
-        write: &Write<'_>,
-    ) -> Result<Proposal, Refusal> {
-        if let Write::Operations { operations, .. } = write
+        write: &StreamWrite<'_>,
+    ) -> Result<Proposal, NoEntry> {
+        if let StreamWrite::Operations { operations, .. } = write
             && tip.catalog.is_plain()
         {
             let draft = draft(tip, lead, origin, write, &cut_nothing)?;
@@ -231,7 +235,7 @@ impl<F: DiskFile> Streams<F> {
             write.operations().last().map_or_else(Name::default_stream, |last| last.stream.clone())
         };
         let draft = draft(tip, lead, origin, write, &find_cut)?;
-        if let (Some(original), Write::Batch { append, .. }) = (draft.repeats, write) {
+        if let (Some(original), StreamWrite::Batch { append, .. }) = (draft.repeats, write) {
             self.check_retry(wal, original, append)?;
         }
         // A repeated batch is in its stream already.
@@ -241,7 +245,7 @@ impl<F: DiskFile> Streams<F> {
         let entry = draft.finish();
         entry
             .map(Proposal::Entry)
-            .map_err(|why| Refusal::Stream(StreamError { stream: stream(), why }))
+            .map_err(|why| NoEntry::Stream(StreamError { stream: stream(), why }))
     }
 
     /// Returns the entry that begins the catalog, if the request would succeed after it.
@@ -250,8 +254,8 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         lead: &Lead,
         origin: Origin<'_>,
-        write: &Write<'_>,
-    ) -> Result<Proposal, Refusal> {
+        write: &StreamWrite<'_>,
+    ) -> Result<Proposal, NoEntry> {
         let beginning = Beginning {
             first_seq: self.first_seq,
             record_bytes: self.plain_record_bytes(wal, lead.next_seq),
@@ -284,8 +288,8 @@ impl<F: DiskFile> Streams<F> {
     /// Returns the entry that removes what is idle or unfinished, and aborts late transactions, if one is due.
     /// Call it after a [tick](Self::tick) that was ready.
     pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
-        let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now;
-        let Leader { tip, census, compactor, sweep_at, serves_since, .. } =
+        let is_due = |it: &&mut Leading<F>| it.sweep_at <= node.now;
+        let Leading { tip, census, compactor, sweep_at, serves_since, .. } =
             self.leader.as_mut().filter(is_due)?;
         serves_since.take_if(|_| node.refuses_records || node.now > *sweep_at + sweep::INTERVAL);
         let ends_leases = node.now >= *serves_since.get_or_insert(node.now) + LEASE_GRACE;
@@ -314,7 +318,7 @@ impl<F: DiskFile> Streams<F> {
         }
         let mut segments = wal.segment_ends();
         segments.truncate(segments.partition_point(|end| end.index <= self.applied));
-        let view = View {
+        let view = LeaderView {
             node,
             catalog,
             log: wal,
@@ -350,7 +354,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Lets a leader clean its log up to an entry now, whatever that costs. The wish ends with the term.
     pub fn clean_up_to(&mut self, index: u64) {
-        if let Some(Leader { cleaner, .. }) = &mut self.leader {
+        if let Some(Leading { cleaner, .. }) = &mut self.leader {
             cleaner.wanted = cleaner.wanted.max(index.min(self.applied).min(self.catalog.index));
         }
     }
@@ -366,7 +370,7 @@ impl<F: DiskFile> Streams<F> {
         if job.cuts.is_empty() || !self.catch_up(wal, lead).ok()? {
             return None;
         }
-        let Leader { tip, expiry, .. } = self.leader.as_mut()?;
+        let Leading { tip, expiry, .. } = self.leader.as_mut()?;
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), lead);
         expiry.add_cuts(job, &mut draft);
         draft.finish().ok().map(Proposal::Entry)
@@ -379,7 +383,8 @@ impl<F: DiskFile> Streams<F> {
         now: Duration,
     ) -> Option<Box<CountJob<F>>> {
         // The read needs the rest of this struct.
-        let mut counts = std::mem::replace(&mut self.leader.as_mut()?.expiry.counts, Counts::new());
+        let mut counts =
+            std::mem::replace(&mut self.leader.as_mut()?.expiry.counts, RecordCounts::new());
         let job = counts.take_job(now, &self.catalog, |reading| self.find(wal, reading));
         self.leader.as_mut()?.expiry.counts = counts;
         job
@@ -391,11 +396,11 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         now: Duration,
     ) -> Option<Box<Pass<F>>> {
-        let Leader { compactor, throttle, .. } = self.leader.as_mut()?;
+        let Leading { compactor, throttle, .. } = self.leader.as_mut()?;
         let (mut pass, first_seq) = compactor.take_job(now, &self.catalog, throttle.is_active())?;
         match pass.reading(first_seq).map(|reading| self.find(wal, reading)) {
-            Some(Ok(FoundRecords::All(page))) => pass.input = Input::Batches(page.batches),
-            Some(Ok(FoundRecords::OnDisk(pending))) => pass.input = Input::Pending(pending),
+            Some(Ok(FoundRecords::All(page))) => pass.input = PassInput::Batches(page.batches),
+            Some(Ok(FoundRecords::OnDisk(pending))) => pass.input = PassInput::Pending(pending),
             // A trim has overtaken the read, or the stream is gone. The catalog says how the pass goes on.
             None | Some(Err(ReadError::Stream(_))) => {}
             Some(Err(error)) => pass.fail(error),
@@ -410,7 +415,7 @@ impl<F: DiskFile> Streams<F> {
         now: Duration,
         lead: &Lead,
         mut pass: Box<Pass<F>>,
-    ) -> Result<Option<Proposal>, Failure> {
+    ) -> Result<Option<Proposal>, MachineFailure> {
         let is_ready = self.catch_up(wal, lead).unwrap_or(false);
         let mut leader = self.leader.take().expect("it leads");
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
@@ -448,17 +453,17 @@ pub(crate) fn draft<'a>(
     tip: &'a mut Tip,
     lead: &Lead,
     origin: Origin<'a>,
-    write: &Write<'a>,
+    write: &StreamWrite<'a>,
     find_cut: &FindCut<'_>,
-) -> Result<Draft<'a>, Refusal> {
+) -> Result<Draft<'a>, NoEntry> {
     let receipt = receipt_of(&tip.catalog, lead, origin, write);
     let mut draft = Draft::new(tip, receipt, lead);
     match *write {
-        Write::Operations { operations, .. } => draft.add_all(operations, find_cut),
-        Write::Batch { sequence, append } => draft.add_batch(sequence, append, find_cut),
-        Write::Register { producer } => draft.register(producer).map_err(Refusal::unnamed),
-        Write::Group(change) => draft.change_group(change).map_err(Refusal::unnamed),
-        Write::Transaction(request) => draft.transact(request),
+        StreamWrite::Operations { operations, .. } => draft.add_all(operations, find_cut),
+        StreamWrite::Batch { sequence, append } => draft.add_batch(sequence, append, find_cut),
+        StreamWrite::Register { producer } => draft.register(producer).map_err(NoEntry::unnamed),
+        StreamWrite::Group(change) => draft.change_group(change).map_err(NoEntry::unnamed),
+        StreamWrite::Transaction(request) => draft.transact(request),
     }?;
     Ok(draft)
 }
@@ -468,7 +473,7 @@ fn receipt_of<'a>(
     catalog: &Catalog,
     lead: &Lead,
     origin: Origin<'a>,
-    write: &Write<'_>,
+    write: &StreamWrite<'_>,
 ) -> Receipt<'a> {
     // A plain entry has no digest, because anyone can calculate it from the values.
     let has_digest = write.is_remembered() && !catalog.is_plain();

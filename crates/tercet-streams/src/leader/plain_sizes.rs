@@ -10,14 +10,14 @@ use crate::format::{OVERHEAD_BYTES, Span};
 
 /// By how much consecutive plain records are larger than the catalog counts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Excess {
+pub(crate) struct SizeExcess {
     first_seq: u64,
     next_seq: u64,
     size: u64,
     counted: u64,
 }
 
-impl Excess {
+impl SizeExcess {
     const fn empty(seq: u64) -> Self {
         Self { first_seq: seq, next_seq: seq, size: 0, counted: 0 }
     }
@@ -35,12 +35,13 @@ impl Excess {
 #[derive(Debug)]
 pub(crate) struct PlainSizes {
     /// The run of batches that is being copied.
-    current: Excess,
-    largest: Excess,
+    current: SizeExcess,
+    largest: SizeExcess,
 }
 
 impl PlainSizes {
-    pub(crate) const NONE: Self = Self { current: Excess::empty(0), largest: Excess::empty(0) };
+    pub(crate) const NONE: Self =
+        Self { current: SizeExcess::empty(0), largest: SizeExcess::empty(0) };
 
     /// Records the copy of a batch that has this many bytes.
     pub(crate) fn note(&mut self, catalog: &Catalog, span: &Span, bytes: usize) {
@@ -51,7 +52,7 @@ impl PlainSizes {
             return;
         };
         if span.first_seq != self.current.next_seq {
-            self.current = Excess::empty(span.first_seq);
+            self.current = SizeExcess::empty(span.first_seq);
         }
         self.current.next_seq = span.next_seq();
         self.current.size += bytes as u64 + OVERHEAD_BYTES;
@@ -62,7 +63,7 @@ impl PlainSizes {
         }
     }
 
-    pub(crate) const fn excess(&self) -> Excess {
+    pub(crate) const fn excess(&self) -> SizeExcess {
         self.largest
     }
 }

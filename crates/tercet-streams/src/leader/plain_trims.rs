@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use tercet_wal::SegmentEnd;
 
-use super::view::{HEAD_TIMES, MemberWait, PART, View};
+use super::view::{HEAD_TIMES, LeaderView, MemberWait, PART};
 use crate::Retention;
 use crate::catalog::Catalog;
 use crate::cuts::{LogHeaders, Unknown, find_plain};
 use crate::format::millis;
-use crate::index::Bounds;
+use crate::index::LookupBounds;
 
 /// The time between two checks of age and number. The size is checked all the time, because a log can grow
 /// by much within a minute.
@@ -45,7 +45,11 @@ pub(super) fn last_entry_before(
 }
 
 /// Returns the last entry that retention should remove now. `check_at` is when age and number count next.
-pub(crate) fn plan(view: &View<'_>, check_at: &mut Duration, wait: &mut MemberWait) -> Option<u64> {
+pub(crate) fn plan(
+    view: &LeaderView<'_>,
+    check_at: &mut Duration,
+    wait: &mut MemberWait,
+) -> Option<u64> {
     let mut limits = view.node.retention;
     if view.node.is_trimming {
         return None;
@@ -60,7 +64,7 @@ pub(crate) fn plan(view: &View<'_>, check_at: &mut Duration, wait: &mut MemberWa
 }
 
 /// Returns the first record to keep, if enough segments exceed the limits.
-fn by_segments(view: &View<'_>, limits: &Retention, wait: &mut MemberWait) -> Option<u64> {
+fn by_segments(view: &LeaderView<'_>, limits: &Retention, wait: &mut MemberWait) -> Option<u64> {
     let (seqs, ends) = (view.catalog.default_seqs(), &view.segments);
     let next_seq = |end: &SegmentEnd| Some(view.log.header(end.index)?.next_seq());
     let by_records = limits.records.map(|records| {
@@ -77,7 +81,7 @@ fn by_segments(view: &View<'_>, limits: &Retention, wait: &mut MemberWait) -> Op
 
 /// Returns how many segments have to go for a limit of size. The next segment counts, because its file is made
 /// in advance.
-fn count_too_many(view: &View<'_>, bytes_max: u64) -> usize {
+fn count_too_many(view: &LeaderView<'_>, bytes_max: u64) -> usize {
     let (bytes, ends) = (view.sizes.files, &view.segments);
     let next = bytes / (ends.len() as u64 + 1);
     if bytes + next <= bytes_max {
@@ -93,11 +97,12 @@ fn count_too_many(view: &View<'_>, bytes_max: u64) -> usize {
 }
 
 /// Returns the first record to keep, if the log is well beyond a limit of age or number.
-fn of_quiet_log(view: &View<'_>, limits: &Retention) -> Option<u64> {
+fn of_quiet_log(view: &LeaderView<'_>, limits: &Retention) -> Option<u64> {
     let seqs = view.catalog.default_seqs();
     let first_since = |age| {
         let log_ms = view.node.log_ms.saturating_sub(millis(age));
-        let found = find_plain(view.catalog, view.log, Bounds { log_ms, ..Bounds::default() });
+        let found =
+            find_plain(view.catalog, view.log, LookupBounds { log_ms, ..LookupBounds::default() });
         Some(found.ok()?.map_or(seqs.end, |span| span.first_seq))
     };
     let by_age = limits.age.and_then(|age| {

@@ -1,5 +1,5 @@
-//! The input and the result of a leader's decision. A [`Write`] becomes a [`Proposal`] or a
-//! [`Refusal`]. A proposal is only a suggestion: the replica hands it to Raft, which may refuse it.
+//! The input and the result of a leader's decision. A [`StreamWrite`] becomes a [`Proposal`] or a
+//! [`NoEntry`]. A proposal is only a suggestion: the replica hands it to Raft, which may refuse it.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
     StreamError, StreamRefusal, TransactionRequest, TransactionStep, TrimTo,
 };
 
-/// The sender of a [`Write`], for its [receipt](crate::format::Receipt).
+/// The sender of a [`StreamWrite`], for its [receipt](crate::format::Receipt).
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
     /// The client that asks.
@@ -23,7 +23,7 @@ pub struct Origin<'a> {
 
 /// A request that the streams decide on.
 #[derive(Clone, Copy, Debug)]
-pub enum Write<'a> {
+pub enum StreamWrite<'a> {
     /// Carries out all of some steps, or none.
     Operations {
         /// The steps.
@@ -49,7 +49,7 @@ pub enum Write<'a> {
     Transaction(&'a TransactionRequest),
 }
 
-impl<'a> Write<'a> {
+impl<'a> StreamWrite<'a> {
     /// Returns its steps on streams, if it has any.
     pub fn operations(&self) -> &'a [Operation] {
         match *self {
@@ -169,20 +169,20 @@ impl NewEntry {
 
 /// The reason why a request gets no entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Refusal {
+pub enum NoEntry {
     /// A stream says no.
     Stream(StreamError),
     /// This node has not read, applied or indexed all that the decision needs. Retry soon.
     NotReady,
 }
 
-impl From<Unknown> for Refusal {
+impl From<Unknown> for NoEntry {
     fn from(_: Unknown) -> Self {
         Self::NotReady
     }
 }
 
-impl Refusal {
+impl NoEntry {
     /// Returns a function that makes the refusal of a request for this stream.
     pub(crate) fn of(stream: &Name) -> impl Fn(StreamRefusal) -> Self {
         |why| Self::Stream(StreamError { stream: stream.clone(), why })

@@ -8,9 +8,9 @@
 
 use tercet_wal::{Disk, DiskFile, Wal};
 
-use super::{Lead, Refusal};
+use super::{Lead, NoEntry};
 use crate::format::kafka::HEAD_BYTES;
-use crate::format::{Batch, Body};
+use crate::format::{EncodedBatch, EntryBody};
 use crate::{
     Action, Isolation, Operation, Reading, RecordBatch, Start, StoredBatch, StreamError,
     StreamRefusal, Streams, Undecoded,
@@ -30,7 +30,7 @@ impl<F: DiskFile> Streams<F> {
         lead: &Lead,
         operations: &[Operation],
         index: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NoEntry> {
         let may_be_deleted =
             |append: &&Operation| append.record_count() > 0 && !append.stream.is_default();
         let mut appends = operations.iter().filter(may_be_deleted).peekable();
@@ -41,7 +41,7 @@ impl<F: DiskFile> Streams<F> {
             return Ok(());
         }
         if !self.catch_up(wal, lead).unwrap_or(false) {
-            return Err(Refusal::NotReady);
+            return Err(NoEntry::NotReady);
         }
         let tip = self
             .leader
@@ -49,7 +49,7 @@ impl<F: DiskFile> Streams<F> {
             .and_then(|leader| leader.tip.as_ref())
             .expect("leader has caught up");
         for Operation { stream, .. } in appends {
-            tip.catalog.check_exists_since(stream, index).map_err(Refusal::of(stream))?;
+            tip.catalog.check_exists_since(stream, index).map_err(NoEntry::of(stream))?;
         }
         Ok(())
     }
@@ -61,9 +61,10 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         (id, first_seq): (u64, u64),
         Operation { stream, action, .. }: &Operation,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NoEntry> {
         let Action::Produce { batch: retry, .. } = action else { return Ok(()) };
-        let is_original = |it: &Batch<'_>| (it.span.stream, it.span.first_seq) == (id, first_seq);
+        let is_original =
+            |it: &EncodedBatch<'_>| (it.span.stream, it.span.first_seq) == (id, first_seq);
         let original = if self.catalog.get(id).is_some_and(|it| first_seq < it.extent.next_seq) {
             let reading = Reading::of(stream.clone(), Some(id), Start::Seq(first_seq), 1, 1)
                 .with_isolation(Isolation::Uncommitted)
@@ -73,13 +74,14 @@ impl<F: DiskFile> Streams<F> {
             batches.find(|it| is_original(&it.batch()))
         } else {
             let entries = wal.in_memory(self.catalog.index + 1, wal.last_index(), u64::MAX);
-            let mut batches = entries.iter().filter_map(Body::of).flat_map(Body::new_batches);
-            let batch = batches.find(is_original).ok_or(Refusal::NotReady)?;
+            let mut batches =
+                entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
+            let batch = batches.find(is_original).ok_or(NoEntry::NotReady)?;
             Some(StoredBatch::new(&batch, batch.bytes.to_vec().into(), false))
         };
         if original.is_some_and(|it| differs(&it, retry)) {
             let why = StreamRefusal::SequenceReused;
-            return Err(Refusal::Stream(StreamError { stream: stream.clone(), why }));
+            return Err(NoEntry::Stream(StreamError { stream: stream.clone(), why }));
         }
         Ok(())
     }

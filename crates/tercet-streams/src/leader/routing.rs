@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use super::draft::{Draft, FindCut, Tip};
-use super::{Lead, NewEntry, Origin, Refusal, Write, receipt_of};
+use super::{Lead, NewEntry, NoEntry, Origin, StreamWrite, receipt_of};
 use crate::catalog::Catalog;
 use crate::{
     Action, LiveKey, Name, NewRecord, Operation, PARTITIONS_MAX, PartitionRefusal, Reach,
@@ -24,7 +24,7 @@ use crate::{
 const STEPS_MAX: usize = 2 * PARTITIONS_MAX as usize;
 
 /// Returns whether a request names a whole topic that has several partitions.
-pub(crate) fn is_needed(catalog: &Catalog, write: &Write<'_>) -> bool {
+pub(crate) fn is_needed(catalog: &Catalog, write: &StreamWrite<'_>) -> bool {
     write.operations().iter().any(|operation| spans_partitions(catalog, operation))
 }
 
@@ -37,14 +37,14 @@ pub(crate) fn entry(
     tip: &mut Tip,
     lead: &Lead,
     origin: Origin<'_>,
-    write: &Write<'_>,
+    write: &StreamWrite<'_>,
     find_cut: &FindCut<'_>,
-) -> Result<NewEntry, Refusal> {
+) -> Result<NewEntry, NoEntry> {
     let mut steps = Vec::new();
     // For each operation of the request, the step whose result answers it.
     let mut answering = Vec::new();
     for operation in write.operations() {
-        let refuse = Refusal::of(&operation.stream);
+        let refuse = NoEntry::of(&operation.stream);
         answering.push(steps.len());
         steps.extend(route(&tip.catalog, operation).map_err(|why| refuse(why.into()))?);
         if steps.len() > STEPS_MAX {
@@ -60,7 +60,7 @@ pub(crate) fn entry(
     let numbers = answering.iter().map(|at| draft.results[*at]);
     let partitions = answering.iter().map(|at| u64::from(steps[*at].stream.split().1));
     draft.results = numbers.chain(partitions).collect();
-    draft.finish().map_err(Refusal::of(&steps[0].stream))
+    draft.finish().map_err(NoEntry::of(&steps[0].stream))
 }
 
 /// Returns the steps that stand for an operation. The first one gives its result.
@@ -68,7 +68,7 @@ fn route(catalog: &Catalog, operation: &Operation) -> Result<Vec<Operation>, Par
     if !spans_partitions(catalog, operation) {
         return Ok(vec![operation.clone()]);
     }
-    let topic = Topic::of(catalog, &operation.stream);
+    let topic = PartitionedTopic::of(catalog, &operation.stream);
     match &operation.action {
         Action::Append { records, expect_next: None } => topic.append(records, &operation.reach),
         action @ (Action::Trim(TrimTo::Keep(0) | TrimTo::OlderThan(_))
@@ -98,12 +98,12 @@ fn route(catalog: &Catalog, operation: &Operation) -> Result<Vec<Operation>, Par
 }
 
 /// A topic with several partitions.
-struct Topic {
+struct PartitionedTopic {
     name: Name,
     partitions: u32,
 }
 
-impl Topic {
+impl PartitionedTopic {
     fn of(catalog: &Catalog, name: &Name) -> Self {
         Self { name: name.clone(), partitions: catalog.partition_count(name) }
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tercet_wal::{Disk, DiskFile, FreeSpace, Wal};
 
-use super::{Backlog, Followers, Leader, Obstacle, PassReport, Write};
+use super::{Backlog, Followers, Leading, Obstacle, PassReport, StreamWrite};
 use crate::format::{BATCH_BYTES_MIN, OVERHEAD_BYTES};
 use crate::{Name, Streams};
 
@@ -60,7 +60,7 @@ impl<F: DiskFile> Streams<F> {
         &self,
         wal: &Wal<D>,
         request_bytes: usize,
-        write: &Write<'_>,
+        write: &StreamWrite<'_>,
     ) -> Option<u64> {
         (!self.catalog.has_had_named_streams() && write.may_create_stream())
             .then(|| self.sizes(wal, request_bytes).reserve())
@@ -103,7 +103,7 @@ impl<F: DiskFile> Streams<F> {
     /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
     pub fn trims_corrupt<D: Disk>(&self, wal: &Wal<D>, index: u64) -> bool {
         let dead =
-            |it: &Leader<F>| it.census.tally.dead_prefix(wal.faulty().map(|(index, _)| index));
+            |it: &Leading<F>| it.census.tally.dead_prefix(wal.faulty().map(|(index, _)| index));
         self.leader.as_ref().is_some_and(|leader| dead(leader).contains(&index))
     }
 

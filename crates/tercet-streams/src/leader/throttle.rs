@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_wal::{Disk, DiskFile, Wal};
 
 use super::account::Sizes;
-use super::{Leader, NewEntry, Write, compactor};
+use super::{Leading, NewEntry, StreamWrite, compactor};
 use crate::catalog::Catalog;
 use crate::{Action, ClientName, DEFAULT_ID, Name, Streams};
 
@@ -122,7 +122,10 @@ impl Throttle {
 }
 
 /// Returns the named streams that get records from a request, each with the id of its topic.
-fn targets<'a>(catalog: &Catalog, write: &Write<'a>) -> impl Iterator<Item = (&'a Name, u64)> {
+fn targets<'a>(
+    catalog: &Catalog,
+    write: &StreamWrite<'a>,
+) -> impl Iterator<Item = (&'a Name, u64)> {
     let names = write.operations().iter().filter(|it| it.record_count() > 0).map(|it| &it.stream);
     names.filter_map(|name| {
         Some((name, catalog.id_of(name.split().0).filter(|id| *id != DEFAULT_ID)?))
@@ -130,7 +133,7 @@ fn targets<'a>(catalog: &Catalog, write: &Write<'a>) -> impl Iterator<Item = (&'
 }
 
 /// Returns whether a request belongs to a transaction that has records in the log already.
-fn continues_transaction(catalog: &Catalog, client: &ClientName, write: &Write<'_>) -> bool {
+fn continues_transaction(catalog: &Catalog, client: &ClientName, write: &StreamWrite<'_>) -> bool {
     write.operations().iter().any(|operation| {
         let Action::Produce { batch, .. } = &operation.action else { return false };
         let key = batch.transaction.clone().map(|(id, _)| (client.clone(), id));
@@ -140,8 +143,8 @@ fn continues_transaction(catalog: &Catalog, client: &ClientName, write: &Write<'
 
 impl<F: DiskFile> Streams<F> {
     /// Counts the entry of a request. Returns what its answer must wait for.
-    pub fn throttle(&mut self, write: &Write<'_>, entry: &NewEntry) -> Option<Hold> {
-        let Leader { throttle, compactor, tip, .. } = self.leader.as_mut()?;
+    pub fn throttle(&mut self, write: &StreamWrite<'_>, entry: &NewEntry) -> Option<Hold> {
+        let Leading { throttle, compactor, tip, .. } = self.leader.as_mut()?;
         // A fast writer can be far ahead of the applied catalog.
         let catalog = &tip.as_ref()?.catalog;
         let burst = throttle.burst();
@@ -166,7 +169,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns whether an answer must still wait.
     pub fn is_held(&self, hold: Hold) -> bool {
-        self.leader.as_ref().is_some_and(|Leader { throttle, .. }| {
+        self.leader.as_ref().is_some_and(|Leading { throttle, .. }| {
             throttle
                 .debts
                 .get(&hold.topic)
@@ -179,9 +182,9 @@ impl<F: DiskFile> Streams<F> {
         &self,
         wal: &Wal<D>,
         client: &ClientName,
-        write: &Write<'_>,
+        write: &StreamWrite<'_>,
     ) -> Option<Name> {
-        let Leader { throttle, compactor, tip, .. } = self.leader.as_ref()?;
+        let Leading { throttle, compactor, tip, .. } = self.leader.as_ref()?;
         let (Throttle { debts, sizes, arrears }, catalog) = (throttle, &tip.as_ref()?.catalog);
         if debts.is_empty() && !compactor.has_streams {
             return None;
@@ -209,7 +212,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns the topics whose writers this leader slows, or holds back for a queue.
     pub fn throttled(&self) -> Vec<Name> {
-        let Some(Leader { throttle, backlogs, .. }) = &self.leader else { return Vec::new() };
+        let Some(Leading { throttle, backlogs, .. }) = &self.leader else { return Vec::new() };
         let slowed = throttle.debts.iter().filter(|(_, debt)| debt.left > throttle.burst());
         let ids = BTreeSet::from_iter(slowed.map(|(id, _)| *id).chain(backlogs.held()));
         ids.into_iter().filter_map(|id| self.catalog.topic_name(id).cloned()).collect()

@@ -62,7 +62,7 @@ pub struct NodeView {
 }
 
 /// A leader's log at one moment.
-pub(crate) struct View<'a> {
+pub(crate) struct LeaderView<'a> {
     pub(crate) node: NodeView,
     pub(crate) catalog: &'a Catalog,
     pub(crate) log: &'a dyn LogHeaders,
@@ -75,7 +75,7 @@ pub(crate) struct View<'a> {
     pub(crate) has_room: bool,
 }
 
-impl View<'_> {
+impl LeaderView<'_> {
     /// Returns how many segments it takes to have at least so many bytes. There may be fewer.
     pub(super) fn count_with(&self, bytes: u64) -> usize {
         self.segments.partition_point(|end| self.sizes.files - end.bytes_after < bytes) + 1
@@ -108,10 +108,10 @@ impl View<'_> {
 /// The wait of a trim for the member that is furthest behind. If the trim passed it, that member would have
 /// to download all live records again.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct MemberWait(Option<Wait>);
+pub(crate) struct MemberWait(Option<WaitForMember>);
 
 #[derive(Clone, Copy, Debug)]
-struct Wait {
+struct WaitForMember {
     since: Duration,
     /// The last index on the member's disk, and when that changed.
     stored: u64,
@@ -120,7 +120,7 @@ struct Wait {
 
 impl MemberWait {
     /// Returns how many of the first `count` segments may go now. A leader whose disk is full waits for nobody.
-    pub(super) fn limit(&mut self, view: &View<'_>, count: usize) -> usize {
+    pub(super) fn limit(&mut self, view: &LeaderView<'_>, count: usize) -> usize {
         let NodeView { now, slowest: stored, is_full, .. } = view.node;
         let unneeded = view.count_up_to(stored);
         if unneeded >= count {
@@ -128,7 +128,7 @@ impl MemberWait {
             self.0.take_if(|wait| count > 0 || wait.stored != stored);
             return count;
         }
-        let wait = self.0.get_or_insert(Wait { since: now, stored, moved_at: now });
+        let wait = self.0.get_or_insert(WaitForMember { since: now, stored, moved_at: now });
         if wait.stored != stored {
             (wait.stored, wait.moved_at) = (stored, now);
         }

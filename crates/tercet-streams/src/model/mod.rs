@@ -50,6 +50,7 @@ pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{Need, PartitionRefusal, StreamError, StreamRefusal};
 pub use self::results::{Appended, Placed};
 pub use self::transaction::{
-    Connection, Isolation, PendingOffset, PendingOffsets, ProducerEpoch, TRANSACTION_TIMEOUT_MAX,
-    TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
+    Isolation, PendingOffset, PendingOffsets, ProducerConnection, ProducerEpoch,
+    TRANSACTION_TIMEOUT_MAX, TransactionInfo, TransactionPhase, TransactionRefusal,
+    TransactionRequest, TransactionStep,
 };

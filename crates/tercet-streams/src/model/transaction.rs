@@ -46,7 +46,7 @@ impl ProducerEpoch {
 
 /// The connection on which a request has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Connection {
+pub struct ProducerConnection {
     /// A random number.
     pub id: u64,
     /// An index that was committed before the connection was accepted.
@@ -76,11 +76,11 @@ pub enum TransactionStep {
         holds: Option<ProducerEpoch>,
     },
     /// Opens a transaction unless one is open, and lets it write to these streams.
-    Add(ProducerEpoch, Connection, Vec<Name>),
+    Add(ProducerEpoch, ProducerConnection, Vec<Name>),
     /// Adds offsets of a group, which count from the commit on.
-    Offsets(ProducerEpoch, Connection, PendingOffsets),
+    Offsets(ProducerEpoch, ProducerConnection, PendingOffsets),
     /// Commits the transaction, or else aborts it.
-    End(ProducerEpoch, Connection, bool),
+    End(ProducerEpoch, ProducerConnection, bool),
     /// Does the same, and makes all requests of this epoch void. The result is the next [`ProducerEpoch`].
     EndEpoch {
         /// The instance.

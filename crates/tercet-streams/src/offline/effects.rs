@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use tercet_wal::Entry;
 
-use super::Replay;
+use super::CatalogReplay;
 use crate::catalog::{ImportChange, PassStep, QueueChange, TransactionChange};
-use crate::format::{Body, Change, Receipt, has_new_records};
+use crate::format::{Change, EntryBody, Receipt, has_new_records};
 use crate::{ConsumerName, TransactionPhase};
 
 /// The effects of one entry on the streams.
@@ -20,10 +20,10 @@ pub struct EntryEffects {
     pub actions: Vec<String>,
 }
 
-impl Replay {
+impl CatalogReplay {
     /// Describes the next entry. Unless `all` is set, it names only what can remove records.
     pub fn effects(&self, entry: &Entry, all: bool) -> EntryEffects {
-        let (body, seqs) = (Body::of(entry), entry.header.first_seq..entry.header.next_seq());
+        let (body, seqs) = (EntryBody::of(entry), entry.header.first_seq..entry.header.next_seq());
         let plain = (all && body.is_none() && !seqs.is_empty()).then(|| appends("default", seqs));
         let Some(receipt) = Receipt::of(entry).filter(|_| body.is_some() || plain.is_some()) else {
             return EntryEffects::default();
@@ -105,7 +105,7 @@ pub fn swept_groups(entry: &Entry) -> Vec<ConsumerName> {
         let Change::Consumer(name, rest) = change else { return None };
         rest.is_none_or(|consumer| consumer.group.is_none()).then_some(name)
     };
-    Body::of(entry).unwrap_or_default().changes().filter_map(removed).collect()
+    EntryBody::of(entry).unwrap_or_default().changes().filter_map(removed).collect()
 }
 
 fn appends(stream: &str, seqs: Range<u64>) -> String {

@@ -7,5 +7,5 @@ mod salvage;
 mod undecided;
 
 pub use self::effects::{EntryEffects, swept_groups};
-pub use self::replay::{Replay, batches_of, copied_values};
+pub use self::replay::{CatalogReplay, batches_of, copied_values};
 pub use self::salvage::{StreamLoss, salvage};

@@ -1,6 +1,6 @@
 //! The streams of a sequence of entries, for the tools that read a directory or a backup.
 //!
-//! A [`Replay`] has a catalog as a node does. In the place of an index it only notes which records it has seen.
+//! A [`CatalogReplay`] has a catalog as a node does. In the place of an index it only notes which records it has seen.
 //! So it can tell that a backup is whole: if the catalog says `orders 90..131`, all these must have come by.
 
 use std::ops::Range;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use tercet_wal::{Entry, EntryHeader};
 
 use crate::catalog::{Catalog, Stream};
-use crate::format::{Body, KIND_CATALOG};
+use crate::format::{EntryBody, KIND_CATALOG};
 use crate::runs::Runs;
 use crate::{DEFAULT_ID, InconsistentEntry, Name, StreamInfo};
 
 /// Follows consecutive entries as a node does, without an index.
 #[derive(Clone, Default, Debug)]
-pub struct Replay {
+pub struct CatalogReplay {
     /// It is `None` while the log is plain.
     catalog: Option<Catalog>,
     /// The last entry that was seen or trimmed.
@@ -25,7 +25,7 @@ pub struct Replay {
     inconsistent: Option<InconsistentEntry>,
 }
 
-impl Replay {
+impl CatalogReplay {
     /// Begins after a trim of the entries up to `base`, with the catalog of its head.
     pub fn with_head(base: u64, catalog: Option<Catalog>) -> Self {
         Self { last_index: base, catalog, ..Self::default() }
@@ -35,7 +35,7 @@ impl Replay {
     pub fn take(&mut self, entry: &Entry) {
         let EntryHeader { index, kind, first_seq, .. } = entry.header;
         self.last_index = index;
-        if index > 0 && first_seq > 0 && (kind == KIND_CATALOG || Body::of(entry).is_some()) {
+        if index > 0 && first_seq > 0 && (kind == KIND_CATALOG || EntryBody::of(entry).is_some()) {
             self.catalog.get_or_insert_with(|| Catalog::plain(index - 1, first_seq));
         }
         let is_next = |it: &&mut Catalog| it.index() + 1 == index && self.inconsistent.is_none();
@@ -98,14 +98,16 @@ impl Replay {
 
 /// Returns the id of the stream and the records of each batch in an entry, new or copied.
 pub fn batches_of(entry: &Entry) -> Vec<(u64, Range<u64>)> {
-    let batches = Body::of(entry).into_iter().flat_map(Body::batches);
+    let batches = EntryBody::of(entry).into_iter().flat_map(EntryBody::batches);
     batches.map(|batch| (batch.span.stream, batch.span.seqs())).collect()
 }
 
 /// Returns the records of `default` of which an entry has copies, each with its sequence number.
 pub fn copied_values(entry: &Entry) -> Vec<(u64, Bytes)> {
-    let batches =
-        Body::of(entry).filter(|body| body.cleaned.is_some()).into_iter().flat_map(Body::batches);
+    let batches = EntryBody::of(entry)
+        .filter(|body| body.cleaned.is_some())
+        .into_iter()
+        .flat_map(EntryBody::batches);
     let of_default = batches.filter(|batch| batch.span.stream == DEFAULT_ID);
     let records = of_default.flat_map(|batch| batch.listed());
     records

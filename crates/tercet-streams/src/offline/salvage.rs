@@ -21,7 +21,7 @@ use super::undecided::{Undecided, reopen};
 use crate::catalog::{
     Catalog, Compacted, Cut, Edit, Extent, PassStep, Producers, Stream, StreamEdit, Transactions,
 };
-use crate::format::{Body, Change, Span};
+use crate::format::{Change, EntryBody, Span};
 use crate::runs::{Run, Runs};
 use crate::{DEFAULT_ID, Name};
 
@@ -81,7 +81,7 @@ impl Salvage {
         };
         self.runs.note(entry, self.catalog.plain_bytes, is_kept);
         self.undecided.note(entry);
-        for (id, change) in Body::of(entry).into_iter().flat_map(Body::changes) {
+        for (id, change) in EntryBody::of(entry).into_iter().flat_map(EntryBody::changes) {
             let created = match change {
                 Change::Create(name, _) => Some((id, name)),
                 Change::Consumer(_, Some(new)) => new.members().map(|id| (id, Name::internal(id))),

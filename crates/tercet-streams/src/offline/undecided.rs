@@ -9,12 +9,12 @@ use crate::catalog::{
     Catalog, LastUse, RowEdit, Stream, Transaction, TransactionChange, TransactionKey,
     TransactionState, Transactions, Uses,
 };
-use crate::format::{Body, Change};
+use crate::format::{Change, EntryBody};
 use crate::{ClientName, ProducerEpoch, TransactionPhase};
 
 /// The transactions that the entries show of one stream, by their first numbers.
 #[derive(Default, Debug)]
-struct Seen {
+struct SeenTransactions {
     /// All transactions before this number have ended within the log.
     stable_seq: u64,
     /// The later ones that have records, each with the end of these.
@@ -27,7 +27,7 @@ struct Seen {
 
 #[derive(Default, Debug)]
 pub(super) struct Undecided {
-    streams: BTreeMap<u64, Seen>,
+    streams: BTreeMap<u64, SeenTransactions>,
     /// The streams and first numbers of the transactions that have begun in the log, and not ended.
     open: BTreeMap<TransactionKey, BTreeSet<(u64, u64)>>,
 }
@@ -35,7 +35,7 @@ pub(super) struct Undecided {
 impl Undecided {
     /// Records the next entry of the log.
     pub(super) fn note(&mut self, entry: &Entry) {
-        let Some(body) = Body::of(entry) else { return };
+        let Some(body) = EntryBody::of(entry) else { return };
         for (_, change) in body.changes() {
             let Change::Transaction(key, change) = change else { continue };
             if let TransactionChange::Write(id, first_seq) = change {

@@ -31,7 +31,7 @@ const BACKOFF_MS: u64 = 20;
 
 /// The partitions from which a worker takes jobs.
 #[derive(Clone, Debug)]
-pub enum Scope {
+pub enum QueueScope {
     /// Those of the queue's topics whose names begin with one of these.
     Prefixes(Arc<[String]>),
     /// Those of them that have these ids.
@@ -50,20 +50,20 @@ pub struct Want {
     /// The length of the lease, if not the queue's.
     pub lease: Option<Duration>,
     /// Where the jobs may be.
-    pub scope: Scope,
+    pub scope: QueueScope,
 }
 
 /// Names a worker's wait. A later one has a higher ticket.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Ticket(pub u64);
+pub struct WaitTicket(pub u64);
 
 /// Something that the caller must do.
 #[derive(Debug)]
-pub enum Task<'a, W> {
+pub enum QueueTask<'a, W> {
     /// Read a page for this worker and others, and call [`Dispatcher::note_read`].
     Read(WindowRead, &'a W),
     /// Submit this operation for the worker, and call [`Dispatcher::note_answer`].
-    Acquire(Ticket, Operation, &'a W),
+    Acquire(WaitTicket, Operation, &'a W),
     /// Tell the worker that there is no job for it, or no such queue.
     Dismiss(W),
 }
@@ -82,7 +82,7 @@ pub struct Delivery {
 }
 
 #[derive(Debug)]
-struct Waiter<W> {
+struct QueueWaiter<W> {
     want: Want,
     worker: W,
     /// It is dismissed if a catalog with this index has no job for it.
@@ -90,8 +90,8 @@ struct Waiter<W> {
 }
 
 #[derive(Debug)]
-struct Claim {
-    ticket: Ticket,
+struct PendingAcquisition {
+    ticket: WaitTicket,
     stream_id: u64,
     /// The pending jobs that it takes, and the cursor after it.
     due: Range<u64>,
@@ -105,16 +105,16 @@ struct Claim {
 #[derive(Debug)]
 pub struct Dispatcher<W, M> {
     queue: ConsumerName,
-    waiting: BTreeMap<Ticket, Waiter<W>>,
-    in_flight: BTreeMap<Ticket, (Waiter<W>, Arc<Window<M>>)>,
-    claims: Vec<Claim>,
+    waiting: BTreeMap<WaitTicket, QueueWaiter<W>>,
+    in_flight: BTreeMap<WaitTicket, (QueueWaiter<W>, Arc<Window<M>>)>,
+    claims: Vec<PendingAcquisition>,
     /// The window in use, and the log time at which it ends.
     window: Option<(Arc<Window<M>>, u64)>,
     window_records: usize,
     /// The worker for which a window is being read.
-    reader: Option<Ticket>,
+    reader: Option<WaitTicket>,
     /// The worker for which the window was read, if its lease holds jobs already.
-    retrying: Option<Ticket>,
+    retrying: Option<WaitTicket>,
     /// The last catalog index and log time that it has seen, and the same at the last failure.
     seen: (u64, u64),
     failed_at: Option<(u64, u64)>,
@@ -137,7 +137,7 @@ impl Want {
     }
 }
 
-impl Scope {
+impl QueueScope {
     fn has(&self, id: u64, stream: &Name) -> bool {
         match self {
             Self::Prefixes(prefixes) => prefixes.iter().any(|it| stream.split().0.starts_with(it)),
@@ -147,7 +147,7 @@ impl Scope {
 }
 
 /// A queue in the catalog of one poll.
-struct View<'a> {
+struct QueueView<'a> {
     catalog: &'a Catalog,
     queue: QueueInfo<'a>,
     settings: QueueSettings,
@@ -156,7 +156,7 @@ struct View<'a> {
     log_ms: u64,
 }
 
-impl View<'_> {
+impl QueueView<'_> {
     /// Returns the number after the last record of a stream that the queue may deliver.
     fn end_of(&self, id: u64) -> Option<u64> {
         Some(self.catalog.ends(id)?.visible(self.settings.isolation).end)
@@ -189,12 +189,12 @@ impl<W, M> Dispatcher<W, M> {
     }
 
     /// Lets a worker wait.
-    pub fn wait(&mut self, ticket: Ticket, want: Want, worker: W) {
-        self.waiting.insert(ticket, Waiter { want, worker, last_index: None });
+    pub fn wait(&mut self, ticket: WaitTicket, want: Want, worker: W) {
+        self.waiting.insert(ticket, QueueWaiter { want, worker, last_index: None });
     }
 
     /// Ends a wait, unless a catalog with this index or a later one has a job for it.
-    pub fn finish(&mut self, ticket: Ticket, index: u64) {
+    pub fn finish(&mut self, ticket: WaitTicket, index: u64) {
         let in_flight = self.in_flight.get_mut(&ticket).map(|(waiter, _)| waiter);
         if let Some(waiter) = self.waiting.get_mut(&ticket).or(in_flight) {
             waiter.last_index = Some(index);
@@ -240,7 +240,7 @@ impl<W, M> Dispatcher<W, M> {
     }
 
     /// Returns the next thing to do. Call it after each input until it returns `None`.
-    pub fn poll(&mut self, catalog: &Catalog, log_ms: u64) -> Option<Task<'_, W>> {
+    pub fn poll(&mut self, catalog: &Catalog, log_ms: u64) -> Option<QueueTask<'_, W>> {
         if catalog.index() < self.seen.0 {
             // The node has lost its log, and the next one may have other entries.
             (self.window, self.failed_at) = (None, None);
@@ -249,7 +249,7 @@ impl<W, M> Dispatcher<W, M> {
         self.seen = (catalog.index(), log_ms);
         self.claims.retain(|claim| claim.index.is_none_or(|index| index > catalog.index()));
         let Some(queue) = catalog.queue(self.queue.as_str()) else {
-            return self.waiting.pop_first().map(|(_, waiter)| Task::Dismiss(waiter.worker));
+            return self.waiting.pop_first().map(|(_, waiter)| QueueTask::Dismiss(waiter.worker));
         };
         if let Some((index, failed_ms)) = self.failed_at {
             let is_same =
@@ -262,7 +262,7 @@ impl<W, M> Dispatcher<W, M> {
         if self.waiting.is_empty() || self.reader.is_some() {
             return None;
         }
-        let view = View {
+        let view = QueueView {
             catalog,
             queue,
             settings: queue.settings(),
@@ -271,13 +271,13 @@ impl<W, M> Dispatcher<W, M> {
             log_ms,
         };
         if let Some((ticket, operation)) = self.claim(&view) {
-            return Some(Task::Acquire(ticket, operation, &self.in_flight[&ticket].0.worker));
+            return Some(QueueTask::Acquire(ticket, operation, &self.in_flight[&ticket].0.worker));
         }
         self.choose_window(&view)
     }
 
     /// Returns the next record that a worker can get in a stream. Of due jobs it returns several.
-    fn next_in(&self, view: &View<'_>, id: u64) -> Option<Range<u64>> {
+    fn next_in(&self, view: &QueueView<'_>, id: u64) -> Option<Range<u64>> {
         let partition = view.queue.partition(id);
         let claims = || self.claims.iter().filter(|claim| claim.stream_id == id);
         for run in partition.runs() {
@@ -302,12 +302,12 @@ impl<W, M> Dispatcher<W, M> {
         (has_room && cursor < view.end_of(id)?).then_some(cursor..cursor)
     }
 
-    fn first_for(&self, id: u64, stream: &Name) -> Option<Ticket> {
+    fn first_for(&self, id: u64, stream: &Name) -> Option<WaitTicket> {
         self.waiting.iter().find(|(_, it)| it.want.scope.has(id, stream)).map(|(ticket, _)| *ticket)
     }
 
     /// Lets the next worker claim jobs in the window, or drops the window.
-    fn claim(&mut self, view: &View<'_>) -> Option<(Ticket, Operation)> {
+    fn claim(&mut self, view: &QueueView<'_>) -> Option<(WaitTicket, Operation)> {
         let (window, end_ms) = self.window.take()?;
         let Window { stream, stream_id, .. } = &*window;
         let (ticket, limit, due, cursor) = match self.retrying.take() {
@@ -349,13 +349,20 @@ impl<W, M> Dispatcher<W, M> {
         let mut taken = view.queue.partition(*stream_id).runs_in(due.clone());
         let takes_suspect = taken.any(|run| run.is_suspect);
         let stream_id = *stream_id;
-        self.claims.push(Claim { ticket, stream_id, due, cursor, takes_suspect, index: None });
+        self.claims.push(PendingAcquisition {
+            ticket,
+            stream_id,
+            due,
+            cursor,
+            takes_suspect,
+            index: None,
+        });
         self.in_flight.insert(ticket, (waiter, Arc::clone(&window)));
         self.window = Some((window, end_ms));
         Some((ticket, operation))
     }
 
-    fn follow_streams(&mut self, View { catalog, queue, settings, .. }: &View<'_>) {
+    fn follow_streams(&mut self, QueueView { catalog, queue, settings, .. }: &QueueView<'_>) {
         let source = (catalog.stream_counts(), queue.partitions().count(), settings.topic.clone());
         let is_known = |(id, _)| self.streams.binary_search(&id).is_ok();
         if self.streams_of != source || !queue.partitions().all(is_known) {
@@ -366,7 +373,7 @@ impl<W, M> Dispatcher<W, M> {
     }
 
     /// Returns a waiting worker whose lease holds jobs, with their stream and the numbers that they span.
-    fn find_retry(&self, queue: QueueInfo<'_>) -> Option<(Ticket, u64, Range<u64>)> {
+    fn find_retry(&self, queue: QueueInfo<'_>) -> Option<(WaitTicket, u64, Range<u64>)> {
         let mut runs = (queue.partitions())
             .flat_map(|(id, it)| {
                 it.runs().iter().filter_map(move |run| Some((id, run, run.state.holder()?)))
@@ -382,7 +389,7 @@ impl<W, M> Dispatcher<W, M> {
     }
 
     /// Dismisses a worker, or begins a read in the next partition that has jobs for one.
-    fn choose_window(&mut self, view: &View<'_>) -> Option<Task<'_, W>> {
+    fn choose_window(&mut self, view: &QueueView<'_>) -> Option<QueueTask<'_, W>> {
         self.follow_streams(view);
         let retry = self.find_retry(view.queue);
         let (before, after) =
@@ -390,12 +397,12 @@ impl<W, M> Dispatcher<W, M> {
         let ready = after.iter().chain(before).filter_map(|id| {
             Some((*id, self.next_in(view, *id)?.start, view.catalog.name_of(*id)?))
         });
-        let is_over = |(_, waiter): &(&Ticket, &Waiter<W>)| {
+        let is_over = |(_, waiter): &(&WaitTicket, &QueueWaiter<W>)| {
             waiter.last_index.is_some_and(|index| index <= view.catalog.index())
                 && !ready.clone().any(|(id, _, stream)| waiter.want.scope.has(id, stream))
         };
         if let Some((&ticket, _)) = self.waiting.iter().find(is_over).filter(|_| retry.is_none()) {
-            return self.waiting.remove(&ticket).map(|waiter| Task::Dismiss(waiter.worker));
+            return self.waiting.remove(&ticket).map(|waiter| QueueTask::Dismiss(waiter.worker));
         }
         let retrying = retry.as_ref().map(|(ticket, ..)| *ticket);
         let (ticket, id, seq, wanted) = match retry {
@@ -416,26 +423,26 @@ impl<W, M> Dispatcher<W, M> {
         let isolation = view.settings.isolation;
         let read = WindowRead::of_jobs(view.queue, id, seq, limit, isolation)?;
         (self.reader, self.retrying, self.turn) = (Some(ticket), retrying, Some(id));
-        Some(Task::Read(read, &self.waiting[&ticket].worker))
+        Some(QueueTask::Read(read, &self.waiting[&ticket].worker))
     }
 
-    /// Takes the result of a [`Task::Read`], or `None` if it has failed. Returns the worker that it was for then.
-    pub fn note_read(&mut self, window: Option<Window<M>>, log_ms: u64) -> Option<Ticket> {
+    /// Takes the result of a [`QueueTask::Read`], or `None` if it has failed. Returns the worker that it was for then.
+    pub fn note_read(&mut self, window: Option<Window<M>>, log_ms: u64) -> Option<WaitTicket> {
         let reader = self.reader.take();
         let window = window.filter(|window| !window.seqs.is_empty());
         self.window = window.map(|window| (Arc::new(window), log_ms + WINDOW_MS));
         self.window.is_none().then(|| self.failed_at = Some(self.seen)).and(reader)
     }
 
-    /// Takes the answer to a [`Task::Acquire`]: the index and the results of its entry, or `None` after any failure.
+    /// Takes the answer to a [`QueueTask::Acquire`]: the index and the results of its entry, or `None` after any failure.
     /// Returns the worker with its jobs. Otherwise it waits on, in its old place.
     pub fn note_answer(
         &mut self,
-        ticket: Ticket,
+        ticket: WaitTicket,
         answer: Option<(u64, &[u64])>,
     ) -> Option<(W, Delivery)> {
         let (waiter, window) = self.in_flight.remove(&ticket).expect("each task has one answer");
-        let is_own = |claim: &Claim| claim.ticket == ticket && claim.index.is_none();
+        let is_own = |claim: &PendingAcquisition| claim.ticket == ticket && claim.index.is_none();
         let at = self.claims.iter().position(is_own).expect("it has a claim");
         let acquired =
             answer.and_then(|(index, results)| Some((index, Acquired::from_results(results)?)));
@@ -467,7 +474,7 @@ impl<W, M> Dispatcher<W, M> {
     }
 
     /// Ends the wait of a worker that has no task in flight, and returns it.
-    pub fn remove(&mut self, ticket: Ticket) -> Option<W> {
+    pub fn remove(&mut self, ticket: WaitTicket) -> Option<W> {
         self.waiting.remove(&ticket).map(|waiter| waiter.worker)
     }
 }

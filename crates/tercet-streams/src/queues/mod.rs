@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 pub use self::dead_letters::{DeadJobs, GiveUp};
-pub use self::dispatcher::{Delivery, Dispatcher, Scope, Task, Ticket, Want};
+pub use self::dispatcher::{Delivery, Dispatcher, QueueScope, QueueTask, WaitTicket, Want};
 use self::letter::DeadLetter;
 pub use self::retry::{Retry, RetryError, RetryRequest};
 use crate::{Catalog, Isolation, Name, QueueInfo, Reading, Start, StreamRecord};

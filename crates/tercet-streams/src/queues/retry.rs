@@ -51,7 +51,7 @@ pub struct RetryRequest {
 
 /// The action for one letter. The numbers are the ids of the jobs' streams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Plan {
+enum LetterPlan {
     /// It depends on the record at the job's place.
     Look(u64),
     Revive(u64),
@@ -64,7 +64,7 @@ struct Planned {
     /// The number of the letter in its own stream.
     seq: u64,
     letter: DeadLetter,
-    plan: Plan,
+    plan: LetterPlan,
 }
 
 /// A retry. Read what [`Self::next_read`] asks for, and then submit its [request](Self::request).
@@ -123,7 +123,7 @@ impl Retry {
     pub fn next_read(&self) -> Option<WindowRead> {
         self.unread.clone().or_else(|| {
             self.letters.iter().find_map(|planned| {
-                let Plan::Look(id) = planned.plan else { return None };
+                let LetterPlan::Look(id) = planned.plan else { return None };
                 WindowRead::new(&self.catalog, id, planned.letter.seq, 1, Isolation::Uncommitted)
             })
         })
@@ -135,10 +135,10 @@ impl Retry {
             return self.note_page(window);
         }
         for planned in &mut self.letters {
-            if let Plan::Look(id) = planned.plan {
+            if let LetterPlan::Look(id) = planned.plan {
                 planned.plan = match window.record(planned.letter.seq) {
-                    Some(record) if planned.letter.is_of(record) => Plan::Revive(id),
-                    Some(_) => Plan::Skip,
+                    Some(record) if planned.letter.is_of(record) => LetterPlan::Revive(id),
+                    Some(_) => LetterPlan::Skip,
                     None => without_record(&planned.letter, id),
                 };
                 return;
@@ -158,23 +158,25 @@ impl Retry {
         }
     }
 
-    fn plan(&self, letter: &DeadLetter) -> Plan {
+    fn plan(&self, letter: &DeadLetter) -> LetterPlan {
         let Some((id, stream)) = self.catalog.find(letter.stream.as_str()) else {
-            return Plan::Skip;
+            return LetterPlan::Skip;
         };
         let is_same_stream = letter.ids.is_none_or(|ids| ids.stream == id);
         if !is_same_stream || !self.queue().partition(id).is_done(letter.seq) {
-            return Plan::Skip;
+            return LetterPlan::Skip;
         }
         if letter.seq < self.catalog.seqs_of(stream).start {
             return without_record(letter, id);
         }
         let is_compacted = stream.base().is_some() || self.catalog.policy_of(stream).is_some();
         match letter.ids {
-            Some(_) if !is_compacted => Plan::Revive(id),
+            Some(_) if !is_compacted => LetterPlan::Revive(id),
             // A pass may remove the record before the request is in the log.
-            Some(_) if letter.copy.is_some() && self.can_read_letters() => Plan::ReadLetter(id),
-            Some(_) | None => Plan::Look(id),
+            Some(_) if letter.copy.is_some() && self.can_read_letters() => {
+                LetterPlan::ReadLetter(id)
+            }
+            Some(_) | None => LetterPlan::Look(id),
         }
     }
 
@@ -209,17 +211,19 @@ impl Retry {
         let mut page = self.page.clone();
         for Planned { seq, letter, plan } in &self.letters {
             match *plan {
-                Plan::Look(_) => unreachable!("all reads are done"),
-                Plan::Skip => request.skipped += 1,
-                Plan::Revive(id) => {
+                LetterPlan::Look(_) => unreachable!("all reads are done"),
+                LetterPlan::Skip => request.skipped += 1,
+                LetterPlan::Revive(id) => {
                     request.operations.push(step(id, QueueAction::Revive(vec![letter.seq])));
                 }
-                Plan::ReadLetter(id) if self.can_read_letters() => {
+                LetterPlan::ReadLetter(id) if self.can_read_letters() => {
                     let place = LetterPlace { stream_id: letters_id, seq: *seq };
                     request.operations.push(step(id, QueueAction::ReviveFrom(letter.seq, place)));
                 }
-                Plan::ReadLetter(_) if *seq == page.start => return Err(RetryError::UpgradeNeeded),
-                Plan::ReadLetter(_) => {
+                LetterPlan::ReadLetter(_) if *seq == page.start => {
+                    return Err(RetryError::UpgradeNeeded);
+                }
+                LetterPlan::ReadLetter(_) => {
                     page.end = *seq;
                     break;
                 }
@@ -234,6 +238,6 @@ impl Retry {
 }
 
 /// Returns the plan for a job whose record is deleted from the stream with an id.
-const fn without_record(letter: &DeadLetter, id: u64) -> Plan {
-    if letter.copy.is_some() { Plan::ReadLetter(id) } else { Plan::Skip }
+const fn without_record(letter: &DeadLetter, id: u64) -> LetterPlan {
+    if letter.copy.is_some() { LetterPlan::ReadLetter(id) } else { LetterPlan::Skip }
 }

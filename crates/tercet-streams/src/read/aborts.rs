@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::format::{Batch, Marker};
+use crate::format::{EncodedBatch, Marker};
 
 /// A search for markers covers at least so many numbers, and then as many as the read has seen.
 const SEARCH_MIN: u64 = 256;
@@ -96,7 +96,7 @@ impl Aborts {
     }
 
     /// Takes a batch of the read's stream if it is the next marker. The read is at the record `seq`.
-    pub(super) fn take(&mut self, batch: &Batch<'_>, seq: u64) {
+    pub(super) fn take(&mut self, batch: &EncodedBatch<'_>, seq: u64) {
         let is_next =
             |it: &Marker| (it.after_previous..=batch.span.first_seq).contains(&self.seen.end);
         let Some(Marker { part, .. }) = batch.marker().filter(is_next) else { return };
@@ -120,7 +120,7 @@ impl Aborts {
     }
 
     /// Returns whether a batch before [`Self::known_seq`] has no records for the read.
-    pub(super) fn hides(&self, batch: &Batch<'_>) -> bool {
+    pub(super) fn hides(&self, batch: &EncodedBatch<'_>) -> bool {
         batch.transaction().is_some_and(|part| {
             self.markers.contains_key(&part.first_seq) || batch.marker().is_some()
         })

@@ -12,7 +12,7 @@ use super::take::Remainder;
 use super::{Reading, Start, Undecoded};
 use crate::Isolation;
 use crate::catalog::Base;
-use crate::index::Row;
+use crate::index::IndexRow;
 
 /// The most memory of all bookmarks. Beyond it, the oldest are dropped.
 const BYTES_MAX: usize = 16 << 20;
@@ -20,22 +20,22 @@ const BYTES_MAX: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The id of the stream, the next record, and the kind of the read.
-type Key = (u64, u64, Isolation, Undecoded);
+type BookmarkKey = (u64, u64, Isolation, Undecoded);
 
 #[derive(Debug)]
 struct Bookmark {
     number: u64,
     /// The rest holds only while the stream has this base.
     base: Option<Base>,
-    rows: VecDeque<Row>,
+    rows: VecDeque<IndexRow>,
     aborts: Aborts,
     remainder: Option<Box<Remainder>>,
 }
 
 impl Bookmark {
     fn memory(&self) -> usize {
-        2 * size_of::<(Key, Self)>()
-            + self.rows.capacity() * size_of::<Row>()
+        2 * size_of::<(BookmarkKey, Self)>()
+            + self.rows.capacity() * size_of::<IndexRow>()
             + self.aborts.memory()
             + self.remainder.as_ref().map_or(0, |it| it.bytes)
     }
@@ -43,14 +43,14 @@ impl Bookmark {
 
 #[derive(Default, Debug)]
 pub(crate) struct Bookmarks {
-    all: BTreeMap<Key, Bookmark>,
+    all: BTreeMap<BookmarkKey, Bookmark>,
     /// The key and the time of each, by its number.
-    by_age: BTreeMap<u64, (Key, Duration)>,
+    by_age: BTreeMap<u64, (BookmarkKey, Duration)>,
     bytes: usize,
     now: Duration,
 }
 
-fn key_of(reading: &Reading, seq: u64) -> Option<Key> {
+fn key_of(reading: &Reading, seq: u64) -> Option<BookmarkKey> {
     Some((reading.stream_id?, seq, reading.isolation, reading.undecoded))
 }
 
@@ -98,7 +98,7 @@ impl Bookmarks {
         assert_eq!(self.all.is_empty(), self.bytes == 0, "only bookmarks are counted");
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Bookmark> {
+    fn remove(&mut self, key: &BookmarkKey) -> Option<Bookmark> {
         self.all.remove(key).inspect(|bookmark| {
             self.by_age.remove(&bookmark.number);
             self.bytes -= bookmark.memory();

@@ -15,11 +15,11 @@ use super::aborts::Aborts;
 use super::reading::Goal;
 use crate::Isolation;
 use crate::catalog::Base;
-use crate::format::Batch;
+use crate::format::EncodedBatch;
 
 /// The numbers in which a read counts records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Window {
+pub(super) struct CountedRange {
     first_seq: u64,
     next_seq: u64,
     /// The records that are needed from this window and those before it.
@@ -42,7 +42,7 @@ impl Reading {
         let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq
             || first_seq < self.gap_seq;
         if has_holes && first_seq < end {
-            let window = Window { first_seq, next_seq: end, needed: count, counted: 0 };
+            let window = CountedRange { first_seq, next_seq: end, needed: count, counted: 0 };
             self.goal = Some(Goal::Count(window));
             return first_seq;
         }
@@ -61,7 +61,7 @@ impl Reading {
         while let Some(Goal::Count(window)) = self.goal
             && seq.max(held.start) >= window.next_seq
         {
-            let Window { first_seq, next_seq, needed, counted } = window;
+            let CountedRange { first_seq, next_seq, needed, counted } = window;
             let Some(extra) = counted.checked_sub(needed) else {
                 let size = (next_seq - first_seq).saturating_mul(2).max(needed - counted);
                 seq = self.begin_last((needed - counted, first_seq), size, held);
@@ -74,7 +74,7 @@ impl Reading {
     }
 
     /// Counts the records of a committed batch without decoding them, if the read counts. Returns whether it has.
-    pub(super) fn count(&mut self, batch: &Batch<'_>) -> bool {
+    pub(super) fn count(&mut self, batch: &EncodedBatch<'_>) -> bool {
         let (Some(Goal::Count(window)), Some(seq)) = (&mut self.goal, self.next_seq) else {
             return false;
         };
@@ -92,7 +92,7 @@ impl Reading {
     }
 }
 
-impl Window {
+impl CountedRange {
     /// Counts a record that was decoded.
     pub(super) fn count(&mut self, seq: u64) {
         self.counted += u64::from(seq < self.next_seq);

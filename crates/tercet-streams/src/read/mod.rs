@@ -29,12 +29,12 @@ use std::sync::Arc;
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, SegmentFiles, StoredEntries, Wal, WalError};
 
 pub use self::page::{
-    AppendTime, EncodedRecords, Encoder, RecordPage, Start, StoredBatch, Undecoded,
+    AppendTime, EncodedRecords, RecordEncoder, RecordPage, Start, StoredBatch, Undecoded,
 };
 pub use self::plan::{Needs, ReadPlan};
 pub use self::reading::Reading;
-use self::scan::Scan;
-use crate::index::{Bounds, Lookup};
+use self::scan::LogScan;
+use crate::index::{Lookup, LookupBounds};
 use crate::{RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
@@ -106,12 +106,12 @@ pub enum FoundRecords<F> {
 #[derive(Debug)]
 pub struct PendingRecords<F> {
     reading: Box<Reading>,
-    source: Source<F>,
+    source: ReadPlace<F>,
 }
 
 /// The place from which a read goes on.
 #[derive(Debug)]
-enum Source<F> {
+enum ReadPlace<F> {
     Range(EntryRange<F>),
     /// A search among these applied entries for old records of `default` that have no rows.
     Sealed(Arc<SegmentFiles<F>>, RangeInclusive<u64>),
@@ -128,16 +128,16 @@ impl<F: DiskFile> PendingRecords<F> {
     /// Returns about how many bytes of entries the read brings into memory.
     pub fn entry_bytes(&self) -> u64 {
         match &self.source {
-            Source::Index(_) | Source::MoreRows(_) => 0,
-            Source::Queue => self.reading.queued_bytes as u64,
-            Source::Range(range) => range.bytes(),
+            ReadPlace::Index(_) | ReadPlace::MoreRows(_) => 0,
+            ReadPlace::Queue => self.reading.queued_bytes as u64,
+            ReadPlace::Range(range) => range.bytes(),
             // Their size is unknown, and a small read must not queue for memory behind large ones.
-            Source::Sealed(..) => self
+            ReadPlace::Sealed(..) => self
                 .reading
                 .bytes_left()
                 .min(self.reading.wanted().1.saturating_mul(1024))
                 .min(READ_BYTES),
-            Source::Rows(_) => self.reading.places().map(|(_, bytes)| bytes).sum(),
+            ReadPlace::Rows(_) => self.reading.places().map(|(_, bytes)| bytes).sum(),
         }
     }
 
@@ -157,13 +157,13 @@ impl<F: DiskFile> PendingRecords<F> {
             (range.bytes() <= CACHED_BYTES_MAX).then(|| range.read_cached())?
         };
         match source {
-            Source::Range(range) => read(range),
-            Source::Sealed(files, indexes) => {
+            ReadPlace::Range(range) => read(range),
+            ReadPlace::Sealed(files, indexes) => {
                 let (seq, count) = reading.wanted();
                 let limits = (count, reading.bytes_left().max(1));
                 read(&files.find_cached_record(seq, indexes, limits)?)
             }
-            Source::Rows(files) => {
+            ReadPlace::Rows(files) => {
                 let places = || reading.places().map(|(place, _)| place);
                 let mut extent = files.extent(places().next()?);
                 let is_small = places()
@@ -173,12 +173,12 @@ impl<F: DiskFile> PendingRecords<F> {
                 places.dedup();
                 places.into_iter().map(|place| loaded.entry(place)).collect()
             }
-            Source::Index(_) | Source::MoreRows(_) | Source::Queue => None,
+            ReadPlace::Index(_) | ReadPlace::MoreRows(_) | ReadPlace::Queue => None,
         }
     }
 }
 
-impl<F: DiskFile> Source<F> {
+impl<F: DiskFile> ReadPlace<F> {
     fn read(self, reading: &mut Reading) {
         match self {
             Self::Range(range) => {
@@ -198,7 +198,7 @@ impl<F: DiskFile> Source<F> {
             }
             Self::Rows(files) => {
                 let readings = std::slice::from_mut(reading);
-                let mut scan = Scan::new(&files, readings, READ_BYTES);
+                let mut scan = LogScan::new(&files, readings, READ_BYTES);
                 while scan.step(readings, usize::MAX) {}
             }
             Self::Index(lookup) => {
@@ -330,17 +330,21 @@ impl<F: DiskFile> Streams<F> {
         &self,
         wal: &Wal<D>,
         reading: &mut Reading,
-    ) -> Result<Option<Source<F>>, ReadError> {
+    ) -> Result<Option<ReadPlace<F>>, ReadError> {
         if reading.remainder.is_some() && !reading.wants_markers() {
             return reading.take_remainder().map(|()| None);
         }
         if !reading.queue.is_empty() {
-            return Ok(Some(Source::Queue));
+            return Ok(Some(ReadPlace::Queue));
         }
         let (seq, count) = reading.wanted();
         let (stream, rows_max) = (reading.id_at(seq), reading.rows_max);
         let lookup = |seq| {
-            self.index.lookup_many(Bounds { stream, seq, ..Bounds::default() }, count, rows_max)
+            self.index.lookup_many(
+                LookupBounds { stream, seq, ..LookupBounds::default() },
+                count,
+                rows_max,
+            )
         };
         let (looked_up, misplaced) = (reading.looked_up.take(), reading.misplaced.take());
         if self.has_catalog() {
@@ -373,14 +377,14 @@ impl<F: DiskFile> Streams<F> {
                 }
                 Some(index) if index >= wal.first_index() => {
                     let Some(next) = reading.lacks_rows_from() else {
-                        return Ok(Some(Source::Rows(wal.files())));
+                        return Ok(Some(ReadPlace::Rows(wal.files())));
                     };
                     reading.has_extended_rows = true;
-                    return Ok(Some(Source::MoreRows(lookup(next))));
+                    return Ok(Some(ReadPlace::MoreRows(lookup(next))));
                 }
                 // The entry may have been trimmed since the lookup, and then the batch has a copy.
                 found if found.is_some() || looked_up != Some(seq) => {
-                    return Ok(Some(Source::Index(lookup(seq))));
+                    return Ok(Some(ReadPlace::Index(lookup(seq))));
                 }
                 Some(_) | None => {}
             }
@@ -391,7 +395,7 @@ impl<F: DiskFile> Streams<F> {
         }
         if misplaced.is_none() && wal.is_record_sealed(seq) {
             reading.looked_up = looked_up;
-            return Ok(Some(Source::Sealed(wal.files(), wal.first_index()..=self.applied)));
+            return Ok(Some(ReadPlace::Sealed(wal.files(), wal.first_index()..=self.applied)));
         }
         let index = wal.index_of_record(seq)?;
         // Nearly every entry has records, so this many entries contain most of the wanted records.
@@ -405,9 +409,9 @@ fn entries_for<D: Disk>(
     reading: &mut Reading,
     first: u64,
     last: u64,
-) -> Result<Option<Source<D::File>>, ReadError> {
+) -> Result<Option<ReadPlace<D::File>>, ReadError> {
     match wal.find(first, last, reading.bytes_left().clamp(1, READ_BYTES))? {
         StoredEntries::InMemory(entries) => reading.take(&entries).map(|()| None),
-        StoredEntries::OnDisk(range) => Ok(Some(Source::Range(range))),
+        StoredEntries::OnDisk(range) => Ok(Some(ReadPlace::Range(range))),
     }
 }

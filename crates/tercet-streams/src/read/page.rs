@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::format::Batch;
+use crate::format::EncodedBatch;
 use crate::{Ends, Isolation, StreamRecord};
 
 /// When a batch was appended, by two clocks.
@@ -51,9 +51,9 @@ impl Undecoded {
 
 /// Encodes records and the batches between them for a protocol. The flag is [`RecordPage::has_append_time`]. It returns
 /// `None` if the batches are better sent as they are.
-pub type Encoder = fn(&[StreamRecord], &[StoredBatch], bool) -> Option<Vec<u8>>;
+pub type RecordEncoder = fn(&[StreamRecord], &[StoredBatch], bool) -> Option<Vec<u8>>;
 
-/// The beginning of a page, after its [`Encoder`].
+/// The beginning of a page, after its [`RecordEncoder`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct EncodedRecords {
     /// The results of the encoder, in order.
@@ -88,7 +88,7 @@ pub struct RecordPage {
     pub aborted_seq: u64,
     /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start was.
     pub resume_seq: u64,
-    /// The records before `records` and `batches`, if the read has an [`Encoder`].
+    /// The records before `records` and `batches`, if the read has an [`RecordEncoder`].
     pub encoded: EncodedRecords,
     /// Records in order. Compaction and aborts leave holes between their numbers. Among very many aborted
     /// records, a page may have none although the stream goes on.
@@ -126,13 +126,13 @@ pub struct StoredBatch {
 
 impl StoredBatch {
     /// Keeps a batch. `bytes` are equal to its own.
-    pub(crate) fn new(batch: &Batch<'_>, bytes: Bytes, is_aborted: bool) -> Self {
+    pub(crate) fn new(batch: &EncodedBatch<'_>, bytes: Bytes, is_aborted: bool) -> Self {
         let sent_bytes = batch.embedded().map_or(0, |embedded| embedded.bytes.len());
         Self { bytes, is_aborted, seqs: batch.span.seqs(), sent_bytes }
     }
 
-    pub(crate) fn batch(&self) -> Batch<'_> {
-        Batch::decode(&mut &self.bytes[..]).expect("it was decoded before")
+    pub(crate) fn batch(&self) -> EncodedBatch<'_> {
+        EncodedBatch::decode(&mut &self.bytes[..]).expect("it was decoded before")
     }
 
     /// Returns the sequence numbers that it covers.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tercet_wal::{DiskFile, SegmentFiles};
 
-use super::scan::Scan;
-use super::{FoundRecords, READ_BYTES, ReadError, Reading, RecordPage, Source};
+use super::scan::LogScan;
+use super::{FoundRecords, READ_BYTES, ReadError, ReadPlace, Reading, RecordPage};
 
 /// The rows that the reads of a plan share, and the fewest for each.
 const ROWS: (usize, usize) = (1 << 15, 64);
@@ -41,9 +41,9 @@ pub struct ReadPlan<F> {
     complete: (usize, usize),
     bytes_max: usize,
     /// The steps that single reads need, the next one last. They all run before the scan.
-    steps: Vec<(usize, Source<F>)>,
+    steps: Vec<(usize, ReadPlace<F>)>,
     files: Option<Arc<SegmentFiles<F>>>,
-    scan: Option<Scan<F>>,
+    scan: Option<LogScan<F>>,
     /// About the memory that the pages have after these steps.
     expected: usize,
     is_hurried: bool,
@@ -94,7 +94,7 @@ impl<F: DiskFile> ReadPlan<F> {
         if self.readings.is_empty() {
             Needs::Nothing
         } else if self.files.is_none()
-            && self.steps.iter().all(|(_, it)| matches!(it, Source::Queue))
+            && self.steps.iter().all(|(_, it)| matches!(it, ReadPlace::Queue))
         {
             Needs::Processor
         } else {
@@ -146,12 +146,12 @@ impl<F: DiskFile> ReadPlan<F> {
                         usize::try_from(pending.entry_bytes()).expect("it fits into memory");
                 }
                 match pending.source {
-                    Source::Rows(files) => self.files = Some(files),
-                    step @ (Source::Range(_)
-                    | Source::Sealed(..)
-                    | Source::Index(_)
-                    | Source::MoreRows(_)
-                    | Source::Queue) => {
+                    ReadPlace::Rows(files) => self.files = Some(files),
+                    step @ (ReadPlace::Range(_)
+                    | ReadPlace::Sealed(..)
+                    | ReadPlace::Index(_)
+                    | ReadPlace::MoreRows(_)
+                    | ReadPlace::Queue) => {
                         self.steps.push((self.readings.len(), step));
                     }
                 }
@@ -183,7 +183,7 @@ impl<F: DiskFile> ReadPlan<F> {
         let room = if is_last { MEMORY_MAX } else { room };
         let bytes_max = if self.pages.len() > 1 { room.min(MEMORY_MAX) as u64 } else { READ_BYTES };
         let may_go_on = room > 0 || self.scan.is_none();
-        let scan = self.scan.get_or_insert_with(|| Scan::new(files, &self.readings, bytes_max));
+        let scan = self.scan.get_or_insert_with(|| LogScan::new(files, &self.readings, bytes_max));
         if !(may_go_on && scan.step(&mut self.readings, 2 * room.clamp(1, MEMORY_MAX / 2))) {
             self.files = None;
         }

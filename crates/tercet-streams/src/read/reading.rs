@@ -11,15 +11,15 @@ use std::ops::Range;
 use tercet_wal::EntryPlace;
 
 use super::aborts::Aborts;
-use super::last::Window;
+use super::last::CountedRange;
 use super::page::AppendTime;
 use super::take::Remainder;
 use super::{
-    EncodedRecords, Encoder, READ_BYTES, ReadError, RecordPage, Start, StoredBatch, Undecoded,
+    EncodedRecords, READ_BYTES, ReadError, RecordEncoder, RecordPage, Start, StoredBatch, Undecoded,
 };
 use crate::catalog::Base;
 use crate::format::{BATCH_BYTES_MIN, Marker, OVERHEAD_BYTES};
-use crate::index::Row;
+use crate::index::IndexRow;
 use crate::model::DEFAULT_NAME;
 use crate::{DEFAULT_ID, Ends, Header, Isolation, Name, RecordsError, StreamRecord};
 
@@ -38,7 +38,7 @@ pub(super) enum Goal {
     /// It has at least so many records before it in the base.
     Rank(u64),
     /// It is among the last ones, which must be counted first.
-    Count(Window),
+    Count(CountedRange),
     /// It comes after so many more records.
     Skip(u64),
 }
@@ -78,7 +78,7 @@ pub struct Reading {
     pub(super) bytes_max: usize,
     /// Whether the page ends before its limits: the next record would exceed one, or other reads need the room.
     pub(super) is_closed: bool,
-    pub(super) encoder: Option<Encoder>,
+    pub(super) encoder: Option<RecordEncoder>,
     pub(super) encoded: EncodedRecords,
     /// The part of `bytes` that is in `encoded`.
     pub(super) encoded_bytes: usize,
@@ -105,7 +105,7 @@ pub struct Reading {
     /// Whether the records before an unreadable entry are a result.
     may_end_early: bool,
     /// The next batches, as the index has named them.
-    pub(super) rows: VecDeque<Row>,
+    pub(super) rows: VecDeque<IndexRow>,
     pub(super) rows_max: usize,
     /// Whether the index was asked for rows after these.
     pub(super) has_extended_rows: bool,
@@ -212,7 +212,7 @@ impl Reading {
 
     /// Lets the thread that reads records encode them, too, while they are in the processor's cache.
     #[must_use]
-    pub fn with_encoder(self, encoder: Option<Encoder>) -> Self {
+    pub fn with_encoder(self, encoder: Option<RecordEncoder>) -> Self {
         Self { encoder, ..self }
     }
 
@@ -423,7 +423,7 @@ impl Reading {
     pub(super) fn places(&self) -> impl Iterator<Item = (EntryPlace, u64)> {
         let ((seq, count), is_filling) = (self.wanted(), self.is_filling());
         let mut left = if is_filling { self.bytes_left() } else { READ_BYTES };
-        self.rows.iter().enumerate().map_while(move |(at, Row { span, place })| {
+        self.rows.iter().enumerate().map_while(move |(at, IndexRow { span, place })| {
             let next = self.rows.get(at + 1).filter(|_| is_filling);
             let size = next.and_then(|next| next.span.bytes_before.checked_sub(span.bytes_before));
             let bytes = size.unwrap_or(u64::MAX).saturating_sub(OVERHEAD_BYTES + BATCH_BYTES_MIN);

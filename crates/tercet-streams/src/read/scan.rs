@@ -13,7 +13,7 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::iter::Peekable;
 
-use tercet_wal::{DiskFile, Entry, EntryPlace, Extent, SegmentFiles};
+use tercet_wal::{DiskFile, Entry, EntryPlace, EntrySpan, SegmentFiles};
 
 use super::Reading;
 use super::take::is_sparse;
@@ -33,8 +33,8 @@ struct Pick {
 }
 
 #[derive(Debug)]
-pub(super) struct Scan<F> {
-    extents: VecDeque<(Extent<F>, Vec<Pick>)>,
+pub(super) struct LogScan<F> {
+    extents: VecDeque<(EntrySpan<F>, Vec<Pick>)>,
     /// How many of them the disk was asked for.
     prefetched: usize,
     /// Whether each read has got an entry.
@@ -86,9 +86,9 @@ fn choose(readings: &[Reading], bytes_max: u64) -> Vec<Pick> {
     picks
 }
 
-impl<F: DiskFile> Scan<F> {
+impl<F: DiskFile> LogScan<F> {
     pub(super) fn new(files: &SegmentFiles<F>, readings: &[Reading], bytes_max: u64) -> Self {
-        let mut extents: Vec<(Extent<F>, Vec<Pick>)> = Vec::new();
+        let mut extents: Vec<(EntrySpan<F>, Vec<Pick>)> = Vec::new();
         for pick in choose(readings, bytes_max) {
             match extents
                 .last_mut()

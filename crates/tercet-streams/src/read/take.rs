@@ -11,9 +11,9 @@ use tercet_wal::{Entry, KIND_RECORDS};
 use super::page::AppendTime;
 use super::reading::Goal;
 use super::{ReadError, Reading, StoredBatch, Undecoded};
-use crate::format::kafka::Head;
+use crate::format::kafka::BatchHead;
 use crate::format::plain::Plain;
-use crate::format::{Batch, Body, OwnedRecords, RecordRef, Records, check_kind};
+use crate::format::{BatchRecords, EncodedBatch, EntryBody, OwnedRecords, RecordRef, check_kind};
 use crate::{DEFAULT_ID, RecordsError, StreamRecord};
 
 /// The queue takes no further batch when those in it have this size without compression.
@@ -148,7 +148,7 @@ impl Reading {
     /// Adds the wanted records of an entry. They share its buffer until [`Self::release`].
     pub(super) fn take_entry(&mut self, entry: &Entry) -> Result<(), ReadError> {
         check_kind(entry)?;
-        let Some(body) = Body::of(entry) else { return self.take_plain(entry) };
+        let Some(body) = EntryBody::of(entry) else { return self.take_plain(entry) };
         let ids = [self.stream_id, self.base.map(|base| base.id)];
         for batch in body.batches().filter(|batch| ids.contains(&Some(batch.span.stream))) {
             if self.wants_markers() && Some(batch.span.stream) == self.stream_id {
@@ -209,7 +209,7 @@ impl Reading {
     }
 
     /// Returns whether a batch is the next one, and there is room for it.
-    fn needs(&self, batch: &Batch<'_>) -> bool {
+    fn needs(&self, batch: &EncodedBatch<'_>) -> bool {
         let (wanted, count) = self.wanted();
         let next = self.queue.last().map_or(wanted, |(last, _)| last.seqs().end);
         // Among the gaps of an import, numbers do not count the records. But a batch has one at least.
@@ -241,7 +241,7 @@ impl Reading {
     }
 
     /// Moves past an aborted batch, a marker or a gap.
-    fn skip(&mut self, batch: &Batch<'_>) {
+    fn skip(&mut self, batch: &EncodedBatch<'_>) {
         self.next_seq = Some(batch.span.next_seq());
         self.skipped_bytes += if self.goal.is_none() { batch.bytes.len() } else { 0 };
     }
@@ -251,12 +251,12 @@ impl Reading {
     }
 
     /// Returns whether a batch goes into the page as it is.
-    fn leaves(&self, batch: &Batch<'_>) -> bool {
+    fn leaves(&self, batch: &EncodedBatch<'_>) -> bool {
         if !self.undecoded.is_for_kafka() {
             return self.leaves_all();
         }
         // The wanted part of a batch is decoded, so that no trimmed record leaves the node. So is one with holes.
-        let is_whole = |head: &Head| {
+        let is_whole = |head: &BatchHead| {
             self.goal.is_none()
                 && head.is_dense()
                 && head.first_seq() >= self.wanted().0
@@ -278,7 +278,7 @@ impl Reading {
     /// Takes the batch that is needed next, which has these bytes. Returns `error` if its records are malformed.
     fn take_batch(
         &mut self,
-        batch: &Batch<'_>,
+        batch: &EncodedBatch<'_>,
         bytes: Bytes,
         is_aborted: bool,
         error: RecordsError,
@@ -328,7 +328,7 @@ impl Reading {
     /// them all, or `None` if they are malformed.
     fn take_from(
         &mut self,
-        records: &mut Records<'_>,
+        records: &mut BatchRecords<'_>,
         rank: &mut Option<u64>,
         owner: &Bytes,
     ) -> Option<bool> {

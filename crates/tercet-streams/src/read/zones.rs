@@ -10,7 +10,7 @@ use std::ops::Range;
 use tercet_wal::Entry;
 
 use crate::catalog::Catalog;
-use crate::format::Body;
+use crate::format::EntryBody;
 
 /// The size up to which a zone grows.
 const ZONE_BYTES: usize = 1 << 20;
@@ -32,7 +32,7 @@ struct Zone {
 impl Zones {
     /// Adds the batches of an applied entry whose greatest time is wrong.
     pub(crate) fn note_entry(&mut self, entry: &Entry) {
-        for batch in Body::of(entry).into_iter().flat_map(Body::batches) {
+        for batch in EntryBody::of(entry).into_iter().flat_map(EntryBody::batches) {
             if batch.greatest_ms.saturating_sub(batch.time_of_day_ms) > AHEAD_MS {
                 self.note(
                     batch.span.stream,

@@ -7,9 +7,9 @@ use tercet_wal::KIND_RELOCATE;
 
 use super::situation::{SEGMENT, Situation, Tweak};
 use super::*;
-use crate::format::Body;
+use crate::format::EntryBody;
 use crate::leader::census::Tally;
-use crate::leader::cleaner::{Cleaner, Stage};
+use crate::leader::cleaner::{Cleaner, CleanerStage};
 use crate::leader::copies::{Duplicates, live_batches};
 use crate::leader::view::MemberWait;
 
@@ -54,9 +54,9 @@ fn clean(at: &mut Situation, cleaner: &mut Cleaner) -> String {
         }
     }
     steps.push(match cleaner.stage {
-        Stage::Skipping => "skipping".to_owned(),
-        Stage::Blocked(span) => format!("blocked by {}", span.first_seq),
-        Stage::Copying { until, .. } => format!("copying until {until}"),
+        CleanerStage::Skipping => "skipping".to_owned(),
+        CleanerStage::Blocked(span) => format!("blocked by {}", span.first_seq),
+        CleanerStage::Copying { until, .. } => format!("copying until {until}"),
     });
     steps.join(", ")
 }
@@ -150,7 +150,7 @@ fn the_copies_of_an_incomplete_group_are_not_kept_twice() {
     let step = |at: &mut Situation, until: u64, appended: usize| {
         let mut cleaner = Cleaner::new(0);
         cleaner.plan(&at.view(), &Tally::default(), &mut MemberWait::default());
-        cleaner.stage = Stage::Copying { until, waiting: Vec::new() };
+        cleaner.stage = CleanerStage::Copying { until, waiting: Vec::new() };
         let from = usize::try_from(at.catalog.cleaned).unwrap();
         let proposals = cleaner.scan(&at.catalog, 1, &at.entries[from..]);
         let mut counts = Vec::new();
@@ -174,7 +174,7 @@ fn the_copies_of_an_incomplete_group_are_not_kept_twice() {
     let copied = at.entries[6..].iter().map(|entry| {
         let mut live = live_batches(&at.catalog, entry);
         live.retain(|(span, _)| !duplicates.is_copied(entry.header.index, span));
-        duplicates.note(Body::of(entry).and_then(|it| it.cleaned), &live, at.catalog.index);
+        duplicates.note(EntryBody::of(entry).and_then(|it| it.cleaned), &live, at.catalog.index);
         live.len()
     });
     assert_eq!(Vec::from_iter(copied), [2, 0, 0, 2, 0]);

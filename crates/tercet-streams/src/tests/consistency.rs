@@ -4,7 +4,7 @@ use tercet_wal::{KIND_APPEND, KIND_RECORDS, KIND_RELOCATE};
 
 use super::*;
 use crate::catalog::{Consumer, Cut, Group, Offset, ProducerChange, Written};
-use crate::format::{Batch, Body, Change, Content, Receipt, Span, plain};
+use crate::format::{BatchContent, Change, EncodedBatch, EntryBody, Receipt, Span, plain};
 
 /// Returns a catalog as of entry 5. The stream with id 1 is deleted, and `a` has id 2 and the records 3..5.
 fn catalog() -> Catalog {
@@ -22,18 +22,18 @@ fn catalog() -> Catalog {
 fn batch(stream: u64, first_seq: u64, bytes_before: u64) -> Vec<u8> {
     let (mut out, span) =
         (Vec::new(), Span { stream, first_seq, count: 1, log_ms: 1, bytes_before });
-    Batch::encode(
+    EncodedBatch::encode(
         &mut out,
         &span,
         (5, 5),
         &ClientName::ANONYMOUS,
-        &Content::List(vec![NewRecord::default()].into()),
+        &BatchContent::List(vec![NewRecord::default()].into()),
     );
     out
 }
 
 fn with(changes: &[u8], batches: &[u8]) -> Entry {
-    let body = Body::encode(|out| Receipt::own(0).encode(&[], out), changes, 0);
+    let body = EntryBody::encode(|out| Receipt::own(0).encode(&[], out), changes, 0);
     entry(6, KIND_APPEND, (1, 0), &[&body, batches])
 }
 
@@ -129,7 +129,7 @@ fn a_plain_log_takes_only_values_that_continue_it() {
 
 #[test]
 fn a_replay_stops_where_a_node_would() {
-    let mut replay = Replay::with_head(5, Some(catalog()));
+    let mut replay = CatalogReplay::with_head(5, Some(catalog()));
     replay.take(&change(1, &Change::Delete));
     replay.take(&entry(7, 1, (1, 0), &[]));
     assert_eq!(replay.inconsistent().map(|it| it.index), Some(6));

@@ -79,14 +79,14 @@ impl Log {
     /// Lets a dispatcher give the next jobs to a holder.
     fn deliver_up_to(&mut self, holder: Holder, limit: u32) -> Option<Vec<StreamRecord>> {
         let id = self.pair.follower.id_of("a").unwrap();
-        let scope = Scope::Streams(BTreeSet::from([id]).into());
+        let scope = QueueScope::Streams(BTreeSet::from([id]).into());
         let want = Want { holder, limit, bytes_max: usize::MAX, lease: None, scope };
         let mut dispatcher = Dispatcher::new("q".parse().unwrap());
-        dispatcher.wait(Ticket(1), want, ());
+        dispatcher.wait(WaitTicket(1), want, ());
         loop {
             match dispatcher.poll(&self.pair.follower, self.pair.log_ms)? {
-                Task::Read(read, ()) => _ = dispatcher.note_read(Some(self.read(read)), 0),
-                Task::Acquire(ticket, operation, ()) => {
+                QueueTask::Read(read, ()) => _ = dispatcher.note_read(Some(self.read(read)), 0),
+                QueueTask::Acquire(ticket, operation, ()) => {
                     let entry = self.pair.decide(&[operation]).unwrap();
                     let results = Vec::from_iter(format::Receipt::of(&entry).unwrap().results());
                     let answer = Some((entry.header.index, &results[..]));
@@ -94,7 +94,7 @@ impl Log {
                     assert_eq!(delivery.stream_id, id);
                     return Some(delivery.jobs.into_iter().map(|(job, _)| job).collect());
                 }
-                Task::Dismiss(()) => unreachable!("the wait has no end"),
+                QueueTask::Dismiss(()) => unreachable!("the wait has no end"),
             }
         }
     }

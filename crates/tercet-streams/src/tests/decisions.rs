@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::format::{Body, Receipt, digest_of, values_of};
+use crate::format::{EntryBody, Receipt, digest_of, values_of};
 
 fn records() -> impl Strategy<Value = Vec<NewRecord>> {
     let bytes = || prop::option::of(prop::collection::vec(any::<u8>(), 0..4).prop_map(Bytes::from));
@@ -67,7 +67,7 @@ proptest! {
     fn records_come_back_as_they_were(records in records()) {
         let append = Action::Append { records: records.clone(), expect_next: None };
         let entry = Pair::new().decide( &[Operation::new("a".parse().unwrap(), append)]).unwrap();
-        let batch = Body::of(&entry).unwrap().batches().next().unwrap();
+        let batch = EntryBody::of(&entry).unwrap().batches().next().unwrap();
         let read: Vec<_> = batch.listed().map(|record| StreamRecord { seq: 0, ..record.into_record(&entry.frame) }).collect();
         let expected = records.into_iter().map(|NewRecord { value, key, headers, time_ms }| {
             StreamRecord { seq: 0, time_ms: time_ms.unwrap_or(5), value, key, headers: headers.to_vec() }
@@ -100,7 +100,7 @@ proptest! {
                 if catalog.apply(&changed).is_ok() {
                     prop_assert_eq!(catalog.check(), Ok(()));
                 }
-                let batches = Body::of(&changed).unwrap().batches();
+                let batches = EntryBody::of(&changed).unwrap().batches();
                 for batch in batches.filter(|batch| batch.is_readable(&changed.frame)) {
                     let count = batch.records(&batch.unpack(&changed.frame).unwrap()).count();
                     prop_assert_eq!(count, batch.span.count as usize);
@@ -178,7 +178,7 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
     let operations = &Arc::from([Operation::of_values(vec!["a".into(), "".into()], Some(1))]);
     let client = &ClientName::new("shop").unwrap();
     let origin = Origin { client, label: b"\x02\x01k" };
-    let write = Write::Operations { operations, is_remembered: true };
+    let write = StreamWrite::Operations { operations, is_remembered: true };
     let lead = Lead {
         term: 1,
         next_seq: 1,
@@ -207,7 +207,7 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
         assert_eq!((tip.catalog.default_seqs(), follower.default_seqs()), (1..3, 1..3));
         let again =
             leader::draft(&mut tip, &lead, origin, &write, &|it, id, _| Ok(it.extent(id).cut));
-        let Err(Refusal::Stream(error)) = again else { panic!("it expects record 1") };
+        let Err(NoEntry::Stream(error)) = again else { panic!("it expects record 1") };
         assert_eq!(error.why, StreamRefusal::Conflict { next_seq: 3 });
     }
 }

@@ -177,7 +177,8 @@ impl Draw {
     }
 
     fn transaction(&mut self) -> TransactionRequest {
-        let (by, over) = (self.instance(), Connection { id: self.number(), opened_at: u64::MAX });
+        let (by, over) =
+            (self.instance(), ProducerConnection { id: self.number(), opened_at: u64::MAX });
         let (new_producer, holds) = (self.0.below(1 << 62), self.maybe(Self::instance));
         let step = match self.0.below(6) {
             0 => TransactionStep::Init { timeout: self.duration(), new_producer, holds },
@@ -284,12 +285,12 @@ impl Pair {
     fn refusal_of(&mut self, request: Request) -> Option<StreamRefusal> {
         let result = match request {
             Request::Operations(operations) => self.decide(&operations),
-            Request::Register(id) => self.decide_on(Write::Register { producer: id }),
+            Request::Register(id) => self.decide_on(StreamWrite::Register { producer: id }),
             Request::Batch(name, append) => {
-                self.decide_on(Write::Batch { sequence: name, append: &append })
+                self.decide_on(StreamWrite::Batch { sequence: name, append: &append })
             }
-            Request::Group(change) => self.decide_on(Write::Group(&change)),
-            Request::Transaction(request) => self.decide_on(Write::Transaction(&request)),
+            Request::Group(change) => self.decide_on(StreamWrite::Group(&change)),
+            Request::Transaction(request) => self.decide_on(StreamWrite::Transaction(&request)),
             Request::Sweep(ms) => {
                 self.log_ms += u64::from(ms);
                 self.sweep(Some(Duration::from_mins(1)));
@@ -314,7 +315,7 @@ fn extreme_requests_make_entries_that_every_node_applies() {
         let mut draw = Draw(Random::new(seed));
         let upgrade_at = draw.one_of(&[0, 0, 0, 20]);
         let requests = (0..=seed % 40).map(|_| draw.request());
-        let over = Connection { id: 1, opened_at: u64::MAX };
+        let over = ProducerConnection { id: 1, opened_at: u64::MAX };
         let create = Request::Operations(vec![on("s", Action::Create(Retention::default()))]);
         let open = step(TransactionStep::Add(HOLDER, over, vec!["s".parse().unwrap()]));
         let mut pair = Pair::new();
@@ -404,7 +405,7 @@ fn an_entry_of_release_0_3_0_with_the_greatest_producer_id_is_applied() {
     let Request::Transaction(request) = init(Some(ProducerEpoch::new(NAMED, 0))) else {
         unreachable!()
     };
-    let made = Pair::extended().decide_on(Write::Transaction(&request)).unwrap();
+    let made = Pair::extended().decide_on(StreamWrite::Transaction(&request)).unwrap();
     let mut body = made.body().to_vec();
     let at = body.windows(8).position(|bytes| bytes == NAMED.to_le_bytes()).unwrap();
     body[at..at + 8].copy_from_slice(&i64::MAX.to_le_bytes());

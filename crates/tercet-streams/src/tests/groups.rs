@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::format::{Body, Receipt, has_new_records};
+use crate::format::{EntryBody, Receipt, has_new_records};
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
 use crate::{ClientName, Room};
@@ -31,11 +31,11 @@ impl Pair {
             protocol_type,
             members,
         };
-        self.decide_on(Write::Group(&change))
+        self.decide_on(StreamWrite::Group(&change))
     }
 
     pub(super) fn delete(&mut self, name: &str) -> Result<(), StreamRefusal> {
-        self.decide_on(Write::Group(&GroupChange::Delete(name.parse().unwrap(), Vec::new())))
+        self.decide_on(StreamWrite::Group(&GroupChange::Delete(name.parse().unwrap(), Vec::new())))
             .map(drop)
     }
 
@@ -167,7 +167,7 @@ fn the_members_are_the_one_record_of_a_stream_that_no_client_sees() {
     let mut pair = Pair::extended();
     for generation in 1..=3 {
         let entry = pair.store("my group", generation, b"members").unwrap();
-        let batch = Body::of(&entry).unwrap().batches().next().unwrap();
+        let batch = EntryBody::of(&entry).unwrap().batches().next().unwrap();
         assert_eq!(batch.listed().next().unwrap().value, Some(&b"members"[..]));
         assert!(!has_new_records(&entry), "a full disk takes it");
     }
@@ -277,7 +277,7 @@ fn a_batch_obeys_the_settings_of_its_topic_and_creates_none() {
     let record = NewRecord { time_ms: Some(99), ..bytes::Bytes::from(vec![0; 500]).into() };
     let produce = |pair: &mut Pair, sent_bytes| {
         let entry = pair.run("a:1", produce(std::slice::from_ref(&record), sent_bytes))?;
-        let time_ms = Body::of(&entry).unwrap().batches().next().unwrap().greatest_ms;
+        let time_ms = EntryBody::of(&entry).unwrap().batches().next().unwrap().greatest_ms;
         Ok((Receipt::of(&entry).unwrap().results().collect::<Vec<_>>(), time_ms))
     };
     let batch = super::produce(std::slice::from_ref(&record), 1);

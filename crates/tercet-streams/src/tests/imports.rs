@@ -6,7 +6,7 @@ use super::transactions::OVER;
 use super::*;
 use crate::ImportAction::{Append, Begin, Finish};
 use crate::StreamRefusal::{Conflict, Importing, Invalid, NotFound};
-use crate::format::Body;
+use crate::format::EntryBody;
 use crate::format::kafka::{BatchWriter, IMPORTED_SEQS_MAX};
 
 const CAUGHT_UP: CaughtUp = CaughtUp { time_ms: 9, tombstone_ms: 8 };
@@ -154,7 +154,7 @@ fn the_spans_of_a_part_are_contiguous_and_the_catalog_knows_its_last_gap() {
     ] {
         let mut pair = Pair::extended();
         let entry = pair.accepts(&[create("t", 1), begin("t"), step("t", action)]);
-        let batches = Body::of(&entry).unwrap().batches();
+        let batches = EntryBody::of(&entry).unwrap().batches();
         let found = batches.map(|it| (u64::from(it.span.count), it.new_records()));
         assert_eq!(Vec::from_iter(found), spans);
         let row =

@@ -6,10 +6,10 @@ use tercet_raft::Random;
 use tercet_wal::{Disk as _, EntryPlace, KIND_RELOCATE, MemDisk, MemFile, Wal, WalOptions};
 
 use super::*;
-use crate::format::{Batch, Span};
-use crate::index::{Bounds, Index};
+use crate::format::{EncodedBatch, Span};
+use crate::index::{LookupBounds, StreamIndex};
 
-fn run_jobs(index: &mut Index<MemFile>, disk: &mut MemDisk) {
+fn run_jobs(index: &mut StreamIndex<MemFile>, disk: &mut MemDisk) {
     while let Some(mut job) = index.begin_job(u64::MAX) {
         job.run(disk);
         index.end_job(job).unwrap();
@@ -22,7 +22,7 @@ fn run_jobs(index: &mut Index<MemFile>, disk: &mut MemDisk) {
 #[test]
 fn the_index_finds_what_a_list_has() {
     let (mut random, mut disk, mut catalog) = (Random::new(1), MemDisk::new(), begun());
-    let mut index: Index<MemFile> = Index::new(7, 1);
+    let mut index: StreamIndex<MemFile> = StreamIndex::new(7, 1);
     let (mut list, mut entries, mut next): (Vec<(Span, u64)>, Vec<Entry>, _) =
         (Vec::new(), Vec::new(), [1; 5]);
     let place = |index| EntryPlace { index, offset: 0, bytes: 0 };
@@ -43,12 +43,12 @@ fn the_index_finds_what_a_list_has() {
         };
         let mut body = vec![0; 8];
         let values = vec![NewRecord::default(); span.count as usize];
-        Batch::encode(
+        EncodedBatch::encode(
             &mut body,
             &span,
             (0, 0),
             &ClientName::ANONYMOUS,
-            &format::Content::List(values.into()),
+            &format::BatchContent::List(values.into()),
         );
         entries.push(entry(at, KIND_RELOCATE, (1, 0), &[&body]));
         catalog.index = at;
@@ -56,12 +56,15 @@ fn the_index_finds_what_a_list_has() {
         list.push((span, at));
         run_jobs(&mut index, &mut disk);
     }
-    let check = |index: &Index<MemFile>| {
+    let check = |index: &StreamIndex<MemFile>| {
         for (span, _) in &list {
             let last = list.iter().rfind(|(other, _)| other == span).unwrap().1;
-            let by_seq =
-                Bounds { stream: span.stream, seq: span.next_seq() - 1, ..Bounds::default() };
-            for bounds in [by_seq, Bounds { seq: 1, log_ms: span.log_ms, ..by_seq }] {
+            let by_seq = LookupBounds {
+                stream: span.stream,
+                seq: span.next_seq() - 1,
+                ..LookupBounds::default()
+            };
+            for bounds in [by_seq, LookupBounds { seq: 1, log_ms: span.log_ms, ..by_seq }] {
                 let rows = index.lookup_many(bounds, 20, 20).run().unwrap();
                 assert_eq!((rows[0].span, rows[0].place.index), (*span, last), "{bounds:?}");
                 assert!(rows.is_sorted_by(|a, b| a.span.next_seq() == b.span.first_seq));
@@ -74,10 +77,12 @@ fn the_index_finds_what_a_list_has() {
 
     let oldest = names.iter().find(|name| name.starts_with("2-")).unwrap();
     disk.damage(&format!("streams/{oldest}"), 100, &[1]);
-    let mut index: Index<MemFile> = Index::new(7, catalog.index());
+    let mut index: StreamIndex<MemFile> = StreamIndex::new(7, catalog.index());
     index.open_files(&mut disk, None, |_| true);
     let all = |stream| {
-        index.lookup_many(Bounds { stream, seq: 1, ..Bounds::default() }, u64::MAX, 4096).run()
+        index
+            .lookup_many(LookupBounds { stream, seq: 1, ..LookupBounds::default() }, u64::MAX, 4096)
+            .run()
     };
     assert!((0..5).any(|stream| all(stream).is_err()));
     assert_eq!(index.refresh(2, [].into()), Some(format!("streams/{oldest}")));
@@ -87,7 +92,7 @@ fn the_index_finds_what_a_list_has() {
     }
     check(&index);
 
-    let mut of_another_disk: Index<MemFile> = Index::new(8, catalog.index());
+    let mut of_another_disk: StreamIndex<MemFile> = StreamIndex::new(8, catalog.index());
     of_another_disk.open_files(&mut disk, None, |_| true);
     assert_eq!(disk.list("streams").unwrap(), ["catalog"]);
 }

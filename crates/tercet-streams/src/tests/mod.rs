@@ -114,17 +114,20 @@ impl Pair {
     }
 
     fn decide(&mut self, operations: &[Operation]) -> Result<Entry, StreamRefusal> {
-        self.decide_on(Write::Operations { operations: &operations.into(), is_remembered: true })
+        self.decide_on(StreamWrite::Operations {
+            operations: &operations.into(),
+            is_remembered: true,
+        })
     }
 
     /// Decides on a request, whose trims remove all records. Returns its entry.
-    fn decide_on(&mut self, write: Write<'_>) -> Result<Entry, StreamRefusal> {
+    fn decide_on(&mut self, write: StreamWrite<'_>) -> Result<Entry, StreamRefusal> {
         let (lead, origin) = (self.lead(), Origin { client: &self.client, label: b"\x02\x01k" });
         let new = match leader::draft(&mut self.tip, &lead, origin, &write, &|catalog, id, _| {
             Ok(catalog.extent(id).end())
         }) {
             Ok(draft) => draft.finish()?,
-            Err(Refusal::Stream(error)) => {
+            Err(NoEntry::Stream(error)) => {
                 let names_stream = error.to_string().starts_with("stream ");
                 let has_stream = !write.operations().is_empty()
                     || matches!(
@@ -132,11 +135,11 @@ impl Pair {
                         StreamRefusal::NotFound
                             | StreamRefusal::Recreated
                             | StreamRefusal::Invalid(_)
-                    ) && matches!(write, Write::Transaction(_));
+                    ) && matches!(write, StreamWrite::Transaction(_));
                 assert!(has_stream || !names_stream, "{error}");
                 return Err(error.why);
             }
-            Err(Refusal::NotReady) => unreachable!("each cut is known"),
+            Err(NoEntry::NotReady) => unreachable!("each cut is known"),
         };
         Ok(self.commit(&new))
     }

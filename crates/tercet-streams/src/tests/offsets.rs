@@ -158,7 +158,8 @@ fn an_idle_group_leaves_the_consumer_of_the_same_name() {
 fn a_deletion_is_refused_if_a_neighbour_has_stored_or_sent_an_offset_meanwhile() {
     let delete = |pair: &mut Pair, prefixes: &[&str]| {
         let prefixes = prefixes.iter().map(ToString::to_string).collect();
-        pair.decide_on(Write::Group(&GroupChange::Delete("g".parse().unwrap(), prefixes))).err()
+        pair.decide_on(StreamWrite::Group(&GroupChange::Delete("g".parse().unwrap(), prefixes)))
+            .err()
     };
     for is_pending in [false, true] {
         let mut pair = Pair::with_streams();

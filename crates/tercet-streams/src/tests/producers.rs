@@ -8,7 +8,7 @@ const MINUTE_MS: u64 = 60_000;
 
 impl Pair {
     fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
-        self.decide_on(Write::Register { producer }).map(drop)
+        self.decide_on(StreamWrite::Register { producer }).map(drop)
     }
 
     /// Appends two records, and returns the sequence number of the first.
@@ -18,8 +18,8 @@ impl Pair {
         (producer, epoch, first): (u64, u16, u32),
     ) -> Result<u64, StreamRefusal> {
         let batch = Sequence { producer, epoch, first };
-        let entry =
-            self.decide_on(Write::Batch { sequence: batch, append: &on(stream, append(2, 0)) })?;
+        let entry = self
+            .decide_on(StreamWrite::Batch { sequence: batch, append: &on(stream, append(2, 0)) })?;
         Ok(Receipt::of(&entry).unwrap().results().next().unwrap())
     }
 

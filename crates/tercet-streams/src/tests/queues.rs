@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_wal::{Batch, HardState, Head, MemDisk, Wal, WalOptions};
+use tercet_wal::{Head, MemDisk, StoredHardState, Wal, WalBatch, WalOptions};
 
 use super::groups::{commit, position, require_idle};
 use super::*;
@@ -427,22 +427,22 @@ fn the_end_of_a_window_makes_no_short_batch() {
     let record = |seq| StreamRecord { seq, time_ms: 0, value: None, key: None, headers: vec![] };
     for number in 1..=3 {
         let (holder, scope) =
-            (Holder::of_lease(2 * number), Scope::Streams(BTreeSet::from([1]).into()));
+            (Holder::of_lease(2 * number), QueueScope::Streams(BTreeSet::from([1]).into()));
         let want = Want { holder, limit: 10, bytes_max: usize::MAX, lease: None, scope };
-        dispatcher.wait(Ticket(number), want, ());
+        dispatcher.wait(WaitTicket(number), want, ());
         while let Some(task) = dispatcher.poll(&pair.follower, 0) {
             match task {
-                Task::Read(read, ()) => {
+                QueueTask::Read(read, ()) => {
                     let seqs = read.from_seq..26.min(read.from_seq + read.limit as u64);
                     let window = read.into_window(seqs.clone().map(record).collect(), seqs.end, ());
                     dispatcher.note_read(Some(window), 0);
                 }
-                Task::Acquire(_, operation, ()) => {
+                QueueTask::Acquire(_, operation, ()) => {
                     let before = pair.queue().partition(1).pending();
                     pair.decide(&[operation]).unwrap();
                     batches.push(pair.queue().partition(1).pending() - before);
                 }
-                Task::Dismiss(()) => panic!("there are jobs"),
+                QueueTask::Dismiss(()) => panic!("there are jobs"),
             }
         }
     }
@@ -468,12 +468,12 @@ fn a_name_is_a_group_or_a_queue() {
 #[test]
 fn a_deleted_topic_takes_its_jobs_along() {
     let mut pair = Pair::with_queue(&[]);
-    let empty = pair.follower.room(Table::Offsets);
+    let empty = pair.follower.room(TableKind::Offsets);
     pair.run("a", Action::Partition { count: 2, create: None }).unwrap();
     pair.run("a:1", append(6, 0)).unwrap();
     pair.decide(&[step("a", take(X, 2)), step("a:1", take(Y, 2))]).unwrap();
     pair.decide(&[step("a:1", ack(Y, 1..2, Reject)), on("a", Action::Delete)]).unwrap();
-    assert!(pair.follower.room(Table::Offsets) == empty && !pair.follower.has_dead_jobs());
+    assert!(pair.follower.room(TableKind::Offsets) == empty && !pair.follower.has_dead_jobs());
     pair.run("a", append(6, 0)).unwrap();
     pair.play(&[(ack(X, 1..2, Accept), Err(NotHeld(1))), (Begin(vec![(1, 1)]), Ok("1"))]);
 }
@@ -487,11 +487,11 @@ fn a_recovery_forgets_the_jobs_whose_numbers_are_used_again() {
     let mut disk = MemDisk::new();
     let options = WalOptions { segment_bytes: 64 << 10, reserve_bytes: 0, ..WalOptions::default() };
     let mut wal = Wal::create(&mut disk, options).unwrap();
-    wal.stage(Batch {
-        hard_state: Some(HardState { term: 1, vote: None }),
+    wal.stage(WalBatch {
+        hard_state: Some(StoredHardState { term: 1, vote: None }),
         new_head: Some(Head { index: 1, term: 1, content: Bytes::new() }),
         entries: vec![kept],
-        ..Batch::default()
+        ..WalBatch::default()
     });
     wal.commit(&mut disk).unwrap();
     let mut head = Vec::new();

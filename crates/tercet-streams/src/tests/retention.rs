@@ -7,7 +7,7 @@ use tercet_wal::{EntryPlace, KIND_RECORDS, MemFile};
 use super::situation::{SEGMENT, Situation, Tweak};
 use super::*;
 use crate::format::Receipt;
-use crate::index::Index;
+use crate::index::StreamIndex;
 use crate::leader::draft::Draft;
 use crate::leader::expiry::Expiry;
 use crate::leader::plain_trims;
@@ -28,8 +28,8 @@ const fn records(records: u64) -> Retention {
 }
 
 /// Returns a log whose entries 2 to 21 have the records of a stream, each with a size of about a segment.
-fn with_stream(stream: &str, limits: Retention) -> (Pair, Situation, Index<MemFile>) {
-    let (mut pair, mut index) = (Pair::new(), Index::new(7, 1));
+fn with_stream(stream: &str, limits: Retention) -> (Pair, Situation, StreamIndex<MemFile>) {
+    let (mut pair, mut index) = (Pair::new(), StreamIndex::new(7, 1));
     let mut entries = vec![entry(1, KIND_CATALOG, (1, 0), &[])];
     for at in 2..=21 {
         pair.log_ms = at;
@@ -51,7 +51,7 @@ fn expire(
     expiry: &mut Expiry<MemFile>,
     pair: &mut Pair,
     at: &Situation,
-    index: &Index<MemFile>,
+    index: &StreamIndex<MemFile>,
 ) -> bool {
     expiry.plan(&at.view(), Some(index));
     let Some(mut job) = expiry.take_job() else { return false };
@@ -103,7 +103,7 @@ fn a_size_that_a_kafka_client_has_set_keeps_the_newest_batch() {
 #[test]
 fn a_round_waits_for_the_last_one_and_for_a_whole_index() {
     let (mut pair, mut at, index) = with_stream("a", records(35));
-    let (mut expiry, mut with_gap) = (Expiry::new(), Index::new(7, 21));
+    let (mut expiry, mut with_gap) = (Expiry::new(), StreamIndex::new(7, 21));
     with_gap.refresh(2, [].into());
     assert!(!expire(&mut Expiry::new(), &mut pair, &at, &with_gap));
     assert!(expire(&mut expiry, &mut pair, &at, &index));

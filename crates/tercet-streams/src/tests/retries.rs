@@ -19,7 +19,7 @@ impl Pair {
         self.log_ms += 1;
         let sequence = Sequence { producer: 7, epoch: 3, first };
         let append = on(stream, produce(&[record], 0));
-        let entry = self.decide_on(Write::Batch { sequence, append: &append })?;
+        let entry = self.decide_on(StreamWrite::Batch { sequence, append: &append })?;
         Ok(Receipt::of(&entry).unwrap().results().next().unwrap())
     }
 
@@ -56,8 +56,8 @@ fn a_table_that_is_nearly_full_has_checksums_only_for_compacted_topics() {
     pair.carry_out("events", Action::Create(Retention::default()));
     pair.client = "c".repeat(64).parse().unwrap();
     let mut producer = 8;
-    while pair.follower.room(Table::Producers).used <= 3 << 20 {
-        pair.decide_on(Write::Register { producer }).unwrap();
+    while pair.follower.room(TableKind::Producers).used <= 3 << 20 {
+        pair.decide_on(StreamWrite::Register { producer }).unwrap();
         producer += 1;
     }
     for (stream, reused) in [("table", Err(StreamRefusal::SequenceReused)), ("events", Ok(1))] {

@@ -46,15 +46,15 @@ fn tombstones(keys: &[(&'static str, &[u32])]) -> Operation {
 
 /// Commits a request, and returns the partition and the number of each result.
 fn route(pair: &mut Pair, operations: &[Operation]) -> Result<Vec<(u32, u64)>, StreamRefusal> {
-    let write = Write::Operations { operations: &operations.into(), is_remembered: true };
+    let write = StreamWrite::Operations { operations: &operations.into(), is_remembered: true };
     assert!(routing::is_needed(&pair.tip.catalog, &write));
     let lead = pair.lead();
     let origin = Origin { client: &pair.client, label: b"\x02\x01k" };
     let cut_all = |catalog: &Catalog, id, _| Ok(catalog.extent(id).end());
     let new = match routing::entry(&mut pair.tip, &lead, origin, &write, &cut_all) {
         Ok(new) => new,
-        Err(Refusal::Stream(error)) => return Err(error.why),
-        Err(Refusal::NotReady) => unreachable!("each cut is known"),
+        Err(NoEntry::Stream(error)) => return Err(error.why),
+        Err(NoEntry::NotReady) => unreachable!("each cut is known"),
     };
     let entry = pair.commit(&new);
     pair.check();

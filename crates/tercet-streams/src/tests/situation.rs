@@ -5,7 +5,7 @@ use tercet_wal::SegmentEnd;
 use super::*;
 use crate::cuts::LogHeaders;
 use crate::leader::account::Sizes;
-use crate::leader::view::View;
+use crate::leader::view::LeaderView;
 
 /// The length of a segment. Each holds one entry.
 pub(super) const SEGMENT: u64 = 10_000;
@@ -40,12 +40,12 @@ impl Situation {
         }
     }
 
-    pub(super) fn view(&self) -> View<'_> {
+    pub(super) fn view(&self) -> LeaderView<'_> {
         let last = self.last_index();
         let files = (last + 1) * SEGMENT;
         let end = |index| SegmentEnd { index, bytes_after: files - index * SEGMENT };
         let (used, spare) = (last * SEGMENT, self.spare);
-        View {
+        LeaderView {
             node: self.node,
             catalog: &self.catalog,
             log: self,

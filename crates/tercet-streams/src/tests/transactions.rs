@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::TransactionRefusal::{Fenced, Timeout, TooMany, UnknownId, UnknownOutcome};
 
-pub(super) const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
+pub(super) const OVER: ProducerConnection = ProducerConnection { id: 1, opened_at: u64::MAX };
 const MINUTE_MS: u64 = 60_000;
 
 impl Pair {
@@ -15,7 +15,7 @@ impl Pair {
         step: TransactionStep,
     ) -> Result<(), StreamRefusal> {
         let request = TransactionRequest { id: id.into(), step };
-        self.decide_on(Write::Transaction(&request)).map(drop)
+        self.decide_on(StreamWrite::Transaction(&request)).map(drop)
     }
 
     fn init_with(
@@ -215,7 +215,7 @@ fn a_topic_with_all_its_partitions_in_a_transaction_is_deleted() {
         let mut batch = Box::new(RecordBatch::of(&[NewRecord::default()], false));
         (batch.transaction, batch.opens_transaction) = (Some(("a".into(), by)), true);
         let append = &on(&format!("s:{number}"), Action::Produce { batch, sent_bytes: 0 });
-        pair.decide_on(Write::Batch {
+        pair.decide_on(StreamWrite::Batch {
             sequence: Sequence { producer: by.producer(), epoch: 0, first: 0 },
             append,
         })

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use super::identity::Identity;
-use super::reclaimer::{Discarded, Ticket};
+use super::identity::FileIdentity;
+use super::reclaimer::{Discarded, ReclaimTicket};
 use crate::disk::DiskFile;
 
 /// The most files that stay open although they may be closed.
@@ -37,24 +37,24 @@ impl OpenFiles {
 pub struct RealFile {
     path: PathBuf,
     open_files: Arc<OpenFiles>,
-    state: Mutex<State>,
+    state: Mutex<FileState>,
 }
 
 #[derive(Debug)]
-struct State {
-    identity: Identity,
+struct FileState {
+    identity: FileIdentity,
     descriptor: Weak<File>,
     /// Keeps the descriptor open. A write sets it until the sync, because another descriptor could miss its error.
     pinned: Option<Arc<File>>,
     may_close: bool,
-    ticket: Option<Ticket>,
+    ticket: Option<ReclaimTicket>,
 }
 
 impl RealFile {
     pub(super) fn new(file: File, path: PathBuf, open_files: Arc<OpenFiles>) -> io::Result<Self> {
         let file = Arc::new(file);
-        let state = State {
-            identity: Identity::of(&file)?,
+        let state = FileState {
+            identity: FileIdentity::of(&file)?,
             descriptor: Arc::downgrade(&file),
             pinned: Some(file),
             may_close: false,
@@ -77,7 +77,7 @@ impl RealFile {
     }
 
     /// Lets the file be freed when it is dropped.
-    pub(super) fn reclaim_by(&self, ticket: Ticket) {
+    pub(super) fn reclaim_by(&self, ticket: ReclaimTicket) {
         lock(&self.state).ticket = Some(ticket);
     }
 

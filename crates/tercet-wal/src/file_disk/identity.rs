@@ -16,10 +16,10 @@ const HEAD_BYTES: u64 = 4096;
 
 /// The facts that tell a file from any other that takes its name.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Identity {
+pub(super) struct FileIdentity {
     inode: Inode,
     /// As of its last write. It is `None` until the file may be closed, or if it could not be read then.
-    looks: Option<Looks>,
+    looks: Option<FileLooks>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +31,7 @@ struct Inode {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Looks {
+struct FileLooks {
     length: u64,
     /// A file of the index that is made again has the same name and bytes, and must not be freed for the old one.
     modified: SystemTime,
@@ -44,7 +44,7 @@ impl Inode {
     }
 }
 
-impl Looks {
+impl FileLooks {
     fn of(file: &File) -> io::Result<Self> {
         let found = file.metadata()?;
         let mut head = vec![0; usize::try_from(found.len().min(HEAD_BYTES)).expect("4 KiB")];
@@ -54,14 +54,14 @@ impl Looks {
     }
 }
 
-impl Identity {
+impl FileIdentity {
     pub(super) fn of(file: &File) -> io::Result<Self> {
         Ok(Self { inode: Inode::of(&file.metadata()?), looks: None })
     }
 
     /// Remembers how the file looks. Call it after the last write before the file is closed.
     pub(super) fn note_looks(&mut self, file: &File) {
-        self.looks = Looks::of(file).ok();
+        self.looks = FileLooks::of(file).ok();
     }
 
     /// Describes the file at a path, if it is this one, which is open.
@@ -85,7 +85,7 @@ impl Identity {
             opened => opened?,
         };
         let inode = Inode::of(&file.metadata()?);
-        if inode != self.inode && self.looks != Some(Looks::of(&file)?) {
+        if inode != self.inode && self.looks != Some(FileLooks::of(&file)?) {
             return Ok(None);
         }
         self.inode = inode;

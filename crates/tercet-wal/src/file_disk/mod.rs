@@ -44,11 +44,11 @@ pub enum OpenDirError {
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     dir: PathBuf,
-    shared: Arc<Shared>,
+    shared: Arc<DiskState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct DiskState {
     /// It is declared first, so that its thread ends before the lock is released.
     reclaimer: Reclaimer,
     open_files: Arc<OpenFiles>,
@@ -72,7 +72,7 @@ impl PreparedFile {
     }
 }
 
-impl Shared {
+impl DiskState {
     fn prepared(&self) -> MutexGuard<'_, BTreeMap<String, PreparedFile>> {
         self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,7 +85,7 @@ const ZEROS_BYTES: u64 = 256 << 10;
 /// write and sync of a frame goes through all blocks of its unit.
 const ZEROS_WRITE_BYTES: usize = 16 << 10;
 
-impl Drop for Shared {
+impl Drop for DiskState {
     /// Waits for the files that are being created in the background. Their threads must not write
     /// to a directory that this process has unlocked.
     fn drop(&mut self) {
@@ -133,7 +133,10 @@ impl FileDisk {
         }
         let reclaimer = Reclaimer::start().map_err(io("start a thread"))?;
         let (open_files, prepared) = Default::default();
-        Ok(Self { dir, shared: Arc::new(Shared { reclaimer, open_files, _lock: lock, prepared }) })
+        Ok(Self {
+            dir,
+            shared: Arc::new(DiskState { reclaimer, open_files, _lock: lock, prepared }),
+        })
     }
 
     /// Returns the path of the directory.

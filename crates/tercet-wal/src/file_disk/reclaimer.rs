@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::identity::Identity;
+use super::identity::FileIdentity;
 
 /// The bytes of a step: usually, and while the space is needed.
 const STEP_BYTES: (u64, u64) = (512 << 10, 8 << 20);
@@ -23,11 +23,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) enum Discarded {
     Unlinked(Arc<File>),
-    Named(PathBuf, Identity),
+    Named(PathBuf, FileIdentity),
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ReclaimerState {
     /// Each file comes with its size. `None` ends the thread.
     queue: mpsc::Sender<Option<(Discarded, u64)>>,
     pending_bytes: AtomicU64,
@@ -36,15 +36,15 @@ struct Shared {
 
 #[derive(Debug)]
 pub(super) struct Reclaimer {
-    shared: Arc<Shared>,
+    shared: Arc<ReclaimerState>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The right of a file with this size to join the queue, when its last reader is done.
 #[derive(Debug)]
-pub(super) struct Ticket(Arc<Shared>, u64);
+pub(super) struct ReclaimTicket(Arc<ReclaimerState>, u64);
 
-impl Ticket {
+impl ReclaimTicket {
     pub(super) fn queue(self, file: Discarded) {
         // If the directory is closed, its next opening removes the file.
         let _ = self.0.queue.send(Some((file, self.1)));
@@ -54,7 +54,7 @@ impl Ticket {
 impl Reclaimer {
     pub(super) fn start() -> io::Result<Self> {
         let ((queue, files), (pending_bytes, is_stopping)) = (mpsc::channel(), Default::default());
-        let shared = Arc::new(Shared { queue, pending_bytes, is_stopping });
+        let shared = Arc::new(ReclaimerState { queue, pending_bytes, is_stopping });
         let own = Arc::clone(&shared);
         let thread =
             std::thread::Builder::new().name("tercet-reclaim".to_owned()).spawn(move || {
@@ -67,9 +67,9 @@ impl Reclaimer {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    pub(super) fn ticket(&self, bytes: u64) -> Ticket {
+    pub(super) fn ticket(&self, bytes: u64) -> ReclaimTicket {
         self.shared.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Ticket(Arc::clone(&self.shared), bytes)
+        ReclaimTicket(Arc::clone(&self.shared), bytes)
     }
 
     pub(super) fn pending_bytes(&self) -> u64 {
@@ -85,7 +85,7 @@ impl Drop for Reclaimer {
     }
 }
 
-impl Shared {
+impl ReclaimerState {
     /// Frees a file, of which `counted` bytes are in `pending_bytes`.
     fn free(&self, file: Discarded, counted: &mut u64) -> io::Result<()> {
         let file = match file {

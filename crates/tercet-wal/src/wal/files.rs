@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, Weak};
 
 use super::read::{BLOCKS_MAX, fitting};
-use super::{EntryPlace, Extent, Segment, Wal};
+use super::{EntryPlace, EntrySpan, Segment, Wal};
 use crate::disk::{Disk, DiskFile};
 use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX};
 use crate::segment_index::SegmentContents;
@@ -31,10 +31,10 @@ impl<F: DiskFile> SegmentFiles<F> {
     }
 
     /// Returns the extent of one entry.
-    pub fn extent(&self, place: EntryPlace) -> Extent<F> {
+    pub fn extent(&self, place: EntryPlace) -> EntrySpan<F> {
         let found = self.segment(place.index).map(|(it, end)| (Weak::clone(&it.file), end));
         let (file, end_index) = found.unwrap_or_default();
-        Extent::new(file, place, end_index)
+        EntrySpan::new(file, place, end_index)
     }
 
     /// Searches the sealed entries among `indexes` for the one with a record. Returns it with the following ones, at

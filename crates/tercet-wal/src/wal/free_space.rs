@@ -57,7 +57,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns whether `count` more entries of together `bytes` can be written although the disk is
-    /// [full](super::Room::Full). Records leave a quarter of the disk's reserve for the trim that
+    /// [full](super::DiskRoom::Full). Records leave a quarter of the disk's reserve for the trim that
     /// frees it.
     pub fn has_space_for(&self, count: usize, bytes: usize, has_records: bool) -> bool {
         let need = space(self.staged_count + count, self.staged_bytes + bytes);

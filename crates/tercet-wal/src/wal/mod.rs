@@ -19,16 +19,16 @@ use std::sync::Arc;
 
 pub use self::files::SegmentFiles;
 pub use self::free_space::FreeSpace;
-pub use self::pending::{CompletedWrite, PendingSync, PendingWrite};
-use self::pending::{FrameWrite, Job};
-pub use self::places::{EntryPlace, Extent, LoadedExtent};
+pub use self::pending::{CompletedWrite, PendingSync, PlannedWrite};
+use self::pending::{FrameWrite, WriteJob};
+pub use self::places::{EntryPlace, EntrySpan, LoadedExtent};
 use self::read::LocationCache;
 pub use self::scrub::{LoadedScrub, PendingScrub};
-pub use self::write::Written;
+pub use self::write::WriteResult;
 use crate::disk::{BLOCK, Disk, DiskFile, is_unreadable};
 use crate::entry::{Entry, EntryHeader};
 use crate::entry_range::read_full;
-use crate::format::{HardState, ID_BYTES, SEGMENT_HEADER_BYTES};
+use crate::format::{ID_BYTES, SEGMENT_HEADER_BYTES, StoredHardState};
 use crate::head::Head;
 use crate::recover;
 use crate::segment_index::{SegmentContents, SparseIndex};
@@ -44,7 +44,7 @@ pub struct WalOptions {
     pub segment_bytes: u64,
     /// The id of the log, which every segment and frame carries.
     pub log_id: u16,
-    /// The bytes of the disk that should stay free. [`Wal::room`] returns [`Room::Full`] if fewer
+    /// The bytes of the disk that should stay free. [`Wal::room`] returns [`DiskRoom::Full`] if fewer
     /// are free.
     pub reserve_bytes: u64,
     /// The bytes of the latest entries that stay in memory for readers.
@@ -59,9 +59,9 @@ impl Default for WalOptions {
 
 /// Changes that are written atomically and take effect in the order of the fields.
 #[derive(Clone, Debug, Default)]
-pub struct Batch {
+pub struct WalBatch {
     /// The new hard state; `None` if it did not change.
-    pub hard_state: Option<HardState>,
+    pub hard_state: Option<StoredHardState>,
     /// If set, all entries are removed, and the log begins after this head.
     pub new_head: Option<Head>,
     /// The index from which the end of the log is truncated; `None` if nothing is truncated.
@@ -94,9 +94,9 @@ pub struct TornEntries {
 
 /// The state of a log when it was opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The term and the vote.
-    pub hard_state: HardState,
+    pub hard_state: StoredHardState,
     /// The terms of the log as (term, index of its first entry), ascending.
     pub runs: Vec<(u64, u64)>,
     /// The entries that are [marks](EntryHeader::is_mark) as (index, kind), ascending.
@@ -120,7 +120,7 @@ pub struct SegmentEnd {
 
 /// The answer to whether the disk has room for more entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Room {
+pub enum DiskRoom {
     /// Entries can be appended.
     Enough,
     /// Only the reserve of the disk is left, so no records should be appended.
@@ -222,7 +222,7 @@ pub(crate) struct Segment<F> {
     /// The last index of the log when the segment was begun.
     pub(crate) last_before: u64,
     /// The hard state when the segment was begun.
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     /// The index from which the log is stored in this segment and the later ones. It is never
     /// greater than `first` of the next segment.
     pub(crate) first: u64,
@@ -283,12 +283,12 @@ pub struct Wal<D: Disk> {
     pub(crate) faulty: BTreeMap<u64, EntryHeader>,
     /// The last index of the log on disk, without staged changes.
     pub(crate) last_on_disk: u64,
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     pub(crate) next_frame: u64,
     /// The latest entries, including the staged ones.
     tail: VecDeque<Entry>,
     tail_bytes: usize,
-    staged_hard_state: Option<HardState>,
+    staged_hard_state: Option<StoredHardState>,
     /// A staged head, with which the log begins anew.
     staged_head: Option<Head>,
     staged_truncate: Option<u64>,
@@ -337,8 +337,8 @@ impl<D: Disk> Wal<D> {
             return Err(WalError::Io { op: "create a log", path: name.clone(), source });
         }
         let mut wal = Self::empty(options);
-        let first = PendingWrite(Job::Segment(wal.plan_segment()));
-        if wal.end_write(first.write(disk).sync())? == Written::NoSpace {
+        let first = PlannedWrite(WriteJob::Segment(wal.plan_segment()));
+        if wal.end_write(first.write(disk).sync())? == WriteResult::NoSpace {
             return Err(WalError::Full);
         }
         Ok(wal)
@@ -349,7 +349,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// After [`WalError::Missing`] or [`WalError::Corrupt`] the node has lost its state. Other
     /// errors do not show that anything is lost.
-    pub fn open(disk: &mut D, options: WalOptions) -> Result<(Self, Recovered), WalError> {
+    pub fn open(disk: &mut D, options: WalOptions) -> Result<(Self, RecoveredLog), WalError> {
         recover::open(disk, Self::empty(options))
     }
 
@@ -364,7 +364,7 @@ impl<D: Disk> Wal<D> {
             files: RefCell::default(),
             faulty: BTreeMap::new(),
             last_on_disk: 0,
-            hard_state: HardState::default(),
+            hard_state: StoredHardState::default(),
             next_frame: 1,
             tail: VecDeque::new(),
             tail_bytes: 0,
@@ -444,7 +444,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Panics
     /// Panics if the entries do not continue the log, or if the truncated index is not in it.
-    pub fn stage(&mut self, batch: Batch) {
+    pub fn stage(&mut self, batch: WalBatch) {
         self.staged = true;
         if batch.hard_state.is_some() || batch.new_head.is_some() || batch.truncate_from.is_some() {
             self.segment_made_for = None;
@@ -564,11 +564,11 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns whether the disk has room for more entries.
-    pub fn room(&mut self, disk: &D) -> Room {
+    pub fn room(&mut self, disk: &D) -> DiskRoom {
         // If the free space is unknown, assume that there is enough. A write to a full disk fails
         // safely.
         self.free_bytes = disk.free_bytes().unwrap_or(u64::MAX);
-        if self.free_bytes < self.options.reserve_bytes { Room::Full } else { Room::Enough }
+        if self.free_bytes < self.options.reserve_bytes { DiskRoom::Full } else { DiskRoom::Enough }
     }
 }
 

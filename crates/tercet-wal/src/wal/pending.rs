@@ -60,7 +60,7 @@ pub(super) enum Follows<F> {
 }
 
 #[derive(Debug)]
-pub(super) enum Job<F> {
+pub(super) enum WriteJob<F> {
     Frame(FrameWrite<F>),
     Segment(SegmentWrite<F>),
     /// The head of a trim, and the header of the first segment that is left.
@@ -70,7 +70,7 @@ pub(super) enum Job<F> {
 }
 
 #[derive(Debug)]
-pub(super) enum Done<F> {
+pub(super) enum WriteOutcome<F> {
     Frame {
         has_all: bool,
     },
@@ -86,7 +86,7 @@ pub(super) enum Done<F> {
 /// A write that [`Wal::begin_write`](super::Wal::begin_write) has planned.
 #[derive(Debug)]
 #[must_use = "the log waits for its result"]
-pub struct PendingWrite<F>(pub(super) Job<F>);
+pub struct PlannedWrite<F>(pub(super) WriteJob<F>);
 
 /// A write that may not be durable yet.
 #[derive(Debug)]
@@ -94,36 +94,36 @@ pub struct PendingWrite<F>(pub(super) Job<F>);
 pub struct PendingSync<F> {
     /// The file to sync, and its name.
     unsynced: Option<(Arc<F>, String)>,
-    result: Result<Done<F>, WalError>,
+    result: Result<WriteOutcome<F>, WalError>,
 }
 
 /// The result of a write, for [`Wal::end_write`](super::Wal::end_write).
 #[derive(Debug)]
 #[must_use = "the log waits for it"]
-pub struct CompletedWrite<F>(pub(super) Result<Done<F>, WalError>);
+pub struct CompletedWrite<F>(pub(super) Result<WriteOutcome<F>, WalError>);
 
-impl<F: DiskFile> PendingWrite<F> {
+impl<F: DiskFile> PlannedWrite<F> {
     /// Returns whether this write has everything that was staged.
     pub const fn is_frame(&self) -> bool {
-        matches!(self.0, Job::Frame(FrameWrite { has_all: true, .. }))
+        matches!(self.0, WriteJob::Frame(FrameWrite { has_all: true, .. }))
     }
 
     /// Writes to the log's directory.
     pub fn write<D: Disk<File = F>>(self, disk: &mut D) -> PendingSync<F> {
         let result = match self.0 {
-            Job::Frame(frame) => return frame.write(disk),
-            Job::Segment(segment) => segment.write(disk),
-            Job::Head(head, first) => match head.store(disk, &first) {
-                Ok(()) => Ok(Done::Head(head, first)),
-                Err(error) if is_full(&error) => Ok(Done::HeadRefused),
+            WriteJob::Frame(frame) => return frame.write(disk),
+            WriteJob::Segment(segment) => segment.write(disk),
+            WriteJob::Head(head, first) => match head.store(disk, &first) {
+                Ok(()) => Ok(WriteOutcome::Head(head, first)),
+                Err(error) if is_full(&error) => Ok(WriteOutcome::HeadRefused),
                 Err(error) => Err(io_error("store the head of", FOLDER)(error)),
             },
-            Job::Delete(segments) => {
+            WriteJob::Delete(segments) => {
                 for (name, file) in segments {
                     // If this fails, the next opening of the log deletes the file.
                     let _ = disk.discard(&name, &file);
                 }
-                Ok(Done::Deleted)
+                Ok(WriteOutcome::Deleted)
             }
         };
         PendingSync { unsynced: None, result }
@@ -149,9 +149,12 @@ impl<F: DiskFile> FrameWrite<F> {
                     disk.prepare(&segment_name(number), bytes);
                 }
                 let unsynced = Some((self.file, self.name));
-                return PendingSync { unsynced, result: Ok(Done::Frame { has_all: self.has_all }) };
+                return PendingSync {
+                    unsynced,
+                    result: Ok(WriteOutcome::Frame { has_all: self.has_all }),
+                };
             }
-            Err(error) if is_full(&error) => Ok(Done::FrameRefused(self)),
+            Err(error) if is_full(&error) => Ok(WriteOutcome::FrameRefused(self)),
             Err(error) => Err(io_error("write", &self.name)(error)),
         };
         PendingSync { unsynced: None, result }
@@ -162,7 +165,7 @@ impl<F: DiskFile> SegmentWrite<F> {
     /// Each step is durable before the next one: the header of a segment before its frames, and before
     /// the seal or the head that refers to it. Until a head is stored, the log is the old one, and an
     /// opening removes the new segment.
-    fn write<D: Disk<File = F>>(mut self, disk: &mut D) -> Result<Done<F>, WalError> {
+    fn write<D: Disk<File = F>>(mut self, disk: &mut D) -> Result<WriteOutcome<F>, WalError> {
         let name = segment_name(self.header.number);
         let mut made = self.create(disk, &name);
         if made.as_ref().is_err_and(is_full) && self.bytes_min < self.header.bytes {
@@ -171,7 +174,7 @@ impl<F: DiskFile> SegmentWrite<F> {
         }
         let file = match made {
             Ok(file) => file,
-            Err(error) if is_full(&error) => return Ok(Done::SegmentRefused),
+            Err(error) if is_full(&error) => return Ok(WriteOutcome::SegmentRefused),
             Err(error) => return Err(io_error("make a segment", &name)(error)),
         };
         file.sync().map_err(io_error("sync", &name))?;
@@ -185,7 +188,7 @@ impl<F: DiskFile> SegmentWrite<F> {
                 head.store(disk, &self.header).map_err(io_error("store the head of", FOLDER))?;
             }
         }
-        Ok(Done::Segment(file, self))
+        Ok(WriteOutcome::Segment(file, self))
     }
 
     fn create<D: Disk<File = F>>(&self, disk: &mut D, name: &str) -> io::Result<F> {

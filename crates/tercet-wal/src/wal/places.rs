@@ -30,14 +30,14 @@ impl EntryPlace {
 
 /// Neighbouring entries of one segment, which one system call reads.
 #[derive(Debug)]
-pub struct Extent<F> {
+pub struct EntrySpan<F> {
     file: Weak<F>,
     /// The entries from its first one to the end of the segment.
     indexes: Range<u64>,
     bytes: Range<u64>,
 }
 
-impl<F: DiskFile> Extent<F> {
+impl<F: DiskFile> EntrySpan<F> {
     /// Returns the extent of one entry, in a segment that ends before `end_index`.
     pub(super) fn new(file: Weak<F>, place: EntryPlace, end_index: u64) -> Self {
         let is_entry = place.bytes as usize <= ENTRY_HEADER_BYTES + ENTRY_BODY_BYTES_MAX;
@@ -85,7 +85,7 @@ impl<F: DiskFile> Extent<F> {
     }
 }
 
-/// The bytes of an [`Extent`], which are not verified yet.
+/// The bytes of an [`EntrySpan`], which are not verified yet.
 #[derive(Debug)]
 pub struct LoadedExtent {
     offset: u64,

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use super::pending::Job;
+use super::pending::WriteJob;
 use super::{Segment, SegmentEnd, Wal, WalError};
 use crate::disk::Disk;
 use crate::format::SegmentHeader;
@@ -88,7 +88,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Plans the write of the requested head, unless a later one has replaced the log since.
-    pub(super) fn plan_trim(&mut self) -> Option<Job<D::File>> {
+    pub(super) fn plan_trim(&mut self) -> Option<WriteJob<D::File>> {
         let head = self.requested_trim.clone().filter(|head| head.index >= self.first_index());
         self.requested_trim.clone_from(&head);
         let head = head?;
@@ -102,7 +102,7 @@ impl<D: Disk> Wal<D> {
             last_index: first.last_before,
             hard_state: first.hard_state,
         };
-        Some(Job::Head(head, header))
+        Some(WriteJob::Head(head, header))
     }
 
     /// Records that a head is stored. The log begins in the segment with the number `first`.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::pending::{CompletedWrite, Done, Follows, FrameWrite, Job, PendingWrite, SegmentWrite};
+use super::pending::{
+    CompletedWrite, Follows, FrameWrite, PlannedWrite, SegmentWrite, WriteJob, WriteOutcome,
+};
 use super::{Segment, Wal, WalError, segment_name, to_usize};
 use crate::disk::{BLOCK, Disk, DiskFile as _};
 use crate::format::{
@@ -27,7 +29,7 @@ const LARGE_FRAME_BYTES: u64 = 64 << 10;
 
 /// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Written {
+pub enum WriteResult {
     /// Everything is durable that was staged when the write began.
     Frame,
     /// A file was made or deleted, or only a part of what is staged was written.
@@ -55,10 +57,10 @@ impl<D: Disk> Wal<D> {
     pub fn commit(&mut self, disk: &mut D) -> Result<(), WalError> {
         while let Some(pending) = self.begin_write()? {
             match self.end_write(pending.write(disk).sync())? {
-                Written::Frame | Written::Files | Written::Trim => {}
+                WriteResult::Frame | WriteResult::Files | WriteResult::Trim => {}
                 // The reserve of the newest segment may still do.
-                Written::NoSpace if self.refused.is_none() && self.fits_staged() => {}
-                Written::NoSpace | Written::NoSpaceToTrim => return Err(WalError::Full),
+                WriteResult::NoSpace if self.refused.is_none() && self.fits_staged() => {}
+                WriteResult::NoSpace | WriteResult::NoSpaceToTrim => return Err(WalError::Full),
             }
         }
         Ok(())
@@ -87,29 +89,29 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Panics
     /// Panics if the previous write has not ended.
-    pub fn begin_write(&mut self) -> Result<Option<PendingWrite<D::File>>, WalError> {
+    pub fn begin_write(&mut self) -> Result<Option<PlannedWrite<D::File>>, WalError> {
         assert!(!self.is_writing, "one write at a time is on its way to the disk");
         if self.poisoned {
             return Err(WalError::Poisoned);
         }
         let job = if !self.deleted.is_empty() {
-            Job::Delete(std::mem::take(&mut self.deleted))
+            WriteJob::Delete(std::mem::take(&mut self.deleted))
         } else if let Some(job) = self.plan_trim() {
             job
         } else if let Some(frame) = self.refused.take() {
-            Job::Frame(frame)
+            WriteJob::Frame(frame)
         } else if !self.staged {
             return Ok(None);
         } else if self.fits_staged() {
-            Job::Frame(self.plan_frame(self.staged_count))
+            WriteJob::Frame(self.plan_frame(self.staged_count))
         } else if let Some(count) = self.segment_made_for.or_else(|| self.count_that_fills()) {
-            Job::Frame(self.plan_frame(count))
+            WriteJob::Frame(self.plan_frame(count))
         } else {
             self.segment_made_for = Some(self.first_frame().0).filter(|count| *count > 0);
-            Job::Segment(self.plan_segment())
+            WriteJob::Segment(self.plan_segment())
         };
-        (self.is_writing, self.is_deleting) = (true, matches!(job, Job::Delete(_)));
-        Ok(Some(PendingWrite(job)))
+        (self.is_writing, self.is_deleting) = (true, matches!(job, WriteJob::Delete(_)));
+        Ok(Some(PlannedWrite(job)))
     }
 
     /// Takes the result of the write that [`Self::begin_write`] planned.
@@ -117,37 +119,40 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// Returns the file system's error. The log is then poisoned: a second sync could succeed without
     /// writing the lost data.
-    pub fn end_write(&mut self, completed: CompletedWrite<D::File>) -> Result<Written, WalError> {
+    pub fn end_write(
+        &mut self,
+        completed: CompletedWrite<D::File>,
+    ) -> Result<WriteResult, WalError> {
         (self.is_writing, self.is_deleting) = (false, false);
         self.poisoned |= completed.0.is_err();
         Ok(match completed.0? {
-            Done::Frame { has_all } => {
+            WriteOutcome::Frame { has_all } => {
                 self.unwritten_from = None;
                 self.shrink_tail();
-                if has_all { Written::Frame } else { Written::Files }
+                if has_all { WriteResult::Frame } else { WriteResult::Files }
             }
-            Done::FrameRefused(frame) => {
+            WriteOutcome::FrameRefused(frame) => {
                 self.refused = Some(frame);
-                Written::NoSpace
+                WriteResult::NoSpace
             }
-            Done::Segment(file, segment) => {
+            WriteOutcome::Segment(file, segment) => {
                 self.end_segment(file, segment)?;
-                Written::Files
+                WriteResult::Files
             }
-            Done::SegmentRefused => {
+            WriteOutcome::SegmentRefused => {
                 (self.is_last_segment, self.segment_made_for) = (true, None);
-                Written::NoSpace
+                WriteResult::NoSpace
             }
-            Done::Head(head, first) => {
+            WriteOutcome::Head(head, first) => {
                 self.requested_trim = None;
                 self.end_trim(head, first.number);
-                Written::Trim
+                WriteResult::Trim
             }
-            Done::HeadRefused => {
+            WriteOutcome::HeadRefused => {
                 self.requested_trim = None;
-                Written::NoSpaceToTrim
+                WriteResult::NoSpaceToTrim
             }
-            Done::Deleted => Written::Files,
+            WriteOutcome::Deleted => WriteResult::Files,
         })
     }
 

@@ -3,7 +3,7 @@
 use std::iter;
 use std::ops::Range;
 
-use tercet_wal::{Batch, Entry, MemDisk, Wal};
+use tercet_wal::{Entry, MemDisk, Wal, WalBatch};
 
 use super::{Image, Model, Rng, append, entry, image, segment, small, state, write};
 
@@ -66,7 +66,7 @@ impl Made {
         Self { disk, wal, model: Model::default(), frames: Vec::new() }
     }
 
-    pub(crate) fn write(&mut self, batch: Batch) {
+    pub(crate) fn write(&mut self, batch: WalBatch) {
         self.model.apply(&batch);
         let entries = batch.entries.clone();
         let bodies: usize = entries.iter().map(|entry| entry.frame.len()).sum();
@@ -147,7 +147,7 @@ pub(crate) fn two_segments() -> Made {
     let mut made = Made::new();
     made.write(state(1, 2));
     made.write(append(vec![entry(1, 1, b""), entry(1, 2, b"first"), entry(1, 3, &[9; 37])]));
-    made.write(Batch {
+    made.write(WalBatch {
         hard_state: state(2, 0).hard_state,
         new_head: None,
         truncate_from: Some(3),

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use tercet_raft::Random;
 use tercet_wal::{
-    Batch, Disk, DiskFile, Entry, EntryHeader, HardState, MemDisk, Recovered, Wal, WalError,
-    WalOptions,
+    Disk, DiskFile, Entry, EntryHeader, MemDisk, RecoveredLog, StoredHardState, Wal, WalBatch,
+    WalError, WalOptions,
 };
 
 /// Returns options for the smallest possible segments. They have about 132 KiB, because every
@@ -65,26 +65,26 @@ pub(crate) fn entry(term: u64, index: u64, body: &[u8]) -> Entry {
     Entry::new(&header, &[body])
 }
 
-pub(crate) fn append(entries: Vec<Entry>) -> Batch {
-    Batch { entries, ..Batch::default() }
+pub(crate) fn append(entries: Vec<Entry>) -> WalBatch {
+    WalBatch { entries, ..WalBatch::default() }
 }
 
-pub(crate) fn state(term: u64, vote: u8) -> Batch {
-    Batch {
-        hard_state: Some(HardState { term, vote: (vote != 0).then_some(vote) }),
-        ..Batch::default()
+pub(crate) fn state(term: u64, vote: u8) -> WalBatch {
+    WalBatch {
+        hard_state: Some(StoredHardState { term, vote: (vote != 0).then_some(vote) }),
+        ..WalBatch::default()
     }
 }
 
 /// The expected content of a log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Model {
-    pub(crate) hard_state: HardState,
+    pub(crate) hard_state: StoredHardState,
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Model {
-    pub(crate) fn apply(&mut self, batch: &Batch) {
+    pub(crate) fn apply(&mut self, batch: &WalBatch) {
         if let Some(state) = batch.hard_state {
             self.hard_state = state;
         }
@@ -125,7 +125,7 @@ pub(crate) fn read_all<D: Disk>(wal: &Wal<D>) -> Result<Vec<Entry>, WalError> {
 pub(crate) fn open_all<D: Disk>(
     disk: &mut D,
     options: WalOptions,
-) -> Result<(Wal<D>, Recovered, Model), WalError> {
+) -> Result<(Wal<D>, RecoveredLog, Model), WalError> {
     let (wal, recovered) = Wal::open(disk, options)?;
     let model = Model { hard_state: recovered.hard_state, entries: read_all(&wal)? };
     assert_eq!(recovered.last_index, model.last());
@@ -143,7 +143,7 @@ pub(crate) fn open_known<D: Disk>(
     disk: &mut D,
     known: &Model,
     label: &str,
-) -> Result<(Wal<D>, Recovered, Vec<u64>), WalError> {
+) -> Result<(Wal<D>, RecoveredLog, Vec<u64>), WalError> {
     let (wal, recovered) = Wal::open(disk, small())?;
     assert_eq!(recovered.hard_state, known.hard_state, "{label}");
     assert_eq!(recovered.last_index, known.last(), "{label}");
@@ -178,7 +178,7 @@ pub(crate) fn open_known<D: Disk>(
     Ok((wal, recovered, faulty))
 }
 
-pub(crate) fn write<D: Disk>(wal: &mut Wal<D>, disk: &mut D, batch: Batch) {
+pub(crate) fn write<D: Disk>(wal: &mut Wal<D>, disk: &mut D, batch: WalBatch) {
     wal.stage(batch);
     wal.commit(disk).unwrap();
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use tercet_lab::trace::{Event, Item, Micros};
+use tercet_lab::trace::{Item, Micros, ReportedEvent};
 
 /// A line of such a trace. Its keys say what it is.
 #[derive(Deserialize)]
@@ -97,7 +97,7 @@ pub(crate) fn early_trace(text: &str) -> Result<Vec<Item>, String> {
                 let fields = fields.into_iter().collect();
                 let kind = if kind == "amnesia" { "state_lost".to_owned() } else { kind };
                 at = at_us;
-                Item::Event(Event { kind, at, node, term, fields, text, told, seq: None })
+                Item::Event(ReportedEvent { kind, at, node, term, fields, text, told, seq: None })
             }
             Line::Say { say } => Item::Say { at, text: say },
             Line::Ask { ask } => {

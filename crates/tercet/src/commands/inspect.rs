@@ -18,7 +18,7 @@ use tercet_replica::{
     lines_from, migrated_entry, records_of,
 };
 use tercet_wal::inspect::{InspectedItem, walk};
-use tercet_wal::{Entry, EntryHeader, HardState};
+use tercet_wal::{Entry, EntryHeader, StoredHardState};
 
 use crate::output::{self, Failure};
 
@@ -33,7 +33,7 @@ struct Summary {
     head: Option<Entry>,
     segments: usize,
     frames: u64,
-    hard_state: HardState,
+    hard_state: StoredHardState,
     /// The term and the checksum of each intact entry, without the entries that were truncated.
     entries: BTreeMap<u64, (u64, u32)>,
     /// The term of each corrupt entry.
@@ -545,7 +545,7 @@ fn kind(header: &EntryHeader) -> &'static str {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test fails out loud")]
 mod tests {
-    use tercet_wal::{Batch, FileDisk, Wal, WalOptions};
+    use tercet_wal::{FileDisk, Wal, WalBatch, WalOptions};
 
     use super::*;
 
@@ -571,7 +571,7 @@ mod tests {
                 };
                 Entry::new(&header, &[b"body"])
             });
-            wal.stage(Batch { entries: entries.to_vec(), ..Batch::default() });
+            wal.stage(WalBatch { entries: entries.to_vec(), ..WalBatch::default() });
             wal.commit(&mut disk).unwrap();
         }
         dir.join("wal/00000001.seg")

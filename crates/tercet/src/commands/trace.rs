@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 use tercet_lab::backend::{LabEvent, NodeView};
 use tercet_lab::diagram::{self, Diagram, Format};
-use tercet_lab::trace::{Entry, Item, Recorder, Slot, State, to_text};
+use tercet_lab::trace::{Item, Recorder, ReportedEntry, ReportedState, SlotNumber, to_text};
 use tercet_lab::{Failure, Progress};
 use tercet_sim::swarm::Outcome;
 
@@ -213,7 +213,7 @@ struct Shown {
     whole: bool,
     lines: Vec<String>,
     /// The last state of each node, with its log.
-    nodes: BTreeMap<Slot, (State, Vec<Entry>)>,
+    nodes: BTreeMap<SlotNumber, (ReportedState, Vec<ReportedEntry>)>,
     /// The step that failed in the present branch, in words.
     failed: Option<String>,
 }
@@ -262,7 +262,7 @@ impl Shown {
         self.lines.push(text);
     }
 
-    fn note_state(&mut self, state: &State) {
+    fn note_state(&mut self, state: &ReportedState) {
         let (known, log) =
             self.nodes.entry(state.node).or_insert_with(|| (state.clone(), Vec::new()));
         known.clone_from(state);
@@ -276,7 +276,7 @@ impl Shown {
     fn add_failure(&mut self) {
         let Some(mut text) = self.failed.take() else { return };
         for (state, log) in self.nodes.values() {
-            let State { node, term, commit, .. } = state;
+            let ReportedState { node, term, commit, .. } = state;
             let role = if state.up { &state.role } else { "down" };
             let log: Vec<String> = log.iter().map(ToString::to_string).collect();
             let log = if log.is_empty() { "empty".to_owned() } else { log.join(" ") };

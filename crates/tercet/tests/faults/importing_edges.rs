@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anyhow::ensure;
 use tercet_import::source::Code;
-use tercet_streams::format::kafka::{BatchWriter, Head};
+use tercet_streams::format::kafka::{BatchHead, BatchWriter};
 use tercet_testkit::Cluster;
 
 use crate::mock_kafka::{Fault, MockKafka, Offset, Topic};
@@ -244,7 +244,7 @@ fn a_header_name_that_is_not_utf_8_is_named_and_can_be_replaced() {
         // The last record ends with "name" and the length of a null.
         let at = foreign.len() - 2;
         foreign[at] = 0xff;
-        Head::of(&foreign).expect("it is a batch").seal(&mut foreign);
+        BatchHead::of(&foreign).expect("it is a batch").seal(&mut foreign);
         scene.put("t", Topic::of(vec![small(0..10), foreign]));
         for step in ["copy", "plan"] {
             let stop = "stops at offset 11: the name of a header is not UTF-8";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tercet_testkit::Options;
-use tercet_wal::{Batch, Entry, EntryHeader, FileDisk, KIND_APPEND, Wal, WalOptions};
+use tercet_wal::{Entry, EntryHeader, FileDisk, KIND_APPEND, Wal, WalBatch, WalOptions};
 
 use crate::foreign::{appended, expect, expect_of};
 use crate::{dirs, on_cluster};
@@ -18,7 +18,10 @@ fn repeat_last_append(data: &Path) -> anyhow::Result<u64> {
     let last = entries.last().expect("the log has entries").header;
     let append = entries.iter().rfind(|it| it.header.kind == KIND_APPEND).expect("one append");
     let header = EntryHeader { index: last.index + 1, kind: KIND_APPEND, ..last };
-    wal.stage(Batch { entries: vec![Entry::new(&header, &[append.body()])], ..Batch::default() });
+    wal.stage(WalBatch {
+        entries: vec![Entry::new(&header, &[append.body()])],
+        ..WalBatch::default()
+    });
     wal.commit(&mut disk)?;
     Ok(header.index)
 }

@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes};
 use tercet_client::v1;
 use tercet_kafka::{BatchLimits, Code, RawBatch, encode_batch};
 use tercet_replica::StreamRecord;
-use tercet_streams::format::kafka::{HEAD_BYTES, Head, Record};
+use tercet_streams::format::kafka::{BatchHead, BorrowedRecord, HEAD_BYTES};
 use tercet_testkit::Cluster;
 use tercet_testkit::kafka::messages::fetch_request::FetchTopic;
 use tercet_testkit::kafka::messages::fetch_response::PartitionData;
@@ -83,10 +83,10 @@ impl Fetched {
         let (mut rest, mut times) = (self.batches.clone(), Vec::new());
         while !rest.is_empty() {
             let batch = rest.split_to(12 + (&rest[8..]).get_u32() as usize);
-            let head = Head::of(&batch).context("it is a batch")?;
+            let head = BatchHead::of(&batch).context("it is a batch")?;
             RawBatch::new(&batch, BatchLimits::of_bytes(8 << 20))?.check(true)?;
             let mut records = &batch[HEAD_BYTES..];
-            let records = std::iter::from_fn(|| Record::decode(&mut records));
+            let records = std::iter::from_fn(|| BorrowedRecord::decode(&mut records));
             times.extend(records.map(|record| head.time_of(&record).cast_unsigned()));
         }
         Ok(times)
@@ -451,8 +451,8 @@ fn gzipped(plain: &[u8], count: i32) -> anyhow::Result<Vec<u8>> {
     let mut encoder =
         flate2::write::GzEncoder::new(plain[..HEAD_BYTES].to_vec(), Default::default());
     encoder.write_all(&plain[HEAD_BYTES..])?;
-    let (mut batch, head) = (encoder.finish()?, Head::of(plain).context("it is a batch")?);
-    Head { attributes: 1, count, last_delta: count - 1, ..head }.seal(&mut batch);
+    let (mut batch, head) = (encoder.finish()?, BatchHead::of(plain).context("it is a batch")?);
+    BatchHead { attributes: 1, count, last_delta: count - 1, ..head }.seal(&mut batch);
     Ok(batch)
 }
 

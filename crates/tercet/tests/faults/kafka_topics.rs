@@ -13,7 +13,7 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{self as k, BrokerId};
-use tercet_kafka::admin::{Edit, Resource, Source};
+use tercet_kafka::admin::{Resource, SettingEdit, SettingSource};
 use tercet_kafka::{Api, Code};
 use tercet_testkit::Cluster;
 use tercet_testkit::kafka::{Connection, Request, new_topic, text};
@@ -268,17 +268,24 @@ fn settings_are_stored_and_shown_again() {
         ensure!(told.count() == 3, "{created:?}");
         admin.has_set("t", &configs)?;
 
-        let edits = [("retention.ms", Edit::SET, "7200000"), ("retention.bytes", Edit::DELETE, "")];
+        let edits = [
+            ("retention.ms", SettingEdit::SET, "7200000"),
+            ("retention.bytes", SettingEdit::DELETE, ""),
+        ];
         ensure!(admin.alter(topic, &edits, true)? == 0);
         for (resource, edits, code) in [
             (
                 topic,
-                &[edits[0], ("cleanup.policy", Edit::APPEND, "shred")][..],
+                &[edits[0], ("cleanup.policy", SettingEdit::APPEND, "shred")][..],
                 Code::InvalidConfig,
             ),
             (topic, &[edits[0], edits[0]], Code::InvalidRequest),
             ((Resource::TOPIC, "u"), &edits, Code::UnknownTopicOrPartition),
-            ((Resource::BROKER, "1"), &[("num.partitions", Edit::SET, "2")], Code::InvalidRequest),
+            (
+                (Resource::BROKER, "1"),
+                &[("num.partitions", SettingEdit::SET, "2")],
+                Code::InvalidRequest,
+            ),
         ] {
             ensure!(admin.alter(resource, edits, false)? == code as i16, "{edits:?}");
         }
@@ -302,11 +309,11 @@ fn settings_are_stored_and_shown_again() {
         let all = admin.settings(Resource::TOPIC, "t")?.unwrap_or_default();
         ensure!(all["min.insync.replicas"] == ("2".to_owned(), DEFAULT));
 
-        let (own, threads) = (admin.node.to_string(), [("num.io.threads", Edit::SET, "5")]);
+        let (own, threads) = (admin.node.to_string(), [("num.io.threads", SettingEdit::SET, "5")]);
         ensure!(admin.alter((Resource::BROKER, &own), &threads, false)? == 0);
         ensure!(admin.alter((Resource::TOPIC, "default"), &edits, false)? != 0);
         let all = admin.settings(Resource::BROKER, &own)?.unwrap_or_default();
-        ensure!(all["num.io.threads"] == ("5".to_owned(), Source::Broker as i8));
+        ensure!(all["num.io.threads"] == ("5".to_owned(), SettingSource::Broker as i8));
         ensure!(all["advertised.listeners"].0.starts_with("CLIENT://127.0.0.1:"), "{all:?}");
         admin.has_set("default", &[])?;
         Ok(())

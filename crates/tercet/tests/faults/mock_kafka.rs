@@ -12,7 +12,7 @@ use bytes::{Buf as _, Bytes};
 use kafka_protocol::messages::{self as m, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use tercet_import::source::Code;
-use tercet_streams::format::kafka::Head;
+use tercet_streams::format::kafka::BatchHead;
 
 /// The last version of a fetch that has the names of topics.
 const FETCH_VERSION: i16 = 12;
@@ -349,7 +349,7 @@ fn group_offsets(view: &View, request: &m::OffsetFetchRequest) -> m::OffsetFetch
 }
 
 fn end_of(batch: &[u8]) -> i64 {
-    Head::of(batch).expect("it is a batch").next_seq().cast_signed() - 1
+    BatchHead::of(batch).expect("it is a batch").next_seq().cast_signed() - 1
 }
 
 fn text<T: From<StrBytes>>(text: &str) -> T {

@@ -8,13 +8,19 @@ use super::target::PATTERNS_MAX;
 use super::{Assignor, Epochs};
 use crate::Pattern;
 use crate::code::{Code, Refusal};
-use crate::coordinator::durable::Shared;
-use crate::coordinator::group::{Group, Member, State, not_authorized, out_of_memory};
-use crate::coordinator::{Answer, Heartbeater, InLog, Profile, Rights};
+use crate::coordinator::durable::CommonState;
+use crate::coordinator::group::{
+    GroupMember, GroupState, LiveGroup, not_authorized, out_of_memory,
+};
+use crate::coordinator::{GroupAnswer, Heartbeater, InLog, MemberProfile, Rights};
 use crate::groups::{ConsumerHeartbeat, MemberId};
 
 /// Returns the profile of a member after a heartbeat, in which an absent field is unchanged.
-fn updated(mut profile: Profile, from: &Heartbeater, rights: &Rights) -> Result<Profile, Refusal> {
+fn updated(
+    mut profile: MemberProfile,
+    from: &Heartbeater,
+    rights: &Rights,
+) -> Result<MemberProfile, Refusal> {
     let ConsumerHeartbeat { of, rack, rebalance_timeout, topics, pattern, assignor, .. } =
         &from.request;
     if let Some(topics) = topics {
@@ -32,7 +38,7 @@ fn updated(mut profile: Profile, from: &Heartbeater, rights: &Rights) -> Result<
             Some(found.ok_or_else(|| Code::UnsupportedAssignor.because(why))?);
     }
     profile.options.rack = rack.clone().or(profile.options.rack);
-    Ok(Profile {
+    Ok(MemberProfile {
         instance: of.member.instance.clone().or(profile.instance),
         client_id: from.client_id.clone(),
         host: from.host.clone(),
@@ -43,15 +49,15 @@ fn updated(mut profile: Profile, from: &Heartbeater, rights: &Rights) -> Result<
     })
 }
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     /// Makes the sender of a heartbeat a member with the profile that it asks for. A refusal changes nothing.
     pub(super) fn admit_consumer(
         &mut self,
         from: &Heartbeater,
         (rights, in_log): (&Rights, InLog),
         kind: GroupKind,
-        shared: &mut Shared<W>,
-    ) -> Result<(), Answer> {
+        shared: &mut CommonState<W>,
+    ) -> Result<(), GroupAnswer> {
         let (now, of) = (shared.now, &from.request.of);
         let (id, joins) = (&of.member.id, of.generation == ConsumerHeartbeat::JOINS);
         let old_id = self.id_of_instance(of.member.instance.as_ref()).unwrap_or(id).clone();
@@ -62,8 +68,8 @@ impl<W> Group<W> {
         }
         self.check_successor(&of.member, &old_id)?;
         let before = old.filter(|_| !joins).map(|old| &old.profile);
-        let profile =
-            updated(before.cloned().unwrap_or_default(), from, rights).map_err(Answer::Denied)?;
+        let profile = updated(before.cloned().unwrap_or_default(), from, rights)
+            .map_err(GroupAnswer::Denied)?;
         if before == Some(&profile) {
             return Ok(());
         }
@@ -75,7 +81,7 @@ impl<W> Group<W> {
             old.map(|old| &old.charge),
         );
         let charge = charge.ok_or_else(|| out_of_memory(Code::CoordinatorLoadInProgress))?;
-        let keeps_target = self.state == State::Consumer
+        let keeps_target = self.state == GroupState::Consumer
             && old.is_some_and(|old| old.profile.reads_like(&profile));
         match kind {
             GroupKind::Share => self.convert_to_share(),
@@ -84,16 +90,16 @@ impl<W> Group<W> {
 
         let member = if self.members.contains_key(&old_id) {
             let old = self.take_out(now, &old_id, Code::FencedInstanceId);
-            Member {
+            GroupMember {
                 profile,
                 charge,
                 epochs: Some(Epochs { has_left: false, ..old.epochs() }),
                 ..old
             }
         } else {
-            Member {
+            GroupMember {
                 epochs: Some(self.new_epochs()),
-                ..Member::new(profile, charge, self.next_rank, now)
+                ..GroupMember::new(profile, charge, self.next_rank, now)
             }
         };
         self.pending.remove(id);
@@ -108,27 +114,27 @@ impl<W> Group<W> {
 
     /// Checks that a client may take the place of the member that has its instance. A classic one cannot say that it
     /// has left.
-    fn check_successor(&self, named: &MemberId, old_id: &str) -> Result<(), Answer> {
+    fn check_successor(&self, named: &MemberId, old_id: &str) -> Result<(), GroupAnswer> {
         if named.id == old_id {
             Ok(())
         } else if self.members.contains_key(&named.id) {
-            Err(Answer::Refused(Code::FencedInstanceId))
+            Err(GroupAnswer::Refused(Code::FencedInstanceId))
         } else if self.is_consumer(old_id) && !self.members[old_id].epochs().has_left {
-            Err(Answer::Denied(Code::UnreleasedInstanceId.because("another member has this group.instance.id: close that one, or wait for its session to end")))
+            Err(GroupAnswer::Denied(Code::UnreleasedInstanceId.because("another member has this group.instance.id: close that one, or wait for its session to end")))
         } else {
             Ok(())
         }
     }
 
-    fn check_patterns(&self, new: &Profile, old_id: &str) -> Result<(), Answer> {
+    fn check_patterns(&self, new: &MemberProfile, old_id: &str) -> Result<(), GroupAnswer> {
         let others =
             self.members.iter().filter(|(id, _)| *id != old_id).map(|(_, member)| &member.profile);
-        if BTreeSet::from_iter(others.chain([new]).filter_map(Profile::pattern_key)).len()
+        if BTreeSet::from_iter(others.chain([new]).filter_map(MemberProfile::pattern_key)).len()
             > PATTERNS_MAX
         {
             let why =
                 format!("its members may have {PATTERNS_MAX} different patterns: divide the group");
-            return Err(Answer::Denied(Code::GroupMaxSizeReached.because(why)));
+            return Err(GroupAnswer::Denied(Code::GroupMaxSizeReached.because(why)));
         }
         Ok(())
     }

@@ -17,12 +17,12 @@ pub struct Assignment {
     /// The group epoch. A member that has it owns nothing outside of its target.
     pub epoch: i32,
     /// The name and the partitions of each topic, by its id. One that nobody reads stays until it has no owner.
-    pub topics: BTreeMap<u64, (Name, Vec<Slot>)>,
+    pub topics: BTreeMap<u64, (Name, Vec<PartitionSlot>)>,
 }
 
 /// One partition. Members are named by their [numbers](Epochs::number).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Slot {
+pub struct PartitionSlot {
     /// The member that is to have it.
     pub target: Option<u16>,
     /// The member that has it.
@@ -63,9 +63,9 @@ impl Epochs {
 }
 
 /// The partitions that a member says it has, each with the id of its topic.
-pub(super) type Claim = BTreeSet<(u64, i32)>;
+pub(super) type ClaimedPartitions = BTreeSet<(u64, i32)>;
 
-pub(super) fn claim_of(partitions: &Partitions) -> Claim {
+pub(super) fn claim_of(partitions: &Partitions) -> ClaimedPartitions {
     partitions
         .iter()
         .flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)))
@@ -74,10 +74,10 @@ pub(super) fn claim_of(partitions: &Partitions) -> Claim {
 
 /// Returns the memory of a topic in an assignment, and in the matches of patterns.
 pub(super) fn topic_bytes(name: &Name, partitions: usize) -> usize {
-    128 + name.as_str().len() + partitions * size_of::<Slot>()
+    128 + name.as_str().len() + partitions * size_of::<PartitionSlot>()
 }
 
-impl Slot {
+impl PartitionSlot {
     /// Returns its owner, if that is this member.
     pub fn owned_by(&self, member: u16) -> Option<Owner> {
         self.owner.filter(|owner| owner.member == member)
@@ -85,11 +85,11 @@ impl Slot {
 }
 
 impl Assignment {
-    pub(in crate::coordinator) fn slots(&self) -> impl Iterator<Item = &Slot> {
+    pub(in crate::coordinator) fn slots(&self) -> impl Iterator<Item = &PartitionSlot> {
         self.topics.values().flat_map(|(_, slots)| slots)
     }
 
-    fn slots_mut(&mut self) -> impl Iterator<Item = &mut Slot> {
+    fn slots_mut(&mut self) -> impl Iterator<Item = &mut PartitionSlot> {
         self.topics.values_mut().flat_map(|(_, slots)| slots)
     }
 
@@ -103,7 +103,10 @@ impl Assignment {
     }
 
     /// Returns the partitions of each member that `member_of` finds in a slot.
-    pub fn by_member(&self, member_of: impl Fn(&Slot) -> Option<u16>) -> BTreeMap<u16, Partitions> {
+    pub fn by_member(
+        &self,
+        member_of: impl Fn(&PartitionSlot) -> Option<u16>,
+    ) -> BTreeMap<u16, Partitions> {
         let mut all = BTreeMap::<u16, Partitions>::new();
         for (id, (_, slots)) in &self.topics {
             for (number, member) in
@@ -121,12 +124,13 @@ impl Assignment {
 
     /// Returns the partitions that a member must give up, or else those that it may keep.
     pub(super) fn owned(&self, member: u16, is_revoking: bool) -> Partitions {
-        let member_of =
-            |slot: &Slot| (slot.owned_by(member)?.is_revoking == is_revoking).then_some(member);
+        let member_of = |slot: &PartitionSlot| {
+            (slot.owned_by(member)?.is_revoking == is_revoking).then_some(member)
+        };
         self.by_member(member_of).remove(&member).unwrap_or_default()
     }
 
-    pub(super) fn slot(&self, (topic, number): (u64, i32)) -> Option<&Slot> {
+    pub(super) fn slot(&self, (topic, number): (u64, i32)) -> Option<&PartitionSlot> {
         self.topics.get(&topic)?.1.get(usize::try_from(number).ok()?)
     }
 
@@ -172,6 +176,7 @@ impl Assignment {
     }
 
     pub(super) fn drop_unused(&mut self) {
-        self.topics.retain(|_, (_, slots)| slots.iter().any(|slot| *slot != Slot::default()));
+        self.topics
+            .retain(|_, (_, slots)| slots.iter().any(|slot| *slot != PartitionSlot::default()));
     }
 }

@@ -3,26 +3,26 @@
 use bytes::Bytes;
 use tercet_streams::GroupKind;
 
-use super::{Assignor, Topics, share};
+use super::{Assignor, KnownTopics, share};
 use crate::code::Code;
-use crate::coordinator::group::{Group, State, not_authorized};
-use crate::coordinator::{Answer, InLog, Rights};
+use crate::coordinator::group::{GroupState, LiveGroup, not_authorized};
+use crate::coordinator::{GroupAnswer, InLog, Rights};
 use crate::embedded::encode_subscription;
 use crate::groups::{ConsumerDescription, ConsumerGroupDescription, Partitions};
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     pub(in crate::coordinator) fn describe_consumers(
         &self,
         (rights, in_log): (&Rights, InLog),
         kind: GroupKind,
-        topics: Option<&Topics>,
-    ) -> Answer {
+        topics: Option<&KnownTopics>,
+    ) -> GroupAnswer {
         if !self.is_open_to(rights, in_log) {
             return not_authorized();
         }
         // Admin clients ask this first, and fall back to `DescribeGroups` at this code.
         if self.is_dead(in_log) || self.kind != kind {
-            return Answer::Refused(Code::GroupIdNotFound);
+            return GroupAnswer::Refused(Code::GroupIdNotFound);
         }
         let mut owned = self.assignment.by_member(|slot| Some(slot.owner?.member));
         let mut targets = self.assignment.by_member(|slot| slot.target);
@@ -55,12 +55,12 @@ impl<W> Group<W> {
                 None => described,
             }
         });
-        let (epoch, assignor) = match self.state == State::Consumer {
+        let (epoch, assignor) = match self.state == GroupState::Consumer {
             true => (self.assignment.epoch, self.protocol.as_str()),
             false if kind == GroupKind::Share => (self.generation, share::ASSIGNOR),
             false => (self.generation, Assignor::Uniform.name()),
         };
-        Answer::ConsumersDescribed(ConsumerGroupDescription {
+        GroupAnswer::ConsumersDescribed(ConsumerGroupDescription {
             state: self.state_name(),
             epoch,
             assignment_epoch: epoch.saturating_sub(self.target.is_outdated.into()),

@@ -14,13 +14,13 @@ use bytes::Bytes;
 use tercet_streams::GroupKind;
 
 use super::assignment::claim_of;
-use super::{Assignment, Assignor, Epochs, Owner, Slot, Topics};
+use super::{Assignment, Assignor, Epochs, KnownTopics, Owner, PartitionSlot};
 use crate::code::Code;
-use crate::coordinator::Answer;
-use crate::coordinator::durable::Shared;
-use crate::coordinator::group::{Group, State};
+use crate::coordinator::GroupAnswer;
+use crate::coordinator::durable::CommonState;
+use crate::coordinator::group::{GroupState, LiveGroup};
 use crate::embedded::{assigned, encode_assignment, has_user_data, owned};
-use crate::groups::{CONSUMER, Joined, Membership, Partitions, SyncRequest, Synced};
+use crate::groups::{CONSUMER, Joined, Membership, Partitions, SyncRequest, SyncResponse};
 
 /// The assignors whose members need no user data in their assignments.
 const CONVERTIBLE: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
@@ -34,14 +34,16 @@ impl Assignment {
     }
 
     /// Gives an owner those of these partitions that exist and are free.
-    fn adopt(&mut self, topics: &Topics, (name, numbers): (String, Vec<i32>), owner: Owner) {
+    fn adopt(&mut self, topics: &KnownTopics, (name, numbers): (String, Vec<i32>), owner: Owner) {
         let Some(id) = topics.ids.get(name.as_str()) else { return };
         let (name, count) = &topics.by_id[id];
-        let (_, slots) =
-            self.topics.entry(*id).or_insert_with(|| (name.clone(), vec![Slot::default(); *count]));
+        let (_, slots) = self
+            .topics
+            .entry(*id)
+            .or_insert_with(|| (name.clone(), vec![PartitionSlot::default(); *count]));
         for number in numbers.into_iter().filter_map(|number| usize::try_from(number).ok()) {
             if let Some(slot) = slots.get_mut(number).filter(|slot| slot.owner.is_none()) {
-                *slot = Slot {
+                *slot = PartitionSlot {
                     target: (!owner.is_revoking).then_some(owner.member),
                     owner: Some(owner),
                 };
@@ -50,20 +52,25 @@ impl Assignment {
     }
 }
 
-impl<W> Group<W> {
-    pub(super) fn convert_to_consumer(&mut self, shared: &mut Shared<W>) -> Result<(), Answer> {
-        if self.state == State::Consumer {
+impl<W> LiveGroup<W> {
+    pub(super) fn convert_to_consumer(
+        &mut self,
+        shared: &mut CommonState<W>,
+    ) -> Result<(), GroupAnswer> {
+        if self.state == GroupState::Consumer {
             return Ok(());
         }
         let needs_user_data = !CONVERTIBLE.contains(&self.protocol.as_str())
             && self.members.values().any(|member| has_user_data(member.assignment.clone()));
-        if self.state != State::Empty && (self.protocol_type != CONSUMER || needs_user_data) {
-            return Err(Answer::Denied(Code::GroupIdNotFound.because("its classic members need their own assignor: set group.protocol=classic, or stop them first")));
+        if self.state != GroupState::Empty && (self.protocol_type != CONSUMER || needs_user_data) {
+            return Err(GroupAnswer::Denied(Code::GroupIdNotFound.because("its classic members need their own assignor: set group.protocol=classic, or stop them first")));
         }
         // During a classic rebalance nobody knows who has which partition. The client tries again.
-        let topics =
-            shared.topics.as_ref().filter(|_| matches!(self.state, State::Empty | State::Stable));
-        let topics = topics.ok_or(Answer::Refused(Code::CoordinatorLoadInProgress))?;
+        let topics = shared
+            .topics
+            .as_ref()
+            .filter(|_| matches!(self.state, GroupState::Empty | GroupState::Stable));
+        let topics = topics.ok_or(GroupAnswer::Refused(Code::CoordinatorLoadInProgress))?;
         let since = self.generation;
         // A cooperative member may still be giving up what it had before, and nobody has been assigned.
         for is_revoking in [false, true] {
@@ -88,7 +95,7 @@ impl<W> Group<W> {
         }
         self.assignments = Some(shared.memory.take_anyway(&self.owner, self.assignment.bytes()));
         (self.state, self.kind, self.leader) =
-            (State::Consumer, GroupKind::Consumer, String::new());
+            (GroupState::Consumer, GroupKind::Consumer, String::new());
         (self.protocol_type, self.protocol) =
             (CONSUMER.to_owned(), Assignor::Uniform.name().to_owned());
         Ok(())
@@ -97,7 +104,7 @@ impl<W> Group<W> {
     /// Ends the consumer protocol if no member speaks it. The classic members keep their epochs until the next
     /// generation, so that they can commit before they join it.
     pub(in crate::coordinator) fn convert_to_classic(&mut self, now: Duration) {
-        if self.state != State::Consumer || self.totals.classic < self.members.len() {
+        if self.state != GroupState::Consumer || self.totals.classic < self.members.len() {
             return;
         }
         (self.assignment, self.target, self.assignments) = Default::default();
@@ -105,7 +112,8 @@ impl<W> Group<W> {
         if !self.members.is_empty() {
             self.kind = GroupKind::Classic;
         }
-        self.state = State::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
+        self.state =
+            GroupState::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
         self.revision += 1;
     }
 
@@ -113,8 +121,8 @@ impl<W> Group<W> {
     pub(in crate::coordinator) fn translate_join(
         &mut self,
         id: &str,
-        shared: &mut Shared<W>,
-    ) -> Answer {
+        shared: &mut CommonState<W>,
+    ) -> GroupAnswer {
         self.update_target(shared);
         let (protocol, subscription) = self.members[id].profile.protocols[0].clone();
         let by_name = BTreeMap::from_iter(owned(subscription));
@@ -127,7 +135,7 @@ impl<W> Group<W> {
         let member = self.members.get_mut(id).expect("it was admitted");
         member.epochs = Some(Epochs { has_left: false, ..member.epochs() });
         member.sync_deadline = Some(shared.now + member.profile.rebalance_timeout);
-        Answer::Joined(Box::new(Joined {
+        GroupAnswer::Joined(Box::new(Joined {
             generation: member.epochs().current,
             protocol_type: CONSUMER.to_owned(),
             protocol,
@@ -140,20 +148,20 @@ impl<W> Group<W> {
         &mut self,
         now: Duration,
         request: &SyncRequest,
-    ) -> Result<Synced, Code> {
+    ) -> Result<SyncResponse, Code> {
         let member = self.hear(now, &request.of)?;
         let protocol = request.protocol.as_ref().unwrap_or(&member.profile.protocols[0].0).clone();
         member.profile.subscription(&protocol).ok_or(Code::InconsistentGroupProtocol)?;
         member.sync_deadline = None;
         let number = member.epochs().number;
         let assignment = self.assignment.to_classic(self.assignment.owned(number, false));
-        Ok(Synced { protocol_type: CONSUMER.to_owned(), protocol, assignment })
+        Ok(SyncResponse { protocol_type: CONSUMER.to_owned(), protocol, assignment })
     }
 
     pub(in crate::coordinator) fn translate_heartbeat(
         &mut self,
         of: &Membership,
-        shared: &mut Shared<W>,
+        shared: &mut CommonState<W>,
     ) -> Result<(), Code> {
         let Epochs { number, current, is_waiting, .. } = self.hear(shared.now, of)?.epochs();
         self.update_target(shared);
@@ -161,7 +169,7 @@ impl<W> Group<W> {
             && self
                 .assignment
                 .slots()
-                .any(|slot| *slot == Slot { target: Some(number), owner: None });
+                .any(|slot| *slot == PartitionSlot { target: Some(number), owner: None });
         if current == self.assignment.epoch && !can_acquire {
             return Ok(());
         }

@@ -30,37 +30,37 @@ use std::time::Duration;
 
 use tercet_streams::{GroupKind, Name};
 
-pub use self::assignment::{Assignment, Epochs, Owner, Slot};
-use self::assignment::{Claim, claim_of};
+pub use self::assignment::{Assignment, Epochs, Owner, PartitionSlot};
+use self::assignment::{ClaimedPartitions, claim_of};
 pub use self::assignors::Assignor;
-pub(super) use self::target::Target;
-pub(super) use self::topics::Topics;
-use super::durable::Shared;
-use super::group::{Group, Member, State};
-use super::{Answer, Heartbeater, InLog, Phase, Rights, TICK};
+pub(super) use self::target::TargetWork;
+pub(super) use self::topics::KnownTopics;
+use super::durable::CommonState;
+use super::group::{GroupMember, GroupState, LiveGroup};
+use super::{GroupAnswer, GroupPhase, Heartbeater, InLog, Rights, TICK};
 use crate::code::Code;
 use crate::groups::{Assigned, ConsumerHeartbeat, Membership};
 
 /// The interval of the heartbeats while partitions move.
 const RECONCILING_INTERVAL: Duration = Duration::from_millis(500);
 
-impl<W> Member<W> {
+impl<W> GroupMember<W> {
     fn epochs(&self) -> Epochs {
         self.epochs.expect("each member of a consumer group has epochs")
     }
 }
 
-impl<W> Group<W> {
-    pub(super) fn consumer_phase(&self) -> Phase {
+impl<W> LiveGroup<W> {
+    pub(super) fn consumer_phase(&self) -> GroupPhase {
         let lags = |epochs: Epochs| {
             epochs.current != self.assignment.epoch || epochs.is_waiting || epochs.has_left
         };
         if self.target.is_outdated {
-            Phase::Assigning
-        } else if self.members.values().map(Member::epochs).any(lags) {
-            Phase::Reconciling
+            GroupPhase::Assigning
+        } else if self.members.values().map(GroupMember::epochs).any(lags) {
+            GroupPhase::Reconciling
         } else {
-            Phase::Stable
+            GroupPhase::Stable
         }
     }
 
@@ -69,13 +69,13 @@ impl<W> Group<W> {
         &mut self,
         from: &Heartbeater,
         client: (&Rights, InLog),
-        shared: &mut Shared<W>,
-    ) -> Result<Assigned, Answer> {
+        shared: &mut CommonState<W>,
+    ) -> Result<Assigned, GroupAnswer> {
         let (now, request @ ConsumerHeartbeat { of, owned, .. }) = (shared.now, &from.request);
         let (id, claim) = (&of.member.id, owned.as_ref().map(claim_of));
-        request.check().map_err(Answer::Denied)?;
+        request.check().map_err(GroupAnswer::Denied)?;
         if of.generation != ConsumerHeartbeat::JOINS {
-            self.check_consumer(of, claim.as_ref()).map_err(Answer::Refused)?;
+            self.check_consumer(of, claim.as_ref()).map_err(GroupAnswer::Refused)?;
         }
         if of.generation < 0 {
             self.leave_consumer(now, of);
@@ -87,10 +87,11 @@ impl<W> Group<W> {
 
         let interval = match self.consumer_phase() {
             _ if self.target.is_matching => TICK,
-            Phase::Stable => from.interval,
-            Phase::Preparing | Phase::Completing | Phase::Assigning | Phase::Reconciling => {
-                from.interval.min(RECONCILING_INTERVAL)
-            }
+            GroupPhase::Stable => from.interval,
+            GroupPhase::Preparing
+            | GroupPhase::Completing
+            | GroupPhase::Assigning
+            | GroupPhase::Reconciling => from.interval.min(RECONCILING_INTERVAL),
         };
         let member = self.members.get_mut(id).expect("it was admitted");
         let Epochs { number, current: epoch, .. } = member.epochs();
@@ -103,7 +104,11 @@ impl<W> Group<W> {
         Ok(Assigned { id: id.clone(), epoch, interval, partitions, obstacle: self.target.obstacle })
     }
 
-    fn check_consumer(&self, of: &Membership, claim: Option<&Claim>) -> Result<(), Code> {
+    fn check_consumer(
+        &self,
+        of: &Membership,
+        claim: Option<&ClaimedPartitions>,
+    ) -> Result<(), Code> {
         self.check_member(&of.member)?;
         if !self.is_consumer(&of.member.id) {
             return Err(Code::UnknownMemberId);
@@ -144,7 +149,13 @@ impl<W> Group<W> {
 
     /// Brings a member as near to its target as it can get. `claimed` is the epoch in its request. Without a claim it
     /// has given up nothing.
-    fn reconcile(&mut self, now: Duration, id: &str, claimed: i32, claim: Option<&Claim>) {
+    fn reconcile(
+        &mut self,
+        now: Duration,
+        id: &str,
+        claimed: i32,
+        claim: Option<&ClaimedPartitions>,
+    ) {
         let old = self.members[id].epochs();
         let (mut new, mut has_changed) = (old, false);
         if old.current != self.assignment.epoch {
@@ -182,7 +193,7 @@ impl<W> Group<W> {
         topic_ids: &BTreeMap<String, u64>,
         streams: &[Name],
     ) -> Result<BTreeMap<String, Code>, Code> {
-        assert_eq!(self.state, State::Consumer);
+        assert_eq!(self.state, GroupState::Consumer);
         let Epochs { number, current, has_left, .. } = self.members[&of.member.id].epochs();
         let has_owned = |stream: &Name| {
             let (topic, partition) = stream.split();

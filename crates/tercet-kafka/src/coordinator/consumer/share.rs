@@ -4,20 +4,20 @@
 
 use tercet_streams::{GroupKind, Name};
 
-use super::Topics;
+use super::KnownTopics;
 use crate::code::Code;
-use crate::coordinator::durable::Shared;
-use crate::coordinator::group::{Group, Member, State};
-use crate::coordinator::{Answer, Ask, Heartbeater, InLog, Rights};
+use crate::coordinator::durable::CommonState;
+use crate::coordinator::group::{GroupMember, GroupState, LiveGroup};
+use crate::coordinator::{Ask, GroupAnswer, Heartbeater, InLog, Rights};
 use crate::groups::{Assigned, ConsumerHeartbeat, SHARE};
 
 /// Kafka's name for the assignor of share groups.
 pub(super) const ASSIGNOR: &str = "simple";
 const IS_QUEUE: &str = "a share group or a queue has this name: choose another group.id";
 
-impl<W> Member<W> {
+impl<W> GroupMember<W> {
     /// Returns the id, the name and the partitions of each of its topics.
-    pub(super) fn shared_topics(&self, topics: &Topics) -> Vec<(u64, Name, Vec<i32>)> {
+    pub(super) fn shared_topics(&self, topics: &KnownTopics) -> Vec<(u64, Name, Vec<i32>)> {
         let ids = self.profile.topics.keys().filter_map(|name| topics.ids.get(name.as_str()));
         ids.map(|id| (id, &topics.by_id[id]))
             .map(|(id, (name, count))| (*id, name.clone(), (0..).take(*count).collect()))
@@ -25,18 +25,22 @@ impl<W> Member<W> {
     }
 }
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     /// Returns the refusal of a request that is for another kind of group.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the others find no member or no such group"
     )]
-    pub(in crate::coordinator) fn refuse_kind(&self, ask: &Ask, in_log: InLog) -> Option<Answer> {
+    pub(in crate::coordinator) fn refuse_kind(
+        &self,
+        ask: &Ask,
+        in_log: InLog,
+    ) -> Option<GroupAnswer> {
         let is_share = self.kind == GroupKind::Share;
         let (code, why) = match ask {
             _ if self.is_dead(in_log) => return None,
             Ask::ShareHeartbeat(_)
-                if !is_share && (self.generation != 0 || self.state != State::Empty) =>
+                if !is_share && (self.generation != 0 || self.state != GroupState::Empty) =>
             {
                 (Code::GroupIdNotFound, "a consumer group has this name: choose another group.id")
             }
@@ -51,7 +55,7 @@ impl<W> Group<W> {
             }
             _ => return None,
         };
-        Some(Answer::Denied(code.because(why)))
+        Some(GroupAnswer::Denied(code.because(why)))
     }
 
     /// Carries out a `ShareGroupHeartbeat`. Each answer has the partitions, so a lost one does no harm.
@@ -59,24 +63,26 @@ impl<W> Group<W> {
         &mut self,
         from: &Heartbeater,
         client: (&Rights, InLog),
-        shared: &mut Shared<W>,
-    ) -> Result<Assigned, Answer> {
+        shared: &mut CommonState<W>,
+    ) -> Result<Assigned, GroupAnswer> {
         let request @ ConsumerHeartbeat { of, topics, .. } = &from.request;
         let id = of.member.id.clone();
         if of.generation == ConsumerHeartbeat::JOINS && topics.as_ref().is_none_or(Vec::is_empty) {
-            return Err(Answer::Denied(Code::InvalidRequest.because("a member joins with topics")));
+            return Err(GroupAnswer::Denied(
+                Code::InvalidRequest.because("a member joins with topics"),
+            ));
         }
-        request.check().map_err(Answer::Denied)?;
+        request.check().map_err(GroupAnswer::Denied)?;
         if of.generation != ConsumerHeartbeat::JOINS {
-            self.check_member(&of.member).map_err(Answer::Refused)?;
+            self.check_member(&of.member).map_err(GroupAnswer::Refused)?;
         }
         if of.generation == ConsumerHeartbeat::LEAVES {
             self.remove(shared.now, &id);
             return Ok(Assigned { id, epoch: of.generation, ..Assigned::default() });
         } else if of.generation > self.generation {
-            return Err(Answer::Refused(Code::FencedMemberEpoch));
+            return Err(GroupAnswer::Refused(Code::FencedMemberEpoch));
         }
-        shared.topics.as_ref().ok_or(Answer::Refused(Code::CoordinatorLoadInProgress))?;
+        shared.topics.as_ref().ok_or(GroupAnswer::Refused(Code::CoordinatorLoadInProgress))?;
         self.admit_consumer(from, client, GroupKind::Share, shared)?;
         let member = self.members.get_mut(&id).expect("it was admitted");
         member.renew(shared.now);
@@ -92,12 +98,12 @@ impl<W> Group<W> {
     }
 
     pub(super) fn convert_to_share(&mut self) {
-        (self.state, self.kind) = (State::Consumer, GroupKind::Share);
+        (self.state, self.kind) = (GroupState::Consumer, GroupKind::Share);
         (self.protocol_type, self.protocol) = (SHARE.to_owned(), ASSIGNOR.to_owned());
     }
 
     /// Returns the size of its members' partitions in a description, if it is a share group.
-    pub(in crate::coordinator) fn shared_bytes(&self, topics: Option<&Topics>) -> usize {
+    pub(in crate::coordinator) fn shared_bytes(&self, topics: Option<&KnownTopics>) -> usize {
         let partitions = |name: &str| topics.and_then(|it| Some(it.by_id[it.ids.get(name)?].1));
         let read = self.totals.topics.iter().filter(|_| self.kind == GroupKind::Share);
         read.map(|(name, members)| members * (96 + name.len() + 4 * partitions(name).unwrap_or(1)))

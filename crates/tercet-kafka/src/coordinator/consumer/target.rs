@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tercet_streams::GroupKind;
 
-use super::assignment::{Slot, topic_bytes};
+use super::assignment::{PartitionSlot, topic_bytes};
 use super::assignors::{Assignor, Division};
-use super::topics::{Matches, Topics};
+use super::topics::{KnownTopics, Matches};
 use crate::Pattern;
-use crate::coordinator::durable::Shared;
-use crate::coordinator::group::{Group, OUT_OF_MEMORY, State};
-use crate::coordinator::memory::Memory;
+use crate::coordinator::durable::CommonState;
+use crate::coordinator::group::{GroupState, LiveGroup, OUT_OF_MEMORY};
+use crate::coordinator::memory::GroupMemory;
 use crate::coordinator::{GROUP_BYTES_MAX, Rights};
 
 /// The most pairs of a member and a topic that it reads.
@@ -27,7 +27,7 @@ const TOO_LARGE: &str =
 
 /// The work on the target of a group.
 #[derive(Default, Debug)]
-pub(in crate::coordinator) struct Target {
+pub(in crate::coordinator) struct TargetWork {
     /// Whether the members or their subscriptions have changed since it was computed. Only this is stored.
     pub(in crate::coordinator) is_outdated: bool,
     pub(super) is_matching: bool,
@@ -39,11 +39,11 @@ pub(in crate::coordinator) struct Target {
     matches: BTreeMap<(String, Rights), Matches>,
 }
 
-impl<W> Group<W> {
+impl<W> LiveGroup<W> {
     /// Records a change of the members. The epoch rises at once, so that a member which comes back cannot get the one
     /// that it had.
     pub(in crate::coordinator) fn outdate_target(&mut self) {
-        if self.state == State::Consumer {
+        if self.state == GroupState::Consumer {
             self.target.is_outdated = self.kind != GroupKind::Share;
             self.raise_epoch();
         }
@@ -60,8 +60,11 @@ impl<W> Group<W> {
         self.revision += 1;
     }
 
-    pub(super) fn update_target(&mut self, Shared { now, memory, topics, .. }: &mut Shared<W>) {
-        let is_due = |topics: &&Topics| {
+    pub(super) fn update_target(
+        &mut self,
+        CommonState { now, memory, topics, .. }: &mut CommonState<W>,
+    ) {
+        let is_due = |topics: &&KnownTopics| {
             self.target.is_outdated || self.target.version != Some(topics.version)
         };
         let Some(topics) =
@@ -85,8 +88,8 @@ impl<W> Group<W> {
     /// Returns the number of subscriptions and partitions that it has gone through.
     fn try_to_update(
         &mut self,
-        topics: &Topics,
-        memory: &mut Memory,
+        topics: &KnownTopics,
+        memory: &mut GroupMemory,
     ) -> Result<usize, &'static str> {
         self.match_patterns(topics, memory)?;
         if self.target.is_matching {
@@ -110,7 +113,11 @@ impl<W> Group<W> {
         Ok(work)
     }
 
-    fn match_patterns(&mut self, topics: &Topics, memory: &mut Memory) -> Result<(), &'static str> {
+    fn match_patterns(
+        &mut self,
+        topics: &KnownTopics,
+        memory: &mut GroupMemory,
+    ) -> Result<(), &'static str> {
         let keys: BTreeMap<_, _> = self
             .members
             .values()
@@ -133,7 +140,7 @@ impl<W> Group<W> {
 
     /// Returns the subscribers of each topic. Static members come first, by their instances, so that a restart
     /// moves no range.
-    fn subscribers(&self, topics: &Topics) -> Result<BTreeMap<u64, Vec<u16>>, &'static str> {
+    fn subscribers(&self, topics: &KnownTopics) -> Result<BTreeMap<u64, Vec<u16>>, &'static str> {
         let mut members = Vec::from_iter(self.members.values());
         members
             .sort_by_key(|&member| (member.profile.instance.is_none(), &member.profile.instance));
@@ -162,8 +169,8 @@ impl<W> Group<W> {
     fn reserve(
         &mut self,
         wanted: &BTreeMap<u64, Vec<u16>>,
-        topics: &Topics,
-        memory: &mut Memory,
+        topics: &KnownTopics,
+        memory: &mut GroupMemory,
     ) -> Result<(), &'static str> {
         let old = self.assignment.topics.iter().filter(|(id, (_, slots))| {
             !wanted.contains_key(id) && slots.iter().any(|slot| slot.owner.is_some())
@@ -188,7 +195,7 @@ impl<W> Group<W> {
         Ok(())
     }
 
-    fn assign(&mut self, wanted: BTreeMap<u64, Vec<u16>>, topics: &Topics) {
+    fn assign(&mut self, wanted: BTreeMap<u64, Vec<u16>>, topics: &KnownTopics) {
         let votes = |assignor| {
             self.members
                 .values()
@@ -204,7 +211,7 @@ impl<W> Group<W> {
         let mut divisions = Vec::from_iter(wanted.into_iter().map(|(id, subscribers)| {
             let (name, count) = &topics.by_id[&id];
             let (_, slots) = all.entry(id).or_insert_with(|| (name.clone(), Vec::new()));
-            slots.resize(*count, Slot::default());
+            slots.resize(*count, PartitionSlot::default());
             Division { subscribers, targets: slots.iter().map(|slot| slot.target).collect() }
         }));
         assignor.assign(&mut divisions);

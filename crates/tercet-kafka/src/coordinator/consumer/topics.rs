@@ -7,10 +7,10 @@ use tercet_streams::{Catalog, Name};
 
 use crate::Pattern;
 use crate::coordinator::Rights;
-use crate::coordinator::memory::Charge;
+use crate::coordinator::memory::MemoryCharge;
 
 #[derive(Default, Debug)]
-pub(in crate::coordinator) struct Topics {
+pub(in crate::coordinator) struct KnownTopics {
     /// It grows with each change.
     pub(super) version: u64,
     pub(super) ids: BTreeMap<Name, u64>,
@@ -20,7 +20,7 @@ pub(in crate::coordinator) struct Topics {
     counts: (u64, u64),
 }
 
-impl Topics {
+impl KnownTopics {
     /// Takes the changes of a catalog, unless it is an older one.
     pub(in crate::coordinator) fn follow(&mut self, catalog: &Catalog) {
         let ((created, deleted), before) = (self.counts, self.by_id.len());
@@ -55,7 +55,7 @@ impl Topics {
 #[derive(Default, Debug)]
 pub(super) struct Matches {
     pub(super) ids: Vec<u64>,
-    pub(super) charge: Option<Charge>,
+    pub(super) charge: Option<MemoryCharge>,
     next_id: u64,
 }
 
@@ -64,7 +64,7 @@ impl Matches {
     pub(super) fn advance(
         &mut self,
         (pattern, rights): &(String, Rights),
-        topics: &Topics,
+        topics: &KnownTopics,
         budget: &mut usize,
     ) -> bool {
         let pattern = Pattern::new(pattern).expect("it was checked when it came, or was loaded");

@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{
-    Body, HELLO_TIMEOUT, Inbox, LinkEvent, RETRY, ReceivedMessage, SILENCE, outdated, set_options,
-    write,
+    HELLO_TIMEOUT, Inbox, LinkEvent, MessageBody, RETRY, ReceivedMessage, SILENCE, outdated,
+    set_options, write,
 };
-use crate::peer::frame::{self, FrameReader, Kind, Received};
+use crate::peer::frame::{self, FrameKind, FrameReader, Received};
 use crate::peer::hello::{Channel, HELLO_BYTES_MAX, Hello, Local, Remote};
-use crate::peer::transport::Stream;
+use crate::peer::transport::PeerSocket;
 use crate::peer::wire;
 
 /// The most accepted connections on which the other side has not said who it is.
@@ -106,7 +106,7 @@ pub(super) async fn accept(
 /// Reads an accepted connection until it ends. Returns an event if the peer was refused or sent
 /// something invalid.
 pub(super) async fn receive(
-    stream: impl Stream,
+    stream: impl PeerSocket,
     address: String,
     local: &Local,
     inbox: &Inbox,
@@ -137,7 +137,7 @@ pub(super) async fn receive(
     };
     // Free the memory of an incomplete frame before waiting for the driver.
     drop(reader);
-    let _ = sender.send(ReceivedMessage { from: remote, body: Body::Ended }).await;
+    let _ = sender.send(ReceivedMessage { from: remote, body: MessageBody::Ended }).await;
     why.map(|why| refused(format!("{peer}: {why}")))
 }
 
@@ -147,12 +147,12 @@ pub(super) async fn receive(
 /// # Errors
 /// Returns the reason for a refusal, or `None` if it is not worth reporting.
 async fn meet<'a>(
-    stream: impl Stream + 'a,
+    stream: impl PeerSocket + 'a,
     received: Rc<Received>,
     local: &Local,
     inbox: &Inbox,
     accepted: &RefCell<AcceptedLinks>,
-) -> Result<(FrameReader<Box<dyn Stream + 'a>>, Remote), Option<String>> {
+) -> Result<(FrameReader<Box<dyn PeerSocket + 'a>>, Remote), Option<String>> {
     let place = accepted.borrow_mut().enter(None, Rc::clone(&received));
     let handshakes = async {
         let (stream, certified) = local.guard.trust().peers.accept(stream).await?;
@@ -200,16 +200,17 @@ async fn hand_on<S: AsyncRead + Unpin>(
             Err(error) => return Some(error.to_string()),
         };
         let body = match frame.kind {
-            Kind::Forward | Kind::ForwardReply | Kind::Transfer | Kind::TransferReply => {
-                Body::Forward(frame)
-            }
-            Kind::Raft | Kind::Form => match wire::decode(frame) {
-                Ok((message, free_space)) => Body::Replica(message, free_space),
+            FrameKind::Forward
+            | FrameKind::ForwardReply
+            | FrameKind::Transfer
+            | FrameKind::TransferReply => MessageBody::Forward(frame),
+            FrameKind::Raft | FrameKind::Form => match wire::decode(frame) {
+                Ok((message, free_space)) => MessageBody::Replica(message, free_space),
                 Err(error) => return Some(error.to_string()),
             },
-            Kind::Hello | Kind::HelloReply => return Some("a second HELLO".to_owned()),
+            FrameKind::Hello | FrameKind::HelloReply => return Some("a second HELLO".to_owned()),
         };
-        if let Body::Replica(message, _) = &body
+        if let MessageBody::Replica(message, _) = &body
             && !is_from(message, remote)
         {
             return Some("it speaks for another node".to_owned());
@@ -231,14 +232,14 @@ fn is_from(message: &PeerMessage, remote: &Remote) -> bool {
 
 /// Reads the HELLO on an accepted connection and answers it. `certified` is the node whose
 /// certificate the other side has.
-async fn greet<S: Stream>(
+async fn greet<S: PeerSocket>(
     reader: &mut FrameReader<S>,
     certified: Option<NodeId>,
     local: &Local,
     inbox: &Inbox,
 ) -> Result<Remote, Option<String>> {
     let frame = match reader.next().await {
-        Ok(Some(frame)) if frame.kind == Kind::Hello => frame,
+        Ok(Some(frame)) if frame.kind == FrameKind::Hello => frame,
         // Somebody only checked whether the port is open.
         Ok(None) => return Err(None),
         Ok(Some(_)) => return Err(Some("it did not begin with HELLO".to_owned())),
@@ -250,7 +251,7 @@ async fn greet<S: Stream>(
     }
     let (reply, remote) = local.answer(&hello, certified);
     let mut pieces = Vec::new();
-    frame::encode(Kind::HelloReply, &reply, &[], &mut pieces);
+    frame::encode(FrameKind::HelloReply, &reply, &[], &mut pieces);
     write(reader.stream(), pieces).await.map_err(|error| Some(error.to_string()))?;
     remote.map_err(Some)
 }

@@ -17,9 +17,9 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
 use super::{HELLO_TIMEOUT, LinkEvent, RETRY, outdated, set_options, write};
-use crate::peer::frame::{self, FrameReader, Kind};
+use crate::peer::frame::{self, FrameKind, FrameReader};
 use crate::peer::hello::{Channel, HELLO_BYTES_MAX, HelloReply, Local, Remote};
-use crate::peer::transport::{Stream, Tls, Transport};
+use crate::peer::transport::{PeerSocket, Tls, Transport};
 
 /// The most bytes that wait for one link. Further frames are dropped, and the protocol repeats
 /// them.
@@ -302,7 +302,7 @@ pub(super) async fn send_once(to: NodeId, route: Route, pieces: Vec<Bytes>, loca
 }
 
 /// Sends the HELLO on a dialled connection and checks the answer.
-pub(super) async fn say_hello<S: Stream>(
+pub(super) async fn say_hello<S: PeerSocket>(
     mut stream: S,
     peer: NodeId,
     channel: Channel,
@@ -310,11 +310,11 @@ pub(super) async fn say_hello<S: Stream>(
     local: &Local,
 ) -> Result<(S, Remote), String> {
     let mut pieces = Vec::new();
-    frame::encode(Kind::Hello, &local.hello(peer, channel), &[], &mut pieces);
+    frame::encode(FrameKind::Hello, &local.hello(peer, channel), &[], &mut pieces);
     write(&mut stream, pieces).await.map_err(|error| format!("{address} hung up: {error}"))?;
     let mut reader = FrameReader::new(stream, HELLO_BYTES_MAX);
     let frame = match reader.next().await {
-        Ok(Some(frame)) if frame.kind == Kind::HelloReply => frame,
+        Ok(Some(frame)) if frame.kind == FrameKind::HelloReply => frame,
         Ok(_) => return Err(format!("{address} hung up without an answer")),
         Err(error) => return Err(format!("{address}: {error}")),
     };

@@ -33,9 +33,9 @@ use self::accept::{AcceptedLinks, accept};
 #[cfg(feature = "fuzzing")]
 pub(crate) use self::dial::dial_bytes;
 use self::dial::{DialledLink, dial, send_once};
-use super::frame::{self, Frame, Kind};
-use super::hello::{Caller, Channel, Local, Remote};
-use super::transport::Stream;
+use super::frame::{self, Frame, FrameKind};
+use super::hello::{CallingPeer, Channel, Local, Remote};
+use super::transport::PeerSocket;
 use super::wire;
 
 /// How long the handshakes may take, and the look-up of a name.
@@ -60,19 +60,19 @@ pub(crate) enum LinkEvent {
     /// on the port, so it is the same when the same peer tries again.
     Refused { address: String, why: String },
     /// A node has said who it is on an accepted connection.
-    Called(Caller),
+    Called(CallingPeer),
 }
 
 /// A message that arrived on an accepted link.
 #[derive(Debug)]
 pub(crate) struct ReceivedMessage {
     pub(crate) from: Rc<Remote>,
-    pub(crate) body: Body,
+    pub(crate) body: MessageBody,
 }
 
 /// The content of a [`ReceivedMessage`].
 #[derive(Debug)]
-pub(crate) enum Body {
+pub(crate) enum MessageBody {
     /// A message for the replica, and the free space of its sender.
     Replica(PeerMessage, Option<FreeSpace>),
     /// A forwarded request, or the answer to one. The driver decodes it.
@@ -195,7 +195,12 @@ impl Links {
     }
 
     /// Queues a frame of another kind on the bulk link. Returns `false` if it is lost.
-    pub(crate) fn send_frame(&self, to: NodeId, kind: Kind, message: &impl prost::Message) -> bool {
+    pub(crate) fn send_frame(
+        &self,
+        to: NodeId,
+        kind: FrameKind,
+        message: &impl prost::Message,
+    ) -> bool {
         let Some(link) = self.outgoing.get(&(to, Channel::Bulk)) else {
             return false;
         };
@@ -252,7 +257,7 @@ async fn outdated(replaced: impl Future<Output = ()>, node: NodeId, peer: NodeId
 }
 
 /// Writes the pieces of a frame, and waits until the socket has all of it.
-async fn write(stream: &mut impl Stream, pieces: Vec<Bytes>) -> io::Result<()> {
+async fn write(stream: &mut impl PeerSocket, pieces: Vec<Bytes>) -> io::Result<()> {
     for mut piece in pieces {
         stream.write_all_buf(&mut piece).await?;
     }

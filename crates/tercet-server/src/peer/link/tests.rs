@@ -43,7 +43,7 @@ impl Host {
     async fn greet(&self, channel: Channel) -> (DuplexStream, JoinHandle<Option<LinkEvent>>) {
         let (mut stream, end) = self.connect();
         let hello = local(2).hello(NodeId::new(1).unwrap(), channel);
-        stream.write_all(&framed(Kind::Hello, &hello)).await.unwrap();
+        stream.write_all(&framed(FrameKind::Hello, &hello)).await.unwrap();
         let mut reader = FrameReader::new(stream, HELLO_BYTES_MAX);
         let reply = reader.next().await.unwrap().expect("an answer");
         let reply = HelloReply::decode(reply.message).unwrap();
@@ -52,7 +52,7 @@ impl Host {
     }
 }
 
-fn framed(kind: Kind, message: &impl prost::Message) -> Vec<u8> {
+fn framed(kind: FrameKind, message: &impl prost::Message) -> Vec<u8> {
     let mut pieces = Vec::new();
     frame::encode(kind, message, &[], &mut pieces);
     pieces.concat()
@@ -76,7 +76,7 @@ fn a_part_of_a_frame_does_not_stay() {
         let host = Host::new();
         let (mut idle, idle_end) = host.greet(Channel::Bulk).await;
         let (mut stream, end) = host.greet(Channel::Bulk).await;
-        let frame = framed(Kind::Forward, &vec![7_u8; 5000]);
+        let frame = framed(FrameKind::Forward, &vec![7_u8; 5000]);
         stream.write_all(&frame[..4000]).await.unwrap();
         while host.accepted.borrow().unfinished_bytes() < 4000 {
             tokio::task::yield_now().await;
@@ -95,7 +95,7 @@ fn a_part_of_a_frame_does_not_stay() {
 fn a_control_link_takes_no_long_frames() {
     run(async {
         let host = Host::new();
-        let frame = framed(Kind::Forward, &vec![7_u8; HELLO_BYTES_MAX]);
+        let frame = framed(FrameKind::Forward, &vec![7_u8; HELLO_BYTES_MAX]);
         let (mut stream, end) = host.greet(Channel::Control).await;
         stream.write_all(&frame).await.unwrap();
         assert!(why(end).await.contains("longer than allowed"));
@@ -133,7 +133,7 @@ fn a_full_socket_loses_nothing() {
             let frames = 16_u8;
             for frame in 0..frames {
                 let mut pieces = Vec::new();
-                frame::encode(Kind::Forward, &vec![frame; 1 << 20], &[], &mut pieces);
+                frame::encode(FrameKind::Forward, &vec![frame; 1 << 20], &[], &mut pieces);
                 assert!(link.send(pieces));
                 link.pump();
             }
@@ -141,7 +141,8 @@ fn a_full_socket_loses_nothing() {
             let task = Rc::clone(&link);
             tokio::task::spawn_local(async move { keep(&task, stream.socket()).await });
             for frame in 0..frames {
-                let Body::Forward(received) = host.mailbox.bulk.recv().await.unwrap().body else {
+                let MessageBody::Forward(received) = host.mailbox.bulk.recv().await.unwrap().body
+                else {
                     panic!("only such frames were sent");
                 };
                 let message = <Vec<u8> as prost::Message>::decode(received.message).unwrap();
@@ -168,12 +169,12 @@ fn nobody_is_kept_out_by_those_before() {
             let (_, end) = copies.pop_front().unwrap();
             assert_eq!(why(end).await, "n2: it has newer connections");
             let ended = host.mailbox.bulk.recv().await.unwrap();
-            assert!(matches!(ended.body, Body::Ended));
+            assert!(matches!(ended.body, MessageBody::Ended));
         }
         for (stream, _) in &mut copies {
-            stream.write_all(&framed(Kind::Forward, &vec![7_u8])).await.unwrap();
+            stream.write_all(&framed(FrameKind::Forward, &vec![7_u8])).await.unwrap();
             let arrived = host.mailbox.bulk.recv().await.unwrap();
-            assert!(matches!(arrived.body, Body::Forward(_)));
+            assert!(matches!(arrived.body, MessageBody::Forward(_)));
         }
     });
 }

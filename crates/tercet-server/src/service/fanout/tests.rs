@@ -10,7 +10,7 @@ use tercet_replica::Ends;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::command::{Command, Condition, Progress};
+use crate::command::{Condition, DriverCommand, NodeProgress};
 use crate::config::Limits;
 use crate::service::Context;
 
@@ -23,7 +23,7 @@ thread_local! {
 }
 
 /// Has a line with the number of each record.
-const LINES: Format = Format {
+const LINES: PageFormat = PageFormat {
     name: "lines",
     encode: |page| {
         ENCODED.set(ENCODED.get() + page.records.len());
@@ -48,17 +48,19 @@ struct Driver {
 }
 
 impl Driver {
-    fn answer(&self, command: Command) {
+    fn answer(&self, command: DriverCommand) {
         let known = lock(&self.seqs);
-        if let Command::Bounds { streams, reply } = command {
-            let bounds = known.as_ref().map(|known| Bounds {
+        if let DriverCommand::Bounds { streams, reply } = command {
+            let bounds = known.as_ref().map(|known| StreamBounds {
                 stream_id: u64::from(!streams[0].is_default()),
                 ends: *known.borrow(),
                 changes: known.subscribe(),
             });
             return drop(reply.send(Ok(vec![bounds])));
         }
-        let Command::Read { range, reply, .. } = command else { panic!("{command:?} is no read") };
+        let DriverCommand::Read { range, reply, .. } = command else {
+            panic!("{command:?} is no read")
+        };
         let fail = |reason| Err(ApiError::new(reason, "no"));
         reply.send(match known.as_ref().map(|known| known.borrow().visible(range.isolation)) {
             None => fail(Reason::NotFound),
@@ -78,7 +80,7 @@ impl Driver {
 impl Node {
     fn new(name: &str) -> Self {
         let (commands, mut inbox) = mpsc::unbounded_channel();
-        let mut node = NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1);
+        let mut node = NodeHandle::of_stand_in(commands, watch::channel(NodeProgress::default()).1);
         let condition = watch::Sender::new(node.condition.borrow().clone());
         node.shared_mut().condition = condition.subscribe();
         let seqs = Some(watch::Sender::new(Ends::new(1..1, None))).into();
@@ -123,9 +125,9 @@ impl Node {
         name: &Name,
         from: u64,
         limits: (u64, u64),
-        format: Format,
+        format: PageFormat,
     ) -> Follower {
-        let source = Source { name: name.clone(), id: None };
+        let source = ReadSource { name: name.clone(), id: None };
         let cursor = Cursor::new(self.context.node.clone(), source, Start::Seq(from));
         let cursor = cursor.with_limits(limits.0, limits.1);
         let (first, rest) =
@@ -191,7 +193,7 @@ async fn all_who_follow_are_served_by_one_read() {
         node.append(6);
         until(&mut followers, 17).await;
         assert_eq!(node.work(), (6, 6 + 3));
-        let other = Format { name: "other", ..LINES };
+        let other = PageFormat { name: "other", ..LINES };
         followers.push(node.follow_as(&node.name, 17, (0, 0), other).await);
         node.append(1000);
         until(&mut followers, 1017).await;

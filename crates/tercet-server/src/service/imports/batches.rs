@@ -39,7 +39,7 @@ pub(crate) fn memory_of_batches(bytes: usize, parts: usize) -> usize {
 }
 
 /// A part of a request, as far as it is not in an entry yet.
-struct Part {
+struct PendingPart {
     stream: Name,
     rest: v1::ImportPart,
     result: v1::ImportResult,
@@ -47,13 +47,13 @@ struct Part {
 
 /// The parts of a request, and the work that is left for them.
 struct Parts {
-    waiting: VecDeque<Part>,
-    done: Vec<Part>,
+    waiting: VecDeque<PendingPart>,
+    done: Vec<PendingPart>,
     limits: ImportLimits,
     plain_bytes_left: usize,
 }
 
-impl Part {
+impl PendingPart {
     fn new(rest: v1::ImportPart) -> Result<Self, ApiError> {
         let stream = name_of("stream", &rest.stream)?;
         if rest.offset.max(rest.first_offset) > rest.next_offset
@@ -169,7 +169,7 @@ impl Context {
     ) -> Result<Vec<v1::ImportResult>, ApiError> {
         let sizes = Vec::from_iter(request.parts.iter().map(|it| it.batches.len() as u64));
         let waiting =
-            request.parts.into_iter().map(Part::new).collect::<Result<VecDeque<_>, _>>()?;
+            request.parts.into_iter().map(PendingPart::new).collect::<Result<VecDeque<_>, _>>()?;
         waiting.iter().try_for_each(|part| self.allow(Right::Operate, &part.stream))?;
         if BTreeSet::from_iter(waiting.iter().map(|part| &part.stream)).len() < waiting.len() {
             return Err(invalid("a request has one part for each of its streams"));
@@ -226,8 +226,8 @@ impl Context {
 }
 
 /// Replaces the results by the ends that the streams have.
-fn note_ends(catalog: &Catalog, parts: &mut [Part]) -> Result<(), ApiError> {
-    for Part { stream, rest, result } in parts {
+fn note_ends(catalog: &Catalog, parts: &mut [PendingPart]) -> Result<(), ApiError> {
+    for PendingPart { stream, rest, result } in parts {
         let next_seq = catalog.next_seq_of(rest.stream_id).ok_or_else(|| {
             of_stream(stream, ApiError::new(Reason::NotFound, "it was deleted during its import"))
         })?;

@@ -8,11 +8,11 @@ use std::time::Instant;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
     Action, Catalog, CaughtUp, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
-    Request, StreamInfo, StreamRefusal, Table,
+    Request, StreamInfo, StreamRefusal, TableKind,
 };
 
 pub(crate) use self::batches::memory_of_batches;
-use super::settings::{Plan, of_import};
+use super::settings::{SettingsPlan, of_import};
 use super::{Context, submit};
 use crate::command::steps::{group_name, name_of};
 use crate::command::{invalid, of_stream, quoted};
@@ -47,7 +47,7 @@ fn preparation(
     catalog: &Catalog,
     (name, source): (&Name, &str),
     count: u32,
-    plan: &Plan,
+    plan: &SettingsPlan,
 ) -> Result<Vec<Operation>, ApiError> {
     let of_topic = |action| Operation::new(name.clone(), action);
     let begin = step(name, None, ImportAction::Begin(source.to_owned()));
@@ -130,8 +130,8 @@ impl Context {
                 retention_bytes: plan.outcome().0.bytes,
                 record_bytes_max: self.intake.limits.record_bytes_ceiling() as u64,
                 request_bytes_max: self.intake.limits.message_bytes_max() as u64,
-                catalog_free_bytes: free_in(Table::Streams),
-                offsets_free_bytes: Some(free_in(Table::Offsets)),
+                catalog_free_bytes: free_in(TableKind::Streams),
+                offsets_free_bytes: Some(free_in(TableKind::Offsets)),
             }
         };
         self.node.inspect(changes, deadline, describe).await

@@ -13,7 +13,7 @@ use tercet_replica::{
 
 use super::{LEASE_MIN, queue_name, time_of};
 use crate::command::steps::name_of;
-use crate::command::{Source, Submission, View, invalid, quoted};
+use crate::command::{CatalogView, ReadSource, Submission, invalid, quoted};
 use crate::security::Right;
 use crate::service::groups::rights_of;
 use crate::service::warnings::warn;
@@ -88,7 +88,7 @@ impl Context {
 
     async fn creation(
         &self,
-        view: &View,
+        view: &CatalogView,
         name: &ConsumerName,
         v1::NewQueue { topic, settings, start }: v1::NewQueue,
         deadline: Instant,
@@ -126,7 +126,7 @@ impl Context {
     }
 
     /// Checks that a new queue takes neither the name nor the settings of a neighbour.
-    fn check_name_is_free(&self, view: &View, name: &ConsumerName) -> Result<(), ApiError> {
+    fn check_name_is_free(&self, view: &CatalogView, name: &ConsumerName) -> Result<(), ApiError> {
         let prefixes = rights_of(self.principal()?).prefixes;
         let queue = view.catalog.queue(name.as_str());
         let group = view.catalog.consumer(name.as_str()).and_then(|consumer| consumer.group());
@@ -202,9 +202,12 @@ impl Context {
         for stream in streams {
             let seq = match start.since_ms {
                 Some(time_ms) => {
-                    let mut cursor =
-                        Cursor::new(self.node.clone(), Source::of(&stream), Start::Since(time_ms))
-                            .with_pages(0, 1);
+                    let mut cursor = Cursor::new(
+                        self.node.clone(),
+                        ReadSource::of(&stream),
+                        Start::Since(time_ms),
+                    )
+                    .with_pages(0, 1);
                     cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq
                 }
                 None if start.end => stream.stable_seq,

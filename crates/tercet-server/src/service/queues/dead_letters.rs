@@ -9,7 +9,7 @@ use tercet_client::{ApiError, Reason};
 use tercet_replica::{Catalog, ClientName, ConsumerName, DeadJobs, GiveUp, Request};
 
 use super::dispatch::read_window;
-use crate::command::{Command, quoted};
+use crate::command::{DriverCommand, quoted};
 use crate::service::Context;
 
 /// The pause after each round. More jobs die meanwhile, and share an entry.
@@ -84,7 +84,8 @@ impl Context {
         loop {
             let GiveUp { operations, seqs } = dead.request(&window, limit, sizes[0]);
             let request = Request { client: client.clone(), ..Request::of(operations) };
-            let submit = |reply| Command::Submit { request, handed_over: Instant::now(), reply };
+            let submit =
+                |reply| DriverCommand::Submit { request, handed_over: Instant::now(), reply };
             let Err(error) = self.node.ask(self.deadline(None), submit).await?.result else {
                 if dead.target.is_none() {
                     log_dropped(dead, &seqs);

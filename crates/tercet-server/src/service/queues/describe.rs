@@ -6,9 +6,9 @@ use tercet_client::{ApiError, v1};
 use tercet_replica::{Catalog, JobRun, JobState, QueueInfo, StreamInfo};
 
 use super::queue_name;
-use super::ranking::Selection;
+use super::ranking::QueueSelection;
 use crate::command::steps::millis;
-use crate::command::{Claim, Listing, Reserved, Source, describe_obstacle, text_memory};
+use crate::command::{Listing, MemoryClaim, ReadSource, Reserved, describe_obstacle, text_memory};
 use crate::service::ages::{Ages, Unread};
 use crate::service::counts::Counter;
 use crate::service::groups::rights_of;
@@ -66,7 +66,7 @@ pub(super) fn oldest_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> Option<Unr
     let Some(run) = own.runs().first() else { return Unread::of(stream, own.cursor()) };
     let Some(letter) = run.letter else { return Unread::of(stream, run.seqs.start) };
     let name = queue.catalog().name_of(letter.stream_id)?.clone();
-    Some(Unread::at(Source { name, id: Some(letter.stream_id) }, letter.seq))
+    Some(Unread::at(ReadSource { name, id: Some(letter.stream_id) }, letter.seq))
 }
 
 fn message(
@@ -102,7 +102,7 @@ impl QueuePage {
         mut all: impl Iterator<Item = QueueInfo<'a>>,
         limit: usize,
         (log_ms, refuses_records): (u64, bool),
-        claim: &Claim,
+        claim: &MemoryClaim,
     ) -> Result<Self, ApiError> {
         let mut queues = Vec::new();
         let mut oldest = Vec::new();
@@ -152,7 +152,7 @@ impl Context {
         deadline: Instant,
     ) -> Result<Reserved<v1::QueueInfo>, ApiError> {
         let name = &queue_name(name)?;
-        let describe = |claim: Claim, deadline| async move {
+        let describe = |claim: MemoryClaim, deadline| async move {
             let view = self.node.view(linearizable, deadline).await?;
             let now = (view.log_ms, self.node.condition.borrow().refuses_records);
             let page = QueuePage::of([self.find_queue(&view, name)?].into_iter(), 1, now, &claim)?;
@@ -173,8 +173,8 @@ impl Context {
         let v1::ListQueuesRequest { prefix, after, limit, topic, .. } = request;
         let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
         let prefixes = rights_of(self.principal()?).prefixes;
-        let selection = &Selection { prefix, after, topic, prefixes, listing };
-        let list = |claim: Claim, deadline| async move {
+        let selection = &QueueSelection { prefix, after, topic, prefixes, listing };
+        let list = |claim: MemoryClaim, deadline| async move {
             let ranking = self.rank_queues(selection, linearizable, &claim, deadline).await?;
             let selection = selection.clone();
             let refuses_records = self.node.condition.borrow().refuses_records;

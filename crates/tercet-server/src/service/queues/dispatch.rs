@@ -12,14 +12,14 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{
     ConsumerName, Delivery, Dispatcher, Operation, Order, QueueTask, Request, RequestName, Start,
-    Submitted, Ticket, Want, Window, WindowRead,
+    Submitted, WaitTicket, Want, Window, WindowRead,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep_until;
 
 use super::no_such_queue;
 use crate::budget::Reservation;
-use crate::command::{Command, Reserved, Source, Submission, View, stopping};
+use crate::command::{CatalogView, DriverCommand, ReadSource, Reserved, Submission, stopping};
 use crate::service::clients::Flow;
 use crate::service::{Context, Cursor, Mode, NodeHandle, submit};
 
@@ -28,35 +28,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a view of the catalog is used again while it has jobs for all workers. A new one costs the driver a turn.
 const VIEW_TIME: Duration = Duration::from_millis(10);
 
-type Answer = Result<Option<Reserved<Delivery>>, ApiError>;
+type JobsOrTimeout = Result<Option<Reserved<Delivery>>, ApiError>;
 /// A window holds the memory of its page.
-type Memory = Option<Reservation>;
+type WindowMemory = Option<Reservation>;
 
 /// The tasks of this node, by their queues.
 #[derive(Debug)]
 pub(in crate::service) struct Dispatchers {
     node: NodeHandle,
     tickets: AtomicU64,
-    inboxes: Mutex<BTreeMap<ConsumerName, mpsc::UnboundedSender<Event>>>,
+    inboxes: Mutex<BTreeMap<ConsumerName, mpsc::UnboundedSender<DispatchEvent>>>,
 }
 
 #[derive(Clone, Debug)]
-struct Worker {
+struct WaitingWorker {
     /// It reads and submits in the name of the worker's client.
     node: NodeHandle,
     /// The only term in which it may get jobs, if it is a member of a Kafka group.
     term: Option<u64>,
     deadline: Instant,
-    reply: mpsc::Sender<Answer>,
+    reply: mpsc::Sender<JobsOrTimeout>,
 }
 
 #[derive(Debug)]
-enum Event {
-    Wait(Ticket, Want, Worker),
+enum DispatchEvent {
+    Wait(WaitTicket, Want, WaitingWorker),
     /// The wait is over, unless the catalog with this index has a job.
-    Finish(Ticket, u64),
-    Read(Result<Window<Memory>, ApiError>),
-    Acquired(Ticket, Result<Submitted, ApiError>),
+    Finish(WaitTicket, u64),
+    Read(Result<Window<WindowMemory>, ApiError>),
+    Acquired(WaitTicket, Result<Submitted, ApiError>),
 }
 
 impl Context {
@@ -67,7 +67,7 @@ impl Context {
         want: Want,
         term: Option<u64>,
         until: Instant,
-    ) -> Answer {
+    ) -> JobsOrTimeout {
         let deadline = until.max(Instant::now()) + self.intake.limits.deadline_default;
         self.acquire_within(queue, want, term, (until, deadline)).await
     }
@@ -78,7 +78,7 @@ impl Context {
         want: Want,
         term: Option<u64>,
         times @ (_, deadline): (Instant, Instant),
-    ) -> Answer {
+    ) -> JobsOrTimeout {
         match self.wait_for_jobs(queue, want.clone(), term, times).await {
             // This node may not have applied the creation of the queue yet.
             Err(error) if error.reason == Reason::NotFound => {
@@ -95,19 +95,23 @@ impl Context {
         want: Want,
         term: Option<u64>,
         (until, deadline): (Instant, Instant),
-    ) -> Answer {
+    ) -> JobsOrTimeout {
         let (Self { node, dispatchers, .. }, (reply, mut answers)) = (self, mpsc::channel(1));
         node.check_reader()?;
-        let ticket = Ticket(dispatchers.tickets.fetch_add(1, Ordering::Relaxed));
+        let ticket = WaitTicket(dispatchers.tickets.fetch_add(1, Ordering::Relaxed));
         dispatchers.send(
             queue,
-            Event::Wait(ticket, want, Worker { node: node.clone(), term, deadline, reply }),
+            DispatchEvent::Wait(
+                ticket,
+                want,
+                WaitingWorker { node: node.clone(), term, deadline, reply },
+            ),
         );
         let finish = async {
             sleep_until(until.into()).await;
             // A native worker hears "no job" only if that is true of all that is committed.
             let index = node.view(term.is_none(), deadline).await?.catalog.index();
-            dispatchers.send(queue, Event::Finish(ticket, index));
+            dispatchers.send(queue, DispatchEvent::Finish(ticket, index));
             sleep_until(deadline.into()).await;
             Err(timed_out())
         };
@@ -131,8 +135,8 @@ fn timed_out() -> ApiError {
 pub(super) async fn read_window(
     node: NodeHandle,
     read: WindowRead,
-) -> Result<Window<Memory>, ApiError> {
-    let source = Source { name: read.stream.clone(), id: Some(read.stream_id) };
+) -> Result<Window<WindowMemory>, ApiError> {
+    let source = ReadSource { name: read.stream.clone(), id: Some(read.stream_id) };
     let mut cursor = Cursor::new(node, source, Start::Seq(read.from_seq))
         .with_pages(read.limit as u64, read.bytes_max as u64)
         .with_isolation(read.isolation)
@@ -141,12 +145,12 @@ pub(super) async fn read_window(
     Ok(read.into_window(page.records, page.resume_seq, page.taken))
 }
 
-impl Worker {
+impl WaitingWorker {
     fn is_gone(&self, now: Instant) -> bool {
         self.reply.is_closed() || self.deadline <= now
     }
 
-    fn answer(&self, answer: Answer) {
+    fn answer(&self, answer: JobsOrTimeout) {
         // If it is gone, it finds its jobs under the same lease id, or the lease runs out.
         let _ = self.reply.try_send(answer);
     }
@@ -167,7 +171,7 @@ impl Worker {
             }
             let (client, order) = (node.client.clone(), Order { term, place: None });
             let request = Request { client, order, ..Request::of([operation]) };
-            node.ask(deadline, |reply| Command::Submit {
+            node.ask(deadline, |reply| DriverCommand::Submit {
                 request,
                 handed_over: Instant::now(),
                 reply,
@@ -189,12 +193,12 @@ impl Dispatchers {
         Arc::new(Self { node, tickets: AtomicU64::new(0), inboxes: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ConsumerName, mpsc::UnboundedSender<Event>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ConsumerName, mpsc::UnboundedSender<DispatchEvent>>> {
         self.inboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends under the lock, so that no task ends with an event in its inbox.
-    fn send(self: &Arc<Self>, queue: &ConsumerName, event: Event) {
+    fn send(self: &Arc<Self>, queue: &ConsumerName, event: DispatchEvent) {
         let start = || {
             let (sender, inbox) = mpsc::unbounded_channel();
             tokio::spawn(Arc::clone(self).run(queue.clone(), inbox));
@@ -203,8 +207,12 @@ impl Dispatchers {
         let _ = self.lock().entry(queue.clone()).or_insert_with(start).send(event);
     }
 
-    async fn run(self: Arc<Self>, queue: ConsumerName, mut inbox: mpsc::UnboundedReceiver<Event>) {
-        let mut task = Task {
+    async fn run(
+        self: Arc<Self>,
+        queue: ConsumerName,
+        mut inbox: mpsc::UnboundedReceiver<DispatchEvent>,
+    ) {
+        let mut task = DispatchTask {
             dispatcher: Dispatcher::new(queue.clone()),
             queue,
             open: FuturesUnordered::new(),
@@ -239,21 +247,21 @@ impl Dispatchers {
     }
 }
 
-struct Task {
+struct DispatchTask {
     queue: ConsumerName,
-    dispatcher: Dispatcher<Worker, Memory>,
+    dispatcher: Dispatcher<WaitingWorker, WindowMemory>,
     /// The reads and submits in flight.
-    open: FuturesUnordered<BoxFuture<'static, Event>>,
+    open: FuturesUnordered<BoxFuture<'static, DispatchEvent>>,
     /// The ids of the streams for which the driver notifies `wake`.
     watched: Vec<u64>,
     wake: Arc<Notify>,
     /// The last view if it had jobs for all workers, and when it was taken.
-    view: Option<(Box<View>, Instant)>,
+    view: Option<(Box<CatalogView>, Instant)>,
     /// The log time of the last poll.
     log_ms: u64,
 }
 
-impl Task {
+impl DispatchTask {
     /// Begins all that the dispatcher asks for, and returns the time until it must be polled again.
     async fn poll(&mut self, node: &NodeHandle) -> Result<Duration, ApiError> {
         if let Some((view, at)) = self.view.take().filter(|(_, at)| at.elapsed() < VIEW_TIME) {
@@ -268,8 +276,10 @@ impl Task {
         self.begin_tasks(&view);
         if self.watched != self.dispatcher.streams() {
             (self.watched, self.wake) = (self.dispatcher.streams().to_vec(), Arc::default());
-            let watch =
-                Command::Watch { streams: self.watched.clone(), wake: Arc::downgrade(&self.wake) };
+            let watch = DriverCommand::Watch {
+                streams: self.watched.clone(),
+                wake: Arc::downgrade(&self.wake),
+            };
             node.commands.send(watch).map_err(|_| stopping())?;
             // An entry may have come between the view and that command.
             self.wake.notify_one();
@@ -280,43 +290,50 @@ impl Task {
         Ok(pause.min(POLL_INTERVAL))
     }
 
-    fn begin_tasks(&mut self, view: &View) {
+    fn begin_tasks(&mut self, view: &CatalogView) {
         let now = Instant::now();
         self.log_ms = view.log_ms;
         self.dispatcher.clean(view.log_ms, |worker| worker.is_gone(now));
         while let Some(next) = self.dispatcher.poll(&view.catalog, view.log_ms) {
             match next {
                 QueueTask::Read(read, worker) => {
-                    self.open.push(read_window(worker.node.clone(), read).map(Event::Read).boxed());
+                    self.open.push(
+                        read_window(worker.node.clone(), read).map(DispatchEvent::Read).boxed(),
+                    );
                 }
                 QueueTask::Acquire(ticket, operation, worker) => {
                     let submitted = worker.clone().submit(operation);
-                    self.open
-                        .push(submitted.map(move |result| Event::Acquired(ticket, result)).boxed());
+                    self.open.push(
+                        submitted
+                            .map(move |result| DispatchEvent::Acquired(ticket, result))
+                            .boxed(),
+                    );
                 }
                 QueueTask::Dismiss(worker) => worker.answer(Ok(None)),
             }
         }
     }
 
-    fn take(&mut self, event: Event) {
+    fn take(&mut self, event: DispatchEvent) {
         match event {
-            Event::Wait(ticket, want, worker) => self.dispatcher.wait(ticket, want, worker),
-            Event::Finish(ticket, index) => self.dispatcher.finish(ticket, index),
-            Event::Read(Ok(window)) => drop(self.dispatcher.note_read(Some(window), self.log_ms)),
-            Event::Read(Err(error)) => {
+            DispatchEvent::Wait(ticket, want, worker) => self.dispatcher.wait(ticket, want, worker),
+            DispatchEvent::Finish(ticket, index) => self.dispatcher.finish(ticket, index),
+            DispatchEvent::Read(Ok(window)) => {
+                self.dispatcher.note_read(Some(window), self.log_ms);
+            }
+            DispatchEvent::Read(Err(error)) => {
                 if let Some(ticket) = self.dispatcher.note_read(None, self.log_ms) {
                     self.fail(ticket, error);
                 }
             }
-            Event::Acquired(ticket, Ok(Submitted { index, results, .. })) => {
+            DispatchEvent::Acquired(ticket, Ok(Submitted { index, results, .. })) => {
                 if let Some((worker, delivery)) =
                     self.dispatcher.note_answer(ticket, Some((index, &results)))
                 {
                     worker.deliver(delivery);
                 }
             }
-            Event::Acquired(ticket, Err(error)) => {
+            DispatchEvent::Acquired(ticket, Err(error)) => {
                 self.dispatcher.note_answer(ticket, None);
                 self.fail(ticket, error);
             }
@@ -324,7 +341,7 @@ impl Task {
     }
 
     /// Tells a worker of an error, unless that only means that the dispatcher's catalog was outdated.
-    fn fail(&mut self, ticket: Ticket, error: ApiError) {
+    fn fail(&mut self, ticket: WaitTicket, error: ApiError) {
         let is_outdated = matches!(
             error.reason,
             Reason::Conflict | Reason::NotFound | Reason::Recreated | Reason::Trimmed

@@ -30,7 +30,7 @@ use super::Context;
 use super::groups::rights_of;
 use super::operations::ITEMS_MAX;
 use crate::command::steps::{group_name, name_of};
-use crate::command::{Reserved, View, invalid, quoted};
+use crate::command::{CatalogView, Reserved, invalid, quoted};
 use crate::security::random_u128;
 
 /// The most jobs of one acquisition.
@@ -145,7 +145,7 @@ impl Context {
     /// Returns a queue, unless it is hidden from the client.
     fn find_queue<'a>(
         &self,
-        view: &'a View,
+        view: &'a CatalogView,
         name: &ConsumerName,
     ) -> Result<QueueInfo<'a>, ApiError> {
         let rights = rights_of(self.principal()?);

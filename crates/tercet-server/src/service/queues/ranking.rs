@@ -8,7 +8,7 @@ use tercet_client::ApiError;
 use tercet_replica::{Catalog, ConsumerName, QueueInfo};
 
 use super::describe::{oldest_in, waiting_in};
-use crate::command::{Claim, Listing, Order};
+use crate::command::{ListOrder, Listing, MemoryClaim};
 use crate::service::Context;
 use crate::service::ages::Ages;
 
@@ -17,7 +17,7 @@ const RANKED_MEMORY: usize = 192;
 
 /// The queues that a list has.
 #[derive(Clone)]
-pub(super) struct Selection {
+pub(super) struct QueueSelection {
     pub(super) prefix: String,
     pub(super) after: Option<String>,
     pub(super) topic: Option<String>,
@@ -26,7 +26,7 @@ pub(super) struct Selection {
     pub(super) listing: Listing,
 }
 
-impl Selection {
+impl QueueSelection {
     /// Returns the queues in the order of their names.
     pub(super) fn queues<'a>(
         &'a self,
@@ -58,13 +58,13 @@ impl Context {
     /// Returns the names of the selected queues in their order, unless that is the order of their names.
     pub(super) async fn rank_queues(
         &self,
-        selection: &Selection,
+        selection: &QueueSelection,
         linearizable: bool,
-        claim: &Claim,
+        claim: &MemoryClaim,
         deadline: Instant,
     ) -> Result<Option<Vec<ConsumerName>>, ApiError> {
         let order = selection.listing.order;
-        if order == Order::Name {
+        if order == ListOrder::Name {
             return Ok(None);
         }
         let selection = selection.clone();
@@ -88,12 +88,12 @@ impl Context {
         };
         let (mut queues, oldest, log_ms) =
             self.node.scan_with_time(linearizable, deadline, look).await??;
-        if order == Order::Age {
+        if order == ListOrder::Age {
             let ages = Ages::new(&self.node, log_ms).of(&oldest).await;
             let age_of =
                 |queue: &Figures| ages[queue.oldest.clone()].iter().max().copied().flatten();
             queues.sort_by_cached_key(|queue| Reverse(age_of(queue)));
-        } else if order == Order::Dead {
+        } else if order == ListOrder::Dead {
             queues.sort_by_key(|queue| Reverse(queue.dead));
         } else {
             queues.sort_by_key(|queue| Reverse(queue.waiting));

@@ -1,5 +1,5 @@
 //! Searches a topic for a key or a text. There is no index: each request makes one bounded step, and its answer has
-//! the [`Progress`] from which any node makes the next.
+//! the [`SearchProgress`] from which any node makes the next.
 //!
 //! The log is read only forwards. So a partition is searched in windows, from its end to its beginning:
 //!
@@ -23,14 +23,14 @@ use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{Catalog, Name, Start, StreamError, StreamInfo, StreamRecord, StreamRefusal};
 
 use self::matcher::Matcher;
-use self::progress::Progress;
+use self::progress::SearchProgress;
 use super::intake::is_linearizable;
 use super::operations::LIST_MAX;
 use super::topics::{no_such_partition, no_such_topic};
 use super::{Context, Cursor, Mode, NodeHandle};
 use crate::budget;
 use crate::command::steps::name_of;
-use crate::command::{Reserved, Source, invalid, lost_state, stopping, stream_error};
+use crate::command::{ReadSource, Reserved, invalid, lost_state, stopping, stream_error};
 use crate::security::Right;
 
 /// A step begins no further window after this time.
@@ -66,7 +66,7 @@ impl Effort {
 
 /// The result of a step. See `SearchResponse` in the schema.
 #[derive(Default, Debug)]
-pub(crate) struct Step {
+pub(crate) struct StepResult {
     /// Each record with its stream.
     pub(crate) matches: Vec<(Name, StreamRecord)>,
     /// `None` if the search is finished.
@@ -82,14 +82,14 @@ impl Context {
         &self,
         request: v1::SearchRequest,
         deadline: Instant,
-    ) -> Result<Reserved<Step>, ApiError> {
+    ) -> Result<Reserved<StepResult>, ApiError> {
         let topic = name_of("topic", &request.topic)?;
         self.allow(Right::Read, &topic)?;
         let matcher = Arc::new(Matcher::of(request.what)?);
         if request.partition.is_none() && request.from_seq.or(request.before_seq).is_some() {
             return Err(invalid("a sequence number is a place in one partition: name that"));
         }
-        let progress = Progress::parse(&request.cursor)?;
+        let progress = SearchProgress::parse(&request.cursor)?;
         // The barrier comes before the turn, so that a search that waits for a leader holds up no other.
         let is_linearizable = is_linearizable(request.consistency)?;
         let bounds = request.from_seq.unwrap_or(0)..request.before_seq.unwrap_or(u64::MAX);
@@ -111,7 +111,7 @@ impl Context {
         let missing = || view.lacks_streams.clone().unwrap_or_else(|| no_such_topic(topic.clone()));
         let topic_id = partitions.first().ok_or_else(missing)?.id;
         drop(view);
-        let progress = progress.unwrap_or_else(|| Progress::new(topic_id, partitions.len()));
+        let progress = progress.unwrap_or_else(|| SearchProgress::new(topic_id, partitions.len()));
         if progress.topic_id != topic_id {
             return Err(stream_error(&StreamError {
                 stream: topic,
@@ -160,7 +160,7 @@ impl Context {
             let is_searched = partition.is_none_or(|wanted| wanted == number);
             let hidden = stream.stable_seq.max(bounds.start)..stream.next_seq.min(bounds.end);
             if is_searched && !hidden.is_empty() {
-                self.node.await_stable(&Source::of(stream), hidden.end, deadline).await?;
+                self.node.await_stable(&ReadSource::of(stream), hidden.end, deadline).await?;
             }
         }
         Ok(())
@@ -180,7 +180,7 @@ struct Search<'a> {
     is_local: bool,
     wants_latest: bool,
     window_effort_max: Effort,
-    progress: Progress,
+    progress: SearchProgress,
     matches: Vec<(Name, StreamRecord)>,
     /// The number of further matches that the answer takes, and their bytes.
     room: (usize, usize),
@@ -212,7 +212,7 @@ impl Search<'_> {
     }
 
     fn cursor(&self, stream: &StreamInfo, start: Start) -> Cursor {
-        Cursor::new(self.node.clone(), Source::of(stream), start)
+        Cursor::new(self.node.clone(), ReadSource::of(stream), start)
     }
 
     async fn begin(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
@@ -233,7 +233,7 @@ impl Search<'_> {
 
     /// Goes on with the next partition, or with the records that may have replaced a match.
     async fn end_round(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
-        let Progress { floor, ceiling, has_match, .. } = self.progress;
+        let SearchProgress { floor, ceiling, has_match, .. } = self.progress;
         if !(self.wants_latest && has_match) && ceiling > 1 {
             let view = self.node.view(false, Mode::local().deadline).await?;
             let now = view.stream(&stream.name).filter(|now| now.id == stream.id);
@@ -256,7 +256,7 @@ impl Search<'_> {
 
     /// Searches the last window that is left of a partition, or makes the window smaller.
     async fn search_window(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
-        let Progress { floor, before, window, .. } = self.progress;
+        let SearchProgress { floor, before, window, .. } = self.progress;
         let from = before.saturating_sub(window).max(floor);
         let wanted = if self.wants_latest { 1 } else { self.room.0 };
         let mut found = Newest { room: (wanted, self.room.1), ..Newest::default() };
@@ -329,11 +329,11 @@ impl Search<'_> {
         true
     }
 
-    fn into_step(self, order: &[&StreamInfo]) -> Step {
-        let Progress { turn, window, floor, before, searched, held_back, .. } = self.progress;
+    fn into_step(self, order: &[&StreamInfo]) -> StepResult {
+        let SearchProgress { turn, window, floor, before, searched, held_back, .. } = self.progress;
         let later = order.iter().skip(turn + usize::from(window > 0)).map(|it| self.wanted_in(it));
         let left = later.chain(Some(floor..before)).map(|seqs| seqs.end.saturating_sub(seqs.start));
-        Step {
+        StepResult {
             cursor: (turn < order.len()).then(|| self.progress.to_string()),
             total: left.fold(searched, u64::saturating_add),
             searched,
@@ -377,19 +377,19 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::{Command, Page};
+    use crate::command::{DriverCommand, Page};
 
     /// With no time for matching, each page stands for one whose bytes are slow to match.
     #[tokio::test]
     async fn a_window_ends_after_a_slow_page_and_the_search_misses_nothing() {
         const NEXT_SEQ: u64 = 13;
         let (commands, mut inbox) = mpsc::unbounded_channel();
-        let progress = watch::Sender::new(crate::command::Progress::default());
+        let progress = watch::Sender::new(crate::command::NodeProgress::default());
         let node = NodeHandle::of_stand_in(commands, progress.subscribe());
         let pages = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&pages);
         tokio::spawn(async move {
-            while let Some(Command::Read { range, reply, .. }) = inbox.recv().await {
+            while let Some(DriverCommand::Read { range, reply, .. }) = inbox.recv().await {
                 counted.fetch_add(1, Ordering::Relaxed);
                 let value = |seq| format!("hit {seq}{}", " ".repeat(600_000)).into();
                 reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
@@ -404,7 +404,7 @@ mod tests {
             is_local: true,
             wants_latest: false,
             window_effort_max: Effort { matching: Duration::ZERO, ..WINDOW_EFFORT_MAX },
-            progress: Progress::new(stream.id, 1),
+            progress: SearchProgress::new(stream.id, 1),
             matches: Vec::new(),
             room: (LIST_MAX, usize::MAX),
         };

@@ -10,7 +10,7 @@ use crate::command::invalid;
 
 /// A client can forge all of this, and then only spoils its own search.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Progress {
+pub(super) struct SearchProgress {
     pub(super) topic_id: u64,
     /// The number of partitions when the search began. Their order depends on it.
     pub(super) partitions: usize,
@@ -30,7 +30,7 @@ pub(super) struct Progress {
     pub(super) held_back: u64,
 }
 
-impl Progress {
+impl SearchProgress {
     pub(super) fn new(topic_id: u64, partitions: usize) -> Self {
         Self { topic_id, partitions, ..Self::default() }
     }
@@ -79,7 +79,7 @@ impl Progress {
     }
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for SearchProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic_id, partitions, turn, floor, before, ceiling, window, .. } = *self;
         write!(
@@ -98,12 +98,15 @@ mod tests {
     #[test]
     fn a_cursor_reads_back_and_a_part_of_one_is_refused() {
         let mut progress =
-            Progress { later_ms: u64::MAX, has_match: true, ..Progress::new(7, 1000) };
+            SearchProgress { later_ms: u64::MAX, has_match: true, ..SearchProgress::new(7, 1000) };
         progress.begin_round(5..900, 256);
         progress.cover(644, 512);
         let cursor = progress.to_string();
-        assert_eq!((Progress::parse(&cursor), Progress::parse("")), (Ok(Some(progress)), Ok(None)));
-        assert!((1..cursor.len()).all(|end| Progress::parse(&cursor[..end]).is_err()));
-        assert!(Progress::parse(&Progress::new(7, 0).to_string()).is_err());
+        assert_eq!(
+            (SearchProgress::parse(&cursor), SearchProgress::parse("")),
+            (Ok(Some(progress)), Ok(None))
+        );
+        assert!((1..cursor.len()).all(|end| SearchProgress::parse(&cursor[..end]).is_err()));
+        assert!(SearchProgress::parse(&SearchProgress::new(7, 0).to_string()).is_err());
     }
 }

@@ -7,19 +7,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
+use tercet_kafka::admin::{Setting, SettingEdit, SettingSource, ValueType};
 use tercet_kafka::groups::SESSION_TIMEOUTS;
 use tercet_kafka::{Code, Refusal};
 use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX};
 
 use super::known::TUNING;
-use super::{Facts, NO_LIST, Stored, known, limit_text, refuse};
+use super::{ClusterFacts, NO_LIST, StoredSettings, known, limit_text, refuse};
 use crate::command::steps::millis;
 use crate::config::KafkaOptions;
 
 /// The node that describes itself.
 #[derive(Debug)]
-pub(crate) struct Node<'a> {
+pub(crate) struct DescribedBroker<'a> {
     pub(crate) id: u8,
     pub(crate) options: &'a KafkaOptions,
     /// The client's listener, as `NAME://HOST:PORT`.
@@ -32,13 +32,13 @@ fn key(broker: Option<u8>, name: &str) -> String {
 }
 
 /// Returns the settings that only tune Kafka, with the value of the most specific source.
-fn tuning(broker: Option<u8>, stored: &Stored) -> impl Iterator<Item = Setting> {
+fn tuning(broker: Option<u8>, stored: &StoredSettings) -> impl Iterator<Item = Setting> {
     TUNING.into_iter().map(move |(name, values, default)| {
         let find = |broker, source| Some((name, stored.get(&key(broker, name))?.clone(), source));
         let synonyms: Vec<_> = [
-            broker.and_then(|id| find(Some(id), Source::Broker)),
-            find(None, Source::AllBrokers),
-            Some((name, default.to_owned(), Source::Default)),
+            broker.and_then(|id| find(Some(id), SettingSource::Broker)),
+            find(None, SettingSource::AllBrokers),
+            Some((name, default.to_owned(), SettingSource::Default)),
         ]
         .into_iter()
         .flatten()
@@ -49,11 +49,11 @@ fn tuning(broker: Option<u8>, stored: &Stored) -> impl Iterator<Item = Setting> 
     })
 }
 
-impl Facts {
+impl ClusterFacts {
     /// Checks changes of one broker, or of all. With `replaces`, its other stored settings are removed.
     pub(crate) fn plan_of_broker(
         broker: Option<u8>,
-        edits: &[Edit],
+        edits: &[SettingEdit],
         replaces: bool,
     ) -> Result<Option<Action>, Refusal> {
         let removed = TUNING.iter().filter(|_| replaces);
@@ -67,7 +67,7 @@ impl Facts {
         Ok((!texts.is_empty()).then(|| Action::Settings(texts.into_iter().collect())))
     }
 
-    fn value_of_broker(edit: &Edit) -> Result<Option<String>, String> {
+    fn value_of_broker(edit: &SettingEdit) -> Result<Option<String>, String> {
         let Some((_, values, _)) = TUNING.iter().find(|(name, ..)| *name == edit.name) else {
             let of_topic =
                 known::ALL.iter().find(|it| it.of_broker == edit.name && !edit.name.is_empty());
@@ -80,19 +80,23 @@ impl Facts {
             ));
         };
         match (edit.operation, &edit.value) {
-            (Edit::DELETE, _) | (Edit::SET, None) => Ok(None),
-            (Edit::SET, Some(text)) => values.parse(text).map(Some),
+            (SettingEdit::DELETE, _) | (SettingEdit::SET, None) => Ok(None),
+            (SettingEdit::SET, Some(text)) => values.parse(text).map(Some),
             _ => Err(NO_LIST.to_owned()),
         }
     }
 
     /// Returns the settings that clients have stored for all brokers.
-    pub(crate) fn of_all_brokers(stored: &Stored) -> Vec<Setting> {
-        tuning(None, stored).filter(|it| it.source == Source::AllBrokers).collect()
+    pub(crate) fn of_all_brokers(stored: &StoredSettings) -> Vec<Setting> {
+        tuning(None, stored).filter(|it| it.source == SettingSource::AllBrokers).collect()
     }
 
-    pub(crate) fn of_broker(&self, node: Node<'_>, stored: &Stored) -> Vec<Setting> {
-        let Node { id, options, listener } = node;
+    pub(crate) fn of_broker(
+        &self,
+        node: DescribedBroker<'_>,
+        stored: &StoredSettings,
+    ) -> Vec<Setting> {
+        let DescribedBroker { id, options, listener } = node;
         let setting = |name, value_type, value: String, source| Setting {
             name,
             synonyms: vec![(name, value.clone(), source)],
@@ -102,17 +106,24 @@ impl Facts {
             is_read_only: true,
         };
         let int = |name, value: u64| {
-            setting(name, ValueType::Int, value.min(i32::MAX as u64).to_string(), Source::Node)
+            setting(
+                name,
+                ValueType::Int,
+                value.min(i32::MAX as u64).to_string(),
+                SettingSource::Node,
+            )
         };
-        let flag =
-            |name, value: bool| setting(name, ValueType::Boolean, value.to_string(), Source::Node);
-        let limit = |name, limit| setting(name, ValueType::Long, limit_text(limit), Source::Node);
+        let flag = |name, value: bool| {
+            setting(name, ValueType::Boolean, value.to_string(), SettingSource::Node)
+        };
+        let limit =
+            |name, limit| setting(name, ValueType::Long, limit_text(limit), SettingSource::Node);
         // Kafka has no value for offsets that never expire.
         let kept = options.offsets_retention.unwrap_or(Duration::MAX);
         let mut all = vec![
             Setting {
                 synonyms: Vec::new(),
-                ..setting("advertised.listeners", ValueType::String, listener, Source::Node)
+                ..setting("advertised.listeners", ValueType::String, listener, SettingSource::Node)
             },
             flag("auto.create.topics.enable", options.auto_create_topics),
             int("broker.id", id.into()),
@@ -122,7 +133,7 @@ impl Facts {
                 "group.consumer.assignors",
                 ValueType::List,
                 "uniform,range".to_owned(),
-                Source::Node,
+                SettingSource::Node,
             ),
             int("group.initial.rebalance.delay.ms", millis(options.initial_rebalance_delay)),
             int("group.max.session.timeout.ms", millis(*SESSION_TIMEOUTS.end())),
@@ -137,10 +148,20 @@ impl Facts {
             int("transaction.max.timeout.ms", millis(options.transaction_timeout_max)),
         ];
         all.extend(known::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
-            setting(it.of_broker, it.values.value_type(), self.default_of(it), Source::Default)
+            setting(
+                it.of_broker,
+                it.values.value_type(),
+                self.default_of(it),
+                SettingSource::Default,
+            )
         }));
         all.extend(super::group::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
-            setting(it.of_broker, it.values.value_type(), it.default.to_owned(), Source::Node)
+            setting(
+                it.of_broker,
+                it.values.value_type(),
+                it.default.to_owned(),
+                SettingSource::Node,
+            )
         }));
         all.extend(tuning(Some(id), stored));
         all.sort_by_key(|setting| setting.name);
@@ -152,15 +173,21 @@ impl Facts {
 mod tests {
     use super::*;
 
-    const FACTS: Facts = Facts { voters: 3, record_bytes_max: 1 << 20 };
+    const FACTS: ClusterFacts = ClusterFacts { voters: 3, record_bytes_max: 1 << 20 };
     const THREADS: &str = "num.io.threads";
 
-    fn edit(name: &str, operation: i8, value: &str) -> Edit {
-        Edit { name: name.to_owned(), operation, value: Some(value.to_owned()) }
+    fn edit(name: &str, operation: i8, value: &str) -> SettingEdit {
+        SettingEdit { name: name.to_owned(), operation, value: Some(value.to_owned()) }
     }
 
-    fn apply(stored: &mut Stored, broker: Option<u8>, edits: &[Edit], replaces: bool) {
-        let Ok(Some(Action::Settings(changes))) = Facts::plan_of_broker(broker, edits, replaces)
+    fn apply(
+        stored: &mut StoredSettings,
+        broker: Option<u8>,
+        edits: &[SettingEdit],
+        replaces: bool,
+    ) {
+        let Ok(Some(Action::Settings(changes))) =
+            ClusterFacts::plan_of_broker(broker, edits, replaces)
         else {
             panic!("nothing is stored");
         };
@@ -170,38 +197,42 @@ mod tests {
         }
     }
 
-    fn threads(id: u8, stored: &Stored) -> (String, Source) {
-        let node = Node { id, options: &KafkaOptions::default(), listener: String::new() };
+    fn threads(id: u8, stored: &StoredSettings) -> (String, SettingSource) {
+        let node =
+            DescribedBroker { id, options: &KafkaOptions::default(), listener: String::new() };
         let setting = FACTS.of_broker(node, stored).into_iter().find(|it| it.name == THREADS);
         setting.map(|it| (it.value, it.source)).unwrap()
     }
 
     #[test]
     fn the_value_of_one_broker_hides_that_of_all() {
-        let mut stored = Stored::new();
-        apply(&mut stored, Some(1), &[edit(THREADS, Edit::SET, "5")], false);
-        assert_eq!(threads(2, &stored), ("8".to_owned(), Source::Default));
-        assert_eq!(Facts::of_all_brokers(&stored), []);
-        apply(&mut stored, None, &[edit(THREADS, Edit::SET, "6")], true);
-        assert_eq!(threads(1, &stored), ("5".to_owned(), Source::Broker));
-        assert_eq!(threads(2, &stored), ("6".to_owned(), Source::AllBrokers));
-        assert_eq!(Facts::of_all_brokers(&stored).len(), 1);
+        let mut stored = StoredSettings::new();
+        apply(&mut stored, Some(1), &[edit(THREADS, SettingEdit::SET, "5")], false);
+        assert_eq!(threads(2, &stored), ("8".to_owned(), SettingSource::Default));
+        assert_eq!(ClusterFacts::of_all_brokers(&stored), []);
+        apply(&mut stored, None, &[edit(THREADS, SettingEdit::SET, "6")], true);
+        assert_eq!(threads(1, &stored), ("5".to_owned(), SettingSource::Broker));
+        assert_eq!(threads(2, &stored), ("6".to_owned(), SettingSource::AllBrokers));
+        assert_eq!(ClusterFacts::of_all_brokers(&stored).len(), 1);
         apply(&mut stored, Some(1), &[], true);
-        assert_eq!(threads(1, &stored), ("6".to_owned(), Source::AllBrokers));
-        apply(&mut stored, None, &[edit(THREADS, Edit::DELETE, "")], false);
-        assert_eq!(stored, Stored::new());
+        assert_eq!(threads(1, &stored), ("6".to_owned(), SettingSource::AllBrokers));
+        apply(&mut stored, None, &[edit(THREADS, SettingEdit::DELETE, "")], false);
+        assert_eq!(stored, StoredSettings::new());
     }
 
     #[test]
     fn a_change_that_would_not_be_obeyed_is_refused() {
         for (edit, says) in [
-            (edit("log.retention.ms", Edit::SET, "1"), "configuration file"),
-            (edit("", Edit::SET, "1"), "configuration file"),
-            (edit("message.max.bytes", Edit::SET, "1"), "set max.message.bytes of each topic"),
-            (edit(THREADS, Edit::SET, "0"), "from 1 to"),
-            (edit(THREADS, Edit::APPEND, "1"), "no list"),
+            (edit("log.retention.ms", SettingEdit::SET, "1"), "configuration file"),
+            (edit("", SettingEdit::SET, "1"), "configuration file"),
+            (
+                edit("message.max.bytes", SettingEdit::SET, "1"),
+                "set max.message.bytes of each topic",
+            ),
+            (edit(THREADS, SettingEdit::SET, "0"), "from 1 to"),
+            (edit(THREADS, SettingEdit::APPEND, "1"), "no list"),
         ] {
-            let refusal = Facts::plan_of_broker(None, &[edit], false).unwrap_err();
+            let refusal = ClusterFacts::plan_of_broker(None, &[edit], false).unwrap_err();
             assert!(
                 refusal.code == Code::InvalidRequest && refusal.message.contains(says),
                 "{refusal}"

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use tercet_client::v1;
-use tercet_kafka::admin::{Edit, Setting, Source};
+use tercet_kafka::admin::{Setting, SettingEdit, SettingSource};
 use tercet_kafka::groups::{
     HEARTBEAT_INTERVAL, SESSION_TIMEOUT, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
 };
@@ -14,7 +14,7 @@ use tercet_replica::{PENDING_MAX, QueueSettings as Queue, SettingChanges};
 
 use super::known::Values::{Bool, Int, OneOf, Start, Topic};
 use super::known::{Known, age_of, known};
-use super::{NO_LIST, Stored, refuse};
+use super::{NO_LIST, StoredSettings, refuse};
 use crate::command::steps::millis;
 
 /// The setting that says whether the members of a share group may renew their leases.
@@ -42,7 +42,7 @@ pub(super) const ALL: [Known; 14] = [
 ];
 
 /// Checks changes of a group. With `replaces`, its other settings get their defaults.
-pub(crate) fn plan(edits: &[Edit], replaces: bool) -> Result<SettingChanges, Refusal> {
+pub(crate) fn plan(edits: &[SettingEdit], replaces: bool) -> Result<SettingChanges, Refusal> {
     let mut texts: BTreeMap<_, _> =
         ALL.iter().filter(|_| replaces).map(|it| (it.name.to_owned(), None)).collect();
     for edit in edits {
@@ -54,23 +54,23 @@ pub(crate) fn plan(edits: &[Edit], replaces: bool) -> Result<SettingChanges, Ref
     Ok(texts.into_iter().collect())
 }
 
-fn value_after(edit: &Edit) -> Result<Option<String>, String> {
+fn value_after(edit: &SettingEdit) -> Result<Option<String>, String> {
     let unknown = || format!("a group has only {}", ALL.map(|it| it.name).join(", "));
     let known = ALL.iter().find(|it| it.name == edit.name).ok_or_else(unknown)?;
     match (edit.operation, &edit.value) {
-        (Edit::DELETE, _) | (Edit::SET, None) => Ok(None),
-        (Edit::SET, Some(text)) => known.values.parse(text).map(Some),
+        (SettingEdit::DELETE, _) | (SettingEdit::SET, None) => Ok(None),
+        (SettingEdit::SET, Some(text)) => known.values.parse(text).map(Some),
         _ => Err(NO_LIST.to_owned()),
     }
 }
 
-pub(crate) fn describe(stored: &Stored) -> Vec<Setting> {
+pub(crate) fn describe(stored: &StoredSettings) -> Vec<Setting> {
     let settings = ALL.map(|Known { name, values, default, of_broker }| {
-        let own = stored.get(name).map(|value| (name, value.clone(), Source::Group));
+        let own = stored.get(name).map(|value| (name, value.clone(), SettingSource::Group));
         let inherited = (
             if of_broker.is_empty() { name } else { of_broker },
             default.to_owned(),
-            Source::Default,
+            SettingSource::Default,
         );
         let synonyms = Vec::from_iter(own.into_iter().chain([inherited]));
         let (_, value, source) = synonyms[0].clone();
@@ -87,7 +87,7 @@ pub(crate) fn describe(stored: &Stored) -> Vec<Setting> {
 }
 
 /// Returns where a share group with these settings begins in a partition that it has never read.
-pub(crate) fn start_of(stored: &Stored) -> v1::QueueStart {
+pub(crate) fn start_of(stored: &StoredSettings) -> v1::QueueStart {
     let text = stored.get(Queue::START).map_or("latest", String::as_str);
     let before = |age: Duration| {
         millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age))
@@ -104,8 +104,9 @@ mod tests {
 
     #[test]
     fn the_defaults_and_limits_are_those_that_apply() {
-        let shown = Stored::from_iter(ALL.map(|it| (it.name.to_owned(), it.default.to_owned())));
-        assert_eq!(Queue::of(&shown), Queue::of(&Stored::new()));
+        let shown =
+            StoredSettings::from_iter(ALL.map(|it| (it.name.to_owned(), it.default.to_owned())));
+        assert_eq!(Queue::of(&shown), Queue::of(&StoredSettings::new()));
         for (name, default) in [SESSION_TIMEOUT, HEARTBEAT_INTERVAL] {
             assert_eq!(shown[name], millis(default).to_string());
         }

@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tercet_client::v1;
-use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
+use tercet_kafka::admin::{Setting, SettingEdit, SettingSource, ValueType};
 use tercet_kafka::{BATCH_HEAD_BYTES, Code, RECORD_BYTES_MIN, Refusal};
 use tercet_raft::quorum;
 use tercet_replica::{Action, Retention};
 
-pub(crate) use self::broker::Node;
+pub(crate) use self::broker::DescribedBroker;
 use self::known::{
     Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS, items,
 };
@@ -36,11 +36,11 @@ const FRAMING_BYTES: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 const NO_LIST: &str = "this is no list: set or delete it";
 
 /// The settings that are stored with a topic, by name.
-pub(crate) type Stored = BTreeMap<String, String>;
+pub(crate) type StoredSettings = BTreeMap<String, String>;
 
 /// The facts about the cluster that the values of settings depend on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct ClusterFacts {
     pub(crate) voters: usize,
     /// The node's limit for a record.
     pub(crate) record_bytes_max: usize,
@@ -48,14 +48,14 @@ pub(crate) struct Facts {
 
 /// A checked change of a topic's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct SettingsPlan {
     /// The limits for `Action::Configure`, in which 0 removes one.
     pub(crate) limits: Retention,
     /// The texts to store or remove.
     texts: BTreeMap<String, Option<String>>,
 }
 
-impl Plan {
+impl SettingsPlan {
     /// Returns the plan for a topic that is created with these limits.
     pub(crate) fn of_limits(limits: Retention) -> Self {
         // Without this text, the streams would refuse a batch that exceeds their limit.
@@ -69,7 +69,7 @@ impl Plan {
     }
 
     /// Returns the limits and the texts of a topic that is created by this plan.
-    pub(crate) fn outcome(&self) -> (Retention, Stored) {
+    pub(crate) fn outcome(&self) -> (Retention, StoredSettings) {
         let Retention { age, bytes, records } = self.limits;
         let limits = Retention {
             age: age.filter(|it| !it.is_zero()),
@@ -84,13 +84,17 @@ impl Plan {
 }
 
 /// Returns the plan that gives an imported topic these settings and no others, and the reasons for those it leaves out.
-pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> (Plan, Vec<v1::RefusedSetting>) {
+pub(crate) fn of_import(
+    settings: Vec<v1::ImportSetting>,
+) -> (SettingsPlan, Vec<v1::RefusedSetting>) {
     // Only defaults depend on the two numbers.
-    let facts = Facts { voters: 1, record_bytes_max: 0 };
-    let plan = |edits: &[Edit]| facts.plan(edits, Retention::default(), &Stored::new(), true);
+    let facts = ClusterFacts { voters: 1, record_bytes_max: 0 };
+    let plan = |edits: &[SettingEdit]| {
+        facts.plan(edits, Retention::default(), &StoredSettings::new(), true)
+    };
     let (mut edits, mut refused) = (Vec::new(), Vec::new());
     for v1::ImportSetting { name, value } in settings {
-        let edit = Edit { name, operation: Edit::SET, value: Some(value) };
+        let edit = SettingEdit { name, operation: SettingEdit::SET, value: Some(value) };
         match plan(std::slice::from_ref(&edit)) {
             Ok(_) => edits.push(edit),
             Err(why) => refused.push(v1::RefusedSetting { name: edit.name, why: why.message }),
@@ -107,7 +111,7 @@ fn limit_of(name: &str, value: &str) -> Option<u64> {
 }
 
 /// Returns the stored settings of a topic, with `delete` in the policy if another client has given it limits.
-fn with_true_policy(limits: Retention, stored: &Stored) -> Stored {
+fn with_true_policy(limits: Retention, stored: &StoredSettings) -> StoredSettings {
     let mut stored = stored.clone();
     if limits != Retention::default() && !deletes(stored.get(POLICY)) {
         let policy = if stored[POLICY].is_empty() { "delete" } else { "compact,delete" };
@@ -122,7 +126,7 @@ fn deletes(policy: Option<&String>) -> bool {
 }
 
 /// Returns whether a topic's policy is `compact` alone, as clients see it.
-pub(crate) fn only_compacts(limits: Retention, stored: &Stored) -> bool {
+pub(crate) fn only_compacts(limits: Retention, stored: &StoredSettings) -> bool {
     !deletes(with_true_policy(limits, stored).get(POLICY).filter(|policy| !policy.is_empty()))
 }
 
@@ -132,7 +136,7 @@ fn without<'a>(list: &'a str, other: &'a str) -> impl Iterator<Item = &'a str> {
     items(list).filter(move |item| !other.contains(item))
 }
 
-fn refuse(code: Code, edit: &Edit, why: &str) -> Refusal {
+fn refuse(code: Code, edit: &SettingEdit, why: &str) -> Refusal {
     let (name, value) = (quoted(&edit.name), quoted(edit.value.as_deref().unwrap_or_default()));
     code.because(format!("{name} = {value}: {why}"))
 }
@@ -141,7 +145,7 @@ fn limit_text(limit: Option<u64>) -> String {
     limit.map_or("-1".to_owned(), |limit| limit.to_string())
 }
 
-impl Facts {
+impl ClusterFacts {
     fn default_of(&self, setting: &Known) -> String {
         match setting.name {
             MIN_REPLICAS => quorum(self.voters).to_string(),
@@ -154,18 +158,20 @@ impl Facts {
     /// defaults.
     pub(crate) fn plan(
         &self,
-        edits: &[Edit],
+        edits: &[SettingEdit],
         limits: Retention,
-        stored: &Stored,
+        stored: &StoredSettings,
         replaces: bool,
-    ) -> Result<Plan, Refusal> {
+    ) -> Result<SettingsPlan, Refusal> {
         let stored = &with_true_policy(limits, stored);
         let unnamed = replaces.then_some(0);
         let (mut age_ms, mut bytes) = (unnamed, unnamed);
         let removed = known::ALL.iter().filter(|_| replaces);
         let mut texts: BTreeMap<_, _> = removed.map(|it| (it.name.to_owned(), None)).collect();
         for edit in edits {
-            if edit.value.is_none() && !matches!(edit.operation, Edit::SET | Edit::DELETE) {
+            if edit.value.is_none()
+                && !matches!(edit.operation, SettingEdit::SET | SettingEdit::DELETE)
+            {
                 return Err(refuse(Code::InvalidRequest, edit, "this operation needs a value"));
             }
             let value = Self::value_after(edit, stored)
@@ -191,24 +197,29 @@ impl Facts {
         // The limits depend on the policy, so a request that races with another must store both.
         texts.retain(|name, text| name != POLICY || text.is_some() || stored.contains_key(POLICY));
         let limits = Retention { age: age_ms.map(Duration::from_millis), bytes, records };
-        Ok(Plan { limits, texts })
+        Ok(SettingsPlan { limits, texts })
     }
 
     /// Returns the value of a setting after an edit; `None` for its default.
-    fn value_after(edit: &Edit, stored: &Stored) -> Result<Option<String>, String> {
-        let Some(text) = edit.value.as_deref().filter(|_| edit.operation != Edit::DELETE) else {
+    fn value_after(edit: &SettingEdit, stored: &StoredSettings) -> Result<Option<String>, String> {
+        let Some(text) = edit.value.as_deref().filter(|_| edit.operation != SettingEdit::DELETE)
+        else {
             return Ok(None);
         };
         let setting = (known::ALL.iter().find(|it| it.name == edit.name))
             .ok_or("Kafka's topics have no such setting: check its name")?;
         let before = stored.get(setting.name).map_or(setting.default, String::as_str);
         let text = match edit.operation {
-            Edit::SET => text.to_owned(),
-            Edit::APPEND | Edit::SUBTRACT if setting.values.value_type() != ValueType::List => {
+            SettingEdit::SET => text.to_owned(),
+            SettingEdit::APPEND | SettingEdit::SUBTRACT
+                if setting.values.value_type() != ValueType::List =>
+            {
                 return Err(NO_LIST.to_owned());
             }
-            Edit::APPEND => Vec::from_iter(items(before).chain(without(text, before))).join(","),
-            Edit::SUBTRACT => Vec::from_iter(without(before, text)).join(","),
+            SettingEdit::APPEND => {
+                Vec::from_iter(items(before).chain(without(text, before))).join(",")
+            }
+            SettingEdit::SUBTRACT => Vec::from_iter(without(before, text)).join(","),
             other => return Err(format!("there is no operation {other}")),
         };
         let value = setting.values.parse(&text)?;
@@ -218,7 +229,11 @@ impl Facts {
 
     /// Returns a warning for each value that asks for more than the cluster has. Programs bring such values from a
     /// larger one. `ceiling` is the most that a record can have.
-    pub(crate) fn warnings(&self, plan: &Plan, ceiling: usize) -> impl Iterator<Item = String> {
+    pub(crate) fn warnings(
+        &self,
+        plan: &SettingsPlan,
+        ceiling: usize,
+    ) -> impl Iterator<Item = String> {
         plan.texts.iter().filter_map(move |(name, text)| {
             match (name.as_str(), text.as_ref()?.parse::<usize>().ok()?) {
                 (MIN_REPLICAS, count) if count > self.voters => {
@@ -241,7 +256,7 @@ impl Facts {
     }
 
     /// Returns all settings of a topic with these limits and stored settings.
-    pub(crate) fn of_topic(&self, limits: Retention, stored: &Stored) -> Vec<Setting> {
+    pub(crate) fn of_topic(&self, limits: Retention, stored: &StoredSettings) -> Vec<Setting> {
         let stored = with_true_policy(limits, stored);
         let describe = |setting: &Known| {
             let Known { name, of_broker, values, .. } = *setting;
@@ -257,13 +272,15 @@ impl Facts {
                 _ => text,
             };
             let default = self.default_of(setting);
-            let synonyms = (own.clone().map(|own| (name, own, Source::Topic)).into_iter()).chain(
-                (!of_broker.is_empty()).then(|| (of_broker, default.clone(), Source::Default)),
-            );
+            let synonyms = (own.clone().map(|own| (name, own, SettingSource::Topic)).into_iter())
+                .chain(
+                    (!of_broker.is_empty())
+                        .then(|| (of_broker, default.clone(), SettingSource::Default)),
+                );
             Setting {
                 name,
                 synonyms: synonyms.collect(),
-                source: if own.is_some() { Source::Topic } else { Source::Default },
+                source: if own.is_some() { SettingSource::Topic } else { SettingSource::Default },
                 value: own.unwrap_or(default),
                 value_type: values.value_type(),
                 is_read_only: false,
@@ -278,18 +295,23 @@ mod tests {
     use super::known::COMPRESSION;
     use super::*;
 
-    const FACTS: Facts = Facts { voters: 3, record_bytes_max: 1 << 20 };
+    const FACTS: ClusterFacts = ClusterFacts { voters: 3, record_bytes_max: 1 << 20 };
     const THROTTLED: &str = "leader.replication.throttled.replicas";
 
-    fn edit(name: &str, operation: i8, value: &str) -> [Edit; 1] {
-        [Edit { name: name.to_owned(), operation, value: Some(value.to_owned()) }]
+    fn edit(name: &str, operation: i8, value: &str) -> [SettingEdit; 1] {
+        [SettingEdit { name: name.to_owned(), operation, value: Some(value.to_owned()) }]
     }
 
-    fn set(name: &str, value: &str) -> Result<Plan, Refusal> {
-        FACTS.plan(&edit(name, Edit::SET, value), Retention::default(), &Stored::new(), false)
+    fn set(name: &str, value: &str) -> Result<SettingsPlan, Refusal> {
+        FACTS.plan(
+            &edit(name, SettingEdit::SET, value),
+            Retention::default(),
+            &StoredSettings::new(),
+            false,
+        )
     }
 
-    fn shown(limits: Retention, stored: &Stored, name: &str) -> (String, Source) {
+    fn shown(limits: Retention, stored: &StoredSettings, name: &str) -> (String, SettingSource) {
         let setting =
             FACTS.of_topic(limits, stored).into_iter().find(|it| it.name == name).unwrap();
         (setting.value, setting.source)
@@ -298,13 +320,18 @@ mod tests {
     #[test]
     fn only_a_whole_change_removes_the_other_limit() {
         for (name, operation, value, replaces, (age, bytes)) in [
-            (RETENTION_MS, Edit::SET, " 5", false, (Some(5), None)),
-            (RETENTION_MS, Edit::SET, "0", true, (Some(1), Some(0))),
-            (RETENTION_BYTES, Edit::SET, "-1", false, (None, Some(0))),
-            (RETENTION_BYTES, Edit::DELETE, "7", false, (None, Some(0))),
+            (RETENTION_MS, SettingEdit::SET, " 5", false, (Some(5), None)),
+            (RETENTION_MS, SettingEdit::SET, "0", true, (Some(1), Some(0))),
+            (RETENTION_BYTES, SettingEdit::SET, "-1", false, (None, Some(0))),
+            (RETENTION_BYTES, SettingEdit::DELETE, "7", false, (None, Some(0))),
         ] {
             let plan = FACTS
-                .plan(&edit(name, operation, value), Retention::default(), &Stored::new(), replaces)
+                .plan(
+                    &edit(name, operation, value),
+                    Retention::default(),
+                    &StoredSettings::new(),
+                    replaces,
+                )
                 .unwrap();
             assert_eq!(
                 plan.limits,
@@ -316,7 +343,9 @@ mod tests {
 
     #[test]
     fn each_setting_that_is_described_is_accepted() {
-        for Setting { name, value, .. } in FACTS.of_topic(Retention::default(), &Stored::new()) {
+        for Setting { name, value, .. } in
+            FACTS.of_topic(Retention::default(), &StoredSettings::new())
+        {
             assert!(set(name, &value).is_ok(), "{name} = {value}");
         }
     }
@@ -339,7 +368,7 @@ mod tests {
             (THROTTLED, "0:1, 1:2", "0:1,1:2"),
         ] {
             let (limits, stored) = set(name, value).unwrap().outcome();
-            assert_eq!(shown(limits, &stored, name), (as_shown.to_owned(), Source::Topic));
+            assert_eq!(shown(limits, &stored, name), (as_shown.to_owned(), SettingSource::Topic));
         }
     }
 
@@ -347,15 +376,16 @@ mod tests {
     fn the_limits_of_the_stream_are_shown_if_they_differ() {
         let (limits, stored) = set(RETENTION_BYTES, "5000").unwrap().outcome();
         let with = |bytes| shown(Retention { bytes, ..limits }, &stored, RETENTION_BYTES);
-        assert_eq!(with(Some(7000)), ("7000".to_owned(), Source::Topic));
-        assert_eq!(with(None), ("-1".to_owned(), Source::Default));
+        assert_eq!(with(Some(7000)), ("7000".to_owned(), SettingSource::Topic));
+        assert_eq!(with(None), ("-1".to_owned(), SettingSource::Default));
     }
 
     #[test]
     fn the_limits_apply_only_with_delete_in_the_policy() {
-        let (mut limits, mut stored) = (Retention::default(), Stored::new());
+        let (mut limits, mut stored) = (Retention::default(), StoredSettings::new());
         let mut change = |name, value| {
-            let plan = FACTS.plan(&edit(name, Edit::SET, value), limits, &stored, false).unwrap();
+            let plan =
+                FACTS.plan(&edit(name, SettingEdit::SET, value), limits, &stored, false).unwrap();
             limits.age = plan.limits.age.or(limits.age).filter(|age| !age.is_zero());
             stored.extend(plan.outcome().1);
             (limits.age.map(millis), shown(limits, &stored, RETENTION_MS).0)
@@ -368,23 +398,31 @@ mod tests {
         // `tercet stream set` gives it a limit.
         let limits = Retention { bytes: Some(9000), ..limits };
         assert_eq!(shown(limits, &stored, POLICY).0, "compact,delete");
-        let plan = FACTS.plan(&edit("segment.ms", Edit::SET, "1"), limits, &stored, false).unwrap();
+        let plan =
+            FACTS.plan(&edit("segment.ms", SettingEdit::SET, "1"), limits, &stored, false).unwrap();
         assert_eq!(plan.limits, Retention::default(), "the limit stays");
     }
 
     #[test]
     fn items_are_added_to_a_list_and_taken_from_it() {
-        let stored = Stored::from([(THROTTLED.to_owned(), "0:1,1:2".to_owned())]);
-        let after =
-            |name, operation, value| Facts::value_after(&edit(name, operation, value)[0], &stored);
-        assert_eq!(after(THROTTLED, Edit::APPEND, "1:2,2:3"), Ok(Some("0:1,1:2,2:3".into())));
-        assert_eq!(after(THROTTLED, Edit::SUBTRACT, "0:1,5:5"), Ok(Some("1:2".into())));
-        assert_eq!(after(POLICY, Edit::SUBTRACT, "compact"), Ok(Some("delete".into())));
-        assert_eq!(after(POLICY, Edit::APPEND, "compact"), Ok(Some("delete,compact".into())));
-        assert_eq!(after(POLICY, Edit::SUBTRACT, "delete"), Ok(Some(String::new())));
-        assert!(after(RETENTION_MS, Edit::APPEND, "1").unwrap_err().contains("no list"));
-        for operation in [Edit::APPEND, Edit::SUBTRACT] {
-            let null = [Edit { name: THROTTLED.to_owned(), operation, value: None }];
+        let stored = StoredSettings::from([(THROTTLED.to_owned(), "0:1,1:2".to_owned())]);
+        let after = |name, operation, value| {
+            ClusterFacts::value_after(&edit(name, operation, value)[0], &stored)
+        };
+        assert_eq!(
+            after(THROTTLED, SettingEdit::APPEND, "1:2,2:3"),
+            Ok(Some("0:1,1:2,2:3".into()))
+        );
+        assert_eq!(after(THROTTLED, SettingEdit::SUBTRACT, "0:1,5:5"), Ok(Some("1:2".into())));
+        assert_eq!(after(POLICY, SettingEdit::SUBTRACT, "compact"), Ok(Some("delete".into())));
+        assert_eq!(
+            after(POLICY, SettingEdit::APPEND, "compact"),
+            Ok(Some("delete,compact".into()))
+        );
+        assert_eq!(after(POLICY, SettingEdit::SUBTRACT, "delete"), Ok(Some(String::new())));
+        assert!(after(RETENTION_MS, SettingEdit::APPEND, "1").unwrap_err().contains("no list"));
+        for operation in [SettingEdit::APPEND, SettingEdit::SUBTRACT] {
+            let null = [SettingEdit { name: THROTTLED.to_owned(), operation, value: None }];
             let refusal = FACTS.plan(&null, Retention::default(), &stored, false).err();
             assert_eq!(refusal.map(|it| it.code), Some(Code::InvalidRequest));
         }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tercet_kafka::Code;
-use tercet_kafka::pipeline::{Gaps, Pipeline, Placed};
+use tercet_kafka::pipeline::{Gaps, Pipeline, PlacedBatch};
 use tercet_raft::{NodeId, Random, Time};
 use tercet_replica::{
     Action, ClientName, Command, Name, NewRecord, Operation, Order, RecordBatch, Request,
@@ -100,7 +100,7 @@ struct Connection {
     to: NodeId,
     pipeline: Pipeline,
     /// The attempts that the node has not answered yet, each with its outcome if that has come early.
-    in_flight: VecDeque<(OpId, Placed, Option<Answer>)>,
+    in_flight: VecDeque<(OpId, PlacedBatch, Option<Answer>)>,
     /// The responses that the producer has missed, from a refusal on. It goes on sending until its timeout.
     missed: usize,
     /// The last attempt for the topic that is never deleted.

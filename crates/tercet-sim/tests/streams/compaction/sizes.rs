@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use tercet_streams::format::kafka::{BatchWriter, HEAD_BYTES, Head};
+use tercet_streams::format::kafka::{BatchHead, BatchWriter, HEAD_BYTES};
 use tercet_streams::{RecordBatch, Undecoded};
 
 use super::*;
@@ -30,7 +30,7 @@ fn dense_batch(keys: Range<u64>) -> Vec<u8> {
     let mut bytes = batch(keys, 3_000, 0);
     let plain = bytes.split_off(HEAD_BYTES);
     bytes.extend(zstd::bulk::compress(&plain, 19).unwrap());
-    Head { attributes: ZSTD, ..Head::of(&bytes).unwrap() }.seal(&mut bytes);
+    BatchHead { attributes: ZSTD, ..BatchHead::of(&bytes).unwrap() }.seal(&mut bytes);
     bytes
 }
 
@@ -56,7 +56,7 @@ impl Cluster {
         let reading = Reading::of(name("t"), None, Start::First, usize::MAX, usize::MAX);
         let page = self.world.replica(node(1)).unwrap().read_page(reading.leaving(Undecoded::All));
         let parts = |batch: &[u8]| {
-            let head = Head::of(batch).filter(|head| head.count > 0)?;
+            let head = BatchHead::of(batch).filter(|head| head.count > 0)?;
             Some((head.attributes, batch[HEAD_BYTES..].to_vec()))
         };
         page.unwrap().batches.iter().filter_map(|it| parts(it.sent())).collect()

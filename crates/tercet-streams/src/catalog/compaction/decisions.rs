@@ -1,8 +1,8 @@
 //! A leader's decisions that begin passes, and append their survivors.
 
 use crate::catalog::PassStep;
-use crate::format::{Change, Content, Survivors};
-use crate::leader::Refusal;
+use crate::format::{BatchContent, Change, Survivors};
+use crate::leader::NoEntry;
 use crate::leader::draft::{Draft, FindCut};
 use crate::{Name, StreamRefusal, TrimTo};
 
@@ -12,13 +12,13 @@ const LIMIT_OF_RECORDS: &str = "a compacted stream takes limits of age and size,
 
 impl Draft<'_> {
     /// Asks for passes over all partitions of a stream, up to the records that are too young.
-    pub(crate) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), Refusal> {
+    pub(crate) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), NoEntry> {
         for id in self.catalog().partitions(name) {
             let (catalog, stream) = (self.catalog(), self.stream(id));
             let settings = catalog.policy_of(stream);
             let lag = settings
                 .ok_or(StreamRefusal::Invalid(NOT_COMPACTED))
-                .map_err(Refusal::of(name))?
+                .map_err(NoEntry::of(name))?
                 .min_lag;
             let wanted_seq = match lag.is_zero() {
                 true => stream.extent.next_seq,
@@ -30,7 +30,7 @@ impl Draft<'_> {
             {
                 self.change(id, Change::Pass(PassStep::Want(wanted_seq)));
                 if is_first {
-                    self.check_room_of(id).map_err(Refusal::of(name))?;
+                    self.check_room_of(id).map_err(NoEntry::of(name))?;
                 }
             }
         }
@@ -56,7 +56,7 @@ impl Draft<'_> {
     /// Appends survivors to the base with this id.
     pub(crate) fn add_survivors(&mut self, id: u64, survivors: Survivors) {
         let first_seq = survivors.seqs.start;
-        let appended = self.append(id, Content::Survivors(survivors), None);
+        let appended = self.append(id, BatchContent::Survivors(survivors), None);
         assert_eq!(appended, Ok(first_seq), "the survivors continue their base");
     }
 }

@@ -33,12 +33,12 @@ pub(crate) struct Compacted {
     pub(crate) next: Option<u64>,
     /// A client has asked for passes until the horizon reaches this number.
     pub(crate) wanted_seq: u64,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: PassOutcome,
 }
 
 /// The result of the last pass.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct PassOutcome {
     /// The first number that its base covers, and the records there, trimmed or not.
     pub(crate) first_seq: u64,
     pub(crate) records: u64,
@@ -59,7 +59,7 @@ pub(crate) enum PassStep {
     /// Deletes the next base.
     Abort,
     /// Makes the next base the base, with the cut that trims have made meanwhile, and cuts the tail at its end.
-    Switch { base: Cut, tail: Cut, outcome: Outcome },
+    Switch { base: Cut, tail: Cut, outcome: PassOutcome },
 }
 
 /// The base of a stream.
@@ -68,11 +68,11 @@ pub(crate) struct Base {
     pub(crate) id: u64,
     /// The number at which the tail begins.
     pub(crate) horizon: u64,
-    /// See [`Outcome::records`].
+    /// See [`PassOutcome::records`].
     pub(crate) records: u64,
 }
 
-impl Outcome {
+impl PassOutcome {
     fn encode(&self, out: &mut Vec<u8>) {
         let (seq, log_ms) = self.tombstones.unwrap_or_default();
         for number in [self.first_seq, self.records, seq, log_ms, self.purged_seq] {
@@ -104,7 +104,12 @@ impl Compacted {
     pub(super) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let mut id = || get_number(rest).map(|id| (id > 0).then_some(id));
         let (base, next) = (id()?, id()?);
-        Some(Self { base, next, wanted_seq: get_number(rest)?, outcome: Outcome::decode(rest)? })
+        Some(Self {
+            base,
+            next,
+            wanted_seq: get_number(rest)?,
+            outcome: PassOutcome::decode(rest)?,
+        })
     }
 
     /// Returns the ids of its internal streams.
@@ -114,7 +119,7 @@ impl Compacted {
 
     /// Returns the state after its base is deleted.
     pub(crate) fn without_base(self) -> Self {
-        let outcome = Outcome { purged_seq: self.outcome.purged_seq, ..Outcome::default() };
+        let outcome = PassOutcome { purged_seq: self.outcome.purged_seq, ..PassOutcome::default() };
         Self { base: None, outcome, ..self }
     }
 }
@@ -142,7 +147,7 @@ impl PassStep {
             4 => Self::Switch {
                 base: Cut::decode(rest)?,
                 tail: Cut::decode(rest)?,
-                outcome: Outcome::decode(rest)?,
+                outcome: PassOutcome::decode(rest)?,
             },
             _ => return None,
         })

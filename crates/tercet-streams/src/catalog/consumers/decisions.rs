@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::catalog::transactions::decisions::Superseding;
 use crate::catalog::{Consumer, Feature, Group, Offset};
-use crate::format::{Change, Content};
+use crate::format::{BatchContent, Change};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
 use crate::{
@@ -338,7 +338,7 @@ impl<'a> Draft<'a> {
                     self.check_room_of(id)?;
                 }
                 self.trim(id, self.catalog().extent(id).end());
-                self.append(id, Content::List(vec![NewRecord::from(members)].into()), None)
+                self.append(id, BatchContent::List(vec![NewRecord::from(members)].into()), None)
                     .map(drop)
             }
             GroupChange::Delete(name, prefixes) => {

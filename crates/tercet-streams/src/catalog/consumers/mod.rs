@@ -16,7 +16,7 @@ use bytes::{Buf as _, BufMut as _};
 
 pub(crate) use self::offset::Offset;
 use super::{
-    Catalog, CatalogTable, Checked, Edit, Feature, SharedMap, Stream, StreamEdit, Table, Usage,
+    Catalog, CatalogTable, Checked, Edit, Feature, SharedMap, Stream, StreamEdit, TableKind, Usage,
     Version, require,
 };
 use crate::format::{
@@ -125,7 +125,7 @@ impl Consumer {
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Row {
+pub(crate) struct ConsumerRow {
     pub(crate) consumer: Consumer,
     /// The ids of the streams in which it has an offset, in order.
     pub(crate) streams: Vec<u64>,
@@ -135,7 +135,7 @@ pub(crate) struct Row {
     pub(crate) native_bytes: usize,
 }
 
-impl Row {
+impl ConsumerRow {
     pub(crate) const fn has_group_offsets(&self) -> bool {
         self.offset_bytes > self.native_bytes
     }
@@ -143,13 +143,13 @@ impl Row {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Consumers {
-    pub(crate) rows: SharedMap<ConsumerName, Row>,
+    pub(crate) rows: SharedMap<ConsumerName, ConsumerRow>,
     pub(crate) usage: Usage,
 }
 
 impl Consumers {
     pub(super) fn new(version: Version) -> Self {
-        Self { rows: SharedMap::default(), usage: Usage::new(Table::Offsets, version) }
+        Self { rows: SharedMap::default(), usage: Usage::new(TableKind::Offsets, version) }
     }
 
     /// Returns the encoded size of a consumer with its offsets.
@@ -157,7 +157,7 @@ impl Consumers {
         self.rows.get(name).map_or(0, |row| self.row_bytes(name, row))
     }
 
-    fn row_bytes(&self, name: &ConsumerName, row: &Row) -> usize {
+    fn row_bytes(&self, name: &ConsumerName, row: &ConsumerRow) -> usize {
         row.offset_bytes + self.usage.version.consumer_bytes(name, &row.consumer)
     }
 
@@ -172,7 +172,8 @@ impl Consumers {
         match (row, new) {
             (Some(row), Some(consumer)) => row.consumer = consumer,
             (None, Some(consumer)) => {
-                self.rows.insert_mut(name.clone(), Row { consumer, ..Row::default() });
+                self.rows
+                    .insert_mut(name.clone(), ConsumerRow { consumer, ..ConsumerRow::default() });
             }
             (row, None) => {
                 assert!(
@@ -350,7 +351,7 @@ impl CatalogTable for ConsumerTable {
         let mut left: BTreeMap<_, _> =
             catalog.by_id(0).map(|(id, stream)| (id, stream.offsets.iter())).collect();
         put_count(out, catalog.consumers.rows.size());
-        for (name, Row { consumer, streams, .. }) in &catalog.consumers.rows {
+        for (name, ConsumerRow { consumer, streams, .. }) in &catalog.consumers.rows {
             put_long_text(out, name.as_str());
             consumer.encode(out);
             put_count(out, streams.len());
@@ -368,7 +369,8 @@ impl CatalogTable for ConsumerTable {
             if catalog.consumers.rows.last().is_some_and(|(last, _)| *last >= name) {
                 return None;
             }
-            let mut row = Row { consumer: Consumer::decode(rest)?, ..Row::default() };
+            let mut row =
+                ConsumerRow { consumer: Consumer::decode(rest)?, ..ConsumerRow::default() };
             for _ in 0..rest.try_get_u32_le().ok()? {
                 let (id, offset) = (get_varint(rest)?, Offset::decode(rest)?);
                 let bytes = catalog.version().offset_bytes(id, &name, &offset);
@@ -387,7 +389,7 @@ impl CatalogTable for ConsumerTable {
 
     fn check(&self, catalog: &Catalog) -> Checked {
         let mut listed = 0;
-        for Row { consumer, streams, .. } in catalog.consumers.rows.values() {
+        for ConsumerRow { consumer, streams, .. } in catalog.consumers.rows.values() {
             require(consumer.group.is_some() || !streams.is_empty(), "a consumer has nothing")?;
             require(streams.is_sorted_by(|a, b| a < b), "a consumer's streams are out of order")?;
             listed += streams.len();

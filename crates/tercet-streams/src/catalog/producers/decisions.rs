@@ -2,7 +2,7 @@
 
 use crate::catalog::{Feature, ProducerChange, ProducerKey, Written};
 use crate::format::Change;
-use crate::leader::Refusal;
+use crate::leader::NoEntry;
 use crate::leader::draft::{Draft, FindCut};
 use crate::{Action, Appended, DEFAULT_ID, Operation, Sequence, StreamRefusal};
 
@@ -30,9 +30,9 @@ impl<'a> Draft<'a> {
         sequence: Sequence,
         append: &'a Operation,
         find_cut: &FindCut<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NoEntry> {
         let stream = &append.stream;
-        let refuse = &Refusal::of(stream);
+        let refuse = &NoEntry::of(stream);
         let key = (self.receipt.client.clone(), sequence.producer);
         let count = u32::try_from(append.record_count()).expect("far below 4 billion");
         let id = self.catalog().id_of(stream.as_str());

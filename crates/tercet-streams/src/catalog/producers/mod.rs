@@ -13,9 +13,9 @@ mod window;
 
 use bytes::{Buf as _, BufMut as _};
 
-pub(crate) use self::window::{Window, Written};
+pub(crate) use self::window::{BatchWindow, Written};
 use super::{
-    Catalog, CatalogTable, Checked, Edit, Feature, SharedMap, SharedSet, Stream, Table, Usage,
+    Catalog, CatalogTable, Checked, Edit, Feature, SharedMap, SharedSet, Stream, TableKind, Usage,
     Version, require, shared,
 };
 use crate::format::{get_client, get_name, get_number, put_count, put_text};
@@ -44,7 +44,7 @@ pub(crate) struct Producer {
     /// stream may have any sequence.
     pub(super) is_registered: bool,
     /// Its windows, in the order of their streams' ids. Only streams that exist have one.
-    pub(super) windows: Vec<Window>,
+    pub(super) windows: Vec<BatchWindow>,
 }
 
 impl Producer {
@@ -52,7 +52,7 @@ impl Producer {
         self.windows.binary_search_by_key(&stream, |window| window.stream)
     }
 
-    fn window(&self, stream: u64) -> Option<&Window> {
+    fn window(&self, stream: u64) -> Option<&BatchWindow> {
         self.place_of(stream).ok().map(|at| &self.windows[at])
     }
 }
@@ -121,7 +121,7 @@ fn get_key(rest: &mut &[u8]) -> Option<ProducerKey> {
 #[derive(Debug)]
 pub(crate) enum ProducerEdit {
     Whole(ProducerKey, Option<Producer>),
-    Window { key: ProducerKey, used_ms: u64, stream: u64, window: Option<Window> },
+    Window { key: ProducerKey, used_ms: u64, stream: u64, window: Option<BatchWindow> },
 }
 
 /// Returns the size of a producer without its windows in an encoded catalog.
@@ -138,7 +138,7 @@ pub(crate) struct Producers {
 
 impl Producers {
     pub(crate) fn new(version: Version) -> Self {
-        let usage = Usage::new(Table::Producers, version);
+        let usage = Usage::new(TableKind::Producers, version);
         Self { by_key: SharedMap::default(), by_age: SharedSet::default(), usage }
     }
 
@@ -207,7 +207,7 @@ impl Producers {
     pub(super) fn edit(&mut self, edit: ProducerEdit) -> ProducerEdit {
         const KNOWN: &str = "an edit is for a producer that is known";
         let version = self.usage.version;
-        let window_bytes = |window: &Window| version.window_bytes(window);
+        let window_bytes = |window: &BatchWindow| version.window_bytes(window);
         match edit {
             ProducerEdit::Whole(key, new) => {
                 let size = |producer: Option<&Producer>| {
@@ -232,7 +232,7 @@ impl Producers {
                         None
                     }
                 };
-                let size = |window: Option<Window>| window.as_ref().map_or(0, window_bytes);
+                let size = |window: Option<BatchWindow>| window.as_ref().map_or(0, window_bytes);
                 self.note_use(&key, Some(old_ms), Some(used_ms));
                 self.usage.note(&key.0, size(old), size(window));
                 ProducerEdit::Window { key, used_ms: old_ms, stream, window: old }
@@ -275,7 +275,7 @@ impl Catalog {
                 let stream = self.id_of(name.as_str()).filter(|_| batch.count > 0);
                 let stream = stream.ok_or("its producer writes nothing, or to no stream")?;
                 let old = known.and_then(|producer| producer.window(stream)).copied();
-                let window = old.unwrap_or_else(|| Window::empty(stream, &name, epoch));
+                let window = old.unwrap_or_else(|| BatchWindow::empty(stream, &name, epoch));
                 ProducerEdit::Window {
                     key,
                     used_ms,
@@ -310,7 +310,7 @@ impl CatalogTable for ProducerTable {
 
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         Self::decode_with(catalog, rest, |catalog, producer, rest| {
-            let window = Window::decode(rest, |id| Some(&catalog.get(id)?.name))?;
+            let window = BatchWindow::decode(rest, |id| Some(&catalog.get(id)?.name))?;
             if window.checksums().next().is_some() {
                 catalog.version().check(Feature::BatchChecksums.since()).ok()?;
             }
@@ -330,7 +330,7 @@ impl CatalogTable for ProducerTable {
 
     fn forget_stream(&self, catalog: &Catalog, id: u64, stream: &Stream) -> Vec<Edit> {
         let Some(ids) = catalog.deleted_with(id, stream) else { return Vec::new() };
-        let is_deleted = |window: &Window| ids.contains(&window.stream);
+        let is_deleted = |window: &BatchWindow| ids.contains(&window.stream);
         let writers = catalog
             .producers
             .by_key
@@ -355,7 +355,7 @@ impl ProducerTable {
     pub(super) fn encode_with(
         catalog: &Catalog,
         out: &mut Vec<u8>,
-        put_window: impl Fn(&Catalog, &Window, &mut Vec<u8>),
+        put_window: impl Fn(&Catalog, &BatchWindow, &mut Vec<u8>),
     ) {
         out.put_u64_le(catalog.producers.by_key.size() as u64);
         for (key, Producer { used_ms, is_registered, windows }) in &catalog.producers.by_key {

@@ -52,7 +52,7 @@ impl Written {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Window {
+pub(crate) struct BatchWindow {
     /// The id of the stream, and the length of its name.
     pub(crate) stream: u64,
     pub(crate) name_bytes: u16,
@@ -61,7 +61,7 @@ pub(crate) struct Window {
     pub(crate) batches: [Written; BATCHES_KEPT],
 }
 
-impl Window {
+impl BatchWindow {
     pub(crate) fn empty(stream: u64, name: &Name, epoch: u16) -> Self {
         let name_bytes = u16::try_from(name.as_str().len()).expect("a name is short");
         Self { stream, name_bytes, epoch, batches: Default::default() }

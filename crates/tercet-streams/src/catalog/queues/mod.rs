@@ -22,11 +22,11 @@ mod suspects;
 use bytes::{Buf as _, BufMut as _};
 
 pub use self::partition::QueuePartition;
-use self::partition::{Counts, Splice, UNTOUCHED, Update, are_ordered, get_update, put_update};
+use self::partition::{JobCounts, Splice, UNTOUCHED, Update, are_ordered, get_update, put_update};
 pub use self::queries::{QueueInfo, QueueObstacle};
 pub(crate) use self::suspects::HeldSuspects;
 use super::{
-    Catalog, CatalogTable, Checked, Consumer, Edit, Feature, SharedMap, Stream, Table, Usage,
+    Catalog, CatalogTable, Checked, Consumer, Edit, Feature, SharedMap, Stream, TableKind, Usage,
     Version, require, shared,
 };
 use crate::format::{get_client, get_list, get_small_varint, put_list, put_text, put_varint};
@@ -54,7 +54,7 @@ pub(crate) struct Queue {
     letters_end: Option<u64>,
     partitions: SharedMap<u64, QueuePartition>,
     /// The pending jobs of all partitions.
-    jobs: Counts,
+    jobs: JobCounts,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,7 +67,11 @@ pub(crate) struct Queues {
 
 impl Queues {
     pub(super) fn new() -> Self {
-        Self { rows: SharedMap::default(), usage: Usage::new(Table::Jobs, Version::Five), dead: 0 }
+        Self {
+            rows: SharedMap::default(),
+            usage: Usage::new(TableKind::Jobs, Version::Five),
+            dead: 0,
+        }
     }
 
     pub(crate) fn contains(&self, name: &ConsumerName) -> bool {
@@ -183,11 +187,11 @@ impl QueueChange {
 
 /// An edit of the queue with a name.
 #[derive(Debug)]
-pub(crate) struct QueueEdit(ConsumerName, Part);
+pub(crate) struct QueueEdit(ConsumerName, EditedPart);
 
 /// Partitions are named by the ids of their streams. `None` removes the row or the partition.
 #[derive(Debug)]
-enum Part {
+enum EditedPart {
     Row(Option<Box<Queue>>),
     Partition(u64, Option<QueuePartition>),
     Jobs(u64, Splice),
@@ -200,14 +204,16 @@ impl QueueEdit {
     /// Returns the streams in which jobs may have become available.
     pub(super) fn streams(&self) -> Vec<u64> {
         match &self.1 {
-            Part::Partition(id, _) | Part::Jobs(id, _) => vec![*id],
-            Part::Row(queue) => queue.iter().flat_map(|it| it.partitions.keys()).copied().collect(),
-            Part::Totals(..) | Part::Owner(_) | Part::LettersEnd(_) => Vec::new(),
+            EditedPart::Partition(id, _) | EditedPart::Jobs(id, _) => vec![*id],
+            EditedPart::Row(queue) => {
+                queue.iter().flat_map(|it| it.partitions.keys()).copied().collect()
+            }
+            EditedPart::Totals(..) | EditedPart::Owner(_) | EditedPart::LettersEnd(_) => Vec::new(),
         }
     }
 }
 
-fn edit(name: &ConsumerName, part: Part) -> Edit {
+fn edit(name: &ConsumerName, part: EditedPart) -> Edit {
     Edit::Queue(Box::new(QueueEdit(name.clone(), part)))
 }
 
@@ -222,30 +228,34 @@ impl Queue {
     }
 
     fn set_partition(&mut self, id: u64, new: Option<QueuePartition>) -> Option<QueuePartition> {
-        let added = Counts::of(new.iter().flat_map(QueuePartition::runs));
-        self.jobs.replace(Counts::of(self.partition(id).runs()), added);
+        let added = JobCounts::of(new.iter().flat_map(QueuePartition::runs));
+        self.jobs.replace(JobCounts::of(self.partition(id).runs()), added);
         shared::replace(&mut self.partitions, &id, new)
     }
 
-    fn edit(&mut self, part: Part) -> Part {
+    fn edit(&mut self, part: EditedPart) -> EditedPart {
         match part {
-            Part::Partition(id, new) => Part::Partition(id, self.set_partition(id, new)),
-            Part::Jobs(id, splice) => {
-                let partition = self.partitions.get_mut(&id).expect("it was added before");
-                let added = Counts::of(&splice.runs);
-                let inverse = partition.splice(splice);
-                self.jobs.replace(Counts::of(&inverse.runs), added);
-                Part::Jobs(id, inverse)
+            EditedPart::Partition(id, new) => {
+                EditedPart::Partition(id, self.set_partition(id, new))
             }
-            Part::Totals(totals, retried) => Part::Totals(
+            EditedPart::Jobs(id, splice) => {
+                let partition = self.partitions.get_mut(&id).expect("it was added before");
+                let added = JobCounts::of(&splice.runs);
+                let inverse = partition.splice(splice);
+                self.jobs.replace(JobCounts::of(&inverse.runs), added);
+                EditedPart::Jobs(id, inverse)
+            }
+            EditedPart::Totals(totals, retried) => EditedPart::Totals(
                 std::mem::replace(&mut self.totals, totals),
                 std::mem::replace(&mut self.retried, retried),
             ),
-            Part::Owner(owner) => Part::Owner(std::mem::replace(&mut self.owner, owner)),
-            Part::LettersEnd(end) => {
-                Part::LettersEnd(std::mem::replace(&mut self.letters_end, end))
+            EditedPart::Owner(owner) => {
+                EditedPart::Owner(std::mem::replace(&mut self.owner, owner))
             }
-            Part::Row(_) => unreachable!("the table replaces rows"),
+            EditedPart::LettersEnd(end) => {
+                EditedPart::LettersEnd(std::mem::replace(&mut self.letters_end, end))
+            }
+            EditedPart::Row(_) => unreachable!("the table replaces rows"),
         }
     }
 }
@@ -262,7 +272,8 @@ impl Catalog {
             Box::new(Queue { id, owner: consumer.owner.clone(), ..Queue::default() })
         };
         let new = new.filter(|consumer| consumer.is_queue());
-        (new.is_some() != self.queues.contains(name)).then(|| edit(name, Part::Row(new.map(row))))
+        (new.is_some() != self.queues.contains(name))
+            .then(|| edit(name, EditedPart::Row(new.map(row))))
     }
 
     /// Returns the edit that makes a change of a queue in a stream, if that fits.
@@ -275,7 +286,7 @@ impl Catalog {
         let queue = self.queues.rows.get(name).ok_or("it changes a queue that does not exist")?;
         require(!stream.name.is_internal(), "it changes a stream that does not exist")?;
         let totals =
-            |counted, retried| edit(name, Part::Totals(queue.totals.plus(counted), retried));
+            |counted, retried| edit(name, EditedPart::Totals(queue.totals.plus(counted), retried));
         let (old, next_seq) = (queue.partition(id), stream.extent.next_seq);
         Ok(match change {
             QueueChange::Jobs { cursor, updates, counted } => {
@@ -285,21 +296,21 @@ impl Catalog {
                     && named.all(|seqs| 0 < seqs.start && seqs.end <= cursor);
                 require(fits, "its jobs are out of order, or beyond the cursor")?;
                 let begin = (!queue.partitions.contains_key(&id))
-                    .then(|| edit(name, Part::Partition(id, Some(UNTOUCHED.clone()))));
-                let jobs = edit(name, Part::Jobs(id, old.splice_for(cursor, &updates)));
+                    .then(|| edit(name, EditedPart::Partition(id, Some(UNTOUCHED.clone()))));
+                let jobs = edit(name, EditedPart::Jobs(id, old.splice_for(cursor, &updates)));
                 let totals =
                     (counted != QueueTotals::default()).then(|| totals(counted, queue.retried));
                 Edit::All(begin.into_iter().chain([jobs]).chain(totals).collect())
             }
             QueueChange::Reset(cursor) => {
                 require(cursor <= Some(next_seq), "its cursor is out of place")?;
-                edit(name, Part::Partition(id, cursor.map(QueuePartition::at)))
+                edit(name, EditedPart::Partition(id, cursor.map(QueuePartition::at)))
             }
             QueueChange::Retried { next_seq, count } => {
                 totals(QueueTotals { retried: count, ..QueueTotals::default() }, (id, next_seq))
             }
-            QueueChange::Owner(owner) => edit(name, Part::Owner(owner)),
-            QueueChange::LettersEnd(seq) => edit(name, Part::LettersEnd(Some(seq))),
+            QueueChange::Owner(owner) => edit(name, EditedPart::Owner(owner)),
+            QueueChange::LettersEnd(seq) => edit(name, EditedPart::LettersEnd(Some(seq))),
         })
     }
 
@@ -317,18 +328,18 @@ impl Catalog {
                     };
                     run.letter = run.letter.map(moved).filter(|letter| self.has_letter(*letter));
                 }
-                self.edit(edit(name, Part::Partition(*id, None)));
-                self.edit(edit(name, Part::Partition(new_id(*id), Some(new))));
+                self.edit(edit(name, EditedPart::Partition(*id, None)));
+                self.edit(edit(name, EditedPart::Partition(new_id(*id), Some(new))));
             }
             let (id, seq) = (new_id(queue.retried.0), queue.retried.1);
             let seq = self.get(id).map_or(seq, |stream| seq.min(stream.extent.next_seq));
-            self.edit(edit(name, Part::Totals(queue.totals, (id, seq))));
+            self.edit(edit(name, EditedPart::Totals(queue.totals, (id, seq))));
         }
     }
 }
 
 /// What a queue counts for in the shares of its owner, and among the dead jobs.
-struct Charge {
+struct QueueUsage {
     owner: ClientName,
     job_bytes: usize,
     /// Its jobs and its partitions, among the offsets.
@@ -336,7 +347,7 @@ struct Charge {
     dead: u64,
 }
 
-impl Charge {
+impl QueueUsage {
     fn of(queue: &Queue) -> Self {
         let job_bytes = queue.job_bytes();
         let offset_bytes = job_bytes + queue.partitions.size() * ITEM_BYTES;
@@ -356,21 +367,21 @@ impl CatalogTable for QueueTable {
 
     fn edit(catalog: &mut Catalog, QueueEdit(name, part): QueueEdit) -> QueueEdit {
         let Queues { rows, usage, dead } = &mut catalog.queues;
-        let before = rows.get(&name).map(Charge::of);
+        let before = rows.get(&name).map(QueueUsage::of);
         let inverse = match part {
-            Part::Row(new) => {
-                Part::Row(shared::replace(rows, &name, new.map(|it| *it)).map(Box::new))
+            EditedPart::Row(new) => {
+                EditedPart::Row(shared::replace(rows, &name, new.map(|it| *it)).map(Box::new))
             }
-            Part::Partition(..)
-            | Part::Jobs(..)
-            | Part::Totals(..)
-            | Part::Owner(_)
-            | Part::LettersEnd(_) => {
+            EditedPart::Partition(..)
+            | EditedPart::Jobs(..)
+            | EditedPart::Totals(..)
+            | EditedPart::Owner(_)
+            | EditedPart::LettersEnd(_) => {
                 rows.get_mut(&name).expect("an edit is for a queue that exists").edit(part)
             }
         };
-        let after = rows.get(&name).map(Charge::of);
-        let mut note = |old: &Charge, new: &Charge| {
+        let after = rows.get(&name).map(QueueUsage::of);
+        let mut note = |old: &QueueUsage, new: &QueueUsage| {
             usage.note(&new.owner, old.job_bytes, new.job_bytes);
             catalog.consumers.usage.note(&new.owner, old.offset_bytes, new.offset_bytes);
             *dead = *dead + new.dead - old.dead;
@@ -429,7 +440,7 @@ impl CatalogTable for QueueTable {
             for (id, partition) in get_list(rest, get)? {
                 queue.set_partition(id, Some(partition)).is_none().then_some(())?;
             }
-            Self::edit(catalog, QueueEdit(name, Part::Row(Some(Box::new(queue)))));
+            Self::edit(catalog, QueueEdit(name, EditedPart::Row(Some(Box::new(queue)))));
         }
         Some(())
     }
@@ -444,7 +455,7 @@ impl CatalogTable for QueueTable {
                 require(is_sound, "the jobs of a queue do not fit their stream")?;
             }
             let runs = || queue.partitions.values().flat_map(QueuePartition::runs);
-            require(Counts::of(runs()) == queue.jobs, "the jobs of a queue are miscounted")?;
+            require(JobCounts::of(runs()) == queue.jobs, "the jobs of a queue are miscounted")?;
             if runs().any(JobRun::is_marked) {
                 catalog.version().check(Feature::JobMarks.since())?;
             }
@@ -463,7 +474,7 @@ impl CatalogTable for QueueTable {
         let Some(ids) = ids else { return Vec::new() };
         let own = catalog.queues.rows.iter().flat_map(|(name, queue)| {
             let deleted = queue.partitions.keys().filter(|id| ids.contains(id));
-            deleted.map(|id| edit(name, Part::Partition(*id, None)))
+            deleted.map(|id| edit(name, EditedPart::Partition(*id, None)))
         });
         own.collect()
     }

@@ -39,7 +39,7 @@ pub(crate) enum Update {
 
 /// The number of some pending jobs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Counts {
+pub(super) struct JobCounts {
     pub(super) pending: u64,
     /// The jobs that wait to be given up.
     pub(super) dead: u64,
@@ -130,7 +130,7 @@ impl JobRun {
     }
 }
 
-impl Counts {
+impl JobCounts {
     pub(super) fn of<'a>(runs: impl IntoIterator<Item = &'a JobRun>) -> Self {
         let mut counts = Self::default();
         for run in runs {

@@ -19,12 +19,12 @@ use crate::catalog::{
     Uses,
 };
 use crate::format::{Change, Marker, TransactionPart, millis};
-use crate::leader::Refusal;
+use crate::leader::NoEntry;
 use crate::leader::draft::Draft;
 use crate::{
-    Action, CONSUMER_BYTES_MAX, Connection, ConsumerName, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name,
-    Operation, PendingOffsets, ProducerEpoch, StreamRefusal, TransactionPhase, TransactionRefusal,
-    TransactionRequest, TransactionStep,
+    Action, CONSUMER_BYTES_MAX, ConsumerName, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name, Operation,
+    PendingOffsets, ProducerConnection, ProducerEpoch, StreamRefusal, TransactionPhase,
+    TransactionRefusal, TransactionRequest, TransactionStep,
 };
 
 /// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence it.
@@ -100,16 +100,20 @@ impl Draft<'_> {
 
     /// Returns the use that follows the last one, unless the request may be a delayed one. Its client would
     /// have repeated it on another connection, after this one was opened.
-    fn next_use(&self, last: LastUse, over: Connection) -> Result<LastUse, TransactionRefusal> {
+    fn next_use(
+        &self,
+        last: LastUse,
+        over: ProducerConnection,
+    ) -> Result<LastUse, TransactionRefusal> {
         let is_current = last.connection == over.id || last.index <= over.opened_at;
         let next = LastUse { connection: over.id, index: self.catalog().index() + 1 };
         is_current.then_some(next).ok_or(TransactionRefusal::OldConnection)
     }
 
     /// Adds a request about a transaction.
-    pub(crate) fn transact(&mut self, request: &TransactionRequest) -> Result<(), Refusal> {
+    pub(crate) fn transact(&mut self, request: &TransactionRequest) -> Result<(), NoEntry> {
         if request.id.len() > CONSUMER_BYTES_MAX {
-            return Err(Refusal::unnamed(StreamRefusal::Invalid(
+            return Err(NoEntry::unnamed(StreamRefusal::Invalid(
                 "the transactional id is too long",
             )));
         }
@@ -117,7 +121,7 @@ impl Draft<'_> {
         let before = self.catalog().transactions.usage.bytes();
         match &request.step {
             TransactionStep::Init { timeout, new_producer, holds } => {
-                self.init(key, *timeout, *new_producer, *holds).map_err(Refusal::unnamed)?;
+                self.init(key, *timeout, *new_producer, *holds).map_err(NoEntry::unnamed)?;
             }
             TransactionStep::Add(by, over, streams) => {
                 self.add_streams(key, *by, *over, streams)?;
@@ -128,26 +132,26 @@ impl Draft<'_> {
             TransactionStep::End(_, _, true) | TransactionStep::EndEpoch { commits: true, .. }
                 if self.transaction(key).is_none() =>
             {
-                return Err(Refusal::unnamed(TransactionRefusal::UnknownOutcome));
+                return Err(NoEntry::unnamed(TransactionRefusal::UnknownOutcome));
             }
             TransactionStep::EndEpoch { by, commits, new_producer } => {
                 let next =
-                    self.end_epoch(key, *by, *commits, *new_producer).map_err(Refusal::unnamed)?;
+                    self.end_epoch(key, *by, *commits, *new_producer).map_err(NoEntry::unnamed)?;
                 self.results.extend(next.to_results());
             }
             TransactionStep::End(by, over, commits) => {
-                self.end(key, *by, *over, *commits).map_err(Refusal::unnamed)?;
+                self.end(key, *by, *over, *commits).map_err(NoEntry::unnamed)?;
             }
             TransactionStep::Cancel(client, of) => {
                 self.cancel(&(client.clone(), Arc::clone(&request.id)), *of)
-                    .map_err(Refusal::unnamed)?;
+                    .map_err(NoEntry::unnamed)?;
             }
         }
         let usage = &self.catalog().transactions.usage;
         let is_init = matches!(request.step, TransactionStep::Init { .. });
         let reserved = if is_init { RESERVED_BYTES } else { 0 };
         let fits = usage.bytes() <= before || usage.has_room(&key.0, reserved);
-        fits.then_some(()).ok_or_else(|| Refusal::unnamed(TransactionRefusal::TooMany))
+        fits.then_some(()).ok_or_else(|| NoEntry::unnamed(TransactionRefusal::TooMany))
     }
 
     fn init(
@@ -200,21 +204,21 @@ impl Draft<'_> {
         &mut self,
         key: &TransactionKey,
         by: ProducerEpoch,
-        over: Connection,
+        over: ProducerConnection,
         streams: &[Name],
-    ) -> Result<(), Refusal> {
-        let mut state = self.held_by(key, by).map_err(Refusal::unnamed)?;
-        state.last_control = self.next_use(state.last_control, over).map_err(Refusal::unnamed)?;
+    ) -> Result<(), NoEntry> {
+        let mut state = self.held_by(key, by).map_err(NoEntry::unnamed)?;
+        state.last_control = self.next_use(state.last_control, over).map_err(NoEntry::unnamed)?;
         let (added, mut ids) =
             (&self.transaction(key).expect("it is held").streams, BTreeSet::new());
         // The batch for `default` is refused instead, because only that response has room for the reason.
         for name in streams.iter().filter(|name| !name.is_default()) {
             let id = self.catalog().id_of(name.as_str());
-            ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(Refusal::of(name))?);
+            ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(NoEntry::of(name))?);
         }
         ids.retain(|id| !added.contains_key(id));
         self.set_state(key, self.opened(state));
-        self.add_ids(key, Vec::from_iter(ids)).map_err(Refusal::unnamed)
+        self.add_ids(key, Vec::from_iter(ids)).map_err(NoEntry::unnamed)
     }
 
     /// Adds streams that an open transaction lacks.
@@ -232,15 +236,15 @@ impl Draft<'_> {
         &mut self,
         key: &TransactionKey,
         by: ProducerEpoch,
-        over: Connection,
+        over: ProducerConnection,
         PendingOffsets { group, generation, offsets, opens }: &PendingOffsets,
-    ) -> Result<(), Refusal> {
-        let mut state = self.held_by(key, by).map_err(Refusal::unnamed)?;
-        state.last_offsets = self.next_use(state.last_offsets, over).map_err(Refusal::unnamed)?;
+    ) -> Result<(), NoEntry> {
+        let mut state = self.held_by(key, by).map_err(NoEntry::unnamed)?;
+        state.last_offsets = self.next_use(state.last_offsets, over).map_err(NoEntry::unnamed)?;
         if !state.is_open() && !opens {
-            return Err(Refusal::unnamed(TransactionRefusal::NotOpen));
+            return Err(NoEntry::unnamed(TransactionRefusal::NotOpen));
         }
-        self.check_generation(group, *generation).map_err(Refusal::unnamed)?;
+        self.check_generation(group, *generation).map_err(NoEntry::unnamed)?;
         let (mut new, mut bytes) = (Vec::new(), 0);
         for it in offsets {
             let id = match self.catalog().id_of(it.stream.as_str()) {
@@ -253,7 +257,7 @@ impl Draft<'_> {
                 }
                 Some(id) => Ok(id),
             };
-            let of = (id.map_err(Refusal::of(&it.stream))?, group.clone());
+            let of = (id.map_err(NoEntry::of(&it.stream))?, group.clone());
             let mut offset = Offset::new(it.next_seq, &it.note, it.leader_epoch, true);
             let others = self.catalog().transactions.pending_in(&of);
             let others = others.filter(|(other, it)| *other != key && !it.is_superseded());
@@ -265,12 +269,12 @@ impl Draft<'_> {
         }
         // The entry repeats the name of the group, so it could be far larger than the request.
         if bytes > self.catalog().transactions.usage.limit() {
-            return Err(Refusal::unnamed(TransactionRefusal::TooMany));
+            return Err(NoEntry::unnamed(TransactionRefusal::TooMany));
         }
         self.set_state(key, self.opened(state));
         self.change_transaction(key, TransactionChange::Offsets(new));
         // The group exists from now on, so that it can be reset and deleted.
-        if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(Refusal::unnamed) }
+        if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(NoEntry::unnamed) }
     }
 
     /// Supersedes the pending offsets that these operations have overwritten or deleted.
@@ -313,7 +317,7 @@ impl Draft<'_> {
         &mut self,
         key: &TransactionKey,
         by: ProducerEpoch,
-        over: Connection,
+        over: ProducerConnection,
         commits: bool,
     ) -> Result<(), StreamRefusal> {
         // After a restart, Flink repeats a commit of version 2 in version 1.

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use self::pending::PendingIndex;
 use super::{
-    Catalog, CatalogTable, Checked, Edit, Offset, SharedMap, SharedSet, Stream, Table, Usage,
+    Catalog, CatalogTable, Checked, Edit, Offset, SharedMap, SharedSet, Stream, TableKind, Usage,
     Version, require, shared,
 };
 use crate::format::{Marker, Span};
@@ -153,7 +153,7 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     pub(crate) fn new() -> Self {
-        let usage = Usage::new(Table::Transactions, Version::Four);
+        let usage = Usage::new(TableKind::Transactions, Version::Four);
         Self {
             by_key: SharedMap::default(),
             firsts: SharedSet::default(),

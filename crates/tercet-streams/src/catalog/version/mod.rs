@@ -8,9 +8,9 @@ mod sections;
 mod three;
 
 use super::consumers::Consumers;
-use super::producers::Window;
+use super::producers::BatchWindow;
 use super::{
-    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, Stream, StreamEdit, Table,
+    Catalog, Checked, Consumer, Edit, Offset, ProducerChange, Stream, StreamEdit, TableKind,
     TransactionChange, Usage, require,
 };
 use crate::format::{Change, varint_bytes};
@@ -122,15 +122,15 @@ impl Version {
     }
 
     /// Returns the limit of a table in bytes, and the eighths of the free room that one client may fill.
-    pub(super) const fn limits(self, table: Table) -> (usize, usize) {
+    pub(super) const fn limits(self, table: TableKind) -> (usize, usize) {
         match (self, table) {
-            (Self::Three, Table::Streams) => (4 << 20, 8),
-            (Self::Three, Table::Offsets) => (2 << 20, 8),
-            (Self::Three, Table::Producers) => (2 << 20, 4),
-            (_, Table::Streams | Table::Offsets) => (5 << 20, 7),
-            (_, Table::Producers) => (4 << 20, 7),
-            (_, Table::Transactions) => (768 << 10, 7),
-            (_, Table::Jobs) => (2 << 20, 7),
+            (Self::Three, TableKind::Streams) => (4 << 20, 8),
+            (Self::Three, TableKind::Offsets) => (2 << 20, 8),
+            (Self::Three, TableKind::Producers) => (2 << 20, 4),
+            (_, TableKind::Streams | TableKind::Offsets) => (5 << 20, 7),
+            (_, TableKind::Producers) => (4 << 20, 7),
+            (_, TableKind::Transactions) => (768 << 10, 7),
+            (_, TableKind::Jobs) => (2 << 20, 7),
         }
     }
 
@@ -150,7 +150,7 @@ impl Version {
         }
     }
 
-    pub(super) fn window_bytes(self, window: &Window) -> usize {
+    pub(super) fn window_bytes(self, window: &BatchWindow) -> usize {
         match self {
             Self::Three => 1 + usize::from(window.name_bytes) + 2 + 16 * window.batches.len(),
             Self::Four | Self::Five | Self::Six => window.bytes(),
@@ -170,7 +170,7 @@ impl Catalog {
     }
 
     /// Returns the free bytes of a table once the catalog is extended. That of a new cluster is not yet.
-    pub fn free_once_extended(&self, table: Table) -> usize {
+    pub fn free_once_extended(&self, table: TableKind) -> usize {
         let (limit, _) = self.version().max(Version::Four).limits(table);
         limit.saturating_sub(self.room(table).used)
     }
@@ -192,7 +192,7 @@ impl Catalog {
     pub(super) fn set_extended(&mut self, since_ms: Option<u64>) -> Option<u64> {
         let old = std::mem::replace(&mut self.extended_ms, since_ms);
         let version = self.version();
-        self.stream_usage = Usage::new(Table::Streams, version);
+        self.stream_usage = Usage::new(TableKind::Streams, version);
         for (name, row) in &std::mem::replace(&mut self.consumers, Consumers::new(version)).rows {
             self.consumers.set(name, Some(row.consumer.clone()));
         }

@@ -3,7 +3,7 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-use crate::catalog::producers::{Producer, Window, Written};
+use crate::catalog::producers::{BatchWindow, Producer, Written};
 use crate::catalog::{Catalog, Edit, Stream, StreamEdit};
 use crate::format::{Change, get_name, get_position, put_count, put_position, put_text};
 
@@ -28,7 +28,7 @@ pub(super) fn decode_stream(catalog: &mut Catalog, rest: &mut &[u8]) -> Option<(
     Some(())
 }
 
-pub(super) fn encode_window(catalog: &Catalog, window: &Window, out: &mut Vec<u8>) {
+pub(super) fn encode_window(catalog: &Catalog, window: &BatchWindow, out: &mut Vec<u8>) {
     put_text(out, catalog.streams[&window.stream].name.as_str());
     out.put_u16_le(window.epoch);
     window.batches.iter().for_each(|batch| batch.encode(out));
@@ -41,7 +41,7 @@ pub(super) fn decode_window(
 ) -> Option<()> {
     let (name, epoch) = (get_name(rest)?, rest.try_get_u16_le().ok()?);
     let found = catalog.find(name.as_str());
-    let mut window = Window::empty(found.map_or(0, |(id, _)| id), &name, epoch);
+    let mut window = BatchWindow::empty(found.map_or(0, |(id, _)| id), &name, epoch);
     for batch in &mut window.batches {
         *batch = Written::decode(rest)?;
     }

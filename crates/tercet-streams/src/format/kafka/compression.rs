@@ -145,7 +145,7 @@ fn zstd(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, B
 
 #[cfg(test)]
 mod tests {
-    use super::super::{HEAD_BYTES, Head, VERSION};
+    use super::super::{BatchHead, HEAD_BYTES, VERSION};
     use super::*;
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
             ),
         ] {
             let batch = [vec![VERSION; HEAD_BYTES], parts.concat()].concat();
-            let head = Head { attributes, ..Head::of(&batch).unwrap() };
+            let head = BatchHead { attributes, ..BatchHead::of(&batch).unwrap() };
             assert_eq!(head.stored_records(&batch.into(), plain.len()).expect(what), plain[..]);
         }
     }

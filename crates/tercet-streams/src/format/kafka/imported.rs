@@ -13,11 +13,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{
-    APPEND_TIME, BatchError, BatchWriter, CODEC, CONTROL, Head, Record, VERSION, VERSION_AT,
-    has_checksum,
+    APPEND_TIME, BatchError, BatchHead, BatchWriter, BorrowedRecord, CODEC, CONTROL, VERSION,
+    VERSION_AT, has_checksum,
 };
 use crate::StreamRecord;
-use crate::format::records::{Encoding, HeaderBytes, Records};
+use crate::format::records::{BatchRecords, HeaderBytes, RecordEncoding};
 
 /// No imported offset reaches this. Each 2³¹ missing offsets take one empty batch.
 pub const IMPORTED_OFFSET_MAX: u64 = 1 << 48;
@@ -91,7 +91,7 @@ impl ImportError {
 pub struct ImportedBatch {
     bytes: Bytes,
     /// The head as it is stored: without a producer, and with only the attributes that describe the records.
-    pub(crate) head: Head,
+    pub(crate) head: BatchHead,
     /// The length of the records without compression.
     pub plain_bytes: usize,
 }
@@ -127,7 +127,8 @@ impl ImportedBatch {
             Ok(())
         })?;
         let attributes = head.attributes & (CODEC | APPEND_TIME);
-        let head = Head { attributes, greatest_ms: times_ms.1, producer: (-1, -1, -1), ..head };
+        let head =
+            BatchHead { attributes, greatest_ms: times_ms.1, producer: (-1, -1, -1), ..head };
         let is_whole =
             head.first_seq() > from && head.next_seq() - head.first_seq() <= IMPORTED_SEQS_MAX;
         Ok(match is_whole && may_stay && times_ms.0 >= 0 {
@@ -137,8 +138,8 @@ impl ImportedBatch {
     }
 
     /// Encodes the checked records of a batch again, from an offset on.
-    fn encode(head: Head, mut plain: &[u8], from: u64) -> Option<Self> {
-        let all = std::iter::from_fn(|| Record::decode(&mut plain));
+    fn encode(head: BatchHead, mut plain: &[u8], from: u64) -> Option<Self> {
+        let all = std::iter::from_fn(|| BorrowedRecord::decode(&mut plain));
         let mut records = all.skip_while(|record| head.offset_of(record) < from).peekable();
         let first_seq = head.offset_of(records.peek()?) + 1;
         let (mut bytes, next_seq) =
@@ -161,7 +162,7 @@ impl ImportedBatch {
     }
 
     fn of_encoded(bytes: Vec<u8>, plain_bytes: usize) -> Self {
-        let head = Head::of(&bytes).expect("it was just encoded");
+        let head = BatchHead::of(&bytes).expect("it was just encoded");
         Self { bytes: bytes.into_boxed_slice().into(), head, plain_bytes }
     }
 
@@ -184,8 +185,8 @@ impl ImportedBatch {
     pub fn for_each(&self, take: &mut dyn FnMut(StreamRecord)) {
         let plain = self.head.stored_records(&self.bytes, self.plain_bytes);
         let plain = plain.expect("the batch was checked");
-        let (count, encoding) = (self.head.count.cast_unsigned(), Encoding::Kafka(self.head));
-        let records = Records { rest: &plain, count, seqs: self.seqs(), encoding };
+        let (count, encoding) = (self.head.count.cast_unsigned(), RecordEncoding::Kafka(self.head));
+        let records = BatchRecords { rest: &plain, count, seqs: self.seqs(), encoding };
         records.for_each(|record| take(record.into_record(&plain)));
     }
 
@@ -198,20 +199,20 @@ impl ImportedBatch {
 }
 
 /// Checks all of a batch but its records.
-pub(super) fn head_of(batch: &[u8]) -> Result<Head, ImportError> {
+pub(super) fn head_of(batch: &[u8]) -> Result<BatchHead, ImportError> {
     if batch.get(VERSION_AT).is_some_and(|version| *version < VERSION) {
         return Err(ImportError::OldFormat);
     }
-    let is_sound = |head: &Head| {
+    let is_sound = |head: &BatchHead| {
         head.bytes == batch.len()
             && head.has_offsets()
             && head.attributes & CONTROL == 0
             && has_checksum(batch)
     };
-    Head::of(batch).filter(is_sound).ok_or(ImportError::Corrupt)
+    BatchHead::of(batch).filter(is_sound).ok_or(ImportError::Corrupt)
 }
 
-impl Head {
+impl BatchHead {
     /// Returns whether it covers offsets that can be imported, and has room for its records in them.
     pub fn has_offsets(&self) -> bool {
         (0..i32::MAX).contains(&self.last_delta)
@@ -249,11 +250,11 @@ impl Head {
     pub(super) fn check_each(
         &self,
         mut plain: &[u8],
-        mut check: impl FnMut(&Record<'_>) -> Result<(), ImportError>,
+        mut check: impl FnMut(&BorrowedRecord<'_>) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
         let mut next_delta = 0;
         for _ in 0..self.count {
-            let record = Record::decode(&mut plain).ok_or(ImportError::Corrupt)?;
+            let record = BorrowedRecord::decode(&mut plain).ok_or(ImportError::Corrupt)?;
             let is_next = (next_delta..=self.last_delta).contains(&record.offset_delta);
             if !is_next || !record.has_whole_headers() {
                 return Err(ImportError::Corrupt);
@@ -264,7 +265,7 @@ impl Head {
         if plain.is_empty() { Ok(()) } else { Err(ImportError::Corrupt) }
     }
 
-    pub(super) const fn offset_of(&self, record: &Record<'_>) -> u64 {
+    pub(super) const fn offset_of(&self, record: &BorrowedRecord<'_>) -> u64 {
         (self.first_offset + record.offset_delta as i64).cast_unsigned()
     }
 }

@@ -3,7 +3,7 @@
 //! The result is a batch that their producer could have sent: each record keeps its offset, time, producer and sequence.
 
 use super::write::{put_varint, varint_bytes};
-use super::{HEAD_BYTES, Head, get_bytes, get_varint, get_varlong, length};
+use super::{BatchHead, HEAD_BYTES, get_bytes, get_varint, get_varlong, length};
 
 /// The most records of a batch that is joined. Each grows by at most 13 bytes, so the result is never longer.
 const RECORDS_MAX: i32 = 4;
@@ -11,7 +11,7 @@ const RECORDS_MAX: i32 = 4;
 /// Appends checked batches to `out`, and joins small ones with the batch before them.
 pub fn join_batches(out: &mut Vec<u8>, batches: &mut dyn Iterator<Item = &[u8]>) {
     let mut batches =
-        batches.map(|it| (Head::of(it).expect("the batch was checked"), it)).peekable();
+        batches.map(|it| (BatchHead::of(it).expect("the batch was checked"), it)).peekable();
     while let Some((mut head, first)) = batches.next() {
         let start = out.len();
         out.extend_from_slice(first);
@@ -28,7 +28,7 @@ pub fn join_batches(out: &mut Vec<u8>, batches: &mut dyn Iterator<Item = &[u8]>)
     }
 }
 
-fn continues(head: &Head, next: &Head) -> bool {
+fn continues(head: &BatchHead, next: &BatchHead) -> bool {
     let (id, epoch, sequence) = head.producer;
     let sequence = if id < 0 { Some(sequence) } else { sequence.checked_add(head.count) };
     // Some clients read the difference of two times as 32 bits.

@@ -25,14 +25,14 @@ const RAW: u32 = 1 << 31;
 /// The buffer for a block begins at so many times its length, and grows by that factor.
 const GROWTH: usize = 16;
 
-struct Descriptor {
+struct Lz4Descriptor {
     is_legacy: bool,
     flags: u8,
     block_max: usize,
     content_size: Option<u64>,
 }
 
-impl Descriptor {
+impl Lz4Descriptor {
     fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (magic, all) = (rest.split_off(..MAGIC.len())?, *rest);
         if magic == LEGACY_MAGIC {
@@ -63,8 +63,8 @@ pub(super) fn frame(
     out: &mut Vec<u8>,
     bytes_max: usize,
 ) -> Result<bool, BatchError> {
-    let Descriptor { is_legacy, flags, block_max, content_size } =
-        Descriptor::decode(rest).ok_or(Corrupt)?;
+    let Lz4Descriptor { is_legacy, flags, block_max, content_size } =
+        Lz4Descriptor::decode(rest).ok_or(Corrupt)?;
     let check = |flag: u8, bytes: &[u8], rest: &mut &[u8]| {
         let matches = flags & flag == 0 || rest.try_get_u32_le() == Ok(XxHash32::oneshot(0, bytes));
         matches.then_some(()).ok_or(Corrupt)

@@ -58,7 +58,7 @@ const FRAME_BYTES: usize = 64;
 
 /// The fields of a batch before its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Head {
+pub struct BatchHead {
     /// The first offset that the batch covers. It is a sequence number less one.
     pub first_offset: i64,
     /// The length of the whole batch.
@@ -77,7 +77,7 @@ pub struct Head {
     pub count: i32,
 }
 
-impl Head {
+impl BatchHead {
     /// Reads the beginning of a batch, if that is complete and of this version.
     #[inline]
     pub fn of(batch: &[u8]) -> Option<Self> {
@@ -137,7 +137,7 @@ impl Head {
     }
 
     /// Returns the time of a record. It wraps, so that every time of a stream can be written.
-    pub const fn time_of(&self, record: &Record<'_>) -> i64 {
+    pub const fn time_of(&self, record: &BorrowedRecord<'_>) -> i64 {
         if self.attributes & APPEND_TIME == 0 {
             self.first_ms.wrapping_add(record.delta_ms)
         } else {
@@ -202,7 +202,7 @@ pub fn has_checksum(batch: &[u8]) -> bool {
 
 /// A record of a batch, whose parts are borrowed.
 #[derive(Clone, Copy, Debug)]
-pub struct Record<'a> {
+pub struct BorrowedRecord<'a> {
     delta_ms: i64,
     /// Its offset, less the first one of its batch.
     pub offset_delta: i32,
@@ -216,7 +216,7 @@ pub struct Record<'a> {
     content: &'a [u8],
 }
 
-impl<'a> Record<'a> {
+impl<'a> BorrowedRecord<'a> {
     /// Takes a record from the beginning of `all`.
     #[inline]
     pub fn decode(all: &mut &'a [u8]) -> Option<Self> {

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 
 use super::imported::head_of;
-use super::{APPEND_TIME, BatchWriter, CODEC, Head, ImportError, Record};
+use super::{APPEND_TIME, BatchHead, BatchWriter, BorrowedRecord, CODEC, ImportError};
 use crate::format::records::HeaderBytes;
 
 /// The size of a piece without compression, unless it has only one record. Readers decompress a piece as a whole.
@@ -53,10 +53,10 @@ impl Reshaping {
     }
 
     /// Encodes checked records as pieces.
-    fn cut(&self, head: &Head, mut plain: &[u8], from: u64) -> Bytes {
+    fn cut(&self, head: &BatchHead, mut plain: &[u8], from: u64) -> Bytes {
         let piece_bytes = PIECE_BYTES.min(self.batch_bytes_max / 2);
         let attributes = head.attributes & (CODEC | APPEND_TIME);
-        let all = std::iter::from_fn(|| Record::decode(&mut plain));
+        let all = std::iter::from_fn(|| BorrowedRecord::decode(&mut plain));
         let mut records = all.skip_while(|record| head.offset_of(record) < from).peekable();
         let mut first_seq = head.first_seq().max(from + 1);
         let mut pieces = Vec::new();
@@ -76,7 +76,12 @@ impl Reshaping {
     }
 }
 
-fn push(writer: &mut BatchWriter, out: &mut Vec<u8>, head: &Head, record: &Record<'_>) {
+fn push(
+    writer: &mut BatchWriter,
+    out: &mut Vec<u8>,
+    head: &BatchHead,
+    record: &BorrowedRecord<'_>,
+) {
     let place = (head.offset_of(record) + 1, head.time_of(record));
     let content = [record.key, record.value];
     if record.content_bytes().is_some() {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{APPEND_TIME, BatchWriter, CODEC, GZIP, HEAD_BYTES, Head, Record, TRANSACTIONAL};
+use super::{
+    APPEND_TIME, BatchHead, BatchWriter, BorrowedRecord, CODEC, GZIP, HEAD_BYTES, TRANSACTIONAL,
+};
 use crate::format::records::HeaderBytes;
 use crate::{NewRecord, ProducerEpoch};
 
@@ -37,7 +39,7 @@ pub enum BatchError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordBatch {
     bytes: Bytes,
-    head: Head,
+    head: BatchHead,
     /// The length of the records without compression.
     pub plain_bytes: usize,
     /// Their size, as [`NewRecord::bytes`] counts it.
@@ -77,8 +79,8 @@ impl RecordBatch {
         plain_bytes_max: usize,
         may_stay_compressed: bool,
     ) -> Result<Self, BatchError> {
-        let is_whole = |head: &Head| head.bytes == bytes.len() && head.count > 0;
-        let head = Head::of(&bytes).filter(is_whole).ok_or(BatchError::Malformed)?;
+        let is_whole = |head: &BatchHead| head.bytes == bytes.len() && head.count > 0;
+        let head = BatchHead::of(&bytes).filter(is_whole).ok_or(BatchError::Malformed)?;
         if head.last_delta != head.count - 1 {
             return Err(BatchError::Malformed);
         }
@@ -101,7 +103,7 @@ impl RecordBatch {
         };
         let (mut rest, mut has_some_key, mut is_numbered) = (&plain[..], false, true);
         for offset_delta in 0..head.count {
-            let record = Record::decode(&mut rest).ok_or(BatchError::Malformed)?;
+            let record = BorrowedRecord::decode(&mut rest).ok_or(BatchError::Malformed)?;
             batch.note(record).ok_or(BatchError::Malformed)?;
             has_some_key |= record.key.is_some();
             is_numbered &= record.offset_delta == offset_delta;
@@ -110,7 +112,7 @@ impl RecordBatch {
             return Err(BatchError::Malformed);
         }
         let mut rest = &plain[..];
-        let records = (0_i32..).zip(std::iter::from_fn(move || Record::decode(&mut rest)));
+        let records = (0_i32..).zip(std::iter::from_fn(move || BorrowedRecord::decode(&mut rest)));
         if has_some_key && !batch.has_keys {
             let keyless = records.clone().filter(|(_, record)| record.key.is_none());
             batch.keyless = keyless.take(KEYLESS_MAX).map(|(at, _)| at).collect();
@@ -119,7 +121,7 @@ impl RecordBatch {
         if !is_numbered {
             let mut bytes = Vec::with_capacity(HEAD_BYTES + plain.len());
             let mut writer = BatchWriter::begin(&mut bytes, 1);
-            for (at, Record { delta_ms, key, value, headers, .. }) in records {
+            for (at, BorrowedRecord { delta_ms, key, value, headers, .. }) in records {
                 let place = (1 + u64::from(at.cast_unsigned()), head.first_ms + delta_ms);
                 writer.push(&mut bytes, place, [key, value], HeaderBytes::Kafka(headers));
             }
@@ -133,8 +135,8 @@ impl RecordBatch {
 
     /// Replaces the batch by one with the same records, without compression.
     fn rewrite(&mut self, mut bytes: Vec<u8>) {
-        let first_ms = Head::of(&bytes).expect("it has a head").first_ms;
-        self.head = Head { attributes: 0, bytes: bytes.len(), first_ms, ..self.head };
+        let first_ms = BatchHead::of(&bytes).expect("it has a head").first_ms;
+        self.head = BatchHead { attributes: 0, bytes: bytes.len(), first_ms, ..self.head };
         self.head.seal(&mut bytes);
         (self.plain_bytes, self.is_rewritten) = (bytes.len() - HEAD_BYTES, true);
         self.bytes = bytes.into_boxed_slice().into();
@@ -142,7 +144,7 @@ impl RecordBatch {
 
     /// Checks the time and the headers of a record, and counts it.
     #[inline]
-    fn note(&mut self, record: Record<'_>) -> Option<()> {
+    fn note(&mut self, record: BorrowedRecord<'_>) -> Option<()> {
         let time_ms = self.head.first_ms.checked_add(record.delta_ms)?;
         self.times_ms = (self.times_ms.0.min(time_ms), self.times_ms.1.max(time_ms));
         let bytes = record.content_bytes()?;
@@ -205,13 +207,13 @@ impl RecordBatch {
         let (plain, _) = self.head.records(&self.bytes, sizes).expect("the batch was checked");
         let mut rest = &plain[..];
         let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| plain.slice_ref(bytes));
-        let new = |Record { delta_ms, key, value, headers, .. }| NewRecord {
+        let new = |BorrowedRecord { delta_ms, key, value, headers, .. }| NewRecord {
             value: slice(value),
             key: slice(key),
             headers: HeaderBytes::Kafka(headers).into(),
             time_ms: (self.head.first_ms + delta_ms).try_into().ok(),
         };
-        std::iter::from_fn(|| Record::decode(&mut rest)).map(new).collect()
+        std::iter::from_fn(|| BorrowedRecord::decode(&mut rest)).map(new).collect()
     }
 
     /// Appends the batch to `out`, with the fields that a broker sets: the first offset, and the greatest time.
@@ -219,8 +221,8 @@ impl RecordBatch {
     pub(crate) fn put(&self, out: &mut Vec<u8>, first_seq: u64, append_ms: Option<u64>) {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
-        let sent = Head { first_offset: first_seq.cast_signed() - 1, ..self.head };
-        let stored = Head {
+        let sent = BatchHead { first_offset: first_seq.cast_signed() - 1, ..self.head };
+        let stored = BatchHead {
             attributes: sent.attributes & (CODEC | TRANSACTIONAL)
                 | append_ms.map_or(0, |_| APPEND_TIME),
             greatest_ms: append_ms.map_or(self.times_ms.1, u64::cast_signed),

@@ -1,6 +1,6 @@
 //! Encodes records as a record batch. Their numbers rise, and may have holes.
 
-use super::{HEAD_BYTES, Head, length};
+use super::{BatchHead, HEAD_BYTES, length};
 
 /// A batch that is being appended to a buffer. Each call gets that buffer.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl BatchWriter {
             let plain = out.split_off(records_at);
             super::compression::compress(codec, &plain, out).expect("the codec is known");
         }
-        let head = Head {
+        let head = BatchHead {
             first_offset: self.first_seq.cast_signed() - 1,
             bytes: out.len() - self.start,
             attributes,

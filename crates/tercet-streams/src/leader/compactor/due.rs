@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use super::pass::Subject;
+use super::pass::CompactedStream;
 use crate::catalog::{Catalog, Stream, Unfinished};
 use crate::format::millis;
-use crate::index::Bounds;
+use crate::index::LookupBounds;
 use crate::{Compaction, Name};
 
 /// The cause of a pass, from the least urgent on.
@@ -55,7 +55,7 @@ pub(crate) fn is_held_back(catalog: &Catalog, name: &Name) -> bool {
         && (catalog.stable_seq(id, stream) < stream.extent.next_seq || has_lag())
 }
 
-impl<'a> Subject<'a> {
+impl<'a> CompactedStream<'a> {
     pub(super) fn of(
         catalog: &Catalog,
         (id, stream): (u64, &'a Stream),
@@ -76,18 +76,22 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the bounds of the batches at which a pass must stop, at a log time.
-    pub(super) fn stops(&self, log_ms: u64) -> Vec<Bounds> {
-        let of_tail = Bounds { stream: self.id, seq: self.tail.cut.first_seq, ..Bounds::default() };
+    pub(super) fn stops(&self, log_ms: u64) -> Vec<LookupBounds> {
+        let of_tail = LookupBounds {
+            stream: self.id,
+            seq: self.tail.cut.first_seq,
+            ..LookupBounds::default()
+        };
         let mut stops = Vec::new();
         if self.stable_seq < self.tail.next_seq {
-            stops.push(Bounds { seq: self.stable_seq, ..of_tail });
+            stops.push(LookupBounds { seq: self.stable_seq, ..of_tail });
         }
         if let Some(job) = self.job {
-            stops.push(Bounds { seq: job.seq.max(of_tail.seq), ..of_tail });
+            stops.push(LookupBounds { seq: job.seq.max(of_tail.seq), ..of_tail });
         }
         if !self.settings.min_lag.is_zero() {
             let young_ms = log_ms.saturating_sub(millis(self.settings.min_lag));
-            stops.push(Bounds { log_ms: young_ms, ..of_tail });
+            stops.push(LookupBounds { log_ms: young_ms, ..of_tail });
         }
         stops
     }

@@ -21,21 +21,21 @@ const STEPS_MAX: usize = 8;
 
 /// A number of bytes that holds while a stream begins before `end_seq`.
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct GrowthStep {
     end_seq: u64,
     bytes: u64,
 }
 
 /// The bytes that passes have added to a base, from each of its batches to its end.
 #[derive(Default, Debug)]
-pub(super) struct Growth(Vec<Step>);
+pub(super) struct Growth(Vec<GrowthStep>);
 
 impl Growth {
     pub(super) fn of(catalog: &Catalog, base: u64) -> Self {
         let text = catalog.get(base).and_then(|base| base.settings.get(SETTING));
         let steps = text.into_iter().flat_map(|text| text.split(' ')).filter_map(|step| {
             let (end_seq, bytes) = step.split_once(':')?;
-            Some(Step { end_seq: end_seq.parse().ok()?, bytes: bytes.parse().ok()? })
+            Some(GrowthStep { end_seq: end_seq.parse().ok()?, bytes: bytes.parse().ok()? })
         });
         Self(steps.collect())
     }
@@ -59,7 +59,7 @@ impl Growth {
 pub(super) struct GrowthMeter {
     written: u64,
     /// The size that the base would get if nothing grew or shrank from some batch on. The sizes rise.
-    forecasts: Vec<Step>,
+    forecasts: Vec<GrowthStep>,
 }
 
 impl GrowthMeter {
@@ -68,7 +68,7 @@ impl GrowthMeter {
         let (steps, forecast) = (&mut self.forecasts, self.written + source_bytes);
         self.written += bytes;
         steps.retain(|step| step.bytes < forecast);
-        steps.push(Step { end_seq, bytes: forecast });
+        steps.push(GrowthStep { end_seq, bytes: forecast });
         if steps.len() > STEPS_MAX {
             let height = |at: &usize| steps[at + 2].bytes - steps[*at].bytes;
             let lowest = (0..steps.len() - 2).min_by_key(height).expect("there are three steps");
@@ -78,7 +78,9 @@ impl GrowthMeter {
 
     pub(super) fn growth(&self) -> Growth {
         let exceeded = self.forecasts.iter().filter(|step| step.bytes < self.written);
-        Growth(exceeded.map(|step| Step { bytes: self.written - step.bytes, ..*step }).collect())
+        Growth(
+            exceeded.map(|step| GrowthStep { bytes: self.written - step.bytes, ..*step }).collect(),
+        )
     }
 }
 

@@ -36,15 +36,15 @@ pub(super) use self::due::{has_long_tail, is_held_back};
 use self::growth::Growth;
 pub use self::keys::KEYS_MAX;
 use self::pace::Pace;
-pub(crate) use self::pass::{Input, Pass};
-use self::pass::{Phase, Subject};
+use self::pass::{CompactedStream, PassPhase};
+pub(crate) use self::pass::{Pass, PassInput};
 use super::NodeView;
 use super::account::Sizes;
 use super::draft::{Draft, FindCut};
-use super::view::View;
-use crate::catalog::{Catalog, PassStep, Stream, Waiters};
+use super::view::LeaderView;
+use crate::catalog::{Catalog, PassStep, Stream, WaitingQueues};
 use crate::format::Change;
-use crate::index::Index;
+use crate::index::StreamIndex;
 use crate::{ConsumerName, Name, ReadError, TrimTo};
 
 /// The size of the survivors in one entry, or a quarter of a small segment. A larger batch has an entry of its
@@ -64,13 +64,13 @@ const AMPLE_TIMES: u64 = 4;
 /// The most unfinished bases that one entry deletes.
 const ABORTS_MAX: usize = 256;
 
-fn entry_bytes(view: &View<'_>) -> u64 {
+fn entry_bytes(view: &LeaderView<'_>) -> u64 {
     ENTRY_BYTES.min(view.sizes.segment / 4)
 }
 
 /// Returns by how much the base with an id may exceed a size limit: by its growth, and by one merged batch,
 /// because a trim of that would also delete records that fit.
-pub(super) fn allowance(view: &View<'_>, base: u64) -> u64 {
+pub(super) fn allowance(view: &LeaderView<'_>, base: u64) -> u64 {
     let first_seq = view.catalog.extent(base).cut.first_seq;
     Growth::of(view.catalog, base).bytes_from(first_seq) + entry_bytes(view) / writer::ENTRY_BATCHES
 }
@@ -106,7 +106,7 @@ struct Rest {
 }
 
 #[derive(Debug)]
-enum Stage<F> {
+enum CompactorStage<F> {
     /// The next search is at this time.
     Idle(Duration),
     /// The pass is here between two of its jobs.
@@ -115,7 +115,7 @@ enum Stage<F> {
 
 #[derive(Debug)]
 pub(crate) struct Compactor<F> {
-    stage: Stage<F>,
+    stage: CompactorStage<F>,
     /// The stream of the last pass. The streams take turns.
     last_id: u64,
     /// The id of the base that the present pass writes.
@@ -138,7 +138,7 @@ impl<F: DiskFile> Compactor<F> {
     /// Returns the compactor of a leader whose log ends at this index.
     pub(crate) fn new(last_index: u64) -> Self {
         Self {
-            stage: Stage::Idle(Duration::ZERO),
+            stage: CompactorStage::Idle(Duration::ZERO),
             last_id: 0,
             writing: None,
             rests: BTreeMap::new(),
@@ -165,8 +165,8 @@ impl<F: DiskFile> Compactor<F> {
     /// `false` if it has found that no writer has to wait for a pass.
     pub(crate) fn plan(
         &mut self,
-        view: &View<'_>,
-        index: &Index<F>,
+        view: &LeaderView<'_>,
+        index: &StreamIndex<F>,
         awaits_cleaning: bool,
     ) -> bool {
         let (node, catalog) = (view.node, view.catalog);
@@ -174,7 +174,7 @@ impl<F: DiskFile> Compactor<F> {
         let is_applied = *self.awaited.get_or_insert(0) <= catalog.index();
         if !is_applied
             || awaits_cleaning
-            || !matches!(self.stage, Stage::Idle(at) if at <= node.now)
+            || !matches!(self.stage, CompactorStage::Idle(at) if at <= node.now)
         {
             return true;
         }
@@ -185,8 +185,8 @@ impl<F: DiskFile> Compactor<F> {
         let stops = subject.stops(node.log_ms);
         let lookups = Vec::from_iter(stops.into_iter().map(|bounds| index.lookup(bounds)));
         let phase = match lookups.is_empty() {
-            true => Phase::Mapping,
-            false => Phase::Bounding(lookups, *bytes_min),
+            true => PassPhase::Mapping,
+            false => PassPhase::Bounding(lookups, *bytes_min),
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
         let entry_bytes = usize::try_from(entry_bytes(view)).expect("small");
@@ -201,7 +201,7 @@ impl<F: DiskFile> Compactor<F> {
                 < subject.base_bytes + subject.tail.live_bytes();
         pass.keys.allow_spill(subject.outcome.records, view.sizes.room_for_spill());
         self.pace = Pace::default();
-        (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
+        (self.last_id, self.stage) = (subject.id, CompactorStage::Passing(Some(Box::new(pass))));
         true
     }
 
@@ -209,17 +209,18 @@ impl<F: DiskFile> Compactor<F> {
     fn next_due<'a>(
         &mut self,
         catalog: &'a Catalog,
-        index: &Index<F>,
-    ) -> Option<(Subject<'a>, u64)> {
+        index: &StreamIndex<F>,
+    ) -> Option<(CompactedStream<'a>, u64)> {
         let NodeView { now, log_ms, .. } = self.node;
-        let waiters = LazyCell::new(|| Waiters::of(catalog));
+        let waiters = LazyCell::new(|| WaitingQueues::of(catalog));
         let if_due = |(id, settings)| {
             let stream = catalog.get(id)?;
-            let subject = Subject::of(catalog, (id, stream), settings, waiters.first_in(id));
+            let subject =
+                CompactedStream::of(catalog, (id, stream), settings, waiters.first_in(id));
             let cause = subject.cause(stream.compacted().wanted_seq, log_ms)?;
             Some((subject, cause))
         };
-        let may_begin = |(subject, (cause, _)): &(Subject<'_>, (Cause, u64))| {
+        let may_begin = |(subject, (cause, _)): &(CompactedStream<'_>, (Cause, u64))| {
             let rest = self.rests.get(&subject.id);
             rest.is_none_or(|rest| rest.until <= now || *cause > rest.cause)
                 && catalog.get(subject.id).is_some_and(|it| it.compacted().next.is_none())
@@ -238,7 +239,7 @@ impl<F: DiskFile> Compactor<F> {
             let ready = all.inspect(|(it, _)| _ = due.insert(it.id)).filter(may_begin);
             found = ready.min_by_key(|(it, _)| (it.id <= self.last_id, it.id));
             (self.stage, self.has_streams) =
-                (Stage::Idle(now + INTERVAL.0 + INTERVAL.1 * count), count > 0);
+                (CompactorStage::Idle(now + INTERVAL.0 + INTERVAL.1 * count), count > 0);
             // An obstacle is reported for as long as its stream is due.
             self.rests.retain(|id, rest| match rest.obstacle {
                 Some(_) => due.contains(id),
@@ -256,7 +257,7 @@ impl<F: DiskFile> Compactor<F> {
         catalog: &Catalog,
         has_waiting_writers: bool,
     ) -> Option<(Box<Pass<F>>, u64)> {
-        let Stage::Passing(pass) = &mut self.stage else { return None };
+        let CompactorStage::Passing(pass) = &mut self.stage else { return None };
         let is_applied = self.awaited.is_some_and(|index| index <= catalog.index());
         let mut pass = pass.take_if(|pass| {
             is_applied
@@ -284,26 +285,26 @@ impl<F: DiskFile> Compactor<F> {
         mut pass: Box<Pass<F>>,
         (now, sizes): (Duration, Sizes),
         draft: Option<(&mut Draft<'_>, &FindCut<'_>)>,
-    ) -> Ended {
+    ) -> PassJobResult {
         // Otherwise it was begun in an earlier term.
-        if !matches!(self.stage, Stage::Passing(None)) {
-            return Ended::default();
+        if !matches!(self.stage, CompactorStage::Passing(None)) {
+            return PassJobResult::default();
         }
-        let (mut step, mut ended) = (Step::Wait, Ended::default());
+        let (mut step, mut ended) = (AfterJob::Wait, PassJobResult::default());
         if let Some((draft, find_cut)) = draft {
             ended.written_bytes = pass.note_written(draft.catalog());
             step = self.step(&mut pass, sizes.room_for_pass(), draft, find_cut);
             self.awaited = Some(if draft.is_empty() { 0 } else { draft.catalog().index() + 1 });
         }
         let (cause, obstacle) = match step {
-            Step::Wait | Step::GoOn => {
-                self.awaited.take_if(|_| step == Step::Wait);
-                (self.writing, self.stage) = (pass.next, Stage::Passing(Some(pass)));
+            AfterJob::Wait | AfterJob::GoOn => {
+                self.awaited.take_if(|_| step == AfterJob::Wait);
+                (self.writing, self.stage) = (pass.next, CompactorStage::Passing(Some(pass)));
                 return ended;
             }
-            Step::Switched => (Cause::Time, None),
-            Step::Stopped(None) => (Cause::Size, None),
-            Step::Stopped(obstacle) => (Cause::Request, obstacle),
+            AfterJob::Switched => (Cause::Time, None),
+            AfterJob::Stopped(None) => (Cause::Size, None),
+            AfterJob::Stopped(obstacle) => (Cause::Request, obstacle),
         };
         match pass.lagging_queue.take() {
             Some(queue) => self.waiting.insert(pass.id, queue),
@@ -312,7 +313,7 @@ impl<F: DiskFile> Compactor<F> {
         let until = now + REST_MIN.max(now.saturating_sub(pass.begun_at) * REST_TIMES);
         let before = self.rests.insert(pass.id, Rest { until, cause, obstacle });
         // Small passes and repeated attempts would flood the node's log.
-        if step == Step::Switched && pass.source_bytes >= sizes.segment / 4
+        if step == AfterJob::Switched && pass.source_bytes >= sizes.segment / 4
             || obstacle.is_some() && before.is_none_or(|rest| rest.obstacle.is_none())
         {
             let (stream, took) = (pass.name.clone(), now.saturating_sub(pass.begun_at));
@@ -320,12 +321,12 @@ impl<F: DiskFile> Compactor<F> {
             self.report = Some(PassReport { stream, took, sizes });
         }
         let search_at = if obstacle.is_none() { now } else { now + REST_MIN };
-        (self.writing, self.stage) = (None, Stage::Idle(search_at));
-        if let Phase::Failed(ReadError::Damaged { index }) = pass.phase {
+        (self.writing, self.stage) = (None, CompactorStage::Idle(search_at));
+        if let PassPhase::Failed(ReadError::Damaged { index }) = pass.phase {
             // The draft is dropped, and the next sweep deletes the base.
             (ended.corrupt, self.awaited) = (Some(index), None);
         }
-        Ended { has_switched: step == Step::Switched, ..ended }
+        PassJobResult { has_switched: step == AfterJob::Switched, ..ended }
     }
 
     /// Adds the next step of a pass to a draft. The tip says how far the pass is, because Raft may refuse an entry.
@@ -335,26 +336,26 @@ impl<F: DiskFile> Compactor<F> {
         room: u64,
         draft: &mut Draft<'_>,
         find_cut: &FindCut<'_>,
-    ) -> Step {
+    ) -> AfterJob {
         let (id, catalog) = (pass.id, draft.catalog());
-        let Some(stream) = catalog.get(id) else { return Step::Stopped(None) };
+        let Some(stream) = catalog.get(id) else { return AfterJob::Stopped(None) };
         let (first_seq, next) = (catalog.seqs_of(stream).start, stream.compacted().next);
         let next = next.filter(|next| Some(*next) == pass.next);
         if pass.next.is_some() && pass.next == stream.compacted().base {
-            return Step::Switched;
+            return AfterJob::Switched;
         }
-        let is_writing = matches!(pass.phase, Phase::Copying | Phase::Done);
+        let is_writing = matches!(pass.phase, PassPhase::Copying | PassPhase::Done);
         let left = pass.bytes_left();
         let step = match (&pass.phase, next) {
-            _ if catalog.compaction_of(stream) != Some(pass.settings) => Step::Stopped(None),
-            (Phase::Failed(_), _) => Step::Stopped(Some(Obstacle::Unreadable)),
-            (Phase::Needless, _) => Step::Stopped(None),
-            _ if !is_writing => Step::GoOn,
-            _ if first_seq >= pass.horizon.first_seq => Step::Stopped(None),
-            (Phase::Done, _) if passes_job(catalog, pass) => Step::Stopped(None),
-            (Phase::Done, Some(next)) if pass.writer.outbox.is_empty() => {
+            _ if catalog.compaction_of(stream) != Some(pass.settings) => AfterJob::Stopped(None),
+            (PassPhase::Failed(_), _) => AfterJob::Stopped(Some(Obstacle::Unreadable)),
+            (PassPhase::Needless, _) => AfterJob::Stopped(None),
+            _ if !is_writing => AfterJob::GoOn,
+            _ if first_seq >= pass.horizon.first_seq => AfterJob::Stopped(None),
+            (PassPhase::Done, _) if passes_job(catalog, pass) => AfterJob::Stopped(None),
+            (PassPhase::Done, Some(next)) if pass.writer.outbox.is_empty() => {
                 let Ok(base) = find_cut(catalog, next, TrimTo::Before(first_seq)) else {
-                    return Step::Wait;
+                    return AfterJob::Wait;
                 };
                 let outcome = pass.outcome(draft.log_ms);
                 let growth =
@@ -366,16 +367,16 @@ impl<F: DiskFile> Compactor<F> {
                 if let Some(change) = growth {
                     draft.change(next, change);
                 }
-                Step::GoOn
+                AfterJob::GoOn
             }
-            _ if left > room => Step::Stopped(Some(Obstacle::Disk(pass.written_bytes + left))),
+            _ if left > room => AfterJob::Stopped(Some(Obstacle::Disk(pass.written_bytes + left))),
             (_, None) => {
                 pass.begin_at(first_seq);
                 pass.next = draft.begin_pass(id);
                 if pass.next.is_some() {
-                    Step::GoOn
+                    AfterJob::GoOn
                 } else {
-                    Step::Stopped(Some(Obstacle::Catalog))
+                    AfterJob::Stopped(Some(Obstacle::Catalog))
                 }
             }
             (_, Some(next)) => {
@@ -388,10 +389,10 @@ impl<F: DiskFile> Compactor<F> {
                     }
                     draft.add_survivors(next, survivors.clone());
                 }
-                Step::GoOn
+                AfterJob::GoOn
             }
         };
-        if matches!(step, Step::Stopped(_)) && next.is_some() {
+        if matches!(step, AfterJob::Stopped(_)) && next.is_some() {
             draft.change(id, Change::Pass(PassStep::Abort));
         }
         step
@@ -418,7 +419,7 @@ fn passes_job<F>(catalog: &Catalog, pass: &Pass<F>) -> bool {
 
 /// The result of one job of a pass.
 #[derive(Default, Debug)]
-pub(crate) struct Ended {
+pub(crate) struct PassJobResult {
     /// The size of the survivors that have got into the log since the last job.
     pub(crate) written_bytes: u64,
     pub(crate) has_switched: bool,
@@ -428,7 +429,7 @@ pub(crate) struct Ended {
 
 /// The next step of a pass after a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Step {
+enum AfterJob {
     GoOn,
     /// It goes on after the next tick.
     Wait,

@@ -17,8 +17,8 @@ use tercet_wal::{Disk, DiskFile};
 use super::growth::Growth;
 use super::keys::Keys;
 use super::writer::BaseWriter;
-use crate::catalog::{Catalog, Cut, Extent, Outcome, Unfinished};
-use crate::format::{Batch, RecordRef, Survivors};
+use crate::catalog::{Catalog, Cut, Extent, PassOutcome, Unfinished};
+use crate::format::{EncodedBatch, RecordRef, Survivors};
 use crate::index::Lookup;
 use crate::{
     Compaction, ConsumerName, Name, PendingRecords, ReadError, Reading, Start, StoredBatch,
@@ -33,7 +33,7 @@ const GROWTH_PART: u64 = 64;
 const SLICE_BATCHES: usize = 1 << 16;
 
 #[derive(Debug)]
-pub(super) enum Phase<F> {
+pub(super) enum PassPhase<F> {
     /// The lookups of batches that must stay in the tail, and the size that it must have before the first of them.
     Bounding(Vec<Lookup<F>>, u64),
     Mapping,
@@ -52,7 +52,7 @@ pub(super) enum Phase<F> {
 
 /// The input of the next job.
 #[derive(Debug)]
-pub(crate) enum Input<F> {
+pub(crate) enum PassInput<F> {
     None,
     Pending(PendingRecords<F>),
     /// The job has read from the disk, and the read goes on.
@@ -67,8 +67,8 @@ pub(crate) struct Pass<F> {
     /// The settings with which it began. It ends if they change.
     pub(super) settings: Compaction,
     pub(super) begun_at: Duration,
-    pub(super) phase: Phase<F>,
-    pub(crate) input: Input<F>,
+    pub(super) phase: PassPhase<F>,
+    pub(crate) input: PassInput<F>,
     /// The tail and its stable end, as they were at the beginning.
     tail: Extent,
     stable_seq: u64,
@@ -101,13 +101,13 @@ pub(crate) struct Pass<F> {
     /// The part of it that is in the log.
     pub(super) written_bytes: u64,
     /// The last outcome, with the tombstones that this pass has removed.
-    outcome: Outcome,
+    outcome: PassOutcome,
     has_tombstones: bool,
 }
 
 /// The stream as a pass finds it.
 #[derive(Debug)]
-pub(super) struct Subject<'a> {
+pub(super) struct CompactedStream<'a> {
     pub(super) id: u64,
     pub(super) name: &'a Name,
     pub(super) settings: Compaction,
@@ -116,10 +116,10 @@ pub(super) struct Subject<'a> {
     pub(super) tail: Extent,
     pub(super) stable_seq: u64,
     pub(super) job: Option<Unfinished<'a>>,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: PassOutcome,
 }
 
-impl Subject<'_> {
+impl CompactedStream<'_> {
     /// Returns the number before which tombstones have had their retention at a log time, if any have.
     pub(super) fn ripe_tombstones(&self, log_ms: u64) -> Option<u64> {
         let (seq, since_ms) = self.outcome.tombstones?;
@@ -131,13 +131,22 @@ impl Subject<'_> {
 impl<F: DiskFile> Pass<F> {
     /// Begins a pass at a time of the node and of the log.
     pub(super) fn new(
-        subject: &Subject<'_>,
-        phase: Phase<F>,
+        subject: &CompactedStream<'_>,
+        phase: PassPhase<F>,
         (now, log_ms): (Duration, u64),
         (keys_max, entry_bytes): (usize, usize),
     ) -> Self {
-        let Subject { id, name, settings, first_seq, base_bytes, tail, stable_seq, job, outcome } =
-            *subject;
+        let CompactedStream {
+            id,
+            name,
+            settings,
+            first_seq,
+            base_bytes,
+            tail,
+            stable_seq,
+            job,
+            outcome,
+        } = *subject;
         let purge_before = subject.ripe_tombstones(log_ms);
         let tombstones = outcome.tombstones.filter(|_| purge_before.is_none());
         Self {
@@ -146,7 +155,7 @@ impl<F: DiskFile> Pass<F> {
             settings,
             begun_at: now,
             phase,
-            input: Input::None,
+            input: PassInput::None,
             tail,
             stable_seq,
             job: job.map(|job| (job.seq, job.queue.clone())),
@@ -164,7 +173,7 @@ impl<F: DiskFile> Pass<F> {
             entry_bytes,
             expected_bytes: base_bytes,
             written_bytes: 0,
-            outcome: Outcome { first_seq, tombstones, ..outcome },
+            outcome: PassOutcome { first_seq, tombstones, ..outcome },
             has_tombstones: false,
         }
     }
@@ -172,20 +181,20 @@ impl<F: DiskFile> Pass<F> {
     /// Returns the read for the next job, if that needs one. The stream begins at `first_seq` by now.
     pub(crate) fn reading(&mut self, first_seq: u64) -> Option<Reading> {
         let is_reading = match self.phase {
-            Phase::Mapping | Phase::Spilling | Phase::Measuring => true,
-            Phase::Copying => self.next.is_some() && !self.has_entry(),
-            Phase::Bounding(..)
-            | Phase::Matching
-            | Phase::Done
-            | Phase::Needless
-            | Phase::Failed(_) => false,
+            PassPhase::Mapping | PassPhase::Spilling | PassPhase::Measuring => true,
+            PassPhase::Copying => self.next.is_some() && !self.has_entry(),
+            PassPhase::Bounding(..)
+            | PassPhase::Matching
+            | PassPhase::Done
+            | PassPhase::Needless
+            | PassPhase::Failed(_) => false,
         };
         // A trim has removed all that the trimmed records could supersede.
         self.left.start = self.left.start.max(first_seq).min(self.left.end);
-        match std::mem::replace(&mut self.input, Input::None) {
-            Input::Read(reading) => Some(*reading),
+        match std::mem::replace(&mut self.input, PassInput::None) {
+            PassInput::Read(reading) => Some(*reading),
             _ if !is_reading || self.left.is_empty() => None,
-            Input::None | Input::Pending(_) | Input::Batches(_) => {
+            PassInput::None | PassInput::Pending(_) | PassInput::Batches(_) => {
                 let (name, start) = (self.name.clone(), Start::Seq(self.left.start));
                 let bytes = SLICE_ENTRIES * self.entry_bytes;
                 let reading = Reading::of(name, Some(self.id), start, SLICE_BATCHES, bytes);
@@ -227,85 +236,87 @@ impl<F: DiskFile> Pass<F> {
     }
 
     pub(crate) const fn is_needless(&self) -> bool {
-        matches!(self.phase, Phase::Needless)
+        matches!(self.phase, PassPhase::Needless)
     }
 
     pub(crate) fn fail(&mut self, error: ReadError) {
-        self.phase = Phase::Failed(error);
+        self.phase = PassPhase::Failed(error);
     }
 
     /// Returns whether the outbox holds enough for an entry, or the last batches.
     pub(super) fn has_entry(&self) -> bool {
         let bytes: usize = self.writer.outbox.iter().map(|it| it.bytes.len()).sum();
-        bytes >= self.entry_bytes || bytes > 0 && matches!(self.phase, Phase::Done)
+        bytes >= self.entry_bytes || bytes > 0 && matches!(self.phase, PassPhase::Done)
     }
 
     /// Does the work of one job.
     pub(crate) fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
-        match std::mem::replace(&mut self.input, Input::None) {
-            Input::Pending(pending) => return self.input = Input::Read(Box::new(pending.read())),
-            Input::Batches(batches) => {
+        match std::mem::replace(&mut self.input, PassInput::None) {
+            PassInput::Pending(pending) => {
+                return self.input = PassInput::Read(Box::new(pending.read()));
+            }
+            PassInput::Batches(batches) => {
                 if batches.iter().try_for_each(|stored| self.take(disk, stored)).is_none() {
                     // No repair of an entry helps.
                     return self.fail(ReadError::Repairing);
                 }
             }
-            Input::None | Input::Read(_) => {}
+            PassInput::None | PassInput::Read(_) => {}
         }
-        self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
-            Phase::Bounding(lookups, bytes_min) => self.bound(lookups, bytes_min),
-            Phase::Mapping if self.left.is_empty() && self.keys.has_spilled() => {
+        self.phase = match std::mem::replace(&mut self.phase, PassPhase::Done) {
+            PassPhase::Bounding(lookups, bytes_min) => self.bound(lookups, bytes_min),
+            PassPhase::Mapping if self.left.is_empty() && self.keys.has_spilled() => {
                 self.left = self.outcome.first_seq..self.tail.cut.first_seq;
-                Phase::Spilling
+                PassPhase::Spilling
             }
-            Phase::Mapping if self.left.is_empty() => self.end_mapping(),
-            Phase::Spilling if self.left.is_empty() => Phase::Matching,
-            Phase::Matching => match self.keys.match_some() {
+            PassPhase::Mapping if self.left.is_empty() => self.end_mapping(),
+            PassPhase::Spilling if self.left.is_empty() => PassPhase::Matching,
+            PassPhase::Matching => match self.keys.match_some() {
                 Ok(true) => self.end_mapping(),
-                Ok(false) => Phase::Matching,
-                Err(_) => Phase::Failed(ReadError::Repairing),
+                Ok(false) => PassPhase::Matching,
+                Err(_) => PassPhase::Failed(ReadError::Repairing),
             },
-            Phase::Measuring => self.measure(),
-            Phase::Copying if self.left.is_empty() && self.next.is_some() => {
+            PassPhase::Measuring => self.measure(),
+            PassPhase::Copying if self.left.is_empty() && self.next.is_some() => {
                 self.writer.finish(self.horizon.first_seq);
-                Phase::Done
+                PassPhase::Done
             }
-            phase @ (Phase::Mapping
-            | Phase::Spilling
-            | Phase::Copying
-            | Phase::Done
-            | Phase::Needless
-            | Phase::Failed(_)) => phase,
+            phase @ (PassPhase::Mapping
+            | PassPhase::Spilling
+            | PassPhase::Copying
+            | PassPhase::Done
+            | PassPhase::Needless
+            | PassPhase::Failed(_)) => phase,
         };
     }
 
-    fn end_mapping(&mut self) -> Phase<F> {
+    fn end_mapping(&mut self) -> PassPhase<F> {
         self.source_bytes += self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
         self.left = self.outcome.first_seq..self.horizon.first_seq;
         if self.left.is_empty() {
-            Phase::Needless
+            PassPhase::Needless
         } else if self.measures {
             self.expected_bytes = 0;
             self.writer.begin_at(self.left.start);
-            Phase::Measuring
+            PassPhase::Measuring
         } else {
             self.expected_bytes = self.source_bytes;
-            Phase::Copying
+            PassPhase::Copying
         }
     }
 
-    fn measure(&mut self) -> Phase<F> {
+    fn measure(&mut self) -> PassPhase<F> {
         if self.left.is_empty() {
             self.writer.finish(self.horizon.first_seq);
         }
         self.expected_bytes += self.writer.outbox.drain(..).map(|it| it.size()).sum::<u64>();
-        if self.left.is_empty() { Phase::Copying } else { Phase::Measuring }
+        if self.left.is_empty() { PassPhase::Copying } else { PassPhase::Measuring }
     }
 
-    fn bound(&mut self, lookups: Vec<Lookup<F>>, bytes_min: u64) -> Phase<F> {
+    fn bound(&mut self, lookups: Vec<Lookup<F>>, bytes_min: u64) -> PassPhase<F> {
         let mut spans = Vec::new();
         for lookup in lookups {
-            let Ok(rows) = lookup.run() else { return Phase::Failed(ReadError::Repairing) };
+            let Ok(rows) = lookup.run() else { return PassPhase::Failed(ReadError::Repairing) };
             spans.extend(rows.first().map(|row| row.span));
         }
         spans.retain(|span| span.first_seq < self.tail.next_seq);
@@ -321,12 +332,12 @@ impl<F: DiskFile> Pass<F> {
         }
         let has_job_in_base = self.job.as_ref().is_some_and(|(seq, _)| *seq < self.left.start);
         let is_enough = bytes_before.saturating_sub(self.tail.cut.dead_bytes) >= bytes_min;
-        if is_enough && !has_job_in_base { Phase::Mapping } else { Phase::Needless }
+        if is_enough && !has_job_in_base { PassPhase::Mapping } else { PassPhase::Needless }
     }
 
     /// Maps or copies the next batch. Returns `None` if its records are malformed, or the file of keys fails.
     fn take<D: Disk<File = F>>(&mut self, disk: &mut D, stored: &StoredBatch) -> Option<()> {
-        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
+        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, PassPhase::Mapping));
         let seqs = batch.imported().map_or(batch.span.seqs(), |it| it.first_seq()..it.next_seq());
         if is_mapping
             && !self.left.is_empty()
@@ -338,7 +349,7 @@ impl<F: DiskFile> Pass<F> {
             return Some(());
         }
         let left = self.left.clone();
-        if is_mapping || matches!(self.phase, Phase::Copying) {
+        if is_mapping || matches!(self.phase, PassPhase::Copying) {
             self.read_bytes += batch.size();
         }
         if !stored.is_aborted {
@@ -356,7 +367,7 @@ impl<F: DiskFile> Pass<F> {
     }
 
     /// Returns the size from a batch up to the horizon, without the growth of earlier passes.
-    fn bytes_from(&self, Batch { span, .. }: &Batch<'_>) -> u64 {
+    fn bytes_from(&self, EncodedBatch { span, .. }: &EncodedBatch<'_>) -> u64 {
         let (tail, (base_bytes, growth)) = (self.tail.cut, &self.old_base);
         if span.next_seq() > tail.first_seq {
             return self.horizon.dead_bytes.saturating_sub(span.bytes_before);
@@ -366,7 +377,7 @@ impl<F: DiskFile> Pass<F> {
     }
 
     fn take_records(&mut self, stored: &StoredBatch) -> Option<()> {
-        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
+        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, PassPhase::Mapping));
         let (unpacked, left) = (batch.unpack(&stored.bytes)?, self.left.clone());
         let mut records = batch.records(&unpacked);
         let places = batch.embedded().and_then(|it| it.records_before).unwrap_or(0)..;
@@ -375,7 +386,7 @@ impl<F: DiskFile> Pass<F> {
                 let Some(key) = record.key else { continue };
                 self.keys.insert(key, record.seq).ok()?;
             }
-        } else if matches!(self.phase, Phase::Spilling) {
+        } else if matches!(self.phase, PassPhase::Spilling) {
             for (record, place) in records.by_ref().zip(places) {
                 let Some(key) = record.key else { continue };
                 self.keys.insert_of_base(key, place).ok()?;
@@ -413,15 +424,15 @@ impl<F: DiskFile> Pass<F> {
     }
 
     /// Returns the outcome of a pass that is done, for a switch at this log time.
-    pub(super) fn outcome(&self, log_ms: u64) -> Outcome {
+    pub(super) fn outcome(&self, log_ms: u64) -> PassOutcome {
         let tombstones = self.outcome.tombstones.or(Some((self.horizon.first_seq, log_ms)));
         let tombstones = tombstones.filter(|_| self.has_tombstones);
-        Outcome { records: self.writer.records, tombstones, ..self.outcome }
+        PassOutcome { records: self.writer.records, tombstones, ..self.outcome }
     }
 }
 
 /// Returns the cut that removes a batch and all before it.
-const fn cut_after(batch: &Batch<'_>) -> Cut {
+const fn cut_after(batch: &EncodedBatch<'_>) -> Cut {
     Cut {
         first_seq: batch.span.next_seq(),
         dead_bytes: batch.span.bytes_before + batch.size(),

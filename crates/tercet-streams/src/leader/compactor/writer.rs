@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 
 use super::growth::GrowthMeter;
 use crate::Retention;
-use crate::format::kafka::{APPEND_TIME, BatchWriter, CODEC, Head};
-use crate::format::{Batch, RecordRef, Survivors, millis};
+use crate::format::kafka::{APPEND_TIME, BatchHead, BatchWriter, CODEC};
+use crate::format::{EncodedBatch, RecordRef, Survivors, millis};
 
 /// A merged batch has at most this part of an entry. A read that begins among holes decodes one.
 pub(super) const ENTRY_BATCHES: u64 = 4;
@@ -46,7 +46,7 @@ pub(super) struct BaseWriter {
 /// The last batch. It may still have to cover the hole after it.
 #[derive(Debug)]
 struct Open {
-    kind: Kind,
+    kind: SurvivorsKind,
     bytes: Vec<u8>,
     /// The number after its last record.
     next_seq: u64,
@@ -55,9 +55,9 @@ struct Open {
 }
 
 #[derive(Debug)]
-enum Kind {
+enum SurvivorsKind {
     Encoded { writer: BatchWriter, codec: i16 },
-    Copied { head: Head, plain_bytes: usize },
+    Copied { head: BatchHead, plain_bytes: usize },
 }
 
 impl BaseWriter {
@@ -89,7 +89,7 @@ impl BaseWriter {
     /// Adds the records that stay of a batch.
     pub(super) fn add<'a>(
         &mut self,
-        source: &Batch<'_>,
+        source: &EncodedBatch<'_>,
         source_bytes: u64,
         kept: impl Iterator<Item = RecordRef<'a>> + Clone,
     ) {
@@ -113,13 +113,13 @@ impl BaseWriter {
             self.close(Some(first_seq));
             self.log_ms = self.log_ms.max(span.log_ms);
             self.cover_up_to(first_seq, 0);
-            let kind = Kind::Copied { head: copy.head, plain_bytes: copy.plain_bytes };
+            let kind = SurvivorsKind::Copied { head: copy.head, plain_bytes: copy.plain_bytes };
             self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq, source_bytes });
             return;
         }
         let codec = embedded.map_or(0, |it| it.head.attributes & CODEC);
         let merges = self.open.as_ref().is_some_and(|open| {
-            matches!(open.kind, Kind::Encoded { codec: own, .. } if own == codec)
+            matches!(open.kind, SurvivorsKind::Encoded { codec: own, .. } if own == codec)
                 && open.bytes.len() + bytes <= self.bytes_max
         });
         if !merges || self.is_much_later(span.log_ms) {
@@ -141,7 +141,7 @@ impl BaseWriter {
         self.cover_up_to(seq + 1, BatchWriter::SEQS_MAX);
         let open =
             self.open.get_or_insert_with(|| Open::new(self.next_seq, codec, self.source_bytes));
-        let Kind::Encoded { writer, .. } = &mut open.kind else {
+        let SurvivorsKind::Encoded { writer, .. } = &mut open.kind else {
             unreachable!("a copy is not merged")
         };
         writer.push(&mut open.bytes, (seq, time_ms.cast_signed()), [key, value], headers);
@@ -178,17 +178,19 @@ impl BaseWriter {
         let seqs =
             self.next_seq..next_seq.unwrap_or(own).min(self.next_seq + BatchWriter::SEQS_MAX);
         let plain_bytes = match kind {
-            Kind::Encoded { writer, codec } => writer.end(&mut bytes, seqs.end, codec),
-            Kind::Copied { head, plain_bytes } => {
+            SurvivorsKind::Encoded { writer, codec } => writer.end(&mut bytes, seqs.end, codec),
+            SurvivorsKind::Copied { head, plain_bytes } => {
                 let last_delta = i32::try_from(seqs.end - seqs.start - 1).expect("below SEQS_MAX");
                 let attributes = head.attributes & (CODEC | APPEND_TIME);
-                Head { attributes, last_delta, producer: (-1, -1, -1), ..head }.seal(&mut bytes);
+                BatchHead { attributes, last_delta, producer: (-1, -1, -1), ..head }
+                    .seal(&mut bytes);
                 plain_bytes
             }
         };
         // The outbox is limited by the compressed sizes.
         bytes.shrink_to_fit();
-        let (head, records_before) = (Head::of(&bytes).expect("it was just sealed"), self.records);
+        let (head, records_before) =
+            (BatchHead::of(&bytes).expect("it was just sealed"), self.records);
         self.next_seq = seqs.end;
         self.records += u64::from(head.count.cast_unsigned());
         let batch = Survivors {
@@ -208,7 +210,12 @@ impl Open {
     fn new(first_seq: u64, codec: i16, source_bytes: u64) -> Self {
         let mut bytes = Vec::new();
         let writer = BatchWriter::begin(&mut bytes, first_seq);
-        Self { kind: Kind::Encoded { writer, codec }, bytes, next_seq: first_seq, source_bytes }
+        Self {
+            kind: SurvivorsKind::Encoded { writer, codec },
+            bytes,
+            next_seq: first_seq,
+            source_bytes,
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Draft;
 use crate::catalog::Cut;
-use crate::leader::Refusal;
+use crate::leader::NoEntry;
 use crate::{Action, Name, Need, Operation, Retention, StreamRefusal};
 
 impl Draft<'_> {
@@ -57,14 +57,14 @@ impl Draft<'_> {
     }
 
     /// Checks that such a topic has got no limit. A request that also changes its policy means the deletions.
-    pub(super) fn check_keys_stay(&self, topic: &Name) -> Result<(), Refusal> {
+    pub(super) fn check_keys_stay(&self, topic: &Name) -> Result<(), NoEntry> {
         let catalog = self.catalog();
         let Some((_, stream)) = catalog.find(topic.as_str()) else { return Ok(()) };
         let has_limit = stream.extent.retention != Retention::default();
         if has_limit && catalog.has_only_compact_policy(stream) {
             let first_seq = catalog.seqs_of(stream).start;
             let why = StreamRefusal::StillNeeded { need: Need::Keys, first_seq };
-            return Err(Refusal::of(topic)(why));
+            return Err(NoEntry::of(topic)(why));
         }
         Ok(())
     }

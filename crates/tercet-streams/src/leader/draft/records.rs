@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::Draft;
 use crate::catalog::Extent;
 use crate::format::kafka::ImportedBatch;
-use crate::format::{Batch, Content, Marker, OVERHEAD_BYTES, Span};
+use crate::format::{BatchContent, EncodedBatch, Marker, OVERHEAD_BYTES, Span};
 use crate::{Appended, DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
 
 const AFTER_MAX: &str = "message.timestamp.after.max.ms";
@@ -49,14 +49,14 @@ impl<'a> Draft<'a> {
         }
         // `values.log` is made of slices of the entries, so `default` has only lists.
         let mut content = if id != DEFAULT_ID && batch.has_times() {
-            Content::Sent(batch, is_stamped)
+            BatchContent::Sent(batch, is_stamped)
         } else {
             let mut records = batch.to_records();
             records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
-            Content::List(records.into())
+            BatchContent::List(records.into())
         };
         if let Some(producer) = batch.transaction.as_ref() {
-            content = Content::Transactional(
+            content = BatchContent::Transactional(
                 self.enlist(id, producer, batch.opens_transaction)?,
                 Box::new(content),
             );
@@ -106,12 +106,12 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::Conflict { next_seq });
         }
         self.check_taken(id, || records.iter().all(|record| record.key.is_some()))?;
-        self.append(id, Content::List(records.into()), retention.bytes)
+        self.append(id, BatchContent::List(records.into()), retention.bytes)
     }
 
     /// Appends the marker of an abort.
     pub(crate) fn append_marker(&mut self, id: u64, marker: Marker) {
-        self.append(id, Content::Marker(marker), None).expect("it has no limit");
+        self.append(id, BatchContent::Marker(marker), None).expect("it has no limit");
         let (span, ..) = self.batches.last().expect("it was appended");
         self.tip.undo.push(self.tip.catalog.note_marker(span, marker).expect("it follows"));
     }
@@ -120,7 +120,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn append_imported(&mut self, id: u64, batch: Cow<'a, ImportedBatch>) {
         let first_seq = self.catalog().extent(id).next_seq;
         let gap_seq = batch.head.gap_seq(first_seq);
-        self.append(id, Content::Imported(batch, first_seq), None).expect("it has no limit");
+        self.append(id, BatchContent::Imported(batch, first_seq), None).expect("it has no limit");
         self.tip.undo.extend(gap_seq.map(|seq| self.tip.catalog.note_gap(id, seq)));
     }
 
@@ -138,7 +138,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn append(
         &mut self,
         stream: u64,
-        content: Content<'a>,
+        content: BatchContent<'a>,
         limit: Option<u64>,
     ) -> Result<u64, StreamRefusal> {
         let Extent { next_seq, total_bytes, greatest_ms, .. } = self.catalog().extent(stream);
@@ -146,10 +146,14 @@ impl<'a> Draft<'a> {
             stream,
             first_seq: next_seq,
             count: content.count(),
-            log_ms: if let Content::Survivors(it) = &content { it.log_ms } else { self.log_ms },
+            log_ms: if let BatchContent::Survivors(it) = &content {
+                it.log_ms
+            } else {
+                self.log_ms
+            },
             bytes_before: total_bytes,
         };
-        let length = Batch::length_of(&self.receipt.client, &content);
+        let length = EncodedBatch::length_of(&self.receipt.client, &content);
         let bytes = length as u64 + OVERHEAD_BYTES;
         if let Some(limit) = limit.filter(|limit| bytes > *limit) {
             return Err(StreamRefusal::TooLarge { bytes, limit });

@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use tercet_class::Program;
 use tercet_client::{Access, Client};
 use tercet_lab::backend::LabEvent;
-use tercet_lab::trace::{self, Event, Item, Micros};
+use tercet_lab::trace::{self, Item, Micros, ReportedEvent};
 use tercet_server::{Right, watch};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -133,7 +133,7 @@ impl PageStory {
     /// Passes an event on if it is about a process, which the lab starts and ends. The nodes report all others themselves.
     pub(crate) fn note(&self, event: &LabEvent) {
         if matches!(&*event.kind, "started" | "crashed" | "paused" | "resumed" | LabEvent::WIPED) {
-            self.push(Item::Event(Event { at: watch::now(), ..event.into() }));
+            self.push(Item::Event(ReportedEvent { at: watch::now(), ..event.into() }));
         }
     }
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use tercet_kafka::Code;
 use tercet_kafka::coordinator::{
-    Answer, Ask, Call, Loaded, Phase, Profile, Snapshot, Stored, UNREADABLE_MAX,
+    Ask, GroupAnswer, GroupCall, GroupPhase, Loaded, MemberProfile, Snapshot, StoredGroup,
+    UNREADABLE_MAX,
 };
 use tercet_kafka::groups::{Assigned, Membership};
 use tercet_raft::Invariant;
@@ -57,7 +58,7 @@ impl Causes {
         self.0.entry(name.to_owned()).or_default()
     }
 
-    pub(super) fn note_call(&mut self, call: &Call, now: Duration) {
+    pub(super) fn note_call(&mut self, call: &GroupCall, now: Duration) {
         if let Some(((member, _), claim)) = member_of(call).zip(claim_in(&call.ask)) {
             self.group(&call.group).claims.push((member.id.clone(), claim, now));
         }
@@ -88,22 +89,27 @@ impl Causes {
     }
 
     /// `answer` is `None` for the permit of a write.
-    pub(super) fn note_answer(&mut self, call: &Call, answer: Option<&Answer>, arrived: Duration) {
+    pub(super) fn note_answer(
+        &mut self,
+        call: &GroupCall,
+        answer: Option<&GroupAnswer>,
+        arrived: Duration,
+    ) {
         let is_settled = matches!(
             answer,
             Some(
-                Answer::Alive
-                    | Answer::Synced(_)
-                    | Answer::Assigned(Assigned { partitions: None, .. })
+                GroupAnswer::Alive
+                    | GroupAnswer::Synced(_)
+                    | GroupAnswer::Assigned(Assigned { partitions: None, .. })
             )
         );
         let is_accepted = is_settled
             || matches!(
                 answer,
                 Some(
-                    Answer::Joined(_)
-                        | Answer::Assigned(_)
-                        | Answer::Refused(Code::RebalanceInProgress)
+                    GroupAnswer::Joined(_)
+                        | GroupAnswer::Assigned(_)
+                        | GroupAnswer::Refused(Code::RebalanceInProgress)
                 )
             )
             || answer.is_none() && call.group != super::MIXED;
@@ -127,13 +133,15 @@ impl Causes {
         (group.last, group.loaded_at, group.joined_at) = (None, now, group.joined_at.map(|_| now));
         group.claims.iter_mut().for_each(|(.., at)| *at = now);
         match loaded {
-            Loaded::Found(Stored { generation, members: Some(members), .. }) => {
+            Loaded::Found(StoredGroup { generation, members: Some(members), .. }) => {
                 let snapshot = decode(members);
                 watch.count(match snapshot.phase {
-                    Phase::Assigning | Phase::Reconciling => "a group loaded while partitions move",
-                    Phase::Stable => "a stable group loaded",
-                    Phase::Completing => "a group loaded before its assignments",
-                    Phase::Preparing => "a group loaded while its members join",
+                    GroupPhase::Assigning | GroupPhase::Reconciling => {
+                        "a group loaded while partitions move"
+                    }
+                    GroupPhase::Stable => "a stable group loaded",
+                    GroupPhase::Completing => "a group loaded before its assignments",
+                    GroupPhase::Preparing => "a group loaded while its members join",
                 });
                 group.last = Some((*generation, snapshot, now));
             }
@@ -158,7 +166,7 @@ impl Causes {
     pub(super) fn check_store(
         &mut self,
         name: &str,
-        stored: &Stored,
+        stored: &StoredGroup,
         now: Duration,
         watch: &mut Watch,
     ) -> Found {
@@ -195,9 +203,9 @@ impl Causes {
             cause.into_iter().for_each(|cause| watch.count(cause));
             has_cause = true;
         }
-        let is_kept =
-            new.is_some_and(|new| new.phase == Phase::Stable) && stored.generation == generation;
-        ensure(old.phase != Phase::Stable || is_kept || has_cause, Invariant::Liveness, || {
+        let is_kept = new.is_some_and(|new| new.phase == GroupPhase::Stable)
+            && stored.generation == generation;
+        ensure(old.phase != GroupPhase::Stable || is_kept || has_cause, Invariant::Liveness, || {
             format!("generation {generation} of {name} ends, and no member has come or gone")
         })
     }
@@ -205,7 +213,12 @@ impl Causes {
 
 impl Group {
     /// Returns the reason, as a state of `sometimes.rs`.
-    fn cause_of_removal(&self, id: &str, profile: &Profile, now: Duration) -> Option<&'static str> {
+    fn cause_of_removal(
+        &self,
+        id: &str,
+        profile: &MemberProfile,
+        now: Duration,
+    ) -> Option<&'static str> {
         let heard = self.members.get(id).copied().unwrap_or_default();
         let has_passed = |at: Duration, timeout| now >= at.max(self.loaded_at) + timeout;
         let successor = profile.instance.as_ref().and_then(|instance| self.restarts.get(instance));

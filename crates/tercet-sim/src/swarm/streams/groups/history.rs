@@ -13,7 +13,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use tercet_kafka::Code;
-use tercet_kafka::coordinator::{Answer, Ask, Call, Phase, Snapshot};
+use tercet_kafka::coordinator::{Ask, GroupAnswer, GroupCall, GroupPhase, Snapshot};
 use tercet_kafka::groups::MemberId;
 use tercet_raft::Invariant;
 
@@ -25,8 +25,8 @@ use crate::swarm::watch::Watch;
 /// A coordinator's response to a client. Without an answer, it acknowledges a write.
 #[derive(Debug)]
 pub(super) struct Response {
-    pub(super) call: Call,
-    pub(super) answer: Option<Answer>,
+    pub(super) call: GroupCall,
+    pub(super) answer: Option<GroupAnswer>,
     pub(super) term: u64,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn decode(record: &[u8]) -> Snapshot {
 }
 
 /// Returns the member that a call is from, with the generation that it claims.
-pub(super) const fn member_of(call: &Call) -> Option<(&MemberId, i32)> {
+pub(super) const fn member_of(call: &GroupCall) -> Option<(&MemberId, i32)> {
     match &call.ask {
         Ask::Heartbeat(of) | Ask::Commit(of, _) | Ask::CommitPending(of, _) => {
             Some((&of.member, of.generation))
@@ -96,11 +96,11 @@ fn identity(id: &str, instance: Option<&String>) -> String {
 }
 
 /// Returns the place of a phase within its generation.
-const fn rank(phase: Option<Phase>) -> u8 {
+const fn rank(phase: Option<GroupPhase>) -> u8 {
     match phase {
-        Some(Phase::Completing) => 0,
-        Some(Phase::Stable | Phase::Assigning | Phase::Reconciling) => 1,
-        Some(Phase::Preparing) => 2,
+        Some(GroupPhase::Completing) => 0,
+        Some(GroupPhase::Stable | GroupPhase::Assigning | GroupPhase::Reconciling) => 1,
+        Some(GroupPhase::Preparing) => 2,
         None => 3,
     }
 }
@@ -208,13 +208,15 @@ impl Group {
         }
         let (from, to) = (last.map(State::progress), state.progress());
         ensure(from <= Some(to), Invariant::Monotonicity, || format!("{to:?} follows {from:?}"))?;
-        if let Some(snapshot) = state.snapshot.as_ref().filter(|it| it.phase != Phase::Preparing) {
+        if let Some(snapshot) =
+            state.snapshot.as_ref().filter(|it| it.phase != GroupPhase::Preparing)
+        {
             let known = self.generations.entry((deletions, generation)).or_default();
             let members = (snapshot.members.iter()).map(|(id, profile, assignment)| {
                 (identity(id, profile.instance.as_ref()), assignment)
             });
             known.learn(Some(members.clone().map(|(member, _)| member).collect()), None)?;
-            for (member, assignment) in members.filter(|_| snapshot.phase == Phase::Stable) {
+            for (member, assignment) in members.filter(|_| snapshot.phase == GroupPhase::Stable) {
                 known.assign(member, assignment)?;
             }
         }
@@ -236,8 +238,8 @@ impl Group {
             ensure(holds, invariant, || format!("{what}, and the log has {state:?}"))
         };
         match &response.answer {
-            Some(Answer::Joined(joined)) => {
-                let is_stored = has_reached(joined.generation, Phase::Completing);
+            Some(GroupAnswer::Joined(joined)) => {
+                let is_stored = has_reached(joined.generation, GroupPhase::Completing);
                 holds(is_stored, Invariant::Durability, "a generation is given")?;
                 let named = |(it, _): &(MemberId, Bytes)| identity(&it.id, it.instance.as_ref());
                 let members = Some(&joined.members).filter(|members| !members.is_empty());
@@ -247,9 +249,9 @@ impl Group {
                     Some(identity(&joined.id, member.instance.as_ref())),
                 )
             }
-            Some(Answer::Synced(synced)) => {
+            Some(GroupAnswer::Synced(synced)) => {
                 holds(
-                    has_reached(claimed, Phase::Stable),
+                    has_reached(claimed, GroupPhase::Stable),
                     Invariant::Durability,
                     "an assignment is given",
                 )?;
@@ -264,19 +266,19 @@ impl Group {
                 watch.count("a commit of a member");
                 holds(is_current, Invariant::Linearizability, "a member commits")
             }
-            Some(Answer::Refused(Code::UnknownMemberId)) => {
+            Some(GroupAnswer::Refused(Code::UnknownMemberId)) => {
                 watch.count("a member told that it is unknown");
                 holds(!state.has(&member.id), Invariant::Durability, "a member is unknown")
             }
-            Some(Answer::Refused(Code::IllegalGeneration)) => {
+            Some(GroupAnswer::Refused(Code::IllegalGeneration)) => {
                 holds(!is_current, Invariant::Durability, "a generation is illegal")
             }
             // A sync gets this code also while its group cannot be loaded.
-            Some(Answer::Refused(Code::RebalanceInProgress))
+            Some(GroupAnswer::Refused(Code::RebalanceInProgress))
                 if matches!(response.call.ask, Ask::Heartbeat(_)) =>
             {
                 holds(
-                    has_reached(claimed, Phase::Preparing),
+                    has_reached(claimed, GroupPhase::Preparing),
                     Invariant::Durability,
                     "a rebalance is announced",
                 )

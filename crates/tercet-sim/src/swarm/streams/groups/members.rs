@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
 use tercet_kafka::Code;
-use tercet_kafka::coordinator::{Answer, Ask, Call, Committing, InLog, Joiner, Rights};
+use tercet_kafka::coordinator::{Ask, Committing, GroupAnswer, GroupCall, InLog, Joiner, Rights};
 use tercet_kafka::embedded::{assigned, encode_assignment};
 use tercet_kafka::groups::{
     CONSUMER, ConsumerHeartbeat, Join, Joined, MemberId, Membership, SyncRequest,
@@ -138,7 +138,7 @@ impl Member {
         &mut self,
         world: &World,
         random: &mut Random,
-    ) -> Option<((NodeId, u64), u64, Call)> {
+    ) -> Option<((NodeId, u64), u64, GroupCall)> {
         let now = world.now();
         let is_reset =
             self.coordinator.is_some_and(|(id, life)| world.life(id) != life || !world.is_up(id));
@@ -175,7 +175,7 @@ impl Member {
             (self.is_waiting, self.next_at) = (true, now.after(TIMEOUT + more));
         }
         let (group, rights) = (self.group.to_owned(), Rights::anonymous());
-        Some((to, self.serial, Call { group, rights, in_log: InLog::Missing, ask }))
+        Some((to, self.serial, GroupCall { group, rights, in_log: InLog::Missing, ask }))
     }
 
     fn next_ask(&mut self, now: Time, random: &mut Random) -> Option<Ask> {
@@ -312,12 +312,12 @@ impl Member {
         }
         let mut pause_ms = BACKOFF_MS;
         match (reply, &mut self.state) {
-            (Reply::Answer(Answer::MemberIdRequired(id)), _) => self.names.id = id,
-            (Reply::Answer(Answer::Joined(joined)), _) => {
+            (Reply::Answer(GroupAnswer::MemberIdRequired(id)), _) => self.names.id = id,
+            (Reply::Answer(GroupAnswer::Joined(joined)), _) => {
                 (self.names.id, self.busy_until) = (joined.id.clone(), None);
                 self.state = State::Syncing(joined);
             }
-            (Reply::Answer(Answer::Assigned(answer)), state) => {
+            (Reply::Answer(GroupAnswer::Assigned(answer)), state) => {
                 if let State::Stable { generation, .. } = *state
                     && generation != answer.epoch
                 {
@@ -330,21 +330,23 @@ impl Member {
                 pause_ms = HEARTBEAT_MS;
             }
             // Its predecessor has died without leaving.
-            (Reply::Answer(Answer::Denied(why)), _) if why.code == Code::UnreleasedInstanceId => {
+            (Reply::Answer(GroupAnswer::Denied(why)), _)
+                if why.code == Code::UnreleasedInstanceId =>
+            {
                 pause_ms = HEARTBEAT_MS;
             }
-            (Reply::Answer(Answer::Synced(synced)), State::Syncing(joined)) => {
+            (Reply::Answer(GroupAnswer::Synced(synced)), State::Syncing(joined)) => {
                 self.reader.owned = assigned(synced.assignment)
                     .into_iter()
                     .map(|(_, numbers)| (0, numbers))
                     .collect();
                 self.state = State::Stable { generation: joined.generation, is_confirmed: false };
             }
-            (Reply::Answer(Answer::Alive), State::Stable { is_confirmed, .. }) => {
+            (Reply::Answer(GroupAnswer::Alive), State::Stable { is_confirmed, .. }) => {
                 (*is_confirmed, pause_ms) = (self.is_closed, HEARTBEAT_MS);
             }
             (
-                Reply::Answer(Answer::Refused(Code::RebalanceInProgress)),
+                Reply::Answer(GroupAnswer::Refused(Code::RebalanceInProgress)),
                 State::Stable { is_confirmed, .. },
             ) => {
                 *is_confirmed = false;
@@ -356,7 +358,7 @@ impl Member {
                 }
             }
             (Reply::Committed(_) | Reply::Written, _) => pause_ms = HEARTBEAT_MS,
-            (Reply::Answer(Answer::Refused(code)), _) => self.take_refusal(code),
+            (Reply::Answer(GroupAnswer::Refused(code)), _) => self.take_refusal(code),
             (Reply::Answer(answer), _) => panic!("{self:?} gets {answer:?}"),
         }
         self.next_at = within(random, now, pause_ms);

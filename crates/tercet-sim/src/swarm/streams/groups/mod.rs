@@ -19,7 +19,7 @@ mod reader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tercet_kafka::coordinator::{Call, Phase, Snapshot, TICK};
+use tercet_kafka::coordinator::{GroupCall, GroupPhase, Snapshot, TICK};
 use tercet_raft::{Invariant, NodeId, Profile, Random, Time, Violation};
 use tercet_wal::CrashSurvival;
 
@@ -58,7 +58,7 @@ struct Envelope {
     due: Time,
     to: (NodeId, u64),
     from: Caller,
-    call: Call,
+    call: GroupCall,
 }
 
 /// The groups of a run, with their coordinators.
@@ -169,7 +169,7 @@ impl Groups {
             let claims = living.clone().map(Member::confirmed).collect::<Option<BTreeSet<_>>>()?;
             let (generation, snapshot) = self.history.latest(group);
             let ids = snapshot.iter().flat_map(|it| &it.members).map(|(id, ..)| id.as_str());
-            let is_stable = snapshot.is_none_or(|it| it.phase == Phase::Stable);
+            let is_stable = snapshot.is_none_or(|it| it.phase == GroupPhase::Stable);
             let mut epoch = generation;
             if let Some(Snapshot { assignment: Some(assignment), members, .. }) = snapshot {
                 let stored = owners(snapshot);

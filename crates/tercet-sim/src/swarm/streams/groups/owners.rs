@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_kafka::Code;
-use tercet_kafka::coordinator::{Answer, Ask, Snapshot};
+use tercet_kafka::coordinator::{Ask, GroupAnswer, Snapshot};
 use tercet_kafka::embedded::owned;
 use tercet_kafka::groups::Partitions;
 use tercet_raft::Invariant;
@@ -113,7 +113,7 @@ pub(super) fn check(states: &[State], response: &Response, watch: &mut Watch) ->
         ensure(holds, invariant, || format!("{what}, and the log has {state:?}"))
     };
     match &response.answer {
-        Some(Answer::Assigned(answer)) => {
+        Some(GroupAnswer::Assigned(answer)) => {
             // One store takes several steps, so the log may be past the answer.
             let stored = state.epoch_of(id).filter(|_| state.is_consumer());
             holds(
@@ -144,7 +144,7 @@ pub(super) fn check(states: &[State], response: &Response, watch: &mut Watch) ->
             watch.count("a commit with an older member epoch");
             holds(state.owns_default(id), Invariant::Linearizability, "an old epoch commits")
         }
-        Some(Answer::Refused(Code::UnknownMemberId)) => {
+        Some(GroupAnswer::Refused(Code::UnknownMemberId)) => {
             // It may have joined again under its id, and then has a higher epoch.
             holds(state.epoch_of(id) != Some(claimed), Invariant::Durability, "a member is unknown")
         }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use tercet_kafka::coordinator::{Answer, Ask, Call, GAP_MAX, Leadership, Loaded};
-use tercet_kafka::groups::Committed;
-use tercet_kafka::host::{Event, Host, OffsetChange, Purpose};
+use tercet_kafka::coordinator::{Ask, GAP_MAX, GroupAnswer, GroupCall, Leadership, Loaded};
+use tercet_kafka::groups::CommittedOffset;
+use tercet_kafka::host::{Host, HostEvent, OffsetChange, OffsetPurpose};
 use tercet_raft::{Invariant, NodeId};
 use tercet_replica::{Action, ClientName, GroupKind, Name, Operation, offset_of_seq};
 
@@ -23,7 +23,7 @@ use crate::world::{Answer as Outcome, World};
 /// The end of a call.
 #[derive(Debug)]
 pub(super) enum Reply {
-    Answer(Answer),
+    Answer(GroupAnswer),
     /// The commit with this note is acknowledged.
     Committed(String),
     /// The group is deleted, or the log has refused a change for good.
@@ -61,11 +61,11 @@ struct Checks {
     lead: Option<Leadership>,
     causes: Causes,
     /// The calls that the coordinator holds, with the times of their arrival.
-    calls: BTreeMap<u64, (Call, Duration)>,
+    calls: BTreeMap<u64, (GroupCall, Duration)>,
     /// The call for which the next requests are submitted, unless they store a group.
-    permitted: Option<Call>,
+    permitted: Option<GroupCall>,
     /// That call for each request in flight, and the index that was committed before it.
-    requests: BTreeMap<ClientName, (Option<Call>, u64)>,
+    requests: BTreeMap<ClientName, (Option<GroupCall>, u64)>,
     /// The notes of the commits that the log has taken.
     notes: BTreeSet<String>,
     /// The node's clock, and the part of it in which the process was not paused.
@@ -75,11 +75,13 @@ struct Checks {
 
 /// Carries out a call as the server does. A commit stores `offset` in `default`.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the other calls change no offsets")]
-async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply {
+async fn serve(host: Arc<Host<SimNode>>, call: GroupCall, offset: CommittedOffset) -> Reply {
     let note = matches!(call.ask, Ask::Commit(..)).then(|| offset.note.clone());
     let (purpose, offsets) = match call.ask {
-        Ask::Commit(of, _) => (Purpose::Commit(of), [(Name::default_stream(), offset)].into()),
-        Ask::Delete => (Purpose::DeleteGroup, BTreeMap::new()),
+        Ask::Commit(of, _) => {
+            (OffsetPurpose::Commit(of), [(Name::default_stream(), offset)].into())
+        }
+        Ask::Delete => (OffsetPurpose::DeleteGroup, BTreeMap::new()),
         Ask::Join(joiner) => {
             let mut id = joiner.new_id.clone();
             let new_id = || {
@@ -99,7 +101,7 @@ async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply
     let failed = host.change_offsets(&Anonymous, change).await;
     match failed.map_or_else(Some, |failed| failed.into_values().next()) {
         None => note.map_or(Reply::Written, Reply::Committed),
-        Some(code) => Reply::Answer(Answer::Refused(code)),
+        Some(code) => Reply::Answer(GroupAnswer::Refused(code)),
     }
 }
 
@@ -114,12 +116,12 @@ impl Process {
         &mut self,
         world: &mut World,
         context: &mut Context<'_>,
-        calls: Vec<(Caller, Call)>,
+        calls: Vec<(Caller, GroupCall)>,
         has_closed: impl Fn(Caller) -> bool,
     ) -> Found {
         self.checks.follow(world);
         for (caller, call) in calls {
-            let offset = Committed {
+            let offset = CommittedOffset {
                 offset: Some(offset_of_seq(context.oracle.latest().default_stream().next)),
                 leader_epoch: None,
                 note: format!("m{}-{}", caller.member, caller.serial),
@@ -191,14 +193,14 @@ impl Checks {
         Ok(())
     }
 
-    fn event(&mut self, event: Event, world: &World, context: &mut Context<'_>) -> Found {
+    fn event(&mut self, event: HostEvent, world: &World, context: &mut Context<'_>) -> Found {
         let Context { oracle, watch, history, .. } = context;
         match event {
-            Event::Called(number, call) => {
+            HostEvent::Called(number, call) => {
                 self.causes.note_call(&call, self.awake);
                 self.calls.insert(number, (*call, self.awake));
             }
-            Event::Answered(number, answer) => {
+            HostEvent::Answered(number, answer) => {
                 let (call, arrived) = self.calls.remove(&number).expect("a call ends once");
                 self.causes.note_answer(&call, Some(&answer), arrived);
                 if let Some(Leadership { term, .. }) = self.lead {
@@ -208,16 +210,16 @@ impl Checks {
                     );
                 }
             }
-            Event::Permitted(number) => {
+            HostEvent::Permitted(number) => {
                 let (call, arrived) = self.calls.remove(&number).expect("a call ends once");
                 self.causes.note_answer(&call, None, arrived);
                 self.permitted = Some(call);
             }
-            Event::Stores(group, stored) => {
+            HostEvent::Stores(group, stored) => {
                 self.permitted = None;
                 self.causes.check_store(&group, &stored, self.awake, watch)?;
             }
-            Event::Loaded(group, loaded) => {
+            HostEvent::Loaded(group, loaded) => {
                 self.causes.note_load(&group, &loaded, self.awake, watch);
                 if let (Loaded::Found(stored), Some(replica)) = (loaded, world.replica(self.id)) {
                     let name = group.parse().expect("it is a name");
@@ -229,7 +231,9 @@ impl Checks {
                     ))?;
                 }
             }
-            Event::MembersLost(group, why) => self.causes.check_loss(&group, why, self.awake)?,
+            HostEvent::MembersLost(group, why) => {
+                self.causes.check_loss(&group, why, self.awake)?;
+            }
         }
         Ok(())
     }

@@ -20,8 +20,8 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Profile, Random, Time};
 use tercet_replica::{
     Catalog, ConsumerName, Delivery, Dispatcher, LEASE_GRACE, Operation, Order, QueueAction,
-    QueueRefusal, QueueSettings, QueueTask, Request, StreamRefusal, SubmitError, Ticket, Window,
-    WindowRead,
+    QueueRefusal, QueueSettings, QueueTask, Request, StreamRefusal, SubmitError, WaitTicket,
+    Window, WindowRead,
 };
 
 use self::history::partitions_in;
@@ -47,13 +47,13 @@ const TIMEOUT: Duration = Duration::from_millis(400);
 struct Attempt {
     request: Request,
     timeout_at: Time,
-    of_dispatcher: Option<(Process, Ticket)>,
+    of_dispatcher: Option<(Process, WaitTicket)>,
 }
 
 /// A node, how often it had been started, and a queue.
 type Process = (NodeId, u64, ConsumerName);
 /// A worker, its wait, and the term for which its requests are.
-type Waiter = (usize, Ticket, Option<u64>);
+type Waiter = (usize, WaitTicket, Option<u64>);
 
 /// The queues of a run, with their workers.
 #[derive(Debug)]
@@ -139,7 +139,7 @@ impl Queues {
         &mut self,
         (world, oracle): (&mut World, &mut Oracle),
         (operations, term): (Vec<Operation>, Option<u64>),
-        of_dispatcher: Option<(Process, Ticket)>,
+        of_dispatcher: Option<(Process, WaitTicket)>,
     ) -> bool {
         let Some(to) = leader(world) else { return false };
         // Each attempt has a client name of its own, by which the oracle recognises it in the log.
@@ -180,7 +180,7 @@ impl Queues {
                 sessions: &mut self.sessions,
                 watch,
                 has_mishaps: self.has_mishaps,
-                ticket: Ticket(self.serial),
+                ticket: WaitTicket(self.serial),
                 wait: None,
                 requests: Vec::new(),
             };

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tercet_raft::{NodeId, Random, Time};
 use tercet_replica::{
-    Action, ConsumerName, Delivery, Holder, Name, Operation, QueueAction, QueueScope, Ticket,
-    Verdict, Want,
+    Action, ConsumerName, Delivery, Holder, Name, Operation, QueueAction, QueueScope, Verdict,
+    WaitTicket, Want,
 };
 
 use super::share::{Member, Sessions};
@@ -21,7 +21,7 @@ use crate::world::World;
 const WAIT: Duration = Duration::from_millis(500);
 
 /// A new wait at a node, and the term for which its requests are.
-type Wait = (NodeId, Ticket, Want, Option<u64>);
+type Wait = (NodeId, WaitTicket, Want, Option<u64>);
 type Verdicts = Vec<(Range<u64>, Verdict)>;
 
 /// The inputs and the requests of one step of a worker.
@@ -32,7 +32,7 @@ pub(super) struct Turn<'a> {
     pub(super) watch: &'a mut Watch,
     pub(super) has_mishaps: bool,
     /// The ticket for a new wait.
-    pub(super) ticket: Ticket,
+    pub(super) ticket: WaitTicket,
     pub(super) wait: Option<Wait>,
     /// The requests to send, each with the term for which it is.
     pub(super) requests: Vec<(Vec<Operation>, Option<u64>)>,
@@ -56,7 +56,7 @@ pub(super) struct Worker {
     member: Option<Member>,
     /// The lease of a native worker, until it has acknowledged the jobs.
     lease: Option<Holder>,
-    ticket: Option<Ticket>,
+    ticket: Option<WaitTicket>,
     delivery: Option<Delivery>,
     next_at: Time,
 }
@@ -68,7 +68,7 @@ impl Worker {
         Self { queue, member, lease: None, ticket: None, delivery: None, next_at: Time(0) }
     }
 
-    pub(super) fn waits_with(&self, ticket: Ticket) -> bool {
+    pub(super) fn waits_with(&self, ticket: WaitTicket) -> bool {
         self.ticket == Some(ticket)
     }
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use tercet_raft::{NodeId, Random, Time};
 use tercet_replica::{
-    Action, ClientName, Command, Connection, Name, NewRecord, Operation, PendingOffset,
-    PendingOffsets, ProducerEpoch, RecordBatch, Request, RequestName, Sequence, StreamError,
+    Action, ClientName, Command, Name, NewRecord, Operation, PendingOffset, PendingOffsets,
+    ProducerConnection, ProducerEpoch, RecordBatch, Request, RequestName, Sequence, StreamError,
     StreamRefusal, SubmitError, TransactionPhase, TransactionRefusal, TransactionRequest,
     TransactionStep,
 };
@@ -60,7 +60,7 @@ struct Instance {
     steps: VecDeque<Step>,
     /// The number of its transaction, and the steps with content that are done.
     progress: (u64, u64),
-    connection: Option<(NodeId, Connection)>,
+    connection: Option<(NodeId, ProducerConnection)>,
     /// The attempt that it waits for, if that was sent, and until when.
     waiting: Option<(Option<OpId>, Time)>,
     next_at: Time,
@@ -198,12 +198,12 @@ impl Transactions {
         self.send(to, request, world, oracle);
     }
 
-    fn connect(&mut self, world: &World) -> (NodeId, Connection) {
+    fn connect(&mut self, world: &World) -> (NodeId, ProducerConnection) {
         let ids = world.node_ids();
         let any = ids[usize::try_from(self.below(ids.len() as u64)).expect("few nodes")];
         let to = leader(world).filter(|_| self.chance(80)).unwrap_or(any);
         let opened_at = world.replica(to).map_or(0, tercet_replica::Replica::catalog_index);
-        (to, Connection { id: self.new_serial(), opened_at })
+        (to, ProducerConnection { id: self.new_serial(), opened_at })
     }
 
     /// Sends the next step of an instance.
