@@ -13,7 +13,7 @@ use tercet_client::v1::admin_client::AdminClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::v1::streams_client::StreamsClient;
 use tercet_client::{from_status, v1};
-use tercet_replica::{Header, StreamRecord};
+use tercet_streams::{Header, StreamRecord};
 use tercet_testkit::kafka::messages::{FetchRequest, ProduceRequest};
 use tercet_testkit::kafka::{self, decode, fetch_topic, frame, make, sealed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

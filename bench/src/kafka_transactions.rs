@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::ensure;
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 use tercet_testkit::kafka::messages::ProducerId;
 use tercet_testkit::kafka::{self, Connection, make, sealed, text};
 

@@ -6,7 +6,8 @@ use std::thread_local;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::prepare::{identities, prepare};
-use tercet_replica::{ClientName, Identity, LoggedContent, LoggedEntry, records_body};
+use tercet_replica::{Identity, LoggedContent, LoggedEntry, records_body};
+use tercet_streams::ClientName;
 use tercet_wal::{
     CrashSurvival, Disk, DiskFile, Entry, EntryHeader, MemDisk, StoredHardState, Wal, WalBatch,
     WalOptions,

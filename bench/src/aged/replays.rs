@@ -9,7 +9,7 @@ use bytes::{Buf as _, Bytes};
 use flate2::write::GzEncoder;
 use tercet_client::Client;
 use tercet_kafka::{BATCH_HEAD_BYTES, encode_batch};
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 use tercet_testkit::kafka::{self, Connection, fetch_topic, make, sealed};
 
 use super::files::{forget, from_disk, read_files, segments};

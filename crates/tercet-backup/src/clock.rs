@@ -6,8 +6,8 @@
 
 use std::fmt;
 
-use tercet_replica::{RequestId, time_of_day_ms};
-use tercet_streams::format::Receipt;
+use tercet_replica::RequestId;
+use tercet_streams::format::{Receipt, time_of_day_ms};
 use tercet_text::show_time;
 use tercet_wal::{Entry, EntryHeader, KIND_APPEND};
 

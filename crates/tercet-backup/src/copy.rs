@@ -12,7 +12,9 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{LogEnd, Replay, VERSION_MAX, batches_of, first_seq_after, has_new_records};
+use tercet_replica::{LogEnd, Replay, VERSION_MAX, first_seq_after};
+use tercet_streams::batches_of;
+use tercet_streams::format::has_new_records;
 use tercet_wal::Entry;
 use tokio::task::JoinHandle;
 

@@ -37,10 +37,10 @@ pub use source::Source;
 pub use store::{default_interval, is_backup};
 
 /// The records of named streams that a trim deleted before they were copied.
-pub type StreamGaps = Vec<(tercet_replica::Name, std::ops::Range<u64>)>;
+pub type StreamGaps = Vec<(tercet_streams::Name, std::ops::Range<u64>)>;
 
 /// Describes the first few gaps in named streams.
-pub fn describe_gaps(gaps: &[(tercet_replica::Name, std::ops::Range<u64>)]) -> String {
+pub fn describe_gaps(gaps: &[(tercet_streams::Name, std::ops::Range<u64>)]) -> String {
     const NAMED_MAX: usize = 5;
     let named = gaps
         .iter()

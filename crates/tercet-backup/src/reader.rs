@@ -4,7 +4,9 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 
-use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after, has_new_records};
+use tercet_replica::{LogEnd, Replay, first_seq_after};
+use tercet_streams::StreamInfo;
+use tercet_streams::format::has_new_records;
 use tercet_wal::{Entry, EntryHeader};
 
 use tokio::runtime::Runtime;

@@ -6,10 +6,9 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use tercet_replica::{
-    ClientName, LogEnd, RESTORED_FILE, RestoreError, Restored, Restoring, StreamInfo, revoked_in,
-    time_of_day_ms,
-};
+use tercet_replica::{LogEnd, RESTORED_FILE, RestoreError, Restored, Restoring, revoked_in};
+use tercet_streams::format::time_of_day_ms;
+use tercet_streams::{ClientName, StreamInfo};
 use tercet_text::show_time;
 use tercet_wal::{Entry, FileDisk, WalOptions};
 

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use proptest::prelude::*;
 use tercet_client::v1;
-use tercet_replica::{ClientName, RESTORED_FILE, RequestId, records_body};
+use tercet_replica::{RESTORED_FILE, RequestId, records_body};
+use tercet_streams::ClientName;
 use tercet_wal::{Entry, EntryHeader};
 
 use super::*;

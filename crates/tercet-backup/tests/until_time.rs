@@ -2,9 +2,9 @@
 
 use bytes::{BufMut as _, Bytes};
 use tercet_backup::{BackupFile, Error, History, RestoreOptions, RestoreReport, Until, restore};
-use tercet_replica::{ClientName, RequestId, Unlisted, records_body};
-use tercet_streams::CatalogReplay;
+use tercet_replica::{RequestId, Unlisted, records_body};
 use tercet_streams::format::{KIND_CATALOG, put_text};
+use tercet_streams::{CatalogReplay, ClientName};
 use tercet_wal::{Entry, EntryHeader, KIND_APPEND, KIND_RECORDS};
 
 use Made::{Create, Delete, Expire, Noop};

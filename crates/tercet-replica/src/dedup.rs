@@ -14,11 +14,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _};
+use tercet_streams::ClientName;
 use tercet_streams::format::{Receipt, digest_of};
 use tercet_wal::{Disk, DiskFile, Entry, EntryHeader};
 
+use crate::compat;
 use crate::request::{Numbered, Request, RequestId, session_id};
-use crate::{ClientName, compat};
 
 /// The time for which requests are remembered, in milliseconds of log time.
 pub(crate) const KEPT_MS: u64 = 10 * 60 * 1000;
@@ -57,7 +58,7 @@ impl RequestRecord {
         let operations = request.operations();
         // A tombstone for a whole topic may have become one for each of several partitions.
         let may_have_copies =
-            operations.iter().any(|operation| operation.reach != crate::Reach::Stream);
+            operations.iter().any(|operation| operation.reach != tercet_streams::Reach::Stream);
         let has_its_records =
             self.record_count as usize == request.record_count() || may_have_copies;
         operations.is_empty() || has_its_records && self.digest == digest_of(operations)

@@ -84,31 +84,5 @@ pub use restore::{
 };
 pub use revocations::Revoked;
 pub use roster::Roster;
-pub use tercet_streams::format::{Receipt, has_new_records, is_readable, plain, time_of_day_ms};
-pub use tercet_streams::{
-    Acquired, Acquisition, DeadJobs, Delivery, Dispatcher, GiveUp, Holder, JobRun, JobState,
-    LEASE_GRACE, LEASE_MAX, LetterPlace, PENDING_MAX, QueueAction, QueueInfo, QueueObstacle,
-    QueuePartition, QueueRefusal, QueueScope, QueueSettings, QueueTask, QueueTotals, Retry,
-    RetryError, RetryRequest, SettingsReach, Verdict, WaitTicket, Want, Window, WindowRead,
-};
-pub use tercet_streams::{
-    Action, AppendTime, Appended, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName,
-    Compaction, CompactionInfo, ConsumerInfo, ConsumerName, DEFAULT_STREAM, EncodedRecords, Ends,
-    EntryEffects, ExpectedSettings, FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo,
-    GroupKind, Header, Headers, InconsistentEntry, Isolation, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name,
-    Needs, NewRecord, OPERATIONS_MAX, Obstacle, OffsetInfo, Operation, PARTITIONS_MAX,
-    PartitionInfo, PassReport, PendingOffset, PendingOffsets, PendingRecords, Position,
-    ProducerConnection, ProducerEpoch, ReadError, ReadPlan, Reading, RecordBatch, RecordEncoder,
-    RecordPage, RecordsError, Retention, Room, Sequence, SettingChanges, Start, StoredBatch,
-    StreamError, StreamInfo, StreamLoss, StreamRecord, StreamRefusal, TRANSACTION_TIMEOUT_MAX,
-    TableKind, TopicInfo, Touched, TransactionInfo, TransactionPhase, TransactionRefusal,
-    TransactionRequest, TransactionStep, TrimTo, Undecoded, Unsupported, batches_of, copied_values,
-    offset_of_seq, remove_files as remove_stream_caches, seq_of_offset,
-};
-pub use tercet_streams::{
-    CaughtUp, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction, ImportError, ImportInfo,
-    ImportLimits, ImportedBatch, ImportedPart,
-};
-pub use tercet_streams::{LiveKey, PartitionRefusal, Placed, Reach, partition_of};
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{Upgrade, UpgradeError, VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions};

@@ -13,20 +13,20 @@ use std::num::NonZeroU32;
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId};
-use tercet_streams::Streams;
 use tercet_streams::format::{self, KIND_CATALOG};
+use tercet_streams::{ClientName, Streams};
 use tercet_wal::{
     Disk, DiskFile as _, Entry, EntryHeader, Head, KIND_APPEND, KIND_RELOCATE, StoredHardState,
     Wal, WalBatch, WalError, WalOptions,
 };
 
+use crate::Replay;
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
 use crate::dedup::{Checkpoint, DedupTable, LoggedRequest};
 use crate::identity::Identity;
 use crate::log_head::{LogHead, trimmed_head};
 use crate::revocations::revoked_by;
 use crate::version::VERSION_MAX;
-use crate::{ClientName, Replay};
 
 /// The file that marks a restored directory.
 pub const RESTORED_FILE: &str = "restored";

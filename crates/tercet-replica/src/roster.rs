@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use tercet_raft::Table;
+use tercet_streams::ClientName;
 use tercet_wal::Entry;
 
-use crate::ClientName;
 use crate::content::kind_of;
 use crate::identity::Identity;
 use crate::io::Member;

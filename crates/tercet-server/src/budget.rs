@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tercet_client::{ApiError, Reason};
-use tercet_replica::ClientName;
+use tercet_streams::ClientName;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The largest reservation that counts as small, in bytes.

@@ -17,7 +17,9 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason, v1};
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{Name, Operation, PeerMessage, Position, StreamInfo, Submitted, plain};
+use tercet_replica::{PeerMessage, Submitted};
+use tercet_streams::format::plain;
+use tercet_streams::{Name, Operation, Position, StreamInfo};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
@@ -206,7 +208,7 @@ pub(crate) fn answer(command: DriverCommand) {
                 first_seq: 1,
                 next_seq: NEXT_SEQ,
                 bytes: 300,
-                retention: tercet_replica::Retention::default(),
+                retention: tercet_streams::Retention::default(),
                 consumers: vec![("c".parse().expect("it is a name"), position)],
                 compaction: None,
             };

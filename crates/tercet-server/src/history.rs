@@ -9,12 +9,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use tercet_raft::{Event as CoreEvent, NodeId, RoleKind, Status};
-use tercet_replica::MessageKind;
 use tercet_replica::report::{
     Health, Micros, Peer, ReportedEntry, ReportedEvent, ReportedMessage, ReportedState,
     is_worth_telling, micros,
 };
-use tercet_replica::{ClientName, LoggedEntry, PeerMessage};
+use tercet_replica::{LoggedEntry, MessageKind, PeerMessage};
+use tercet_streams::ClientName;
 use tokio::sync::Notify;
 
 /// How long reports are kept.

@@ -86,7 +86,7 @@ pub use node::NodeHandle;
 pub use port::page_service;
 pub use run::{Listening, ServeError, run, run_with};
 pub use security::{Grant, GroupPattern, Prefix, Right, Secret, Security, random_u128};
-pub use tercet_replica::{ClientName, Retention};
+pub use tercet_streams::{ClientName, Retention};
 
 /// Compiles the manual's examples. They are functions without a `main`, so none of them runs.
 #[cfg(doctest)]

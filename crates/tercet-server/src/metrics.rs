@@ -16,7 +16,8 @@ use prometheus_client::registry::{Registry, Unit};
 use tercet_client::ApiError;
 use tercet_client::v1::CertificateStatus;
 use tercet_raft::Event;
-use tercet_replica::{Alarms, CleaningStatus, MemoryUse, Submitted};
+use tercet_replica::{Alarms, MemoryUse, Submitted};
+use tercet_streams::CleaningStatus;
 
 use self::certificates::Certificates;
 use crate::budget::Budget;

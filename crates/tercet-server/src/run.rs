@@ -352,7 +352,7 @@ async fn own(
                     "{data}: an entry does not fit the streams: reading the log again, without the checkpoint"
                 );
                 let removed = tercet_wal::FileDisk::open(config.data.clone())
-                    .is_ok_and(|mut disk| tercet_replica::remove_stream_caches(&mut disk).is_ok());
+                    .is_ok_and(|mut disk| tercet_streams::remove_files(&mut disk).is_ok());
                 if !removed {
                     return Err(ServeError::Data(format!("{data}: {what}")));
                 }

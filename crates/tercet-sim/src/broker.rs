@@ -17,9 +17,8 @@ use tercet_kafka::host::{
     BARRIER_TIMEOUT, Host, HostEvent, HostNode, RequestSender, SubmittedRequest, Unavailable,
 };
 use tercet_raft::{NodeId, RoleKind, Violation};
-use tercet_replica::{
-    Catalog, ClientName, Name, Reading, Replica, Request, Start, SubmitError, Submitted,
-};
+use tercet_replica::{Replica, Request, SubmitError, Submitted};
+use tercet_streams::{Catalog, ClientName, Name, Reading, Start};
 use tercet_wal::MemDisk;
 
 use crate::world::{Answer, OpId, World};

@@ -1,8 +1,9 @@
 //! Clients with names: each has its own keys, and a revoked name stays so on every node.
 
 use tercet_raft::NodeId;
-use tercet_replica::{ClientName, ReadError, RequestId, SubmitError};
+use tercet_replica::{RequestId, SubmitError};
 use tercet_sim::{Answer, World, WorldConfig};
+use tercet_streams::{ClientName, ReadError};
 use tercet_wal::CrashSurvival;
 
 use crate::support::{

@@ -8,8 +8,9 @@ use crate::support::{
 use bytes::Bytes;
 use tercet_raft::{NodeId, Profile};
 use tercet_replica::gate::{GateChange, MessageKind};
-use tercet_replica::{ClientName, Numbered, RequestId, SubmitError, Submitted, session_id};
+use tercet_replica::{Numbered, RequestId, SubmitError, Submitted, session_id};
 use tercet_sim::{Answer, World, WorldConfig};
+use tercet_streams::ClientName;
 use tercet_wal::{CrashSurvival, Disk as _, DiskFile as _};
 
 fn world(seed: u64) -> World {

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use tercet_raft::{NodeId, Random, RoleKind};
 use tercet_replica::gate::GateChange;
-use tercet_replica::{
-    Action, Name, NewRecord, Operation, Order, Reading, RecordBatch, Request, RequestId, Retention,
-    Sequence, Start, StreamError, StreamRefusal, SubmitError, Unlisted, VERSION_MAX, VERSION_MIN,
-};
+use tercet_replica::{Order, Request, RequestId, SubmitError, Unlisted, VERSION_MAX, VERSION_MIN};
 use tercet_sim::{Answer, OpId, World, WorldConfig};
+use tercet_streams::{
+    Action, Name, NewRecord, Operation, Reading, RecordBatch, Retention, Sequence, Start,
+    StreamError, StreamRefusal,
+};
 use tercet_wal::CrashSurvival;
 
 use crate::support::{

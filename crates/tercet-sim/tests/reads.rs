@@ -3,8 +3,9 @@
 
 use crate::support::{await_leader, formed, node, run_ms, run_until, value};
 use bytes::Bytes;
-use tercet_replica::{ReadError, Record};
+use tercet_replica::Record;
 use tercet_sim::{World, WorldConfig};
+use tercet_streams::ReadError;
 use tercet_wal::CrashSurvival;
 
 /// The number of records in each request. The requests repeat this sequence.

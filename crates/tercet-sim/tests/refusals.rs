@@ -2,11 +2,9 @@
 
 use tercet_raft::{NodeId, Profile};
 use tercet_replica::gate::GateChange;
-use tercet_replica::{
-    Action, Command, MemberRequest, Operation, Request, RequestName, Retention, Sequence,
-    SubmitError,
-};
+use tercet_replica::{Command, MemberRequest, Request, RequestName, SubmitError};
 use tercet_sim::{Answer, World, WorldConfig};
+use tercet_streams::{Action, Operation, Retention, Sequence};
 use tercet_wal::CrashSurvival;
 
 use crate::support::{await_answer, await_leader, formed, node, run_ms, trim_request, value};

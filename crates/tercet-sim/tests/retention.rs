@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_raft::NodeId;
-use tercet_replica::{Retention, lines_from};
+use tercet_replica::lines_from;
 use tercet_sim::{Link, World, WorldConfig};
+use tercet_streams::Retention;
 use tercet_wal::{CrashSurvival, Disk};
 
 use crate::support::{

@@ -6,8 +6,8 @@ use crate::support::{
 };
 use bytes::Bytes;
 use tercet_raft::{Event, NodeId};
-use tercet_replica::ReadError;
 use tercet_sim::{What, World, WorldConfig};
+use tercet_streams::ReadError;
 use tercet_wal::{CrashSurvival, Disk, MemDisk};
 
 /// The time of one pass of the scrubber, with a margin. A log this short is read once a minute.

@@ -22,12 +22,15 @@ use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, Random};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Action, CleaningStatus, Command, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Order,
-    ReadError, Reading, Replica, Request, RequestId, RequestName, Retention, Sequence, Start,
-    StreamError, StreamRefusal, SubmitError, TrimTo, Unlisted, VERSION_MIN, recover, survey,
+    Command, Order, Replica, Request, RequestId, RequestName, SubmitError, Unlisted, VERSION_MIN,
+    recover, survey,
 };
 use tercet_sim::swarm::{self, Limits, Met, Options, sometimes};
 use tercet_sim::{Answer, Link, World, WorldConfig};
+use tercet_streams::{
+    Action, CleaningStatus, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, ReadError, Reading,
+    Retention, Sequence, Start, StreamError, StreamRefusal, TrimTo,
+};
 use tercet_wal::{CrashSurvival, Disk as _};
 
 use crate::support::{

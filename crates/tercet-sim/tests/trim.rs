@@ -5,9 +5,10 @@ use bytes::Bytes;
 use tercet_raft::{Event, Incarnation, NodeId, Profile};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Numbered, ReadError, RequestId, SubmitError, Submitted, lines_from, recover, session_id, survey,
+    Numbered, RequestId, SubmitError, Submitted, lines_from, recover, session_id, survey,
 };
 use tercet_sim::{Answer, What, World, WorldConfig};
+use tercet_streams::ReadError;
 use tercet_wal::CrashSurvival;
 
 use crate::support::{

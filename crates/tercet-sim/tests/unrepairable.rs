@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{
-    Action, IdentityState, Operation, Reading, Request, Retention, Start, recover, survey,
-};
+use tercet_replica::{IdentityState, Request, recover, survey};
 use tercet_sim::{Answer, World, WorldConfig};
+use tercet_streams::{Action, Operation, Reading, Retention, Start};
 use tercet_wal::{CrashSurvival, Disk, DiskFile, MemDisk};
 
 use crate::recover::{check_goes_on, crash_all, make_survivor, start_all};

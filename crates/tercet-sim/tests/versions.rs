@@ -2,10 +2,11 @@
 
 use tercet_raft::{Envelope, Index, Message, NodeId, NodeSet, Time};
 use tercet_replica::{
-    Fatal, Identity, MemberRequest, OpenError, PeerMessage, Replica, ReplicaConfig, Unsupported,
-    UpgradeError, VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions, meta_of,
+    Fatal, Identity, MemberRequest, OpenError, PeerMessage, Replica, ReplicaConfig, UpgradeError,
+    VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions, meta_of,
 };
 use tercet_sim::{Answer, World, WorldConfig};
+use tercet_streams::Unsupported;
 use tercet_wal::{CrashSurvival, Entry, EntryHeader, MemDisk, Wal, WalBatch};
 
 use crate::support::{

@@ -2,7 +2,8 @@
 //! `values.log`.
 
 use bytes::Bytes;
-use tercet_replica::{ClientName, escape_value, meta_of, records_body, records_of, unescape_value};
+use tercet_replica::{escape_value, meta_of, records_body, records_of, unescape_value};
+use tercet_streams::ClientName;
 use tercet_wal::{ENTRY_HEADER_BYTES, Entry};
 
 use super::{KIB, MIB, no_words};

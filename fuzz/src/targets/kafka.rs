@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tercet_kafka::embedded::{assigned, owned};
 use tercet_kafka::import::{CommittedRecords, split_batch};
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
-use tercet_replica::{Header, ImportLimits, ImportedBatch, NewRecord, StreamRecord};
 use tercet_streams::format::kafka::{BatchHead, BorrowedRecord, Reshaping};
+use tercet_streams::{Header, ImportLimits, ImportedBatch, NewRecord, StreamRecord};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;

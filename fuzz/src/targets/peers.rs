@@ -10,13 +10,14 @@ use tercet_raft::{
 };
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
 use tercet_replica::{
-    ClientName, Consent, Fatal, FormMessage, Generation, PeerMessage, Replica, ReplicaConfig,
-    Standing, UnconfirmedGenesis, VERSION_MAX, Versions, records_body,
+    Consent, Fatal, FormMessage, Generation, PeerMessage, Replica, ReplicaConfig, Standing,
+    UnconfirmedGenesis, VERSION_MAX, Versions, records_body,
 };
 use tercet_server::for_fuzzing::{
     PEER_INCARNATION, Said, accept, dial, peer_forwards, peer_frame, peer_hello, peer_hello_reply,
     peer_operations,
 };
+use tercet_streams::ClientName;
 use tercet_wal::{CrashSurvival, Entry, EntryHeader, MemDisk, StoredHardState, WalOptions};
 
 use super::{KIB, MIB, no_words};

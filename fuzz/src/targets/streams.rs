@@ -8,9 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{NodeId, Time};
 use tercet_replica::{
+    Replica, ReplicaConfig, Request, RestoreError, Restoring, VERSION_MAX, first_seq_after,
+};
+use tercet_streams::{
     Acquisition, Action, Header, Holder, Name, NewRecord, Operation, QueueAction, Reading,
-    RecordBatch, RecordPage, Replica, ReplicaConfig, Request, RestoreError, Restoring, Retention,
-    Start, TrimTo, VERSION_MAX, Verdict, first_seq_after,
+    RecordBatch, RecordPage, Retention, Start, TrimTo, Verdict,
 };
 use tercet_wal::{Entry, MemDisk, Wal, WalOptions};
 

@@ -6,11 +6,11 @@
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
+use tercet_streams::ClientName;
 use tercet_wal::{
     Disk, DiskFile, Entry, EntryHeader, StoredHardState, Wal, WalBatch, WalError, WalOptions,
 };
 
-use crate::ClientName;
 use crate::content::{KIND_NOOP, KIND_RECORDS};
 use crate::identity::{Generation, Identity, IdentityError, IdentityState};
 use crate::record::records_body;

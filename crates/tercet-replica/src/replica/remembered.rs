@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use tercet_raft::LogPos;
+use tercet_streams::ClientName;
 use tercet_wal::Entry;
 
 use crate::dedup::{Checkpoint, DedupTable, LoggedRequest, LookupResult, RequestRecord};
-use crate::{ClientName, Request, RequestId, RequestName};
+use crate::{Request, RequestId, RequestName};
 
 /// The maximum size of a table that is stored as a checkpoint, in bytes. The driver could not
 /// answer its peers while it encodes a larger one. A start then reads the entries of the last ten

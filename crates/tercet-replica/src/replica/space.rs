@@ -13,16 +13,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Term, Time};
-use tercet_streams::Followers;
 use tercet_streams::format::has_new_records;
+use tercet_streams::{Followers, NewRecord, Operation};
 use tercet_wal::{Disk, DiskRoom, Entry, EntryHeader, FreeSpace, KIND_APPEND, KIND_RELOCATE};
 
 use super::lag::stored_on;
 use super::{Log, NodeParts, Replica, ReplicaPhase};
+use crate::Request;
 use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
-use crate::{NewRecord, Operation, Request};
 
 /// The time between two attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,7 +12,10 @@ use std::collections::BTreeSet;
 
 use tercet_raft::{EntryKind, EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
 use tercet_streams::format::{KIND_CATALOG, plain};
-use tercet_streams::{NewEntry, NoEntry, Origin, Proposal, StreamWrite};
+use tercet_streams::{
+    Action, ClientName, NewEntry, NoEntry, Operation, Origin, Proposal, StreamError, StreamRefusal,
+    StreamWrite,
+};
 use tercet_wal::{Disk, Entry, KIND_RECORDS};
 
 use super::refusals::{AnswerWithoutEntry, is_read};
@@ -23,10 +26,7 @@ use crate::dedup::{LookupResult, RequestRecord};
 use crate::error::Fatal;
 use crate::io::{Effect, SubmitError};
 use crate::log_head::LogHead;
-use crate::{
-    Action, ClientName, Command, MemberRequest, Operation, Request, RequestId, StreamError,
-    StreamRefusal,
-};
+use crate::{Command, MemberRequest, Request, RequestId};
 
 const CATALOG_BEGINS: &str = "the log now has a catalog of streams and positions: retention.size counts \
                               the records of default from here on, and no longer the files of the log";

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 
+use tercet_streams::{RecordsError, StreamRecord};
 use tercet_wal::{Disk, DiskFile, StoredEntries, Wal, WalError};
 
 use super::{LOST_DIR, Replica};
@@ -10,7 +11,6 @@ use crate::content::check_known;
 use crate::error::{OpenError, Unsupported, io};
 use crate::io::{Effect, Level, NoticeKind};
 use crate::values::{AppendError, FILE, LogStart, ValuesFile};
-use crate::{RecordsError, StreamRecord};
 
 /// The maximum number of kept files with records that the log lacks.
 const UNKNOWN_VALUES_MAX: usize = 3;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{Index, Raft, RoleKind, Time};
-use tercet_streams::Hold;
+use tercet_streams::{Hold, TransactionStep};
 
 use crate::dedup::{KEPT_MS, RequestRecord};
 use crate::io::{Effect, SubmitError, Submitted};
-use crate::{Command, Order, Request, RequestName, TransactionStep};
+use crate::{Command, Order, Request, RequestName};
 
 /// The longest time for which the throttle holds an answer back. It is well below the usual timeouts of clients.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! The errors that several layers give, so that all protocols have the same reasons and words.
 
 use tercet_client::{ApiError, Outcome, Reason};
-use tercet_replica::{
+use tercet_streams::{
     Catalog, Name, PartitionRefusal, QueueInfo, QueueObstacle, QueueRefusal, ReadError,
     StreamError, StreamRefusal, TransactionRefusal,
 };

@@ -10,10 +10,9 @@ use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{
-    Catalog, ClientName, ExpectedSettings, LiveKey, Operation, Reach, Request, RequestId,
-    Submitted, plain,
-};
+use tercet_replica::{Request, RequestId, Submitted};
+use tercet_streams::format::plain;
+use tercet_streams::{Catalog, ClientName, ExpectedSettings, LiveKey, Operation, Reach};
 
 use super::limits::check_parts;
 use super::steps::{WireStep, retention_message, retention_of};

@@ -2,7 +2,9 @@
 //! checks the requests of clients with it, and the driver those that peers forward.
 
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{NewRecord, OPERATIONS_MAX, Operation, RecordBatch, Request, plain};
+use tercet_replica::Request;
+use tercet_streams::format::plain;
+use tercet_streams::{NewRecord, OPERATIONS_MAX, Operation, RecordBatch};
 
 use super::of_stream;
 use crate::budget::{Budget, Reservation};
@@ -167,7 +169,8 @@ mod tests {
 
     use bytes::Bytes;
     use tercet_client::Outcome;
-    use tercet_replica::{Action, Header, RequestId};
+    use tercet_replica::RequestId;
+    use tercet_streams::{Action, Header};
 
     use super::*;
 

@@ -26,7 +26,8 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, v1};
 use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet};
-use tercet_replica::{ClientName, Formation, Name, Request, Submitted, Upgrade};
+use tercet_replica::{Formation, Request, Submitted, Upgrade};
+use tercet_streams::{ClientName, Name};
 use tokio::sync::{Notify, oneshot};
 
 use crate::config::KafkaAddresses;

@@ -6,9 +6,10 @@
 use std::sync::{LazyLock, Weak};
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{
-    AppendTime, CommittedEntries, EncodedRecords, Ends, Isolation, Name, Reading, RecordEncoder,
-    RecordPage, Start, StoredBatch, StreamInfo, StreamRecord, Undecoded,
+use tercet_replica::CommittedEntries;
+use tercet_streams::{
+    AppendTime, EncodedRecords, Ends, Isolation, Name, Reading, RecordEncoder, RecordPage, Start,
+    StoredBatch, StreamInfo, StreamRecord, Undecoded,
 };
 use tercet_wal::RealFile;
 use tokio::sync::{Notify, oneshot, watch};

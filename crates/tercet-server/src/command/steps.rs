@@ -8,7 +8,7 @@ use prost::Message as _;
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
+use tercet_streams::{
     Action, Compaction, ConsumerName, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation,
     QueueAction, Retention, SettingChanges, TrimTo,
 };

@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tercet_client::ApiError;
-use tercet_replica::{Operation, Request, RequestId, RequestName, Submitted, Unlisted};
+use tercet_replica::{Request, RequestId, RequestName, Submitted, Unlisted};
+use tercet_streams::Operation;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::budget::Reservation;

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Action, NAME_BYTES_MAX, Name, Operation, Reach};
+use tercet_streams::{Action, NAME_BYTES_MAX, Name, Operation, Reach};
 
 use super::quoted;
 

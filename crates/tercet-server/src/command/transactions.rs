@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tercet_client::v1;
-use tercet_replica::{Catalog, TableKind, TransactionInfo};
+use tercet_streams::{Catalog, TableKind, TransactionInfo};
 
 use super::steps::millis;
 

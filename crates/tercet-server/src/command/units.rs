@@ -2,7 +2,7 @@
 //! January 1970, or a limit of 500 bytes. A sender that means it says so with `exact_units`.
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Action, Operation, TrimTo};
+use tercet_streams::{Action, Operation, TrimTo};
 use tercet_text::{suspect_age_millis, suspect_millis};
 
 use super::steps::millis;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{
+use tercet_streams::{
     Catalog, Name, PARTITIONS_MAX, Retention, StreamError, StreamInfo, StreamRefusal,
 };
 use tokio::sync::oneshot;

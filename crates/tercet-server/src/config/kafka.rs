@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tercet_replica::{PARTITIONS_MAX, Retention, TRANSACTION_TIMEOUT_MAX};
+use tercet_streams::{PARTITIONS_MAX, Retention, TRANSACTION_TIMEOUT_MAX};
 
 use super::{APPEND_BYTES_MIN, Mistake, ServerConfig, ServerOptions, is_peer_address};
 

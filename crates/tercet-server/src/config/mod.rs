@@ -10,7 +10,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use axum::http::uri::Authority;
-use tercet_replica::Retention;
+use tercet_streams::Retention;
 use tokio::sync::watch;
 
 use crate::peer::frame::FRAME_BYTES_MAX;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_raft::RoleKind;
-use tercet_replica::{Catalog, Ends, Isolation, Name, ReadError, Touched};
+use tercet_streams::{Catalog, Ends, Isolation, Name, ReadError, Touched};
 use tokio::sync::{Notify, watch};
 
 use super::Driver;

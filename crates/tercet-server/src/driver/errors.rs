@@ -2,7 +2,8 @@
 
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
-use tercet_replica::{CleaningStatus, MemberError, SubmitError};
+use tercet_replica::{MemberError, SubmitError};
+use tercet_streams::CleaningStatus;
 
 use super::rooms::describe_outrun;
 use super::{Driver, replica_config};

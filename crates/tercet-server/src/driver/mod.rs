@@ -45,9 +45,10 @@ use tercet_client::ApiError;
 use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    CompletedJob, CompletedRead, Effect, Fatal, Identity, Isolation, Migration, Notice, OpenError,
-    PendingJob, PendingRead, Replica, ReplicaConfig, Request, Submitted,
+    CompletedJob, CompletedRead, Effect, Fatal, Identity, Migration, Notice, OpenError, PendingJob,
+    PendingRead, Replica, ReplicaConfig, Request, Submitted,
 };
+use tercet_streams::Isolation;
 use tercet_wal::{FileDisk, RealFile, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -185,7 +186,7 @@ struct Driver<'a> {
     barriers: BTreeMap<u64, BarrierWaiter>,
     catalog: CatalogWaiters,
     /// The cleaning of the replica when the metrics were last updated.
-    cleaning: tercet_replica::CleaningStatus,
+    cleaning: tercet_streams::CleaningStatus,
     /// The callers that wait for a transfer of leadership to end.
     transfers: Vec<TransferWaiter>,
     /// The transfers that were forwarded and are not answered yet, by id, each with the leader.

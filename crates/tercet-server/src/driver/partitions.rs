@@ -8,7 +8,8 @@ use std::sync::Weak;
 use std::time::Instant;
 
 use tercet_client::ApiError;
-use tercet_replica::{Fatal, Isolation, Name, SubmitError};
+use tercet_replica::{Fatal, SubmitError};
+use tercet_streams::{Isolation, Name};
 use tokio::sync::Notify;
 
 use super::reads::BarrierWaiter;

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Fatal, Needs, ReadError, ReadPlan, Reading};
+use tercet_replica::Fatal;
+use tercet_streams::{Needs, ReadError, ReadPlan, Reading};
 use tercet_wal::RealFile;
 use tokio::sync::oneshot;
 

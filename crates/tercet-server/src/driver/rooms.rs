@@ -6,8 +6,9 @@ use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use tercet_client::v1;
-use tercet_replica::{
-    Catalog, Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, SubmitError, TableKind,
+use tercet_replica::SubmitError;
+use tercet_streams::{
+    Catalog, Name, Obstacle, PassReport, Room, StreamError, StreamRefusal, TableKind,
     TransactionRefusal,
 };
 use tercet_text::show_size;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tercet_client::explain::no_intact_copy;
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{Index, Profile, RoleKind};
-use tercet_replica::Name;
+use tercet_streams::Name;
 
 use super::Driver;
 

@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use tercet_kafka::Failure;
-use tercet_replica::{
-    Action, Fatal, NewRecord, Operation, PARTITIONS_MAX, Request, SubmitError, Submitted,
-};
+use tercet_replica::{Fatal, Request, SubmitError, Submitted};
+use tercet_streams::{Action, NewRecord, Operation, PARTITIONS_MAX};
 
 use super::{DRAIN_BYTES, Driver, ReplyTo};
 use crate::command::Answered;

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::{ApiError, Reason, from_detail, to_detail, v1};
 use tercet_raft::{NodeId, TransferError};
-use tercet_replica::{ClientName, Fatal};
+use tercet_replica::Fatal;
+use tercet_streams::ClientName;
 use tokio::sync::oneshot;
 
 use super::Driver;

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use tercet_client::{ApiError, Outcome, v1};
-use tercet_replica::{CommittedEntries, ReadError};
+use tercet_replica::CommittedEntries;
+use tercet_streams::ReadError;
 use tercet_wal::{RealFile, StoredEntries};
 
 use super::calls::{CallResult, GrpcCall, answer, answers, method};

@@ -2,7 +2,7 @@
 
 use axum::Router;
 use tercet_client::v1;
-use tercet_replica::Name;
+use tercet_streams::Name;
 
 use super::calls::{CallResult, GrpcCall, description, method};
 use super::streams::record_message;

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, to_detail, v1};
-use tercet_replica::{Record, Start};
+use tercet_replica::Record;
+use tercet_streams::Start;
 use tonic::Status;
 
 use super::calls::{CallResult, FLAT, GrpcCall, answer, answers, framed, method, pages};

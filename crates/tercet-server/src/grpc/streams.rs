@@ -6,7 +6,7 @@ use axum::Router;
 use tercet_client::v1::append_many_response::Result as Answer;
 use tercet_client::v1::read_records_request::Start as WantedStart;
 use tercet_client::{ApiError, to_detail, v1};
-use tercet_replica::{Start, StreamRecord};
+use tercet_streams::{Start, StreamRecord};
 
 use super::calls::{CallResult, GrpcCall, answer, description, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};

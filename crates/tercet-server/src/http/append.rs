@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, v1};
-use tercet_replica::{ClientName, Header, NewRecord as Record, Operation};
+use tercet_streams::{ClientName, Header, NewRecord as Record, Operation};
 
 use super::format::as_utf8;
 use super::json;
@@ -446,7 +446,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
     use serde_json::{Value, json};
-    use tercet_replica::{Action, TrimTo};
+    use tercet_streams::{Action, TrimTo};
 
     use super::*;
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use tercet_client::explain::NO_QUORUM;
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::Name;
+use tercet_streams::Name;
 
 use super::params::{self, NoBody, NoParams, Params};
 use super::stream_metrics::StreamMetrics;

@@ -6,7 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
 use tercet_client::v1;
 use tercet_client::v1::search_request::What;
-use tercet_replica::{Name, StreamRecord};
+use tercet_streams::{Name, StreamRecord};
 
 use super::json::StreamRecordJson;
 use super::params::{self, NoBody, Params};

@@ -9,7 +9,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{ReadError, Start, StreamRecord};
+use tercet_streams::{ReadError, Start, StreamRecord};
 
 use super::event_id::{EventId, StreamHistory};
 use super::json::{self, Fields};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Header, StreamRecord};
+use tercet_streams::{Header, StreamRecord};
 
 use crate::command::Page;
 
@@ -333,13 +333,13 @@ mod tests {
             let range = Range {
                 source: Default::default(),
                 is_for_topic: false,
-                start: tercet_replica::Start::First,
+                start: tercet_streams::Start::First,
                 limit: 1,
                 bytes_max: 1,
                 encoder: None,
                 up_to_damage: false,
-                isolation: tercet_replica::Isolation::Committed,
-                undecoded: tercet_replica::Undecoded::Nothing,
+                isolation: tercet_streams::Isolation::Committed,
+                undecoded: tercet_streams::Undecoded::Nothing,
             };
             let page = page_to_json(
                 &Page::of_stand_in(&range, 2, |_| document.clone().into()),

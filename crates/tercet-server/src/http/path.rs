@@ -63,7 +63,7 @@ impl<S: Sync> FromRequestParts<S> for Named {
 }
 
 /// Extracts `{consumer}`, which ends its path.
-pub(crate) struct ConsumerInPath(pub(super) tercet_replica::ConsumerName);
+pub(crate) struct ConsumerInPath(pub(super) tercet_streams::ConsumerName);
 
 impl<S: Sync> FromRequestParts<S> for ConsumerInPath {
     type Rejection = Problem;

@@ -10,7 +10,8 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use serde::Deserialize;
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Action, NewRecord, Operation, Placed, RequestName, Start};
+use tercet_replica::RequestName;
+use tercet_streams::{Action, NewRecord, Operation, Placed, Start};
 
 use super::event_id::EventId;
 use super::events;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_client::v1::{StreamInfo, Transaction};
-use tercet_replica::{ConsumerName, Name, Room};
+use tercet_streams::{ConsumerName, Name, Room};
 use tercet_text::visible;
 
 use super::queue_metrics::QueueMetrics;

@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{ExpectedSettings, Operation};
+use tercet_streams::{ExpectedSettings, Operation};
 
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerInPath, StreamName};

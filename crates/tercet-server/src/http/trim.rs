@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
-use tercet_replica::{Action, Operation, TrimTo};
+use tercet_streams::{Action, Operation, TrimTo};
 
 use super::params::{self, NoBody, OfStream, RecordParams};
 use super::records::{Wait, submission_of};

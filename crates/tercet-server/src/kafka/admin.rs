@@ -7,7 +7,8 @@ use tercet_client::Reason;
 use tercet_kafka::admin::{Changes, Created, Deletion, NewPartitions, NewTopic};
 use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{ByPartition, Code, Refusal, TopicId};
-use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo};
+use tercet_replica::Request;
+use tercet_streams::{Action, Name, Operation, PARTITIONS_MAX, TopicInfo, TrimTo};
 
 use super::assignments::Assignments;
 use super::configs::RESOURCES_MAX;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tercet_replica::Start;
+use tercet_streams::Start;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::chunk::Chunk;

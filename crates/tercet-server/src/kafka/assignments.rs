@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::Action;
+use tercet_streams::Action;
 
 use crate::service::settings::StoredSettings;
 

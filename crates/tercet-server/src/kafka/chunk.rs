@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tercet_client::ApiError;
 use tercet_kafka::{PIECE_BYTES_MIN, cut_batches, encode_marker, encode_page};
-use tercet_replica::{Ends, StoredBatch, StreamRecord};
+use tercet_streams::{Ends, StoredBatch, StreamRecord};
 
 use crate::budget::Reservation;
 use crate::command::{Page, Range};

@@ -9,7 +9,7 @@ use tercet_kafka::admin::LogDir;
 use tercet_kafka::cluster::{Broker, DescribeCluster, FindCoordinator, Operations};
 use tercet_kafka::requests::describe_quorum::{Quorum, QuorumMember, TOPIC};
 use tercet_kafka::{ByPartition, Code, Refusal, Response};
-use tercet_replica::TopicInfo;
+use tercet_streams::TopicInfo;
 
 use super::errors::refusal_of;
 use super::in_sync::status_of_leader;

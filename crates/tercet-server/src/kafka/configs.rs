@@ -8,7 +8,7 @@ use tercet_kafka::cluster::{Broker, Metadata};
 use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{
+use tercet_streams::{
     Action, Catalog, ConsumerName, GroupInfo, Name, Operation, QueueSettings, SettingsReach,
     TopicInfo,
 };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_kafka::{Code, Request, RequestHeader, Response};
-use tercet_replica::GroupKind;
+use tercet_streams::GroupKind;
 
 use super::configs::RESOURCES_MAX;
 use super::memory::{

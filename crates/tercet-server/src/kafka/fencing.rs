@@ -6,9 +6,9 @@
 use std::time::Instant;
 
 use tercet_kafka::{Code, Failure};
-use tercet_replica::{
-    Catalog, ProducerEpoch, SubmitError, TransactionInfo, TransactionPhase, TransactionRequest,
-    TransactionStep,
+use tercet_replica::SubmitError;
+use tercet_streams::{
+    Catalog, ProducerEpoch, TransactionInfo, TransactionPhase, TransactionRequest, TransactionStep,
 };
 
 use super::transaction_names::{TransactionNames, split_qualified};

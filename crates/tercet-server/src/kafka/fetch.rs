@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, Reason, random_u64};
 use tercet_kafka::data::{Answers, Fetch, FetchSession, Fetched};
 use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, TopicRef};
-use tercet_replica::Undecoded;
+use tercet_streams::Undecoded;
 
 use super::ahead::ReadAhead;
 use super::errors::refusal_of;

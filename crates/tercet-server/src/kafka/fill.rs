@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tercet_client::ApiError;
 use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN};
-use tercet_replica::{Ends, Isolation, Start, Undecoded};
+use tercet_streams::{Ends, Isolation, Start, Undecoded};
 
 use super::ahead::ReadAhead;
 use super::chunk::{Chunk, FORMAT, encode_unless_large};

@@ -15,7 +15,7 @@ use tercet_kafka::groups::{
 use tercet_kafka::host::{LOADS_MAX, refusal_code};
 use tercet_kafka::requests::consumer_group_describe::DescribedConsumerGroups;
 use tercet_kafka::{Code, Refusal, RequestHeader};
-use tercet_replica::{ConsumerName, GroupKind};
+use tercet_streams::{ConsumerName, GroupKind};
 use tercet_text::shortened;
 
 use super::{Client, distinct};

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tercet_kafka::coordinator::{Leadership, Rights};
 use tercet_kafka::host::{self, BARRIER_TIMEOUT, SubmittedRequest, Unavailable};
-use tercet_replica::{Catalog, ClientName, Name, Request};
+use tercet_replica::Request;
+use tercet_streams::{Catalog, ClientName, Name};
 
 use super::Client;
 use crate::service::groups::rights_of;

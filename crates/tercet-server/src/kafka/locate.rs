@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use tercet_kafka::data::Fetch;
 use tercet_kafka::{Code, Refusal, TopicRef};
-use tercet_replica::{Isolation, Undecoded};
+use tercet_streams::{Isolation, Undecoded};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::fetch::{READ_TIMEOUT, refusal_of_read};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_client::ApiError;
 use tercet_kafka::Request;
-use tercet_replica::{Catalog, TableKind};
+use tercet_streams::{Catalog, TableKind};
 
 use super::Client;
 use super::configs::RESOURCES_MAX;

@@ -10,7 +10,8 @@ use tercet_client::Reason;
 use tercet_kafka::cluster::{MetadataRequest, Operations, TopicMetadata};
 use tercet_kafka::requests::describe_topic_partitions::PartitionPage;
 use tercet_kafka::{Code, Response, TopicId, TopicIds, TopicRef};
-use tercet_replica::{Catalog, Name, Request, TopicInfo};
+use tercet_replica::Request;
+use tercet_streams::{Catalog, Name, TopicInfo};
 
 use super::admin::creation;
 use super::assignments::Assignments;

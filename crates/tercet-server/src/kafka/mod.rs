@@ -48,7 +48,7 @@ use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
 use tercet_kafka::pipeline::Gaps;
 use tercet_kafka::shares::ShareSessions;
 use tercet_kafka::{ByPartition, Code, Refusal, Response};
-use tercet_replica::{Catalog, Name, ProducerConnection};
+use tercet_streams::{Catalog, Name, ProducerConnection};
 use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;

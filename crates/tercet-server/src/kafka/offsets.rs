@@ -9,7 +9,7 @@ use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, OffsetPurpose};
 use tercet_kafka::requests::offset_fetch::WantedOffsets;
 use tercet_kafka::transactions::Transactor;
 use tercet_kafka::{ByPartition, Code, Refusal, TopicRef};
-use tercet_replica::{Catalog, GROUP_NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq};
+use tercet_streams::{Catalog, GROUP_NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq};
 
 use super::topic_ids::TopicNames;
 use super::{Client, distinct, map_partitions, partitions};

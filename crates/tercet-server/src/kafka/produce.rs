@@ -10,9 +10,8 @@ use tercet_kafka::pipeline::{NotProduced, Pipeline};
 use tercet_kafka::{
     BatchLimits, ByPartition, CheckedBatch, Code, RawBatch, Refusal, Response, TopicRef,
 };
-use tercet_replica::{
-    Action, Catalog, Command, Name, Operation, ProducerEpoch, Request, RequestName,
-};
+use tercet_replica::{Command, Request, RequestName};
+use tercet_streams::{Action, Catalog, Name, Operation, ProducerEpoch};
 use tercet_text::shortened;
 use tokio::sync::Semaphore;
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 use tercet_client::ApiError;
 use tercet_kafka::data::{FoundOffset, Seek};
 use tercet_kafka::{ByPartition, Code, Refusal};
-use tercet_replica::{Isolation, Name, Start};
+use tercet_streams::{Isolation, Name, Start};
 
 use super::fetch::{READ_TIMEOUT, refusal_of_read};
 use super::{Client, partitions, with_values};

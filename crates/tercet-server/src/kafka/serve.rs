@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, ClusterUrl, Reason, random_u64};
 use tercet_kafka::cluster::Login;
 use tercet_kafka::{Api, Code, DecodeError, Request, RequestHeader, Response, decode, unsupported};
-use tercet_replica::{ClientName, ProducerConnection};
+use tercet_streams::{ClientName, ProducerConnection};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 

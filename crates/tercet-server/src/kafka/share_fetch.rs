@@ -8,7 +8,8 @@ use tercet_kafka::shares::{
     ShareFetch, ShareMember, ShareNode, SharePartition, ShareRequest, ShareResponse,
 };
 use tercet_kafka::{Code, Failure, Refusal};
-use tercet_replica::{Delivery, Operation, QueueAction, Request};
+use tercet_replica::Request;
+use tercet_streams::{Delivery, Operation, QueueAction};
 use tercet_text::shortened;
 
 use super::Client;

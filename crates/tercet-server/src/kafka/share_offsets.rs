@@ -10,8 +10,9 @@ use tercet_kafka::requests::describe_share_group_offsets::{
     DescribedShareOffsets, Results, WantedShareOffsets,
 };
 use tercet_kafka::{ByPartition, Code, Refusal, TopicId};
-use tercet_replica::{
-    Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueInfo, Request, SettingsReach,
+use tercet_replica::Request;
+use tercet_streams::{
+    Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueInfo, SettingsReach,
     StreamRefusal,
 };
 

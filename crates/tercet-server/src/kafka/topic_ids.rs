@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tercet_kafka::{ByPartition, Code, Refusal, TopicId, TopicIds, TopicRef};
-use tercet_replica::{Catalog, Name};
+use tercet_streams::{Catalog, Name};
 
 use super::locate::unknown;
 use super::{BARRIER_TIMEOUT, Client};

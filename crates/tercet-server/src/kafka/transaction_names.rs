@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::slice;
 
-use tercet_replica::{ClientName, TransactionInfo, TransactionPhase};
+use tercet_streams::{ClientName, TransactionInfo, TransactionPhase};
 
 /// A qualified name has only this much of its id, so that it fits into a string of the protocol.
 const ID_BYTES_MAX: usize = 1024;
@@ -71,7 +71,7 @@ impl TransactionNames {
 mod tests {
     use std::time::Duration;
 
-    use tercet_replica::ProducerEpoch;
+    use tercet_streams::ProducerEpoch;
 
     use super::*;
 

@@ -12,9 +12,10 @@ use tercet_kafka::transactions::{
     Init, ListedTransactions, STATES, TransactionDescription, TransactionFilter, Transactor,
 };
 use tercet_kafka::{ByPartition, Code, OLD_CONNECTION, Pattern, Refusal, Response};
-use tercet_replica::{
-    Catalog, Isolation, Name, ProducerEpoch, Start, Submitted, TableKind, TransactionInfo,
-    TransactionPhase, TransactionRequest, TransactionStep,
+use tercet_replica::Submitted;
+use tercet_streams::{
+    Catalog, Isolation, Name, ProducerEpoch, Start, TableKind, TransactionInfo, TransactionPhase,
+    TransactionRequest, TransactionStep,
 };
 
 use super::transaction_names::TransactionNames;

@@ -15,7 +15,7 @@ use axum::body::Body;
 use bytes::{Buf, Bytes};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tercet_client::{ApiError, to_status};
-use tercet_replica::ClientName;
+use tercet_streams::ClientName;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 

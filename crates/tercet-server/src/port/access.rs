@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::body::{Body as HttpBody, Frame};
 use tercet_client::{ApiError, Outcome, Reason, to_status};
-use tercet_replica::ClientName;
+use tercet_streams::ClientName;
 
 use super::routes;
 use crate::command::{ReadSource, Target, invalid};

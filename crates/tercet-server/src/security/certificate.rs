@@ -9,7 +9,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use tercet_client::{Pki, tls_provider};
 use tercet_raft::NodeId;
-use tercet_replica::ClientName;
+use tercet_streams::ClientName;
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc4519::{CN, OU};

@@ -16,7 +16,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tercet_client::{Access, ApiError, Pki, Reason};
 use tercet_raft::NodeId;
-use tercet_replica::{ClientName, Revoked};
+use tercet_replica::Revoked;
+use tercet_streams::ClientName;
 use tokio::sync::watch;
 
 use self::certificate::{CertificateSubject, verifier, verify};
@@ -267,8 +268,7 @@ fn since_1970() -> Duration {
 
 /// Returns a random number that is unique for all practical purposes.
 pub fn random_u128() -> u128 {
-    use std::hash::BuildHasher;
-    use std::hash::RandomState;
+    use std::hash::{BuildHasher, RandomState};
     // The standard library takes its hash keys from the operating system's random generator. Each
     // `RandomState` has other keys, so the two halves are independent.
     let half = || u128::from(RandomState::new().hash_one(SystemTime::now()));

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{ClientName, ConsumerName, NAME_BYTES_MAX, Name};
+use tercet_streams::{ClientName, ConsumerName, NAME_BYTES_MAX, Name};
 use tercet_text::{shortened, visible};
 
 /// A right of a client.

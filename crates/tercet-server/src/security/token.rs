@@ -9,7 +9,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use ring::hmac::{self, HMAC_SHA256};
 use serde::{Deserialize, Serialize};
 use tercet_client::Access;
-use tercet_replica::ClientName;
+use tercet_streams::ClientName;
 
 use super::{Grant, GroupPattern, Prefix, Principal, Right, Secret, since_1970};
 

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::{ApiError, Outcome, Reason, explain, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{ADDRESS_BYTES_MAX, ClientName, MemberRequest, Request};
+use tercet_replica::{ADDRESS_BYTES_MAX, MemberRequest, Request};
+use tercet_streams::ClientName;
 
 use super::handle::LEAST_TIME;
 use super::{NodeHandle, submit};

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tercet_client::random_u64;
-use tercet_replica::{AppendTime, Start, StreamInfo};
+use tercet_streams::{AppendTime, Start, StreamInfo};
 
 use super::{Cursor, Mode, NodeHandle};
 use crate::command::ReadSource;

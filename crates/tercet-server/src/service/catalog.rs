@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::{Catalog, StreamInfo};
+use tercet_streams::{Catalog, StreamInfo};
 
 use super::NodeHandle;
 use crate::command::{CatalogView, DriverCommand, Query, lost_state, stopping};

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{ClientName, Name, NewRecord, Operation};
+use tercet_streams::{ClientName, Name, NewRecord, Operation};
 use tercet_text::visible;
 
 use super::fetch_starts::FetchStarts;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tercet_client::v1;
-use tercet_replica::{CompactionInfo, Position, Start, StreamInfo};
+use tercet_streams::{CompactionInfo, Position, Start, StreamInfo};
 
 use super::warnings::warn;
 use super::{Cursor, Mode, NodeHandle};
@@ -115,7 +115,7 @@ fn compaction_message(info: CompactionInfo) -> v1::CompactionInfo {
 
 #[cfg(test)]
 mod tests {
-    use tercet_replica::Catalog;
+    use tercet_streams::Catalog;
     use tokio::sync::{mpsc, watch};
 
     use super::*;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, select};
 use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Catalog, Ends, Isolation, Name, Start, Undecoded};
+use tercet_streams::{Catalog, Ends, Isolation, Name, Start, Undecoded};
 
 use super::clients::Flow;
 use super::handle::LEAST_TIME;

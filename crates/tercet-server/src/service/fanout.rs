@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_replica::{Isolation, Name, Start, Undecoded};
+use tercet_streams::{Isolation, Name, Start, Undecoded};
 use tokio::sync::watch;
 
 use super::{Cursor, Encoded, Mode, NodeHandle, PAGE_RECORDS, PageFormat};

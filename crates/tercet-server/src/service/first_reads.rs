@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, Name, StreamInfo};
+use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, Name, StreamInfo};
 
 use super::NodeHandle;
 use super::clients::Caller;

@@ -17,7 +17,7 @@ use tercet_kafka::coordinator::{Epochs, InLog, Rights, Snapshot};
 use tercet_kafka::embedded::assigned;
 use tercet_kafka::groups::CONSUMER;
 use tercet_kafka::host::in_log;
-use tercet_replica::{
+use tercet_streams::{
     CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name,
     SettingsReach, Start, StreamInfo, offset_of_seq,
 };

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Outcome, Reason, Sessions, v1};
-use tercet_replica::{ClientName, Name, Record, Start, Submitted};
+use tercet_replica::{Record, Submitted};
+use tercet_streams::{ClientName, Name, Start};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::ages::AgeCache;

@@ -11,7 +11,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{KEY_BYTES_MAX, Operation, RequestName, Submitted};
+use tercet_replica::{KEY_BYTES_MAX, RequestName, Submitted};
+use tercet_streams::Operation;
 use tokio::sync::Semaphore;
 
 use super::clients::{Flow, appends_in};

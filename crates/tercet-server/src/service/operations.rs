@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
-    Action, Command, ConsumerName, Name, Operation, Placed, QueueAction, Retention, Submitted,
-    TrimTo, plain,
+use tercet_replica::{Command, Submitted};
+use tercet_streams::format::plain;
+use tercet_streams::{
+    Action, ConsumerName, Name, Operation, Placed, QueueAction, Retention, TrimTo,
 };
 use tercet_text::{shortened, visible};
 

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::time::Instant;
 
 use tercet_client::ApiError;
-use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, offset_of_seq};
+use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, offset_of_seq};
 
 use super::Context;
 use super::ages::{Ages, Unread};

@@ -7,9 +7,10 @@ use tercet_client::v1::reset_group_request::To;
 use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
-use tercet_replica::{
-    Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, QueueRefusal, RequestName,
-    Start, StreamError, StreamInfo, StreamRefusal,
+use tercet_replica::RequestName;
+use tercet_streams::{
+    Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, QueueRefusal, Start,
+    StreamError, StreamInfo, StreamRefusal,
 };
 use tercet_text::show_time;
 

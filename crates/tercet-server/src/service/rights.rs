@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{ClientName, Name};
+use tercet_streams::{ClientName, Name};
 
 use super::{Context, NodeHandle};
 use crate::security::{Principal, Right, Scope};

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_replica::{Ends, Start, StreamRecord};
+use tercet_streams::{Ends, Start, StreamRecord};
 use tokio::sync::{mpsc, watch};
 
 use super::{NodeHandle, Shared};

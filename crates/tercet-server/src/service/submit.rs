@@ -12,9 +12,10 @@ use tercet_client::v1::Trim;
 use tercet_client::{ApiError, Outcome, Reason, random_u64};
 use tercet_kafka::Failure;
 use tercet_replica::{
-    self as replica, MemberRequest, Numbered, Operation, Request, RequestName, SubmitError,
-    Submitted, session_id,
+    self as replica, MemberRequest, Numbered, Request, RequestName, SubmitError, Submitted,
+    session_id,
 };
+use tercet_streams::Operation;
 use tokio::sync::{oneshot, watch};
 
 use super::NodeHandle;

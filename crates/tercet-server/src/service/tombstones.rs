@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tercet_client::{ApiError, Outcome, Reason};
-use tercet_replica::{
+use tercet_streams::{
     Catalog, Isolation, LiveKey, Name, NewRecord, Operation, Reach, Start, StreamInfo,
     StreamRecord, partition_of,
 };

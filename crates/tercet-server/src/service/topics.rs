@@ -4,9 +4,8 @@ use std::time::Instant;
 
 use serde::Serialize;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
-    Action, Catalog, Name, Operation, RequestName, Retention, StreamError, StreamRefusal,
-};
+use tercet_replica::RequestName;
+use tercet_streams::{Action, Catalog, Name, Operation, Retention, StreamError, StreamRefusal};
 
 use super::Context;
 use super::counts::Counter;

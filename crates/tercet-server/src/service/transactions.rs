@@ -3,9 +3,8 @@
 use std::time::Instant;
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{
-    ClientName, Command, ProducerEpoch, Request, TransactionRequest, TransactionStep,
-};
+use tercet_replica::{Command, Request};
+use tercet_streams::{ClientName, ProducerEpoch, TransactionRequest, TransactionStep};
 
 use super::{NodeHandle, submit};
 use crate::command::{invalid, quoted};

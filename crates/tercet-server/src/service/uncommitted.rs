@@ -11,7 +11,7 @@ use tercet_client::ApiError;
 use tercet_kafka::coordinator::Snapshot;
 use tercet_kafka::embedded::assigned;
 use tercet_kafka::groups::CONSUMER;
-use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, GroupKind, Name, StreamInfo};
+use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, GroupKind, Name, StreamInfo};
 
 use super::NodeHandle;
 use super::clients::Caller;

@@ -21,7 +21,8 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::{Operation, Record, RequestName, Start, StreamRecord};
+use tercet_replica::{Record, RequestName};
+use tercet_streams::{Operation, Start, StreamRecord};
 
 use crate::command::{Page, ReadSource, Submission};
 use crate::net::Problem;

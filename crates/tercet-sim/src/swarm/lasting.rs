@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Random, RoleKind, Violation, quorum};
-use tercet_replica::{ClientName, MemberRequest, RequestId, SubmitError};
+use tercet_replica::{MemberRequest, RequestId, SubmitError};
+use tercet_streams::ClientName;
 use tercet_wal::CrashSurvival;
 
 use super::faults::leader;

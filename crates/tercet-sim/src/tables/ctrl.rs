@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{Event, NodeId, Random};
 use tercet_replica::prepare::PreparedEntry;
-use tercet_replica::{ClientName, RequestId, records_body};
+use tercet_replica::{RequestId, records_body};
+use tercet_streams::ClientName;
 use tercet_wal::{ENTRY_HEADER_BYTES, StoredHardState};
 
 use super::Suite;

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::{
-    ClientName, Command, LoggedContent, LoggedEntry, MemberError, MemberRequest, Operation,
-    ReadError, Replica, Request, RequestId, SubmitError, Submitted,
+    Command, LoggedContent, LoggedEntry, MemberError, MemberRequest, Replica, Request, RequestId,
+    SubmitError, Submitted,
 };
+use tercet_streams::{ClientName, Operation, ReadError};
 
 use super::{Due, World};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::{NodeId, Profile, Rules};
-use tercet_replica::Retention;
+use tercet_streams::Retention;
 use tercet_wal::WalOptions;
 
 /// The free space, in bytes, below which a disk counts as full.

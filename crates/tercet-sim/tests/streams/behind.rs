@@ -1,6 +1,7 @@
 //! A node is behind by the bytes and the age of what it lacks, however few entries that is.
 
-use tercet_replica::{Behind, Restoring, VERSION_MAX, remove_stream_caches};
+use tercet_replica::{Behind, Restoring, VERSION_MAX};
+use tercet_streams::remove_files;
 
 use super::*;
 
@@ -56,7 +57,7 @@ fn a_restored_node_need_not_read_its_log() {
         entries.iter().for_each(|entry| log.append(entry.clone()).unwrap());
         log.finish(7, 2, VERSION_MAX).unwrap();
         if id == node(3) {
-            remove_stream_caches(cluster.world.disk(id)).unwrap();
+            remove_files(cluster.world.disk(id)).unwrap();
         }
         cluster.world.start(id).unwrap();
     }

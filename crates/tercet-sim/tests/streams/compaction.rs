@@ -3,7 +3,7 @@
 mod greedy;
 mod sizes;
 
-use tercet_replica::{Compaction, FoundRecords, NewRecord, Obstacle, RecordPage, StreamInfo};
+use tercet_streams::{Compaction, FoundRecords, NewRecord, Obstacle, RecordPage, StreamInfo};
 
 use super::*;
 

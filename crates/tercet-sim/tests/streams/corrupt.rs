@@ -1,6 +1,7 @@
 //! An entry that is corrupt on all nodes stops nothing once its records are deleted.
 
-use tercet_replica::{Command, GroupChange, Request};
+use tercet_replica::{Command, Request};
+use tercet_streams::GroupChange;
 
 use super::*;
 

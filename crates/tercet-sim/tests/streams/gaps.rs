@@ -1,13 +1,14 @@
 //! Imports in situations that the swarm does not reach: recoveries, restores, and gaps that are far too wide for any
 //! work that is done for each number.
 
-use tercet_replica::{
-    Compaction, ConsumerName, Dispatcher, FoundRecords, Holder, ImportAction, ImportedBatch,
-    ImportedPart, QueueAction, QueueScope, QueueSettings, QueueTask, RecordPage, Restoring,
-    Undecoded, VERSION_MAX, WaitTicket, Want,
-};
+use tercet_replica::{Restoring, VERSION_MAX};
 use tercet_sim::source::{LIMITS, Source};
 use tercet_streams::format::kafka::BatchWriter;
+use tercet_streams::{
+    Compaction, ConsumerName, Dispatcher, FoundRecords, Holder, ImportAction, ImportedBatch,
+    ImportedPart, QueueAction, QueueScope, QueueSettings, QueueTask, RecordPage, Undecoded,
+    WaitTicket, Want,
+};
 
 use super::*;
 use crate::support::for_seeds;

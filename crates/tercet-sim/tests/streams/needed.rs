@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use tercet_replica::{
-    Acquisition, Compaction, ConsumerName, Holder, NewRecord, QueueAction, QueueSettings, Verdict,
+use tercet_streams::{
+    Acquisition, Compaction, ConsumerName, Holder, Need, NewRecord, QueueAction, QueueSettings,
+    Verdict,
 };
-use tercet_streams::Need;
 
 use super::*;
 

@@ -1,8 +1,9 @@
 //! Nothing expires early when a node leads whose clock has counted more time than the log.
 
-use tercet_replica::{
-    Catalog, Command, Compaction, NewRecord, ProducerConnection, ProducerEpoch, Request,
-    TransactionRequest, TransactionStep,
+use tercet_replica::{Command, Request};
+use tercet_streams::{
+    Catalog, Compaction, NewRecord, ProducerConnection, ProducerEpoch, TransactionRequest,
+    TransactionStep,
 };
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Reads of many streams in one plan, and what a read costs.
 
-use tercet_replica::{Needs, NewRecord, ReadPlan, RecordBatch, RecordPage};
+use tercet_streams::{Needs, NewRecord, ReadPlan, RecordBatch, RecordPage};
 
 use super::*;
 

@@ -12,11 +12,12 @@ use tercet_kafka::embedded::{assigned, encode_subscription};
 use tercet_kafka::groups::{CONSUMER, CommittedOffset, Join, MemberId, Membership, SyncRequest};
 use tercet_kafka::host::{Host, InTransaction, OffsetChange, OffsetPurpose};
 use tercet_kafka::pipeline::{Gaps, Pipeline};
-use tercet_replica::{
-    Catalog, Isolation, NewRecord, ProducerConnection, ProducerEpoch, RecordBatch, Request,
-    RequestName, StreamRecord, TransactionRequest, TransactionStep, offset_of_seq,
-};
+use tercet_replica::{Request, RequestName};
 use tercet_sim::broker::{Anonymous, Broker, SimNode};
+use tercet_streams::{
+    Catalog, Isolation, NewRecord, ProducerConnection, ProducerEpoch, RecordBatch, StreamRecord,
+    TransactionRequest, TransactionStep, offset_of_seq,
+};
 
 use super::*;
 
@@ -383,7 +384,7 @@ impl Player {
         };
         let request = TransactionRequest { id: Arc::clone(&id), step };
         match self.call(async |host| {
-            host.transact(&Anonymous, tercet_replica::ClientName::ANONYMOUS, request).await
+            host.transact(&Anonymous, tercet_streams::ClientName::ANONYMOUS, request).await
         }) {
             Ok(done) if !done.results.is_empty() => {
                 (client.holds, client.sequences) = (Some((id, done.instance())), BTreeMap::new());

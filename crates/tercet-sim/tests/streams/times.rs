@@ -1,6 +1,6 @@
 //! Restarts do not change the age of records, and a wrong time does not make searches scan.
 
-use tercet_replica::{FoundRecords, NewRecord};
+use tercet_streams::{FoundRecords, NewRecord};
 
 use super::*;
 

@@ -1,8 +1,9 @@
 //! Transactions in situations that the swarm reaches rarely or never: very many aborts, and recoveries.
 
-use tercet_replica::{
-    Command, NewRecord, ProducerConnection, ProducerEpoch, RecordBatch, RecordPage, Request,
-    TRANSACTION_TIMEOUT_MAX, TransactionRequest, TransactionStep,
+use tercet_replica::{Command, Request};
+use tercet_streams::{
+    NewRecord, ProducerConnection, ProducerEpoch, RecordBatch, RecordPage, TRANSACTION_TIMEOUT_MAX,
+    TransactionRequest, TransactionStep,
 };
 
 use super::*;

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::prepare::prepare;
-use tercet_replica::{Identity, IdentityState, Operation, Request, Submitted};
+use tercet_replica::{Identity, IdentityState, Request, Submitted};
 use tercet_sim::{Answer, OpId, World, WorldConfig};
+use tercet_streams::Operation;
 use tercet_wal::{CrashSurvival, Disk, StoredHardState};
 
 /// The part of a node's directory that a test removes.

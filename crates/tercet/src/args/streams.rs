@@ -95,7 +95,7 @@ pub(crate) struct StreamLimits {
     pub(crate) records: Option<u64>,
     /// Number of partitions, among which a Kafka group shares the work. None can be removed, and more of
     /// them send a key to another one
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(tercet_replica::PARTITIONS_MAX)))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(tercet_streams::PARTITIONS_MAX)))]
     pub(crate) partitions: Option<u32>,
     /// Keep only the latest record of each key. Every new record then needs a key, and sequence numbers
     /// get holes
@@ -265,7 +265,7 @@ pub(super) fn parse_consumer(text: &str) -> Result<String, String> {
     if text.is_empty() {
         return Err("a name is not empty".to_owned());
     }
-    text.parse::<tercet_replica::ConsumerName>().map(|_| text.to_owned())
+    text.parse::<tercet_streams::ConsumerName>().map(|_| text.to_owned())
 }
 
 /// Parses `NAME=VALUE`.

@@ -18,7 +18,7 @@ use super::client::open;
 use super::stored_streams::{count, describe_named, describe_open, streams_json};
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::output::{self, Failure};
-use tercet_replica::{Name, StreamInfo};
+use tercet_streams::{Name, StreamInfo};
 
 /// The exit code of a backup that has all that the cluster still has, and lacks trimmed records.
 const GAP: u8 = 5;

@@ -11,8 +11,9 @@ use tercet_client::v1::{self, Trim};
 use tercet_client::{
     Access, ApiError, Client, Outcome, Pki, Reason, Start, StreamHandle, SubmitOptions, Submitted,
 };
-use tercet_replica::{Name, unescape_value};
+use tercet_replica::unescape_value;
 use tercet_server::Security;
+use tercet_streams::Name;
 use tercet_text::{show_time, suspect_age_millis};
 
 use super::submit_lines::{self, Syntax};

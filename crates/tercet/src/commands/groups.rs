@@ -363,7 +363,7 @@ pub(super) async fn check_no_members(stream: &StreamHandle, name: &str) -> Resul
 
 /// Returns the name of a consumer as a user must type it.
 pub(super) fn shell_word(name: &str) -> String {
-    let is_simple = name.parse().is_ok_and(|name: tercet_replica::ConsumerName| name.is_simple());
+    let is_simple = name.parse().is_ok_and(|name: tercet_streams::ConsumerName| name.is_simple());
     if is_simple { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 

@@ -13,10 +13,11 @@ use serde_json::json;
 use std::ops::Range;
 use tercet_raft::SlotState;
 use tercet_replica::{
-    Identity, IdentityState, Member, Migration, Name, RESTORED_FILE, Replay, Restored, Roster,
-    StreamInfo, batches_of, check_known, copied_values, escape_value, first_seq_after, is_readable,
-    lines_from, migrated_entry, records_of,
+    Identity, IdentityState, Member, Migration, RESTORED_FILE, Replay, Restored, Roster,
+    check_known, escape_value, first_seq_after, lines_from, migrated_entry, records_of,
 };
+use tercet_streams::format::is_readable;
+use tercet_streams::{Name, StreamInfo, batches_of, copied_values};
 use tercet_wal::inspect::{InspectedItem, walk};
 use tercet_wal::{Entry, EntryHeader, StoredHardState};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::json;
 use tercet_backup::{Contents, Stamp};
-use tercet_replica::EntryEffects;
+use tercet_streams::EntryEffects;
 use tercet_text::show_time;
 
 use super::backup::failure;

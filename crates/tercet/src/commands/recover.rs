@@ -9,9 +9,8 @@ use anyhow::Context as _;
 use serde_json::json;
 use tercet_backup::describe as describe_records;
 use tercet_raft::{Incarnation, NodeId, NodeSet, SlotState};
-use tercet_replica::{
-    Identity, IdentityState, RecoverError, StreamLoss, Survey, recover_without, survey,
-};
+use tercet_replica::{Identity, IdentityState, RecoverError, Survey, recover_without, survey};
+use tercet_streams::StreamLoss;
 use tercet_wal::{FileDisk, WalOptions};
 
 use super::inspect::describe_members;

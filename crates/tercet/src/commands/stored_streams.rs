@@ -1,7 +1,7 @@
 //! Descriptions of the streams in a directory or a backup.
 
 use serde_json::{Value, json};
-use tercet_replica::{Name, StreamInfo};
+use tercet_streams::{Name, StreamInfo};
 
 /// Returns a number with its noun.
 pub(super) fn count(number: u64, noun: &str) -> String {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tercet_client::{ApiError, Outcome, Reason, SubmitOptions, v1};
-use tercet_replica::partition_of;
+use tercet_streams::partition_of;
 use tercet_text::{LineError, Lines, has_bom};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;

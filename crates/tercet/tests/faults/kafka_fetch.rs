@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, Bytes};
 use tercet_client::v1;
 use tercet_kafka::{BatchLimits, Code, RawBatch, encode_batch};
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 use tercet_streams::format::kafka::{BatchHead, BorrowedRecord, HEAD_BYTES};
 use tercet_testkit::Cluster;
 use tercet_testkit::kafka::messages::fetch_request::FetchTopic;

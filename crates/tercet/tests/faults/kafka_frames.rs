@@ -9,7 +9,7 @@ use flate2::write::GzEncoder;
 use tercet_client::v1;
 use tercet_kafka::{Code, encode_batch};
 use tercet_lab::backend::GateChange;
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 use tercet_testkit::Cluster;
 use tercet_testkit::kafka::messages::{MetadataRequest, ProduceRequest};
 use tercet_testkit::kafka::{self, Connection, frame, sealed};

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use tercet_kafka::{Code, encode_batch};
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 use tercet_testkit::kafka::sealed;
 
 use crate::foreign::{appended, expect_of, repeated};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::Ends;
+use tercet_streams::Ends;
 use tokio::sync::mpsc;
 
 use super::*;

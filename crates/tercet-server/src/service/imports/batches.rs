@@ -9,10 +9,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_kafka::import::split_batch;
-use tercet_replica::{
+use tercet_replica::Request;
+use tercet_streams::{
     Action, Catalog, CaughtUp, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction,
     ImportError, ImportLimits, ImportedBatch, ImportedPart, Name, OPERATIONS_MAX, Operation,
-    Request, TrimTo,
+    TrimTo,
 };
 
 use super::step;

@@ -6,9 +6,10 @@ mod batches;
 use std::time::Instant;
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
+use tercet_replica::Request;
+use tercet_streams::{
     Action, Catalog, CaughtUp, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
-    Request, StreamInfo, StreamRefusal, TableKind,
+    StreamInfo, StreamRefusal, TableKind,
 };
 
 pub(crate) use self::batches::memory_of_batches;
@@ -155,7 +156,7 @@ impl Context {
             let old = catalog.consumer(group.as_str()).and_then(|it| it.position(name.as_str()));
             if let Some(old) = old.filter(|old| old.next_seq != next_seq && !replace) {
                 let (group, old) =
-                    (quoted(group.as_str()), tercet_replica::offset_of_seq(old.next_seq));
+                    (quoted(group.as_str()), tercet_streams::offset_of_seq(old.next_seq));
                 let why = format!(
                     "the group {group} has the offset {old} here, and {} on the source",
                     new.offset

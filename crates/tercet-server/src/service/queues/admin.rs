@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::v1::change_queue_request::Change;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
+use tercet_streams::{
     Action, ConsumerName, NAME_BYTES_MAX, Name, Operation, PENDING_MAX, QueueAction, QueueSettings,
     SettingChanges, SettingsReach, Start, StreamInfo,
 };

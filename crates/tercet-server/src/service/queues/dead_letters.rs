@@ -6,7 +6,8 @@ use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Catalog, ClientName, ConsumerName, DeadJobs, GiveUp, Request};
+use tercet_replica::Request;
+use tercet_streams::{Catalog, ClientName, ConsumerName, DeadJobs, GiveUp};
 
 use super::dispatch::read_window;
 use crate::command::{DriverCommand, quoted};

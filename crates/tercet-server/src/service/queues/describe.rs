@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Catalog, JobRun, JobState, QueueInfo, StreamInfo};
+use tercet_streams::{Catalog, JobRun, JobState, QueueInfo, StreamInfo};
 
 use super::queue_name;
 use super::ranking::QueueSelection;

@@ -10,9 +10,10 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{
-    ConsumerName, Delivery, Dispatcher, Operation, Order, QueueTask, Request, RequestName, Start,
-    Submitted, WaitTicket, Want, Window, WindowRead,
+use tercet_replica::{Order, Request, RequestName, Submitted};
+use tercet_streams::{
+    ConsumerName, Delivery, Dispatcher, Operation, QueueTask, Start, WaitTicket, Want, Window,
+    WindowRead,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep_until;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
+use tercet_streams::{
     ClientName, ConsumerName, Delivery, Holder, LEASE_MAX, Operation, PENDING_MAX, QueueAction,
     QueueInfo, QueueScope, Verdict, Want,
 };

@@ -5,7 +5,7 @@ use std::ops::{Bound, Range};
 use std::time::Instant;
 
 use tercet_client::ApiError;
-use tercet_replica::{Catalog, ConsumerName, QueueInfo};
+use tercet_streams::{Catalog, ConsumerName, QueueInfo};
 
 use super::describe::{oldest_in, waiting_in};
 use crate::command::{ListOrder, Listing, MemoryClaim};

@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::{RequestName, Retry, RetryError, RetryRequest};
+use tercet_replica::RequestName;
+use tercet_streams::{Retry, RetryError, RetryRequest};
 
 use super::dispatch::read_window;
 use super::queue_name;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use memchr::memmem::Finder;
 use tercet_client::ApiError;
 use tercet_client::v1::search_request::What;
-use tercet_replica::{StreamRecord, partition_of};
+use tercet_streams::{StreamRecord, partition_of};
 use tercet_text::read_number;
 
 use super::escapes::{push_letter, unescaped};
@@ -109,7 +109,7 @@ fn fold_case(bytes: &[u8], only_ascii: bool, lower: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use tercet_replica::Header;
+    use tercet_streams::Header;
 
     use super::*;
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Catalog, Name, Start, StreamError, StreamInfo, StreamRecord, StreamRefusal};
+use tercet_streams::{Catalog, Name, Start, StreamError, StreamInfo, StreamRecord, StreamRefusal};
 
 use self::matcher::Matcher;
 use self::progress::SearchProgress;
@@ -168,7 +168,7 @@ impl Context {
 }
 
 fn size_of_match(record: &StreamRecord) -> usize {
-    tercet_replica::Reading::memory_of(record)
+    tercet_streams::Reading::memory_of(record)
 }
 
 struct Search<'a> {

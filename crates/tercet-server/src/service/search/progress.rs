@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use tercet_client::ApiError;
-use tercet_replica::PARTITIONS_MAX;
+use tercet_streams::PARTITIONS_MAX;
 
 use crate::command::invalid;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tercet_kafka::admin::{Setting, SettingEdit, SettingSource, ValueType};
 use tercet_kafka::groups::SESSION_TIMEOUTS;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX};
+use tercet_streams::{Action, GROUP_NOTE_BYTES_MAX};
 
 use super::known::TUNING;
 use super::{ClusterFacts, NO_LIST, StoredSettings, known, limit_text, refuse};

@@ -10,7 +10,7 @@ use tercet_kafka::groups::{
     HEARTBEAT_INTERVAL, SESSION_TIMEOUT, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
 };
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{PENDING_MAX, QueueSettings as Queue, SettingChanges};
+use tercet_streams::{PENDING_MAX, QueueSettings as Queue, SettingChanges};
 
 use super::known::Values::{Bool, Int, OneOf, Start, Topic};
 use super::known::{Known, age_of, known};
@@ -98,7 +98,7 @@ pub(crate) fn start_of(stored: &StoredSettings) -> v1::QueueStart {
 #[cfg(test)]
 mod tests {
     use tercet_kafka::groups::SESSION_TIMEOUTS;
-    use tercet_replica::LEASE_MAX;
+    use tercet_streams::LEASE_MAX;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tercet_kafka::admin::ValueType;
-use tercet_replica::Name;
+use tercet_streams::Name;
 
 use self::Values::{Bool, Int, Long, OneOf, Policies, Ratio, Replicas, Start, Topic, Version};
 

@@ -20,7 +20,7 @@ use tercet_client::v1;
 use tercet_kafka::admin::{Setting, SettingEdit, SettingSource, ValueType};
 use tercet_kafka::{BATCH_HEAD_BYTES, Code, RECORD_BYTES_MIN, Refusal};
 use tercet_raft::quorum;
-use tercet_replica::{Action, Retention};
+use tercet_streams::{Action, Retention};
 
 pub(crate) use self::broker::DescribedBroker;
 use self::known::{

@@ -15,8 +15,9 @@ use std::time::Duration;
 use tercet_raft::{Incarnation, LogPos, NodeId, Random, RoleKind, Time};
 use tercet_replica::prepare::{Forget, forget};
 use tercet_replica::{
-    ClientName, LabInput, LoggedContent, LoggedEntry, MemberRequest, RequestId, recover, survey,
+    LabInput, LoggedContent, LoggedEntry, MemberRequest, RequestId, recover, survey,
 };
+use tercet_streams::ClientName;
 use tercet_wal::{CrashSurvival, Disk, DiskFile, MemDisk};
 
 pub use self::kinds::Fault;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Random, Time, Violation};
 use tercet_replica::{
-    Command, Needs, Numbered, ReadPlan, Reading, Replica, Request, RequestId, Start, StreamRefusal,
-    SubmitError, VERSION_MAX, session_id,
+    Command, Numbered, Replica, Request, RequestId, SubmitError, VERSION_MAX, session_id,
 };
+use tercet_streams::{Needs, ReadPlan, Reading, Start, StreamRefusal};
 use tercet_wal::{Disk as _, MemFile};
 
 use super::StreamOptions;

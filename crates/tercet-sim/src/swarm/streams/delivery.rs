@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_raft::Invariant;
-use tercet_replica::{Command, Operation, Request, RequestName};
+use tercet_replica::{Command, Request, RequestName};
+use tercet_streams::Operation;
 
 use super::model::Outcome;
 use super::oracle::{Label, ensure};

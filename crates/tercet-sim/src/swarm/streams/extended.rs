@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
-use tercet_replica::{
-    Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name, ReadError, Reading, Replica,
-    Start, TransactionInfo,
+use tercet_replica::Replica;
+use tercet_streams::{
+    Catalog, ConsumerInfo, ConsumerName, GroupInfo, GroupKind, Name, ReadError, Reading, Start,
+    TransactionInfo,
 };
 use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 

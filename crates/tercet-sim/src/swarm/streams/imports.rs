@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use tercet_kafka::encode_page;
 use tercet_raft::{Invariant, Random, Time, Violation};
-use tercet_replica::{
-    Action, CaughtUp, ImportAction, ImportedPart, Name, Operation, Reading, Request, Retention,
-    Start, StreamRefusal, SubmitError, TrimTo, Undecoded,
+use tercet_replica::{Request, SubmitError};
+use tercet_streams::{
+    Action, CaughtUp, ImportAction, ImportedPart, Name, Operation, Reading, Retention, Start,
+    StreamRefusal, TrimTo, Undecoded,
 };
 
 use super::model::Stream;

@@ -26,9 +26,9 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
-    Action, Isolation, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
-    SubmitError, VERSION_MAX, VERSION_MIN, escape_value, lines_from,
+    Replica, Request, RequestId, SubmitError, VERSION_MAX, VERSION_MIN, escape_value, lines_from,
 };
+use tercet_streams::{Action, Isolation, Name, Operation, Retention, Start, StreamInfo};
 use tercet_wal::{CrashSurvival, Disk as _};
 
 pub(super) use self::clients::{Clients, count_merges};

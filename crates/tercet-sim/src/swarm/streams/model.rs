@@ -16,9 +16,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_replica::{
-    Action, Command, ConsumerName, ImportInfo, Name, NewRecord, Operation, Position, ProducerEpoch,
-    Request, RequestName, Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
+use tercet_replica::{Command, Request, RequestName};
+use tercet_streams::{
+    Action, ConsumerName, ImportInfo, Name, NewRecord, Operation, Position, ProducerEpoch,
+    Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
 };
 
 use self::compaction::{OpenPass, Passes};
@@ -27,7 +28,7 @@ pub(super) use self::needs::{OpenJobs, STILL_NEEDED};
 use self::transactions::{Parts, Transactor};
 
 /// An offset that only Kafka's clients see.
-pub(super) const NEGATIVE_OFFSET: u64 = tercet_replica::seq_of_offset(-2);
+pub(super) const NEGATIVE_OFFSET: u64 = tercet_streams::seq_of_offset(-2);
 /// The settings of a topic that have an effect, and the value that gives records the leader's time.
 pub(super) const BATCH_BYTES: &str = "max.message.bytes";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -355,7 +356,7 @@ impl State {
     }
 
     pub(super) fn default_stream(&self) -> &Stream {
-        &self.streams[tercet_replica::DEFAULT_STREAM]
+        &self.streams[tercet_streams::DEFAULT_STREAM]
     }
 
     /// Carries out a request. After an error the state is useless. `ids` has the known ids of the lists.

@@ -11,12 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
-    Action, ClientName, Command, ConsumerName, GroupChange, ImportAction, Isolation, Name,
-    Operation, Position, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start,
-    StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo,
-    Unlisted, VERSION_MIN, head_message, records_of,
+    Command, Replica, Request, RequestId, SubmitError, Submitted, Unlisted, VERSION_MIN,
+    head_message, records_of,
 };
-use tercet_streams::{Need, swept_groups};
+use tercet_streams::{
+    Action, ClientName, ConsumerName, GroupChange, ImportAction, Isolation, Name, Need, Operation,
+    Position, ReadError, RecordPage, Retention, Start, StreamError, StreamInfo, StreamRefusal,
+    TransactionRefusal, TrimTo, swept_groups,
+};
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
 use super::delivery::Delivery;

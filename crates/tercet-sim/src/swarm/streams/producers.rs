@@ -17,9 +17,10 @@ use std::time::Duration;
 use tercet_kafka::Code;
 use tercet_kafka::pipeline::{Gaps, Pipeline, PlacedBatch};
 use tercet_raft::{NodeId, Random, Time};
-use tercet_replica::{
-    Action, ClientName, Command, Name, NewRecord, Operation, Order, RecordBatch, Request,
-    RequestName, Sequence, StreamError, StreamRefusal, SubmitError,
+use tercet_replica::{Command, Order, Request, RequestName, SubmitError};
+use tercet_streams::{
+    Action, ClientName, Name, NewRecord, Operation, RecordBatch, Sequence, StreamError,
+    StreamRefusal,
 };
 
 use super::model::{APPEND_TIME, SEQUENCES, TIMESTAMP_TYPE};

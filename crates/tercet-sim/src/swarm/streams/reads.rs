@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tercet_raft::{Invariant, Violation};
-use tercet_replica::{
+use tercet_streams::{
     Isolation, ReadError, RecordPage, Start, StreamError, StreamRecord, StreamRefusal,
 };
 

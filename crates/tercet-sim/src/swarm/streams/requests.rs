@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_raft::Random;
-use tercet_replica::{
+use tercet_replica::{Request, RequestId};
+use tercet_streams::{
     Action, ConsumerName, Header, Isolation, NOTE_BYTES_MAX, Name, NewRecord, Operation,
-    RecordBatch, Request, RequestId, Retention, Start, TrimTo,
+    RecordBatch, Retention, Start, TrimTo,
 };
 
 use super::groups::GROUPS;

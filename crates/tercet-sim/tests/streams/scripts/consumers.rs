@@ -3,7 +3,7 @@
 use tercet_kafka::coordinator::Heartbeater;
 use tercet_kafka::embedded::encode_assignment;
 use tercet_kafka::groups::{Assigned, ConsumerHeartbeat};
-use tercet_replica::GroupKind;
+use tercet_streams::GroupKind;
 
 use super::*;
 

@@ -9,7 +9,8 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tercet_client::v1;
-use tercet_replica::{PARTITIONS_MAX, unescape_value};
+use tercet_replica::unescape_value;
+use tercet_streams::PARTITIONS_MAX;
 use tercet_text::{parse_time, shortened, suspect_millis};
 
 use super::format::TopicPartition;

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tercet_kafka::admin::Resource;
 use tercet_kafka::{Code, encode_batch};
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 use tercet_testkit::kafka::{Connection, Request, make, text};
 
 use super::*;

@@ -19,7 +19,7 @@ use tercet_kafka::groups::{
     CONSUMER, ConsumerHeartbeat, Join, Joined, MemberId, Membership, SyncRequest,
 };
 use tercet_raft::{NodeId, Random, Time};
-use tercet_replica::DEFAULT_STREAM;
+use tercet_streams::DEFAULT_STREAM;
 
 use super::owners::{Set, set_of};
 use super::reader::Reader;

@@ -9,7 +9,7 @@ use tercet_kafka::coordinator::{Ask, GAP_MAX, GroupAnswer, GroupCall, Leadership
 use tercet_kafka::groups::CommittedOffset;
 use tercet_kafka::host::{Host, HostEvent, OffsetChange, OffsetPurpose};
 use tercet_raft::{Invariant, NodeId};
-use tercet_replica::{Action, ClientName, GroupKind, Name, Operation, offset_of_seq};
+use tercet_streams::{Action, ClientName, GroupKind, Name, Operation, offset_of_seq};
 
 use super::Caller;
 use super::causes::Causes;

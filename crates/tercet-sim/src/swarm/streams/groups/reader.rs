@@ -8,7 +8,7 @@ use tercet_kafka::coordinator::{Ask, Heartbeater};
 use tercet_kafka::embedded::encode_subscription;
 use tercet_kafka::groups::{Assigned, ConsumerHeartbeat, Membership, Partitions};
 use tercet_raft::Random;
-use tercet_replica::DEFAULT_STREAM;
+use tercet_streams::DEFAULT_STREAM;
 
 use super::members::REBALANCE_TIMEOUT;
 

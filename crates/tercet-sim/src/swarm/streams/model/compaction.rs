@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use tercet_replica::{StreamRecord, TrimTo};
+use tercet_streams::{StreamRecord, TrimTo};
 
 use super::{List, OVERHEAD, RECORD_OVERHEAD, State, Stream};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_replica::{ConsumerName, GroupChange, GroupKind, SettingChanges, StreamRefusal};
+use tercet_streams::{ConsumerName, GroupChange, GroupKind, SettingChanges, StreamRefusal};
 
 use super::State;
 

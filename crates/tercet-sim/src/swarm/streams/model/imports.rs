@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tercet_replica::{ImportAction, ImportInfo, ImportedPart, StreamRecord, StreamRefusal};
+use tercet_streams::{ImportAction, ImportInfo, ImportedPart, StreamRecord, StreamRefusal};
 
 use super::{Batch, List, OVERHEAD, Outcome, Stream};
 

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use tercet_replica::{
-    Action, ConsumerName, Name, Operation, Retention, StreamError, StreamRefusal,
+use tercet_streams::{
+    Action, ConsumerName, Name, Need, Operation, Retention, StreamError, StreamRefusal,
 };
-use tercet_streams::Need;
 
 use super::{NEGATIVE_OFFSET, State, Stream};
 

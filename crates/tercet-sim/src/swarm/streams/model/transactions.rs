@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_replica::{
+use tercet_streams::{
     ConsumerName, Isolation, Name, ProducerEpoch, StreamError, StreamRefusal, TransactionPhase,
     TransactionRefusal, TransactionRequest, TransactionStep,
 };

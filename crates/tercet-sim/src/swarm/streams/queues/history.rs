@@ -7,9 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tercet_raft::{Invariant, Violation};
-use tercet_replica::{
+use tercet_replica::Replay;
+use tercet_streams::format::Receipt;
+use tercet_streams::{
     Acquired, Action, Catalog, ConsumerName, Holder, JobState, LEASE_GRACE, LetterPlace, Name,
-    Operation, QueueAction, QueueSettings, Receipt, Replay, Verdict,
+    Operation, QueueAction, QueueSettings, Verdict,
 };
 use tercet_wal::Entry;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
 use tercet_raft::{Invariant, Violation};
-use tercet_replica::{
+use tercet_streams::{
     Action, Catalog, ConsumerName, LetterPlace, Name, Operation, QueueAction, QueueInfo,
     QueueTotals,
 };

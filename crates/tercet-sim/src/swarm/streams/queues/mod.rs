@@ -18,10 +18,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, Random, Time};
-use tercet_replica::{
-    Catalog, ConsumerName, Delivery, Dispatcher, LEASE_GRACE, Operation, Order, QueueAction,
-    QueueRefusal, QueueSettings, QueueTask, Request, StreamRefusal, SubmitError, WaitTicket,
-    Window, WindowRead,
+use tercet_replica::{Order, Request, SubmitError};
+use tercet_streams::{
+    Catalog, ConsumerName, Delivery, Dispatcher, LEASE_GRACE, Operation, QueueAction, QueueRefusal,
+    QueueSettings, QueueTask, StreamRefusal, WaitTicket, Window, WindowRead,
 };
 
 use self::history::partitions_in;
@@ -274,7 +274,7 @@ fn check_records(oracle: &Oracle, Delivery { stream, stream_id, jobs, .. }: &Del
     let known =
         oracle.latest().streams.get(stream).filter(|it| oracle.id_of(it) == Some(*stream_id));
     let Some(list) = known.map(|stream| oracle.list(stream)) else { return Ok(()) };
-    let is_wrong = |(job, _): &&(tercet_replica::StreamRecord, u16)| {
+    let is_wrong = |(job, _): &&(tercet_streams::StreamRecord, u16)| {
         list.between(job.seq, job.seq + 1).first().is_some_and(|right| right != job)
     };
     let wrong = jobs.iter().find(is_wrong);

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use tercet_raft::NodeId;
-use tercet_replica::{
+use tercet_streams::{
     Action, Catalog, DeadJobs, Name, Operation, QueueAction, QueueInfo, Retry, StreamInfo, TrimTo,
 };
 

@@ -10,7 +10,7 @@ use tercet_kafka::shares::{
     Demand, ShareFetch, ShareMember, ShareNode, SharePartition, ShareRequest, ShareSessions,
 };
 use tercet_raft::{Invariant, NodeId, Time};
-use tercet_replica::{Catalog, ConsumerName, Delivery, Name, Operation, QueueAction, Verdict};
+use tercet_streams::{Catalog, ConsumerName, Delivery, Name, Operation, QueueAction, Verdict};
 
 use super::catalog_of;
 use super::worker::Turn;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tercet_raft::{Invariant, Random};
-use tercet_replica::{
+use tercet_streams::{
     Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueSettings, SettingsReach,
 };
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_raft::{NodeId, Random, Time};
-use tercet_replica::{
+use tercet_streams::{
     Action, ConsumerName, Delivery, Holder, Name, Operation, QueueAction, QueueScope, Verdict,
     WaitTicket, Want,
 };

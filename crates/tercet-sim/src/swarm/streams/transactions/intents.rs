@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tercet_raft::Invariant;
-use tercet_replica::TransactionPhase;
+use tercet_streams::TransactionPhase;
 
 use crate::swarm::run::Found;
 use crate::swarm::streams::model::{Outcome, State};

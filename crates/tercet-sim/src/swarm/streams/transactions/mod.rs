@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_raft::{NodeId, Random, Time};
-use tercet_replica::{
-    Action, ClientName, Command, Name, NewRecord, Operation, PendingOffset, PendingOffsets,
-    ProducerConnection, ProducerEpoch, RecordBatch, Request, RequestName, Sequence, StreamError,
-    StreamRefusal, SubmitError, TransactionPhase, TransactionRefusal, TransactionRequest,
-    TransactionStep,
+use tercet_replica::{Command, Request, RequestName, SubmitError};
+use tercet_streams::{
+    Action, ClientName, Name, NewRecord, Operation, PendingOffset, PendingOffsets,
+    ProducerConnection, ProducerEpoch, RecordBatch, Sequence, StreamError, StreamRefusal,
+    TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
 };
 
 use self::intents::Intent;
