@@ -202,7 +202,7 @@ fn run_boxed(
         scans: Default::default(),
         scrapes: Arc::default(),
         searches: Default::default(),
-        decompressions: crate::service::intake::decompressions(),
+        decompressions: crate::service::write::intake::decompressions(),
         totals: Default::default(),
         ages: Default::default(),
         placements: Default::default(),

@@ -29,7 +29,7 @@ use crate::config::Limits;
 use crate::net::connection::{ClientConnection, PeerWait};
 use crate::net::response::holding;
 use crate::service::Context;
-use crate::service::intake::too_large;
+use crate::service::write::intake::too_large;
 
 const HEADER_BYTES: usize = 5;
 /// Messages up to this length are decoded even if the configured limits are lower. A longer one ends its

@@ -9,7 +9,7 @@ use tonic_health::server::HealthReporter;
 
 use super::{BoxStream, status, timeout_of};
 use crate::net::watch::{client_behind, reports};
-use crate::service::admin::{explained, member_request};
+use crate::service::cluster::admin::{explained, member_request};
 use crate::service::{Context, NodeHandle};
 
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use super::calls::{CallResult, GrpcCall, description, method};
 use super::streams::record_message;
 use crate::command::Reserved;
 use crate::service::Context;
-use crate::service::search::StepResult;
+use crate::service::read::search::StepResult;
 
 pub(super) fn routes(context: &Context) -> Router {
     Router::new()

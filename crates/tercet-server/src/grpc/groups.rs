@@ -7,7 +7,7 @@ use super::calls::{CallResult, GrpcCall, answer, description, method};
 use crate::command::Listing;
 use crate::command::steps::{group_name, name_of};
 use crate::service::Context;
-use crate::service::intake::is_linearizable;
+use crate::service::write::intake::is_linearizable;
 
 pub(super) fn routes(context: &Context) -> Router {
     Router::new()

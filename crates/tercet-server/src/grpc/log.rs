@@ -19,7 +19,7 @@ use crate::budget::{Reservation, no_room};
 use crate::command::forward::response_of;
 use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, memory_of_values};
 use crate::config::Limits;
-use crate::service::intake::{is_linearizable, known};
+use crate::service::write::intake::{is_linearizable, known};
 use crate::service::{Context, Cursor, Mode, NodeHandle, PageFormat};
 
 /// A submit with more values is checked before it is decoded. Its refusal then ends the whole call.

@@ -16,7 +16,7 @@ use super::calls::{CallResult, GrpcCall, Weigh, answers};
 use super::{BoxStream, status};
 use crate::budget::Reservation;
 use crate::net::headers;
-use crate::service::intake::key;
+use crate::service::write::intake::key;
 use crate::service::{Context, NodeHandle};
 
 /// How many requests of one stream are handled at the same time.

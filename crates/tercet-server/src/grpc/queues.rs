@@ -15,7 +15,7 @@ use super::streams::record_message;
 use crate::command::steps::millis;
 use crate::command::{Listing, Reserved, Submission};
 use crate::service::Context;
-use crate::service::intake::is_linearizable;
+use crate::service::write::intake::is_linearizable;
 
 /// The part of a timeout that is kept for the answer after a wait, but at most half of it.
 const ANSWER_TIME: Duration = Duration::from_secs(1);

@@ -14,9 +14,9 @@ use crate::command::steps::{header_message, operations_of_change};
 use crate::command::{Page, ReadSource, Submission, Target, memory_of_operations, units};
 use crate::config::Limits;
 use crate::security::Right;
-use crate::service::intake::{is_linearizable, known};
-use crate::service::operations::operations_of;
 use crate::service::queues::acknowledgements;
+use crate::service::write::intake::{is_linearizable, known};
+use crate::service::write::operations::operations_of;
 use crate::service::{Context, Cursor, Mode, PageFormat};
 
 fn weigh(_: &Limits, append: &[u8]) -> Result<usize, ApiError> {

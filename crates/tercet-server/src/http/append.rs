@@ -27,8 +27,8 @@ use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
 use crate::service::Context;
-use crate::service::operations::operations_of;
 use crate::service::queues::acknowledgements;
+use crate::service::write::operations::operations_of;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -22,7 +22,7 @@ use crate::metrics::Metrics;
 use crate::net::response::holding;
 use crate::net::{Problem, headers, watch};
 use crate::security::{Right, Scope};
-use crate::service::admin::{explained, member_request};
+use crate::service::cluster::admin::{explained, member_request};
 use crate::service::rights::Permissions;
 use crate::service::{Context, NodeHandle};
 

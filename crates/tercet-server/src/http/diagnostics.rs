@@ -16,7 +16,7 @@ use crate::command::{Reserved, invalid};
 use crate::net::Problem;
 use crate::net::response::holding;
 use crate::service::Context;
-use crate::service::search::StepResult;
+use crate::service::read::search::StepResult;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

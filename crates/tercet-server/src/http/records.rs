@@ -22,8 +22,8 @@ use crate::command::forward::response_of;
 use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, of_stream};
 use crate::net::body::whole_body;
 use crate::net::{Problem, headers};
-use crate::service::intake::key;
 use crate::service::warnings::warn;
+use crate::service::write::intake::key;
 use crate::service::{Context, Cursor, Mode};
 
 /// How many records a read returns if the client gives no limit.

@@ -13,9 +13,9 @@ use super::queue_metrics::QueueMetrics;
 use crate::command::transactions::{open_transactions, transactions_memory};
 use crate::command::{Listing, MemoryClaim, Query, Reserved, text_memory};
 use crate::service::NodeHandle;
-use crate::service::ages::{Ages, Unread};
-use crate::service::counts::Counter;
-use crate::service::uncommitted::Uncommitted;
+use crate::service::groups::ages::{Ages, Unread};
+use crate::service::groups::uncommitted::Uncommitted;
+use crate::service::topics::counts::Counter;
 
 /// The most streams that have series of their own, and the most consumers and queues.
 pub(super) const SERIES_MAX: usize = 1000;

@@ -14,7 +14,7 @@ use crate::command::invalid;
 use crate::command::steps::millis;
 use crate::net::{Problem, headers};
 use crate::service::Context;
-use crate::service::operations::trim_of;
+use crate::service::write::operations::trim_of;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_kafka::{Code, Request, RequestHeader, Response};
 use tercet_streams::GroupKind;
 
-use super::configs::RESOURCES_MAX;
+use super::admin::configs::RESOURCES_MAX;
 use super::memory::{
     TOPIC_MEMORY, of_all_groups, of_all_topics, of_offsets, of_protocol_types, of_queues,
     of_settings,

@@ -8,7 +8,7 @@ use tercet_kafka::Request;
 use tercet_streams::{Catalog, TableKind};
 
 use super::Client;
-use super::configs::RESOURCES_MAX;
+use super::admin::configs::RESOURCES_MAX;
 use super::fetch::READ_TIMEOUT;
 use crate::budget::{self, Reservation};
 

@@ -7,35 +7,16 @@
 //! A client shares the budget, the places and the rights with those of the client port.
 
 mod admin;
-mod ahead;
-mod assignments;
-mod chunk;
-mod cluster;
-mod configs;
+mod connection;
 mod dispatch;
 mod errors;
-mod fencing;
 mod fetch;
-mod fill;
-mod frames;
 mod groups;
-mod host;
-mod in_sync;
-mod listener;
-mod locate;
 mod memory;
 mod metadata;
-mod nodes;
-mod offsets;
 mod produce;
-mod seek;
-mod serve;
-mod share_fetch;
-mod share_offsets;
-mod topic_ids;
-mod transaction_names;
+mod shares;
 mod transactions;
-mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -52,15 +33,15 @@ use tercet_streams::{Catalog, Name, ProducerConnection};
 use tokio::sync::{Semaphore, watch};
 
 use self::errors::refusal_of;
-use self::host::ServerNode;
+use self::groups::host::ServerNode;
 use crate::budget::Budget;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
 use crate::security::{Principal, Right};
 use crate::service::{Context, NodeHandle, rights};
 
-pub(crate) use self::listener::{Endpoint, Listeners};
-pub(crate) use self::serve::serve;
+pub(crate) use self::connection::listener::{Endpoint, Listeners};
+pub(crate) use self::connection::serve;
 
 /// The most partitions of a request that get an error message for a wrong name or a missing permission.
 const EXPLAINED_MAX: usize = 256;
@@ -76,7 +57,7 @@ pub(crate) struct Port {
     gaps: Gaps,
     share_sessions: Mutex<ShareSessions>,
     started: Instant,
-    lagging: in_sync::Lagging,
+    lagging: metadata::in_sync::Lagging,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
     /// The memory of large requests that read records. They keep it while they wait for the memory of those records,
@@ -103,7 +84,7 @@ impl Port {
             share_sessions: Mutex::default(),
             started: Instant::now(),
             lagging: Default::default(),
-            followed: Semaphore::new(locate::FOLLOWED_MAX).into(),
+            followed: Semaphore::new(fetch::locate::FOLLOWED_MAX).into(),
             is_open,
             old_before: watch::Sender::new(0),
         });

@@ -16,14 +16,15 @@ use tercet_text::shortened;
 use tokio::sync::Semaphore;
 
 use super::errors::refusal_of;
-use super::topic_ids::TopicNames;
+use super::metadata::topic_ids::TopicNames;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Submission, SubmitMemory, of_stream};
 use crate::security::{Right, Scope};
-use crate::service::clients::Flow;
-use crate::service::intake::run_decompression;
-use crate::service::{rights, submit};
+use crate::service::cluster::clients::Flow;
+use crate::service::rights;
+use crate::service::write::intake::run_decompression;
+use crate::service::write::submit;
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
 /// would otherwise overload the leader, and be refused.

@@ -17,8 +17,8 @@ use super::headers::codings;
 use crate::budget::{Reservation, SMALL_BYTES, within};
 use crate::command::{invalid, memory_of_operations, quoted};
 use crate::service::Context;
-use crate::service::intake::{run_decompression, too_large};
-use crate::service::operations::ITEMS_MAX;
+use crate::service::write::intake::{run_decompression, too_large};
+use crate::service::write::operations::ITEMS_MAX;
 
 /// The most bytes that one byte of gzip or deflate stands for.
 const INFLATION_MAX: usize = 1032;

@@ -21,7 +21,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::budget::{Budget, Reservation};
 use crate::security::{Guard, Proof};
-use crate::service::intake::WaitSlot;
+use crate::service::write::intake::WaitSlot;
 
 /// The paths whose bodies the gRPC library collects. All other handlers reserve memory themselves.
 const OF_LIBRARY: [&str; 3] = ["/grpc.", "/tercet.v1.Cluster/", "/tercet.v1.Lab/"];

@@ -26,7 +26,7 @@ use crate::net::headers::{is_grpc, token_of};
 use crate::net::{Arrival, Problem};
 use crate::security::{Principal, Proof, Right, Scope};
 use crate::service::NodeHandle;
-use crate::service::clients::Caller;
+use crate::service::cluster::clients::Caller;
 use crate::service::rights::{allow, audit_refusal};
 
 /// The requirement of a request on a port with TLS.

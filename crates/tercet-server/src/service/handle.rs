@@ -12,11 +12,12 @@ use tercet_replica::{Record, Submitted};
 use tercet_streams::{ClientName, Name, Start};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::ages::AgeCache;
-use super::clients::{Caller, Clients};
-use super::tombstones::Placements;
+use super::cluster::clients::{Caller, Clients};
+use super::groups::ages::AgeCache;
 use super::turns::Turns;
-use super::{Cursor, Mode, submit};
+use super::write::submit;
+use super::write::tombstones::Placements;
+use super::{Cursor, Mode};
 use crate::budget::Budget;
 use crate::command::{
     Condition, DriverCommand, MemoryClaim, NodeProgress, ReadSource, Reserved, StreamBounds,

@@ -7,53 +7,35 @@
 //! ```
 //! It knows no socket, header or frame: only the `v1` schema and `ApiError`.
 
-pub(crate) mod admin;
-pub(crate) mod ages;
 mod catalog;
-pub(crate) mod clients;
-pub(crate) mod counts;
-mod cursor;
-mod fanout;
-pub(crate) mod fetch_starts;
-mod first_reads;
-mod form;
+pub(crate) mod cluster;
 pub(crate) mod groups;
 mod handle;
-mod held_back;
 pub(crate) mod imports;
-pub(crate) mod intake;
-pub(crate) mod operations;
 pub(crate) mod queues;
-mod ranking;
-mod readiness;
-mod resets;
+pub(crate) mod read;
 pub(crate) mod rights;
-pub(crate) mod search;
-pub(crate) mod settings;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
-pub(crate) mod submit;
-mod tombstones;
 pub(crate) mod topics;
-pub(crate) mod transactions;
 pub(crate) mod turns;
-pub(crate) mod uncommitted;
 pub(crate) mod warnings;
+pub(crate) mod write;
 
 use std::sync::Arc;
 
-use self::fanout::Fanout;
-use self::intake::{Intake, WaitSlot};
+use self::cluster::readiness::Freshness;
 use self::queues::Dispatchers;
-use self::readiness::Freshness;
+use self::read::fanout::Fanout;
+use self::write::intake::{Intake, WaitSlot};
 use crate::config::Limits;
 use crate::security::Principal;
 
-pub(crate) use self::cursor::{
+pub use self::handle::{NodeHandle, Shared};
+pub(crate) use self::read::cursor::{
     Cursor, Encoded, Mode, PAGE_RECORDS, PageFormat, read_many, shared_page,
 };
-pub(crate) use self::fanout::{SHARED_BYTES, Subscription};
-pub use self::handle::{NodeHandle, Shared};
+pub(crate) use self::read::fanout::{SHARED_BYTES, Subscription};
 
 /// The state that all request handlers share.
 #[derive(Clone, Debug)]

@@ -94,7 +94,7 @@ impl NodeHandle {
             scans: Default::default(),
             scrapes: Arc::default(),
             searches: Default::default(),
-            decompressions: crate::service::intake::decompressions(),
+            decompressions: super::write::intake::decompressions(),
             totals: Default::default(),
             ages: Default::default(),
             placements: Default::default(),

@@ -30,7 +30,8 @@ use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
 use crate::security::{Principal, Right, Scope};
 use crate::service::rights::allow;
-use crate::service::{Context, Cursor, Mode, intake};
+use crate::service::write::intake;
+use crate::service::{Context, Cursor, Mode};
 
 /// The result of `SubmitValue`. Clients compare it letter by letter.
 const SUCCESS: &str = "Success: Value logged and distributed.";

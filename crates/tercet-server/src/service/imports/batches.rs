@@ -21,9 +21,10 @@ use crate::budget::Reservation;
 use crate::command::steps::name_of;
 use crate::command::{invalid, of_stream};
 use crate::security::Right;
-use crate::service::clients::Flow;
-use crate::service::intake::run_decompression;
-use crate::service::{Context, submit};
+use crate::service::Context;
+use crate::service::cluster::clients::Flow;
+use crate::service::write::intake::run_decompression;
+use crate::service::write::submit;
 
 /// An entry takes no further batch at this size, or this many batches.
 const ENTRY_BYTES: usize = 1 << 20;

@@ -13,8 +13,9 @@ use tercet_streams::{
 };
 
 pub(crate) use self::batches::memory_of_batches;
-use super::settings::{SettingsPlan, of_import};
-use super::{Context, submit};
+use super::Context;
+use super::topics::settings::{SettingsPlan, of_import};
+use super::write::submit;
 use crate::command::steps::{group_name, name_of};
 use crate::command::{invalid, of_stream, quoted};
 use crate::security::Right;

@@ -197,7 +197,7 @@ impl Context {
         if start.end && start.since_ms.is_some() {
             return Err(invalid("a queue begins at the end or at a time: give only one"));
         }
-        start.since_ms.map_or(Ok(()), crate::service::resets::check_start_time)?;
+        start.since_ms.map_or(Ok(()), crate::service::groups::resets::check_start_time)?;
         let mut cursors = Vec::new();
         for stream in streams {
             let seq = match start.since_ms {

@@ -9,11 +9,11 @@ use super::queue_name;
 use super::ranking::QueueSelection;
 use crate::command::steps::millis;
 use crate::command::{Listing, MemoryClaim, ReadSource, Reserved, describe_obstacle, text_memory};
-use crate::service::ages::{Ages, Unread};
-use crate::service::counts::Counter;
+use crate::service::groups::ages::{Ages, Unread};
 use crate::service::groups::rights_of;
-use crate::service::intake::is_linearizable;
-use crate::service::operations::LIST_MAX;
+use crate::service::topics::counts::Counter;
+use crate::service::write::intake::is_linearizable;
+use crate::service::write::operations::LIST_MAX;
 use crate::service::{Context, NodeHandle};
 
 /// The memory of a queue or a partition in a description, apart from its names.

@@ -21,8 +21,9 @@ use tokio::time::sleep_until;
 use super::no_such_queue;
 use crate::budget::Reservation;
 use crate::command::{CatalogView, DriverCommand, ReadSource, Reserved, Submission, stopping};
-use crate::service::clients::Flow;
-use crate::service::{Context, Cursor, Mode, NodeHandle, submit};
+use crate::service::cluster::clients::Flow;
+use crate::service::write::submit;
+use crate::service::{Context, Cursor, Mode, NodeHandle};
 
 /// The longest time between two polls. New settings, new partitions and free room wake nobody.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

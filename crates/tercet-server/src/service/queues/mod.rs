@@ -28,7 +28,7 @@ pub(crate) use self::dead_letters::write_dead_letters;
 pub(super) use self::dispatch::Dispatchers;
 use super::Context;
 use super::groups::rights_of;
-use super::operations::ITEMS_MAX;
+use super::write::operations::ITEMS_MAX;
 use crate::command::steps::{group_name, name_of};
 use crate::command::{CatalogView, Reserved, invalid, quoted};
 use crate::security::random_u128;

@@ -10,7 +10,7 @@ use tercet_streams::{Catalog, ConsumerName, QueueInfo};
 use super::describe::{oldest_in, waiting_in};
 use crate::command::{ListOrder, Listing, MemoryClaim};
 use crate::service::Context;
-use crate::service::ages::Ages;
+use crate::service::groups::ages::Ages;
 
 /// The memory of a queue or of a partition while the queues are ranked. They share their names with the catalog.
 const RANKED_MEMORY: usize = 192;

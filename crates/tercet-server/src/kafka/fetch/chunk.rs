@@ -1,0 +1,104 @@
+//! Pages of records in Kafka's encoding. Large stored batches stay in the buffers into which they were read.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tercet_client::ApiError;
+use tercet_kafka::{PIECE_BYTES_MIN, cut_batches, encode_marker, encode_page};
+use tercet_streams::{Ends, StoredBatch, StreamRecord};
+
+use crate::budget::Reservation;
+use crate::command::{Page, Range};
+use crate::service::{Encoded, Mode, NodeHandle, PageFormat, read_many};
+
+pub(super) const FORMAT: PageFormat = PageFormat { name: "Kafka", encode };
+
+/// Returns a marker if the page ends with aborted records. Otherwise the consumer would ask for them again and again.
+fn marker_of(page: &Page) -> Vec<u8> {
+    let mut marker = Vec::new();
+    if (page.last_seq() + 2..=page.aborted_seq).contains(&page.resume_seq) {
+        encode_marker(&mut marker, page.resume_seq - 1);
+    }
+    marker
+}
+
+fn encode(page: Page) -> Vec<u8> {
+    let mut batches = Vec::new();
+    encode_page(&mut batches, &page.records, &page.batches, page.has_append_time);
+    batches.extend(marker_of(&page));
+    batches
+}
+
+/// The [`Encoder`](tercet_replica::RecordEncoder) of reads. It leaves large stored batches as they are.
+pub(super) fn encode_unless_large(
+    records: &[StreamRecord],
+    batches: &[StoredBatch],
+    has_append_time: bool,
+) -> Option<Vec<u8>> {
+    let bytes: usize = batches.iter().map(|it| it.sent().len()).sum();
+    (!records.is_empty() || bytes < batches.len() * PIECE_BYTES_MIN).then(|| {
+        let mut out = Vec::new();
+        encode_page(&mut out, records, batches, has_append_time);
+        out
+    })
+}
+
+/// An encoded page.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    pub(in crate::kafka) pieces: Vec<Bytes>,
+    pub(in crate::kafka) bytes: usize,
+    /// The number of its records. A batch that was not decoded counts as one.
+    pub(in crate::kafka) count: u64,
+    pub(super) resume_seq: u64,
+    pub(super) ends: Ends,
+    /// The memory of all chunks that were read with it. They may share buffers.
+    pub(in crate::kafka) taken: Arc<Reservation>,
+}
+
+impl Chunk {
+    fn new(page: Page, taken: Arc<Reservation>) -> Self {
+        let marker = marker_of(&page);
+        let Page { encoded, records, batches, resume_seq, ends, has_append_time, .. } = page;
+        let (count, mut pieces) =
+            ((encoded.count + records.len() + batches.len()) as u64, encoded.pieces);
+        match encode_unless_large(&records, &batches, has_append_time) {
+            Some(rest) => pieces.push(rest.into()),
+            None => pieces.extend(batches.into_iter().map(StoredBatch::into_sent)),
+        }
+        pieces.push(marker.into());
+        Self { bytes: pieces.iter().map(Bytes::len).sum(), pieces, count, resume_seq, ends, taken }
+    }
+
+    /// Reads a chunk of each range, with about `bytes_max` in all.
+    pub(in crate::kafka) async fn read(
+        node: &NodeHandle,
+        ranges: &[Range],
+        bytes_max: usize,
+        mode: Mode,
+    ) -> Result<Vec<Result<Self, ApiError>>, ApiError> {
+        let (pages, taken) = read_many(node, ranges, bytes_max, mode).await?;
+        let taken = Arc::new(taken);
+        Ok(pages.into_iter().map(|page| Ok(Self::new(page?, Arc::clone(&taken)))).collect())
+    }
+
+    /// Returns its beginning, as [`cut_batches`] does, unless nothing is left.
+    pub(in crate::kafka) fn cut(self, bytes_max: usize, keeps_first: bool) -> Option<Self> {
+        let mut batches = self.pieces.concat();
+        let resume_seq = cut_batches(&mut batches, bytes_max, keeps_first)?;
+        Some(Self {
+            bytes: batches.len(),
+            pieces: vec![batches.into_boxed_slice().into()],
+            resume_seq,
+            ..self
+        })
+    }
+}
+
+impl From<Encoded> for Chunk {
+    fn from(Encoded { body, page, size }: Encoded) -> Self {
+        let (resume_seq, ends) = (page.resume_seq, page.ends);
+        let taken = Arc::new(page.taken.expect("a shared page has its memory"));
+        Self { bytes: body.len(), pieces: vec![body], count: size.0, resume_seq, ends, taken }
+    }
+}

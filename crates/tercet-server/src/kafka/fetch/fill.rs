@@ -1,0 +1,335 @@
+//! Fills the response to a `Fetch`, within limits that count bytes on the wire.
+//!
+//! The records were read ahead, or are pages that followers share, or come from one read for all partitions. A read
+//! only estimates their encoded size, so a page may be too long, and is then cut. Only the first record of the response
+//! may exceed the limits, with its batch if that is compressed. Otherwise its consumer could never pass it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tercet_client::ApiError;
+use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN};
+use tercet_streams::{Ends, Isolation, Start, Undecoded};
+
+use super::chunk::{Chunk, FORMAT, encode_unless_large};
+use super::read_ahead::ReadAhead;
+use crate::budget::{self, Reservation};
+use crate::command::{Range, ReadSource, StreamBounds};
+use crate::service::{Mode, NodeHandle, PAGE_RECORDS, Subscription, shared_page};
+
+/// No further page is read for a response after so many bytes, whether they were kept or cut off.
+pub(super) const READ_BYTES_MAX: usize = 4 << 20;
+/// The same for records, because empty ones take memory, too. A batch that is not decoded counts as one.
+const RECORDS_MAX: u64 = 1 << 16;
+const BATCH_BYTES_MIN: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
+/// The most partitions of one read. The driver handles them in one piece.
+pub(in crate::kafka) const PARTITIONS_MAX: usize = 256;
+/// A response of this size is worth its round trip. It does not wait for a further read, and the next is read ahead.
+pub(super) const LARGE_BYTES: usize = 256 << 10;
+/// No further read begins after this time, if the response has the least size that its client wants.
+const READ_TIME: Duration = Duration::from_millis(100);
+
+/// A partition that exists, and that the client may read.
+#[derive(Debug)]
+pub(super) struct FetchPartition {
+    pub(in crate::kafka) source: ReadSource,
+    pub(super) bounds: StreamBounds,
+    pub(super) undecoded: Undecoded,
+    pub(in crate::kafka) isolation: Isolation,
+    /// Subscribers share the pages that are read.
+    pub(super) subscription: Option<Arc<Subscription>>,
+}
+
+impl FetchPartition {
+    /// Returns the number at which it ends for the consumer.
+    pub(super) const fn end_seq(&self) -> u64 {
+        self.bounds.ends.visible(self.isolation).end
+    }
+
+    pub(super) fn range(&self, WantedRecords { seq, bytes_max }: WantedRecords) -> Range {
+        let bytes_max = bytes_max.saturating_sub(BATCH_HEAD_BYTES).clamp(1, READ_BYTES_MAX) as u64;
+        Range {
+            source: self.source.clone(),
+            is_for_topic: false,
+            start: Start::Seq(seq),
+            limit: (bytes_max / RECORD_BYTES_MIN as u64).clamp(1, RECORDS_MAX),
+            bytes_max,
+            up_to_damage: true,
+            undecoded: self.undecoded,
+            encoder: Some(encode_unless_large),
+            isolation: self.isolation,
+        }
+    }
+}
+
+/// The records that are wanted of a partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WantedRecords {
+    pub(in crate::kafka) seq: u64,
+    pub(in crate::kafka) bytes_max: usize,
+}
+
+/// The records that a partition adds to a response.
+#[derive(Debug)]
+pub(super) struct ResponseShare {
+    /// The place of the partition in its request.
+    pub(in crate::kafka) at: usize,
+    pub(in crate::kafka) pieces: Vec<Bytes>,
+    pub(in crate::kafka) bytes: usize,
+    bytes_max: usize,
+    /// The number of pages that they come from.
+    pub(super) pages: usize,
+    /// The sequence number after these records.
+    pub(super) resume_seq: u64,
+    /// The ends of the stream, which no record of this part exceeds.
+    pub(super) ends: Ends,
+    /// Whether the next record has not fitted.
+    pub(super) is_cut: bool,
+    /// Whether it is not read any further.
+    is_closed: bool,
+    pub(in crate::kafka) error: Option<Box<ApiError>>,
+}
+
+impl ResponseShare {
+    pub(in crate::kafka) const fn new(
+        at: usize,
+        partition: &FetchPartition,
+        span: WantedRecords,
+    ) -> Self {
+        Self {
+            at,
+            pieces: Vec::new(),
+            bytes: 0,
+            bytes_max: span.bytes_max,
+            pages: 0,
+            resume_seq: span.seq,
+            ends: partition.bounds.ends,
+            is_cut: false,
+            is_closed: false,
+            error: None,
+        }
+    }
+}
+
+/// A response that is being filled.
+pub(super) struct Filling {
+    /// The size of its records.
+    pub(in crate::kafka) bytes: usize,
+    /// Whether no more is read for it.
+    pub(super) is_full: bool,
+    /// The partitions that had their turn, by the ids of their streams.
+    pub(in crate::kafka) served: Vec<u64>,
+    bytes_max: usize,
+    bytes_min: usize,
+    records: u64,
+    read_bytes: usize,
+    /// The place in the request of the partition whose record exceeds its limit.
+    oversized_at: Option<usize>,
+    taken: Vec<Arc<Reservation>>,
+    deadline: Instant,
+}
+
+impl Filling {
+    /// Begins a response. Below `bytes_min`, a partition is read on after a short page.
+    pub(in crate::kafka) const fn new(
+        bytes_min: usize,
+        bytes_max: usize,
+        deadline: Instant,
+    ) -> Self {
+        Self {
+            bytes: 0,
+            is_full: false,
+            served: Vec::new(),
+            bytes_min,
+            bytes_max,
+            records: 0,
+            read_bytes: 0,
+            oversized_at: None,
+            taken: Vec::new(),
+            deadline,
+        }
+    }
+
+    /// Fills the parts of partitions that have records. Earlier ones are preferred.
+    pub(in crate::kafka) async fn fill(
+        &mut self,
+        node: &NodeHandle,
+        ahead: &ReadAhead,
+        parts: &mut [(&FetchPartition, ResponseShare)],
+    ) {
+        let mut chunks = ahead.chunks().await;
+        for (partition, part) in parts.iter_mut() {
+            if let Some((start, chunk)) = chunks.remove(&partition.bounds.stream_id)
+                && start == Start::Seq(part.resume_seq)
+            {
+                self.add(part, Ok(chunk));
+            }
+        }
+        drop(chunks);
+        if self.bytes < LARGE_BYTES.max(self.bytes_min) {
+            let backlog = parts
+                .iter()
+                .map(|(partition, part)| partition.end_seq().saturating_sub(part.resume_seq));
+            if backlog.fold(0, u64::saturating_add) <= PAGE_RECORDS {
+                self.add_shared(node, parts).await;
+            }
+            self.read(node, parts).await;
+        }
+        self.finish(parts);
+    }
+
+    async fn add_shared(
+        &mut self,
+        node: &NodeHandle,
+        parts: &mut [(&FetchPartition, ResponseShare)],
+    ) {
+        for (partition, part) in parts {
+            // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
+            while let Some(subscription) = &partition.subscription
+                && let Some(range) = self.next_range(partition, part)
+                && let Some(page) = shared_page(
+                    node,
+                    (subscription, &partition.bounds),
+                    &range,
+                    self.mode(),
+                    FORMAT,
+                )
+                .await
+                .transpose()
+            {
+                let seq = part.resume_seq;
+                self.add(part, page.map(Chunk::from));
+                part.is_closed |= part.resume_seq == seq;
+            }
+            // The first partition must come first, or a record above the limits would never be sent.
+            if self.bytes == 0 {
+                return;
+            }
+        }
+    }
+
+    async fn read(&mut self, node: &NodeHandle, parts: &mut [(&FetchPartition, ResponseShare)]) {
+        let begun = Instant::now();
+        loop {
+            let open =
+                parts.iter_mut().filter(|(_, part)| part.pages == 0 || self.bytes < self.bytes_min);
+            let open = open
+                .filter_map(|(partition, part)| Some((self.next_range(partition, part)?, part)));
+            // Below this limit, only the record that may exceed it could be sent.
+            let open = open
+                .enumerate()
+                .filter(|(at, (_, part))| *at == 0 || part.bytes_max >= BATCH_BYTES_MIN);
+            let (ranges, mut open): (Vec<_>, Vec<_>) =
+                open.map(|(_, it)| it).take(PARTITIONS_MAX).unzip();
+            let Some(first_seq) = open.first().map(|part| part.resume_seq) else { return };
+            let room = self.room().min(READ_BYTES_MAX - self.read_bytes);
+            match Chunk::read(node, &ranges, room, self.mode()).await {
+                Ok(chunks) => {
+                    open.iter_mut().zip(chunks).for_each(|(part, chunk)| self.add(part, chunk));
+                }
+                Err(error) => open.iter_mut().for_each(|part| self.add(part, Err(error.clone()))),
+            }
+            open[0].is_closed |= open[0].resume_seq == first_seq;
+            if self.bytes >= self.bytes_min
+                && (self.bytes > self.bytes_max.min(READ_BYTES_MAX) / 2
+                    || begun.elapsed() >= READ_TIME)
+            {
+                return;
+            }
+        }
+    }
+
+    const fn room(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+
+    /// Only the first page waits for memory: the others would hold it meanwhile.
+    const fn mode(&self) -> Mode {
+        Mode { is_linearizable: false, is_ahead: !self.taken.is_empty(), deadline: self.deadline }
+    }
+
+    /// A client expects the oversized record before all others.
+    fn precedes_oversized(&self, part: &ResponseShare) -> bool {
+        self.oversized_at.is_some_and(|oversized| part.at < oversized)
+    }
+
+    /// Returns the next page of a part, if there may be room for one.
+    fn next_range(&self, partition: &FetchPartition, part: &mut ResponseShare) -> Option<Range> {
+        if self.is_full
+            || part.is_closed
+            || part.resume_seq >= partition.end_seq()
+            || self.precedes_oversized(part)
+        {
+            return None;
+        }
+        let bytes_max = part.bytes_max.saturating_sub(part.bytes).min(self.room());
+        part.is_cut |= self.bytes > 0 && bytes_max < BATCH_BYTES_MIN;
+        (!part.is_cut).then(|| partition.range(WantedRecords { seq: part.resume_seq, bytes_max }))
+    }
+
+    /// Adds as much of a page to a part as fits.
+    fn add(&mut self, part: &mut ResponseShare, chunk: Result<Chunk, ApiError>) {
+        let chunk = match chunk {
+            Ok(chunk) if chunk.resume_seq > part.resume_seq && chunk.bytes > 0 => chunk,
+            Ok(_) => return,
+            Err(error) if error == budget::no_room() => return self.is_full = true,
+            // After some records, the next request meets the error again.
+            Err(error) => {
+                return (part.is_closed, part.error) =
+                    (true, (part.bytes == 0).then(|| error.into()));
+            }
+        };
+        self.read_bytes += chunk.bytes;
+        self.is_full |= self.read_bytes >= READ_BYTES_MAX || chunk.bytes >= self.room();
+        let room = part.bytes_max.saturating_sub(part.bytes).min(self.room());
+        part.is_cut = chunk.bytes > room;
+        let chunk = if part.is_cut { chunk.cut(room, self.bytes == 0) } else { Some(chunk) };
+        let Some(chunk) = chunk.filter(|_| !self.precedes_oversized(part)) else { return };
+        if chunk.bytes > part.bytes_max {
+            self.oversized_at = Some(part.at);
+        }
+        self.bytes += chunk.bytes;
+        self.records += chunk.count.min(chunk.resume_seq - part.resume_seq);
+        self.is_full |= self.records >= RECORDS_MAX;
+        if self.taken.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.taken)) {
+            self.taken.push(chunk.taken);
+        }
+        (part.bytes, part.pages) = (part.bytes + chunk.bytes, part.pages + 1);
+        (part.resume_seq, part.ends) = (chunk.resume_seq, part.ends.later(chunk.ends));
+        part.pieces.extend(chunk.pieces);
+        // A page without records has taken long: it has skipped the most that one may.
+        part.is_closed = chunk.count == 0;
+    }
+
+    fn finish(&mut self, parts: &mut [(&FetchPartition, ResponseShare)]) {
+        // Only the response counts in the budget from now on, so it must not keep much larger buffers.
+        if self.taken.iter().map(|it| it.bytes()).sum::<usize>() > 2 * self.bytes + LARGE_BYTES / 4
+        {
+            parts.iter_mut().for_each(|(_, part)| part.pieces = vec![part.pieces.concat().into()]);
+        }
+        let mut served = Vec::from_iter(parts.iter().filter(|(_, part)| part.bytes > 0));
+        // The partition that has only got the rest of the room keeps its turn.
+        let room = self.bytes_max.min(READ_BYTES_MAX).saturating_sub(self.bytes);
+        if served.len() > 1 {
+            served.pop_if(|(it, part)| {
+                part.resume_seq < it.end_seq() && part.bytes + room < part.bytes_max
+            });
+        }
+        // So do those that have reached their ends, or their next records would wait for all backlogs. The first
+        // partition with a backlog must have had its turn, so that they cannot starve it.
+        let has_backlog =
+            |(it, part): &&(&FetchPartition, ResponseShare)| part.resume_seq < it.end_seq();
+        if parts
+            .iter()
+            .find(has_backlog)
+            .is_some_and(|(_, first)| served.iter().any(|(_, it)| it.at == first.at))
+        {
+            served.retain(has_backlog);
+        }
+        self.served = served.iter().map(|(partition, _)| partition.bounds.stream_id).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests;

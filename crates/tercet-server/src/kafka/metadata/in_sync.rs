@@ -1,0 +1,50 @@
+//! The replicas that `Metadata` does not call in sync. A node that hangs keeps its connections, and only the leader
+//! sees that it is silent or behind. So a follower asks the leader for its status.
+
+use std::time::{Duration, Instant};
+
+use tercet_client::v1;
+use tokio::sync::Mutex;
+
+use crate::net::watch::cluster_client;
+use crate::service::NodeHandle;
+
+/// How long an answer is reused.
+const KEPT: Duration = Duration::from_secs(1);
+/// `Metadata` waits so long for it at most. After a failure, it goes by the connections alone for `BACKOFF`.
+const TIMEOUT: Duration = Duration::from_millis(250);
+const BACKOFF: Duration = Duration::from_secs(10);
+
+/// The ids of the nodes that lag, and the time until which they count.
+#[derive(Default, Debug)]
+pub(in crate::kafka) struct Lagging(Mutex<(Vec<i32>, Option<Instant>)>);
+
+impl Lagging {
+    pub(in crate::kafka) async fn ids(&self, node: &NodeHandle) -> Vec<i32> {
+        let (ids, until) = &mut *self.0.lock().await;
+        if until.is_none_or(|until| until <= Instant::now()) {
+            let status = tokio::time::timeout(TIMEOUT, status_of_leader(node)).await.ok().flatten();
+            *until = Some(Instant::now() + if status.is_some() { KEPT } else { BACKOFF });
+            let peers = status.into_iter().flat_map(|status| status.peers);
+            *ids =
+                peers.filter(|it| it.silent || it.behind).map(|it| it.id.cast_signed()).collect();
+        }
+        ids.clone()
+    }
+}
+
+/// Returns the status of the node that this one takes for the leader, or else its own.
+pub(in crate::kafka) async fn status_of_leader(node: &NodeHandle) -> Option<v1::StatusResponse> {
+    let own = node.status().await.ok()?;
+    let Some(leader) = own.peers.iter().find(|peer| Some(peer.id) == own.leader) else {
+        return Some(own);
+    };
+    // While secrets are being replaced, the leader may accept only one of them.
+    for access in &node.guard.trust().accesses {
+        let mut client = cluster_client(&leader.client_address, access.as_ref()).ok()?;
+        if let Ok(answer) = client.status(v1::StatusRequest {}).await {
+            return Some(answer.into_inner());
+        }
+    }
+    None
+}

@@ -1,0 +1,255 @@
+//! Tells a client the nodes, the leader and the topics.
+//!
+//! A node that no leader confirms names none, and ends the connection. The client would otherwise ask it again
+//! and again, while the other nodes have a leader. If that lasts, the listener refuses new connections, too.
+
+pub(crate) mod in_sync;
+mod nodes;
+pub(crate) mod topic_ids;
+
+use std::sync::{Arc, Once};
+use std::time::Instant;
+
+use tercet_client::Reason;
+use tercet_kafka::cluster::{MetadataRequest, Operations, TopicMetadata};
+use tercet_kafka::requests::describe_topic_partitions::PartitionPage;
+use tercet_kafka::{Code, Response, TopicId, TopicIds, TopicRef};
+use tercet_replica::Request;
+use tercet_streams::{Catalog, Name, TopicInfo};
+
+use super::admin::assignments::Assignments;
+use super::admin::topics::creation;
+use super::errors::refusal_of;
+use super::{Client, Reply, distinct, topic_name};
+use crate::command::Submission;
+use crate::security::{Right, Scope};
+use crate::service::topics::settings::SettingsPlan;
+
+/// The topics in which Kafka keeps its own state. A tool that found an empty one would report that there are
+/// no groups, or no transactions.
+const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+/// A request for so many topics does not wait behind those for all.
+const FEW_TOPICS: usize = 16;
+
+/// A topic that exists.
+struct FoundTopic {
+    name: Name,
+    stream_id: u64,
+    partitions: u32,
+    assignments: Assignments,
+}
+
+impl From<TopicInfo> for FoundTopic {
+    fn from(TopicInfo { name, id, partitions, settings, .. }: TopicInfo) -> Self {
+        Self {
+            name,
+            stream_id: id,
+            partitions: partitions.len().try_into().expect("there are few"),
+            assignments: Assignments::of(&settings),
+        }
+    }
+}
+
+/// Looks up each wanted topic, or all.
+fn find(catalog: &Catalog, wanted: Option<&[TopicRef]>, ids: TopicIds) -> Vec<Option<FoundTopic>> {
+    let Some(wanted) = wanted else { return catalog.topics().map(|it| Some(it.into())).collect() };
+    let find = |topic: &TopicRef| match topic {
+        TopicRef::Name(name) => catalog.topic(name),
+        TopicRef::Id(id) => catalog.topic_with_id(ids.stream_id(*id)?),
+    };
+    wanted.iter().map(|topic| find(topic).map(FoundTopic::from)).collect()
+}
+
+impl Client {
+    pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
+        let MetadataRequest { topics, creates, with_cluster_operations, with_topic_operations } =
+            request;
+        let wanted: Option<Arc<[TopicRef]>> = topics.map(|topics| distinct(topics).into());
+        let is_current = self.barrier().await.is_ok();
+        let (ids, deadline, asked) = (self.topic_ids(), self.deadline(), wanted.clone());
+        let look = move |it: &Catalog| {
+            (find(it, asked.as_deref(), ids), it.transactions().next().is_some())
+        };
+        let seen = match &wanted {
+            Some(topics) if topics.len() <= FEW_TOPICS => {
+                self.node().inspect(false, deadline, look).await
+            }
+            Some(_) | None => self.node().scan(false, deadline, look).await,
+        };
+        // A transactional producer of librdkafka hangs for good once its last coordinator is not listed
+        // (its issue 5511). It always names its topics, which a tool that asks all nodes does not.
+        let names_topics = wanted.as_ref().is_some_and(|topics| !topics.is_empty());
+        // But Java's share consumer gets nothing more while its last leader is listed.
+        let keeps_down = names_topics
+            && !self.is_java
+            && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
+        // Java's client forgets its topics and rebalances when it loses its only broker. So behind a shared address it
+        // gets the nodes as spare ones, except in the request by which its tools find all brokers.
+        let wants_topics = names_topics || wanted.is_none();
+        let needs_spares = self.is_java && wants_topics;
+        let keeps_down = if self.is_shared() { needs_spares } else { keeps_down };
+        let found = seen.map(|(found, _)| found);
+        let Ok(mut metadata) = self.nodes_with(is_current, keeps_down).await else {
+            return Reply::HANG_UP;
+        };
+        if is_current && wants_topics {
+            let lagging = self.port.lagging.ids(self.node()).await;
+            metadata.in_sync.retain(|id| Some(*id) == metadata.leader || !lagging.contains(id));
+        }
+        self.rename_replica(&mut metadata);
+        let is_current = is_current && found.is_ok();
+        let describe = |FoundTopic { name, stream_id, partitions, assignments }| TopicMetadata {
+            operations: with_topic_operations.then(|| self.topic_operations(&name)),
+            name: Some(name.to_string()),
+            id: ids.topic_id(stream_id),
+            partitions: Ok(partitions),
+            assignments: assignments.0,
+        };
+        match (wanted, found) {
+            (None, Ok(all)) => {
+                metadata.topics = all
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| self.may_see(&it.name))
+                    .map(describe)
+                    .collect();
+            }
+            // An empty list would make consumers of a pattern give up their topics.
+            (None, Err(_)) => return Reply::HANG_UP,
+            (Some(wanted), found) => {
+                let mut found = found.unwrap_or_default().into_iter();
+                let creates = creates && self.port.options.auto_create_topics;
+                for topic in wanted.iter() {
+                    let result = match (self.visible(topic, found.next().flatten()), topic) {
+                        (Ok(Some(found)), _) => Ok(found),
+                        (Err(code), _) => Err(code),
+                        (Ok(None), _) if !is_current => Err(Code::LeaderNotAvailable),
+                        (Ok(None), TopicRef::Id(_)) => Err(Code::UnknownTopicId),
+                        (Ok(None), TopicRef::Name(name)) if INTERNAL.contains(&name.as_str()) => {
+                            Err(self.refuse_internal(name))
+                        }
+                        (Ok(None), TopicRef::Name(name)) if creates => {
+                            self.create_for_use(name, deadline).await
+                        }
+                        (Ok(None), TopicRef::Name(_)) => Err(Code::UnknownTopicOrPartition),
+                    };
+                    metadata.topics.push(result.map_or_else(|code| refused(topic, code), describe));
+                }
+            }
+        }
+        metadata.operations = with_cluster_operations.then(|| self.cluster_operations());
+        Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
+    }
+
+    pub(super) async fn describe_topic_partitions(
+        &self,
+        names: Vec<String>,
+        page: PartitionPage,
+    ) -> Reply {
+        let topics = (!names.is_empty()).then(|| names.into_iter().map(TopicRef::Name).collect());
+        let reply = self
+            .metadata(MetadataRequest {
+                topics,
+                creates: false,
+                with_cluster_operations: false,
+                with_topic_operations: true,
+            })
+            .await;
+        let Some(Response::Metadata(metadata)) = reply.response else { return reply };
+        Reply { response: Some(Response::DescribeTopicPartitions(metadata, page)), ..reply }
+    }
+
+    pub(super) fn may_see(&self, name: &Name) -> bool {
+        [Right::Read, Right::Append]
+            .into_iter()
+            .any(|right| self.principal.may(right, Scope::Stream(name)))
+    }
+
+    /// Returns what was found of a topic, if the client may know whether it exists.
+    fn visible(
+        &self,
+        topic: &TopicRef,
+        found: Option<FoundTopic>,
+    ) -> Result<Option<FoundTopic>, Code> {
+        let name = match (topic, &found) {
+            (TopicRef::Name(name), _) => name.as_str(),
+            (TopicRef::Id(_), Some(found)) => found.name.as_str(),
+            (TopicRef::Id(_), None) => return Ok(None),
+        };
+        if !topic_name(name).is_ok_and(|name| self.may_see(&name)) {
+            // This logs the reason.
+            self.stream(Right::Read, name, 0).map_err(|refusal| refusal.code)?;
+        }
+        Ok(found)
+    }
+
+    fn topic_operations(&self, name: &Name) -> Operations {
+        let changes =
+            Operations::DELETE | Operations::ALTER | Operations::ALTER_CONFIGS | Operations::CREATE;
+        let scope = Scope::Stream(name);
+        self.operations([
+            (
+                Right::Read,
+                scope,
+                Operations::READ | Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS,
+            ),
+            (Right::Append, scope, Operations::WRITE | Operations::DESCRIBE),
+            (Right::Operate, scope, changes),
+        ])
+    }
+
+    fn refuse_internal(&self, name: &str) -> Code {
+        // Tools ask again and again, on new connections, too.
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| {
+            self.log(&format_args!(
+                "there is no topic {name}, because Tercet keeps no such state in a topic: ask for the \
+                 offsets of groups with OffsetFetch, as kafka-consumer-groups.sh does"
+            ));
+        });
+        Code::UnknownTopicOrPartition
+    }
+
+    /// Creates a topic, if an append of the client would.
+    async fn create_for_use(&self, topic: &str, deadline: Instant) -> Result<FoundTopic, Code> {
+        let name = topic_name(topic).map_err(|refusal| refusal.code)?;
+        // Consumers ask in the same way, and would give up after a refusal of their rights.
+        if !self.principal.may(Right::Append, Scope::Stream(&name)) {
+            self.lacks_topic.call_once(|| {
+                self.log(&format_args!(
+                    "there is no topic {name}, and only the right append would create it"
+                ));
+            });
+            return Err(Code::UnknownTopicOrPartition);
+        }
+        if Instant::now() >= deadline {
+            return Err(Code::LeaderNotAvailable);
+        }
+        let partitions = self.port.options.partitions;
+        let plan = SettingsPlan::of_limits(self.port.options.retention);
+        let submission = Submission::new(Request::of(creation(&name, partitions, &plan)), deadline);
+        match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
+            Ok(done) => Ok(FoundTopic {
+                name,
+                stream_id: done.stream_id(),
+                partitions,
+                assignments: Assignments::default(),
+            }),
+            // Another client was faster.
+            Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
+            Err(error) => {
+                let code = self.logged(refusal_of(error)).code;
+                Err(if code == Code::PolicyViolation { code } else { Code::LeaderNotAvailable })
+            }
+        }
+    }
+}
+
+/// Names a topic only as the client did, which may not know more of it.
+fn refused(topic: &TopicRef, code: Code) -> TopicMetadata {
+    let (name, id) = match topic {
+        TopicRef::Name(name) => (Some(name.clone()), TopicId::NONE),
+        TopicRef::Id(id) => (None, *id),
+    };
+    TopicMetadata { name, id, partitions: Err(code), assignments: Vec::new(), operations: None }
+}

@@ -1,0 +1,143 @@
+//! The newest versions of some requests name topics by their ids. Their handlers work with names, and this
+//! translates in both directions.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use tercet_kafka::{ByPartition, Code, Refusal, TopicId, TopicIds, TopicRef};
+use tercet_streams::{Catalog, Name};
+
+use crate::kafka::fetch::locate::unknown;
+use crate::kafka::{BARRIER_TIMEOUT, Client};
+
+/// The most names that a connection remembers between two requests.
+const REMEMBERED_MAX: usize = 256;
+
+/// The names of ids. An id never gets another name, but its topic may be deleted.
+pub(in crate::kafka) type TopicNames = BTreeMap<TopicId, Name>;
+
+/// How a request has named its topics.
+#[derive(Default)]
+pub(in crate::kafka) struct Naming {
+    pub(in crate::kafka) ids: BTreeMap<Name, TopicId>,
+    /// The topics that have no name for this client, with their partitions.
+    pub(in crate::kafka) refused: Vec<(TopicRef, Vec<i32>, Refusal)>,
+}
+
+impl Naming {
+    /// Names results as the request has named their topics, and adds those of the refused ones.
+    pub(in crate::kafka) fn restore<T>(
+        self,
+        results: ByPartition<T>,
+        refuse: impl Fn(&Refusal) -> T,
+    ) -> ByPartition<T, TopicRef> {
+        let named = results.into_iter().map(|(name, partitions)| {
+            (
+                self.ids.get(name.as_str()).map_or(TopicRef::Name(name), |id| TopicRef::Id(*id)),
+                partitions,
+            )
+        });
+        let refused = self.refused.into_iter().map(|(topic, numbers, why)| {
+            (topic, numbers.into_iter().map(|number| (number, refuse(&why))).collect())
+        });
+        named.chain(refused).collect()
+    }
+}
+
+impl Client {
+    /// Returns the ids of the node's present generation.
+    pub(in crate::kafka) fn topic_ids(&self) -> TopicIds {
+        TopicIds::of_cluster(self.node().condition.borrow().cluster_id.unwrap_or_default())
+    }
+
+    /// Returns the topics of a request by their names. It asks the catalog only for those that `known` lacks.
+    pub(in crate::kafka) async fn by_name<T>(
+        &self,
+        topics: ByPartition<T, TopicRef>,
+        known: &mut TopicNames,
+    ) -> (ByPartition<T>, Naming) {
+        let wanted =
+            Vec::from_iter(topics.iter().filter_map(|(topic, _)| {
+                if let TopicRef::Id(id) = topic { Some(*id) } else { None }
+            }));
+        let is_certain = self.find_names(&wanted, known).await;
+        let (mut named, mut naming) = (Vec::new(), Naming::default());
+        for (topic, partitions) in topics {
+            let id = match topic {
+                TopicRef::Name(name) => {
+                    named.push((name, partitions));
+                    continue;
+                }
+                TopicRef::Id(id) => id,
+            };
+            let why = match known.get(&id) {
+                Some(name) if self.may_see(name) => {
+                    naming.ids.insert(name.clone(), id);
+                    named.push((name.to_string(), partitions));
+                    continue;
+                }
+                // The usual message would tell the name.
+                Some(_) => {
+                    Code::TopicAuthorizationFailed.because("use another token for this topic")
+                }
+                None if is_certain => unknown(&topic),
+                None => Code::NotLeaderOrFollower.because("no leader confirms this node"),
+            };
+            naming.refused.push((
+                topic,
+                partitions.into_iter().map(|(number, _)| number).collect(),
+                why,
+            ));
+        }
+        if known.len() > REMEMBERED_MAX {
+            known.clear();
+        }
+        (named, naming)
+    }
+
+    /// Corrects the refusals for the ids of topics that were deleted after their names had been remembered.
+    pub(in crate::kafka) async fn note_deleted_ids<T>(
+        &self,
+        results: &mut ByPartition<Result<T, Refusal>, TopicRef>,
+    ) {
+        let mut missing = Vec::new();
+        for (topic, partitions) in results {
+            let TopicRef::Id(id) = topic else { continue };
+            let refusals = partitions.iter_mut().filter_map(|(_, result)| result.as_mut().err());
+            missing.extend(
+                refusals
+                    .filter(|why| why.code == Code::UnknownTopicOrPartition)
+                    .map(|why| (*id, why)),
+            );
+        }
+        let (wanted, mut known) =
+            (Vec::from_iter(missing.iter().map(|(id, _)| *id)), TopicNames::new());
+        if self.find_names(&wanted, &mut known).await {
+            for (id, why) in missing.into_iter().filter(|(id, _)| !known.contains_key(id)) {
+                *why = unknown(&TopicRef::Id(id));
+            }
+        }
+    }
+
+    /// Adds the names of these ids. Returns whether those that are still missing surely have no topic.
+    async fn find_names(&self, wanted: &[TopicId], known: &mut TopicNames) -> bool {
+        for is_linearizable in [false, true] {
+            if wanted.iter().all(|id| known.contains_key(id)) {
+                break;
+            }
+            let look = |catalog: &Catalog| {
+                let ids = self.topic_ids();
+                // The deleted ones go, so that no name has two ids.
+                let all = known.keys().chain(wanted);
+                all.filter_map(|id| Some((*id, catalog.topic_name(ids.stream_id(*id)?)?.clone())))
+                    .collect()
+            };
+            match self.node().inspect(is_linearizable, Instant::now() + BARRIER_TIMEOUT, look).await
+            {
+                Ok(found) => *known = found,
+                Err(_) => return false,
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,4 @@
+//! Kafka's share groups, which work on queues.
+
+mod fetch;
+mod offsets;

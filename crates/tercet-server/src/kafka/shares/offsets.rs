@@ -1,0 +1,203 @@
+//! Shows, moves and deletes the offsets of share groups. An offset is the oldest job of a partition that is not done.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tercet_kafka::coordinator::InLog;
+use tercet_kafka::host::{in_log, out_of_reach};
+use tercet_kafka::requests::delete_share_group_offsets::Deleted;
+use tercet_kafka::requests::describe_share_group_offsets::{
+    DescribedShareOffsets, Results, WantedShareOffsets,
+};
+use tercet_kafka::{ByPartition, Code, Refusal, TopicId};
+use tercet_replica::Request;
+use tercet_streams::{
+    Action, Catalog, ConsumerName, Name, Operation, QueueAction, QueueInfo, SettingsReach,
+    StreamRefusal,
+};
+
+use crate::command::quoted;
+use crate::kafka::{
+    Client, distinct, map_partitions, no_such_partition, partitions, remove_repeated_partitions,
+};
+use crate::security::{Right, Scope};
+use crate::service::groups::rights_of;
+use crate::service::write::submit::hand_over;
+
+/// The most groups of one request.
+const GROUPS_MAX: usize = 1000;
+
+fn no_such_group() -> Refusal {
+    Code::GroupIdNotFound.because("there is no share group with this name: see tercet queues")
+}
+
+impl Client {
+    /// Returns the catalog with all that is committed, if the client may see this group.
+    async fn look_for_queue(&self, name: &str) -> Result<(ConsumerName, Catalog), Refusal> {
+        let name = self.group(name).map_err(|code| code.because(""))?;
+        let catalog = self.inspect(Catalog::clone).await;
+        let catalog =
+            catalog.map_err(|error| Code::CoordinatorNotAvailable.because(error.message))?;
+        if in_log(catalog.consumer(name.as_str()), &rights_of(&self.principal)) == InLog::Foreign {
+            let why = "this client needs the permission read, for all topics of the group";
+            return Err(Code::GroupAuthorizationFailed.because(why));
+        }
+        Ok((name, catalog))
+    }
+
+    /// Checks that the client may change or delete a queue. One that an operator has created takes an operator.
+    pub(in crate::kafka) fn allow_queue_change(
+        &self,
+        queue: Option<QueueInfo<'_>>,
+    ) -> Result<(), Refusal> {
+        let Some(topic) = queue.and_then(|queue| queue.settings().topic) else { return Ok(()) };
+        self.allow(Right::Operate, Scope::Stream(&topic))
+            .map_err(|why| Code::GroupAuthorizationFailed.because(why.message))
+    }
+
+    fn with_ids<T>(
+        &self,
+        catalog: &Catalog,
+        topics: ByPartition<Result<T, Refusal>>,
+    ) -> Results<T> {
+        let named = |name: String| {
+            let id = self.id_of_topic(catalog, &name).unwrap_or(TopicId::NONE);
+            (name, id)
+        };
+        topics.into_iter().map(|(name, partitions)| (named(name), partitions)).collect()
+    }
+
+    fn id_of_topic(&self, catalog: &Catalog, topic: &str) -> Option<TopicId> {
+        let name = crate::kafka::topic_name(topic).ok().filter(|name| self.may_see(name))?;
+        Some(self.topic_ids().topic_id(catalog.id_of(name.as_str())?))
+    }
+
+    pub(in crate::kafka) async fn describe_share_offsets(
+        &self,
+        groups: WantedShareOffsets,
+    ) -> DescribedShareOffsets {
+        let mut described = Vec::new();
+        for (name, topics) in BTreeMap::from_iter(groups) {
+            let result = match described.len() < GROUPS_MAX {
+                true => self.share_offsets(&name, topics).await,
+                false => Err(Code::InvalidRequest.because("ask for fewer groups")),
+            };
+            described.push((name, result));
+        }
+        described
+    }
+
+    async fn share_offsets(
+        &self,
+        name: &str,
+        wanted: Option<ByPartition<()>>,
+    ) -> Result<Results<Option<(u64, u64)>>, Refusal> {
+        let (_, catalog) = self.look_for_queue(name).await?;
+        let mut found = BTreeMap::<String, BTreeMap<i32, _>>::new();
+        if let Some(queue) = catalog.queue(name) {
+            let info = self.context.queue(name, false, self.deadline()).await;
+            let info =
+                info.map_err(|error| Code::CoordinatorNotAvailable.because(error.message))?;
+            let begins_first = queue.settings().topic.is_some();
+            for it in &info.0.partitions {
+                let has_begun = begins_first
+                    || catalog.id_of(&it.stream).is_some_and(|id| queue.has_cursor(id));
+                let offset = has_begun
+                    .then(|| (it.oldest_seq.unwrap_or(it.next_seq) - 1, it.waiting + it.held));
+                found
+                    .entry(it.topic.clone())
+                    .or_default()
+                    .insert(it.partition.cast_signed(), offset);
+            }
+        }
+        let all = || {
+            let numbers = |of: &BTreeMap<i32, _>| of.keys().map(|number| (*number, ())).collect();
+            found.iter().map(|(topic, of)| (topic.clone(), numbers(of))).collect()
+        };
+        let mut wanted = wanted.unwrap_or_else(all);
+        remove_repeated_partitions(&mut wanted);
+        let offsets = map_partitions(self.streams(Right::Read, wanted), |topic, number, stream| {
+            stream.map(|_| *found.get(topic)?.get(&number)?)
+        });
+        Ok(self.with_ids(&catalog, offsets))
+    }
+
+    pub(in crate::kafka) async fn alter_share_offsets(
+        &self,
+        name: &str,
+        mut topics: ByPartition<i64>,
+    ) -> Result<Results<()>, Refusal> {
+        self.own_group(name)?;
+        let (name, catalog) = self.look_for_queue(name).await?;
+        let queue = catalog.queue(name.as_str());
+        let own = queue.and_then(|queue| queue.settings().topic);
+        let group = catalog.consumer(name.as_str()).and_then(|consumer| consumer.group());
+        let settings = group.map(|group| group.settings).unwrap_or_default();
+        remove_repeated_partitions(&mut topics);
+        let cursors = map_partitions(self.streams(Right::Read, topics), |topic, _, stream| {
+            let (stream, offset) = stream?;
+            let id = catalog.id_of(stream.as_str()).ok_or_else(no_such_partition)?;
+            if own.as_ref().is_some_and(|own| own.as_str() != topic) {
+                return Err(Code::InvalidRequest.because("this queue is for another topic"));
+            }
+            if !SettingsReach::of(&settings).has(topic) {
+                return Err(out_of_reach(topic));
+            }
+            // After a negative offset, the group begins as its settings say.
+            Ok((id, u64::try_from(offset).ok().map(|offset| offset + 1)))
+        });
+        self.reset_queue((&name, queue), partitions(&cursors).flatten().copied().collect()).await?;
+        Ok(self.with_ids(&catalog, map_partitions(cursors, |_, _, cursor| cursor.map(drop))))
+    }
+
+    pub(in crate::kafka) async fn delete_share_offsets(
+        &self,
+        name: &str,
+        topics: Vec<String>,
+    ) -> Result<Deleted, Refusal> {
+        self.own_group(name)?;
+        let (name, catalog) = self.look_for_queue(name).await?;
+        let queue = catalog.queue(name.as_str()).ok_or_else(no_such_group)?;
+        let (read, mut cursors) = (queue.topics(), Vec::new());
+        let results = Vec::from_iter(distinct(topics).into_iter().map(|topic| {
+            let id = self.id_of_topic(&catalog, &topic).filter(|_| read.contains(&*topic));
+            let streams = id.iter().flat_map(|_| catalog.partitions_of(&topic));
+            cursors.extend(streams.map(|stream| (stream.id, None)));
+            let why = "the group has no offsets in such a topic";
+            (topic, id.ok_or_else(|| Code::UnknownTopicOrPartition.because(why)))
+        }));
+        self.reset_queue((&name, Some(queue)), cursors).await.map(|()| results)
+    }
+
+    /// Moves or removes cursors of a queue without members, and creates it if it is missing.
+    async fn reset_queue(
+        &self,
+        (name, queue): (&ConsumerName, Option<QueueInfo<'_>>),
+        cursors: Vec<(u64, Option<u64>)>,
+    ) -> Result<(), Refusal> {
+        self.allow_queue_change(queue)?;
+        let (group, prefixes) = (name.clone(), rights_of(&self.principal).prefixes);
+        let require_idle =
+            Action::RequireIdle { group, idle: Duration::ZERO, deletes: false, prefixes };
+        let create = queue.is_none().then(|| QueueAction::Create(Vec::new(), Vec::new()));
+        let steps = create.into_iter().chain([QueueAction::Reset(cursors)]);
+        let operations = (steps.map(|step| Operation::of_queue(name, step)))
+            .chain([Operation::new(Name::default_stream(), require_idle)]);
+        let request = Request {
+            client: self.node().client.clone(),
+            ..Request::of(Vec::from_iter(operations))
+        };
+        let what = format!("change the offsets of the share group {}", quoted(name.as_str()));
+        self.node().audit_request(&what);
+        let outcome = hand_over(self.node(), request, None).outcome(self.deadline()).await;
+        outcome.map(drop).map_err(|failure| {
+            self.node().audit_failure(&what, &failure);
+            let code = match failure.of_stream() {
+                Some(StreamRefusal::HasMembers) => Code::NonEmptyGroup,
+                _ if failure.code() == Code::PolicyViolation => Code::PolicyViolation,
+                _ => failure.coordinator_code(),
+            };
+            code.because(failure.to_string())
+        })
+    }
+}

@@ -1,0 +1,7 @@
+//! The way of a read: each protocol reads through a `cursor`, and the readers at the end of a
+//! stream share a `fanout`.
+
+pub(crate) mod cursor;
+pub(crate) mod fanout;
+mod held_back;
+pub(crate) mod search;

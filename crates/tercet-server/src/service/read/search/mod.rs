@@ -1,0 +1,418 @@
+//! Searches a topic for a key or a text. There is no index: each request makes one bounded step, and its answer has
+//! the [`SearchProgress`] from which any node makes the next.
+//!
+//! The log is read only forwards. So a partition is searched in windows, from its end to its beginning:
+//!
+//! ```text
+//!  floor                     before            ceiling
+//!    ├──── left ────┼─ window ─┼──── searched ────┤ appended since ─►
+//! ```
+//! Meanwhile a compaction or a trim may remove a match that is left, after a newer one was appended. So if a
+//! partition may have lost one, a further round searches its new records.
+
+mod escapes;
+mod matcher;
+mod progress;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tercet_client::{ApiError, Reason, v1};
+use tercet_streams::{Catalog, Name, Start, StreamError, StreamInfo, StreamRecord, StreamRefusal};
+
+use self::matcher::Matcher;
+use self::progress::SearchProgress;
+use crate::budget;
+use crate::command::steps::name_of;
+use crate::command::{ReadSource, Reserved, invalid, lost_state, stopping, stream_error};
+use crate::security::Right;
+use crate::service::topics::{no_such_partition, no_such_topic};
+use crate::service::write::intake::is_linearizable;
+use crate::service::write::operations::LIST_MAX;
+use crate::service::{Context, Cursor, Mode, NodeHandle};
+
+/// A step begins no further window after this time.
+const STEP_TIME: Duration = Duration::from_millis(100);
+/// The most records and bytes of a page. A window has a few pages, so that little is read beyond its end.
+const PAGE: (u64, u64) = (4096, 512 << 10);
+/// A window that needs more is given up for a smaller one. One that needs over a quarter of it does not grow.
+const WINDOW_EFFORT_MAX: Effort = Effort { pages: 12, matching: Duration::from_millis(40) };
+/// The sequence numbers of a partition's first window. Most keys that are asked for are recent.
+const WINDOW_FIRST: u64 = 256;
+/// The default number of matches in a step.
+const MATCHES_DEFAULT: usize = 100;
+/// A step ends when its matches have so many bytes.
+const MATCHES_BYTES: usize = 1 << 20;
+
+/// The work for a window. Pages alone would not bound it: some bytes take far longer to match than others.
+#[derive(Clone, Copy, Default, Debug)]
+struct Effort {
+    pages: u32,
+    /// The time in the matcher. A slow read does not count, because a smaller window would only need more of them.
+    matching: Duration,
+}
+
+impl Effort {
+    fn reaches(self, limit: Self) -> bool {
+        self.pages >= limit.pages || self.matching > limit.matching
+    }
+
+    fn is_far_below(self, limit: Self) -> bool {
+        4 * self.pages <= limit.pages && 4 * self.matching <= limit.matching
+    }
+}
+
+/// The result of a step. See `SearchResponse` in the schema.
+#[derive(Default, Debug)]
+pub(crate) struct StepResult {
+    /// Each record with its stream.
+    pub(crate) matches: Vec<(Name, StreamRecord)>,
+    /// `None` if the search is finished.
+    pub(crate) cursor: Option<String>,
+    pub(crate) searched: u64,
+    pub(crate) total: u64,
+    pub(crate) held_back: u64,
+}
+
+impl Context {
+    /// Makes a step of a search.
+    pub(crate) async fn search(
+        &self,
+        request: v1::SearchRequest,
+        deadline: Instant,
+    ) -> Result<Reserved<StepResult>, ApiError> {
+        let topic = name_of("topic", &request.topic)?;
+        self.allow(Right::Read, &topic)?;
+        let matcher = Arc::new(Matcher::of(request.what)?);
+        if request.partition.is_none() && request.from_seq.or(request.before_seq).is_some() {
+            return Err(invalid("a sequence number is a place in one partition: name that"));
+        }
+        let progress = SearchProgress::parse(&request.cursor)?;
+        // The barrier comes before the turn, so that a search that waits for a leader holds up no other.
+        let is_linearizable = is_linearizable(request.consistency)?;
+        let bounds = request.from_seq.unwrap_or(0)..request.before_seq.unwrap_or(u64::MAX);
+        let index = self.node.inspect(is_linearizable, deadline, Catalog::index).await?;
+        if is_linearizable && progress.is_none() {
+            self.await_transactions(&topic, request.partition, &bounds, deadline).await?;
+        }
+        // Searches take one core at most, and the matches of only one are outside of the budget.
+        let busy =
+            |_| ApiError::new(Reason::Overloaded, "too many clients search: try again later");
+        let turn =
+            tokio::time::timeout_at(deadline.into(), self.node.searches.take(&self.node.client));
+        let _turn = turn.await.map_err(busy)?;
+        let view = self.node.view(false, self.deadline(None)).await?;
+        if view.catalog.index() < index {
+            return Err(lost_state());
+        }
+        let partitions = view.catalog.partitions_of(topic.as_str());
+        let missing = || view.lacks_streams.clone().unwrap_or_else(|| no_such_topic(topic.clone()));
+        let topic_id = partitions.first().ok_or_else(missing)?.id;
+        drop(view);
+        let progress = progress.unwrap_or_else(|| SearchProgress::new(topic_id, partitions.len()));
+        if progress.topic_id != topic_id {
+            return Err(stream_error(&StreamError {
+                stream: topic,
+                why: StreamRefusal::Recreated,
+            }));
+        }
+        let order = match request.partition {
+            Some(number) => vec![number as usize],
+            None => matcher.order(progress.partitions),
+        };
+        let order = order
+            .into_iter()
+            .map(|at| partitions.get(at).ok_or_else(|| no_such_partition(&topic, at)));
+        let limit = if request.limit == 0 { MATCHES_DEFAULT } else { request.limit as usize };
+        let mut search = Search {
+            node: &self.node,
+            matcher,
+            bounds,
+            is_local: !is_linearizable,
+            wants_latest: request.latest,
+            window_effort_max: WINDOW_EFFORT_MAX,
+            progress,
+            matches: Vec::new(),
+            room: (limit.min(LIST_MAX), MATCHES_BYTES),
+        };
+        let order: Vec<_> = order.collect::<Result<_, _>>()?;
+        search.run(&order).await?;
+        let step = search.into_step(&order);
+        // JSON needs up to six bytes for one, and has a document twice.
+        let memory = step.matches.iter().map(|(_, record)| 1024 + 8 * size_of_match(record)).sum();
+        let timeout = self.deadline(None).saturating_duration_since(Instant::now());
+        Ok(Reserved(step, budget::within(Some(timeout), self.node.budget.reserve(memory)).await?))
+    }
+
+    /// Waits for the transactions that are open now, and hide records within the bounds of a search.
+    async fn await_transactions(
+        &self,
+        topic: &Name,
+        partition: Option<u32>,
+        bounds: &Range<u64>,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let partitions_of = |catalog: &Catalog| catalog.partitions_of(topic.as_str());
+        let partitions = self.node.inspect(false, deadline, partitions_of).await?;
+        for (number, stream) in (0..).zip(&partitions) {
+            let is_searched = partition.is_none_or(|wanted| wanted == number);
+            let hidden = stream.stable_seq.max(bounds.start)..stream.next_seq.min(bounds.end);
+            if is_searched && !hidden.is_empty() {
+                self.node.await_stable(&ReadSource::of(stream), hidden.end, deadline).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn size_of_match(record: &StreamRecord) -> usize {
+    tercet_streams::Reading::memory_of(record)
+}
+
+struct Search<'a> {
+    node: &'a NodeHandle,
+    matcher: Arc<Matcher>,
+    /// The sequence numbers that the client has asked for.
+    bounds: Range<u64>,
+    /// Only a local search passes over records that were acknowledged before it began.
+    is_local: bool,
+    wants_latest: bool,
+    window_effort_max: Effort,
+    progress: SearchProgress,
+    matches: Vec<(Name, StreamRecord)>,
+    /// The number of further matches that the answer takes, and their bytes.
+    room: (usize, usize),
+}
+
+impl Search<'_> {
+    /// Searches windows until the step is over.
+    async fn run(&mut self, order: &[&StreamInfo]) -> Result<(), ApiError> {
+        let begun = Instant::now();
+        while let Some(stream) = order.get(self.progress.turn) {
+            if self.room.0 == 0 || self.room.1 == 0 || begun.elapsed() > STEP_TIME {
+                break;
+            }
+            if self.progress.window == 0 {
+                self.begin(stream).await?;
+            }
+            if self.progress.floor < self.progress.before {
+                self.search_window(stream).await?;
+            }
+            if self.progress.floor >= self.progress.before {
+                self.end_round(stream).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn wanted_in(&self, stream: &StreamInfo) -> Range<u64> {
+        stream.first_seq.max(self.bounds.start)..stream.stable_seq.min(self.bounds.end)
+    }
+
+    fn cursor(&self, stream: &StreamInfo, start: Start) -> Cursor {
+        Cursor::new(self.node.clone(), ReadSource::of(stream), start)
+    }
+
+    async fn begin(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
+        let Range { start: mut floor, end: ceiling } = self.wanted_in(stream);
+        // Earlier records cannot replace the match from another partition.
+        if self.wants_latest && self.progress.later_ms > 0 && floor < ceiling {
+            let mut cursor =
+                self.cursor(stream, Start::Since(self.progress.later_ms)).with_pages(0, 1);
+            floor = floor.max(cursor.read(Mode::local()).await?.resume_seq);
+        }
+        if self.is_local {
+            let held_back = stream.next_seq.min(self.bounds.end).saturating_sub(ceiling);
+            self.progress.held_back = self.progress.held_back.saturating_add(held_back);
+        }
+        self.progress.begin_round(floor..ceiling, WINDOW_FIRST);
+        Ok(())
+    }
+
+    /// Goes on with the next partition, or with the records that may have replaced a match.
+    async fn end_round(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
+        let SearchProgress { floor, ceiling, has_match, .. } = self.progress;
+        if !(self.wants_latest && has_match) && ceiling > 1 {
+            let view = self.node.view(false, Mode::local().deadline).await?;
+            let now = view.stream(&stream.name).filter(|now| now.id == stream.id);
+            let missing =
+                || view.lacks_streams.unwrap_or_else(|| no_such_topic(stream.name.clone()));
+            let now = now.ok_or_else(missing)?;
+            if now.next_seq < stream.next_seq {
+                return Err(lost_state());
+            }
+            let end = self.wanted_in(&now).end;
+            let is_compacted = now.compaction.is_some_and(|it| it.compacted_seq > ceiling);
+            if end > ceiling && (is_compacted || !has_match && now.first_seq >= floor) {
+                self.progress.begin_round(ceiling..end, WINDOW_FIRST);
+                return Ok(());
+            }
+        }
+        self.progress.end_partition();
+        Ok(())
+    }
+
+    /// Searches the last window that is left of a partition, or makes the window smaller.
+    async fn search_window(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
+        let SearchProgress { floor, before, window, .. } = self.progress;
+        let from = before.saturating_sub(window).max(floor);
+        let wanted = if self.wants_latest { 1 } else { self.room.0 };
+        let mut found = Newest { room: (wanted, self.room.1), ..Newest::default() };
+        let mut cursor = self.cursor(stream, Start::Seq(from));
+        let mut next = from;
+        let mut effort = Effort::default();
+        while next < before {
+            if effort.reaches(self.window_effort_max) {
+                self.progress.window = ((next - from) / 2).max(1);
+                return Ok(());
+            }
+            cursor = cursor.with_pages(PAGE.0.min(before - next), PAGE.1);
+            let page = match cursor.read(Mode::local()).await {
+                Err(ApiError { reason: Reason::Trimmed, first_seq: Some(first), .. })
+                    if first > floor =>
+                {
+                    self.progress.floor = first;
+                    return Ok(());
+                }
+                page => page?,
+            };
+            if page.end_seq() < before {
+                let why = "this node lacks records that the search has seen: ask another node";
+                return Err(ApiError::new(Reason::Repairing, why));
+            }
+            next = page.resume_seq;
+            let matcher = Arc::clone(&self.matcher);
+            // The thread of the clients must not wait for this.
+            let search = tokio::task::spawn_blocking(move || {
+                let begun = Instant::now();
+                let inside = page.records.iter().take_while(|record| record.seq < before);
+                found.extend(matcher.filter(inside));
+                drop(page);
+                (found, begun.elapsed())
+            });
+            let (extended, matching) = search.await.map_err(|_| stopping())?;
+            found = extended;
+            effort.pages += 1;
+            effort.matching += matching;
+        }
+        let Newest { records, has_dropped, .. } = found;
+        let reached = records.front().filter(|_| has_dropped).map_or(from, |oldest| oldest.seq);
+        let growth = if effort.is_far_below(self.window_effort_max) { 2 } else { 1 };
+        self.progress.cover(reached, (before - reached).saturating_mul(growth));
+        for record in records.into_iter().rev() {
+            self.progress.has_match = true;
+            if self.wants_latest {
+                self.progress.floor = reached;
+                if !self.becomes_latest(&record) {
+                    break;
+                }
+            }
+            self.room = (self.room.0 - 1, self.room.1.saturating_sub(size_of_match(&record)));
+            self.matches.push((stream.name.clone(), record));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the last match of a partition replaces those of the partitions before, and notes it.
+    /// A tombstone deletes its key only in its own partition, so it replaces no value, and any value replaces it.
+    fn becomes_latest(&mut self, record: &StreamRecord) -> bool {
+        let is_tombstone = record.value.is_none() && matches!(*self.matcher, Matcher::Keys(_));
+        if is_tombstone {
+            return self.progress.later_ms == 0;
+        }
+        if record.time_ms < self.progress.later_ms {
+            return false;
+        }
+        self.progress.later_ms = record.time_ms.saturating_add(1);
+        true
+    }
+
+    fn into_step(self, order: &[&StreamInfo]) -> StepResult {
+        let SearchProgress { turn, window, floor, before, searched, held_back, .. } = self.progress;
+        let later = order.iter().skip(turn + usize::from(window > 0)).map(|it| self.wanted_in(it));
+        let left = later.chain(Some(floor..before)).map(|seqs| seqs.end.saturating_sub(seqs.start));
+        StepResult {
+            cursor: (turn < order.len()).then(|| self.progress.to_string()),
+            total: left.fold(searched, u64::saturating_add),
+            searched,
+            held_back,
+            matches: self.matches,
+        }
+    }
+}
+
+/// The last matches of a window, as far as the answer has room for them.
+#[derive(Default)]
+struct Newest {
+    records: VecDeque<StreamRecord>,
+    bytes: usize,
+    room: (usize, usize),
+    has_dropped: bool,
+}
+
+impl Newest {
+    fn extend<'a>(&mut self, matches: impl Iterator<Item = &'a StreamRecord>) {
+        let mut new = 0;
+        for record in matches {
+            (self.bytes, new) = (self.bytes + size_of_match(record), new + 1);
+            self.records.push_back(record.clone());
+            while self.records.len() > self.room.0
+                || self.records.len() > 1 && self.bytes > self.room.1
+            {
+                self.bytes -= self.records.pop_front().as_ref().map_or(0, size_of_match);
+                self.has_dropped = true;
+            }
+        }
+        // A match would keep its whole entry in memory.
+        self.records.iter_mut().rev().take(new).for_each(StreamRecord::detach);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::sync::{mpsc, watch};
+
+    use super::*;
+    use crate::command::{DriverCommand, Page};
+
+    /// With no time for matching, each page stands for one whose bytes are slow to match.
+    #[tokio::test]
+    async fn a_window_ends_after_a_slow_page_and_the_search_misses_nothing() {
+        const NEXT_SEQ: u64 = 13;
+        let (commands, mut inbox) = mpsc::unbounded_channel();
+        let progress = watch::Sender::new(crate::command::NodeProgress::default());
+        let node = NodeHandle::of_stand_in(commands, progress.subscribe());
+        let pages = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&pages);
+        tokio::spawn(async move {
+            while let Some(DriverCommand::Read { range, reply, .. }) = inbox.recv().await {
+                counted.fetch_add(1, Ordering::Relaxed);
+                let value = |seq| format!("hit {seq}{}", " ".repeat(600_000)).into();
+                reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
+            }
+        });
+        let stream = Catalog::plain(0, NEXT_SEQ).partitions_of("default").remove(0);
+        let text = v1::search_request::What::Text("hit".to_owned());
+        let mut search = Search {
+            node: &node,
+            matcher: Arc::new(Matcher::of(Some(text)).unwrap()),
+            bounds: 0..u64::MAX,
+            is_local: true,
+            wants_latest: false,
+            window_effort_max: Effort { matching: Duration::ZERO, ..WINDOW_EFFORT_MAX },
+            progress: SearchProgress::new(stream.id, 1),
+            matches: Vec::new(),
+            room: (LIST_MAX, usize::MAX),
+        };
+        search.progress.begin_round(1..NEXT_SEQ, WINDOW_FIRST);
+        while search.progress.floor < search.progress.before {
+            search.search_window(&stream).await.unwrap();
+            assert_eq!(pages.swap(0, Ordering::Relaxed), 1);
+        }
+        assert!(search.matches.iter().map(|(_, record)| record.seq).eq((1..NEXT_SEQ).rev()));
+    }
+}
