@@ -3,19 +3,26 @@
 //! This is a library only to shorten the build: Cargo compiles a library while its dependencies are still
 //! being optimised, and a binary only afterwards.
 
-mod advice;
-mod args;
-mod commands;
+mod backup;
+mod bench;
+mod cli;
 mod config;
 mod dev;
-mod discovery;
-mod guard;
+mod groups;
+mod import;
+mod lab;
+mod offline;
+mod operate;
 mod output;
-mod own_address;
+mod page;
+mod queues;
+mod records;
 #[cfg(test)]
 mod released;
+mod serve;
+mod setup;
 mod shell;
-mod toml_file;
+mod topics;
 
 use std::process::ExitCode;
 
@@ -24,10 +31,10 @@ use crate::output::Failure;
 /// Runs the command in the arguments of this process.
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
-    let result = if words.first().is_some_and(|name| name == guard::NAME) {
-        guard::run()
+    let result = if words.first().is_some_and(|name| name == queues::guard::NAME) {
+        queues::guard::run()
     } else {
-        commands::run(args::Args::read(&words).unwrap_or_else(|error| error.exit()))
+        cli::run::run(cli::Args::read(&words).unwrap_or_else(|error| error.exit()))
     };
     dev::give_way_to_signal();
     match result {

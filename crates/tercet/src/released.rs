@@ -13,8 +13,9 @@ use serde_json::Value;
 use tercet_client::v1;
 use tercet_server::for_fuzzing::{ClientPort, HttpRequest};
 
-use crate::args::{Args, ServeArgs};
+use crate::cli::Args;
 use crate::config::server_config;
+use crate::serve::args::ServeArgs;
 
 type Facts = BTreeSet<String>;
 

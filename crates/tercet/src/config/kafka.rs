@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use tercet_server::{KafkaListener, KafkaOptions, ServerConfig, ServerOptions};
 
 use super::file::{KafkaSection, Listener};
-use crate::args::ServeArgs;
-use crate::toml_file::Report;
+use super::toml_file::Report;
+use crate::serve::args::ServeArgs;
 
 pub(super) fn options(
     args: &ServeArgs,

@@ -4,7 +4,9 @@
 mod cluster_file;
 mod file;
 mod kafka;
+pub(crate) mod own_address;
 mod paths;
+pub(crate) mod toml_file;
 mod values;
 
 use std::collections::BTreeMap;
@@ -14,12 +16,12 @@ use std::path::{Path, PathBuf};
 use tercet_raft::Profile;
 use tercet_server::{LabConfig, Retention, Security, ServerConfig, ServerOptions};
 
-use crate::args::ServeArgs;
+use self::file::{File, Member, Ports};
+use self::own_address::{instead_of, members_here};
+use self::toml_file::{Report, parse_toml};
 use crate::output::Failure;
-use crate::own_address::{instead_of, members_here};
-use crate::toml_file::{self, Report, parse_toml};
+use crate::serve::args::ServeArgs;
 pub(crate) use cluster_file::ClusterFile;
-use file::{File, Member, Ports};
 pub(crate) use values::{
     parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_listener, parse_node,
     parse_number, parse_offsets_retention, parse_partitions, parse_range, parse_retention_age,

@@ -1,6 +1,7 @@
 //! `tercet dev`: a cluster on this machine, with one process per node and a prompt. This module
 //! also starts `tercet sh` and `tercet do`, which use running nodes or the simulator.
 
+pub(crate) mod args;
 mod temp;
 
 use std::fs::{File, TryLockError};
@@ -21,10 +22,15 @@ use tercet_lab::{Progress, interrupt};
 use tercet_raft::{NodeId, Profile, Rules};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::advice::{NodeLogs, Place};
-use crate::args::{DevArgs, DoArgs, Nodes, ShArgs, SimArgs};
-use crate::commands::{ELECTION, HEARTBEAT, leader_of, open, serve_nodes};
+use self::args::{DevArgs, DoArgs, ShArgs};
+use crate::cli::connect::open;
+use crate::cli::nodes::Nodes;
+use crate::lab::args::SimArgs;
+use crate::lab::node::{ELECTION, HEARTBEAT};
+use crate::operate::status::leader_of;
 use crate::output::{self, Failure};
+use crate::page::serve_nodes;
+use crate::serve::advice::{NodeLogs, Place};
 use crate::shell::{self, BlockingClient, Mode, Shell, SimOptions, Voice, World, do_lines};
 
 /// How long `tercet dev` waits for a leader before it reports what is wrong.

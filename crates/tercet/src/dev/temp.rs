@@ -5,12 +5,12 @@ use anyhow::Context as _;
 use serde_json::json;
 use tercet_cluster::{Plan, Processes};
 
+use super::args::DevArgs;
 use super::{announce, on_signal, prompt};
-use crate::advice::{NodeLogs, Place};
-use crate::args::DevArgs;
-use crate::commands::serve_nodes;
 use crate::config::ClusterFile;
 use crate::output::{self, Failure};
+use crate::page::serve_nodes;
+use crate::serve::advice::{NodeLogs, Place};
 use crate::shell::{self, BlockingClient, Mode, Voice};
 
 pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {

@@ -8,15 +8,15 @@ use tercet_lab::backend::members_of;
 use tercet_raft::{NodeId, quorum};
 
 use super::{Shell, misused};
-use crate::commands::members_text;
 use crate::config::parse_node;
+use crate::operate::members::text_of;
 use crate::output::Failure;
 
 impl Shell<'_> {
     pub(super) fn members(&mut self) -> anyhow::Result<()> {
         if let Some(client) = self.world.client() {
             let members = client.call(|api| api.members())?;
-            return self.voice.show(json!(members), members_text(&members));
+            return self.voice.show(json!(members), text_of(&members));
         }
         let views = self.lab()?.look()?;
         let table = members_of(&views);

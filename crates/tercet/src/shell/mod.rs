@@ -31,23 +31,22 @@ use tercet_raft::{NodeId, Profile};
 use tercet_replica::WAS_REMOVED;
 use tercet_replica::faults::ActiveFaults;
 
-use crate::advice::NodeLogs;
-use crate::commands::{Audience, play, wait_for_key};
+use crate::lab::play::{Audience, play, wait_for_key};
 use crate::output::{self, Failure};
+use crate::serve::advice::NodeLogs;
 
 pub(crate) use client::BlockingClient;
 pub(crate) use input::{Input, PipedInput, Terminal, restore_terminal};
-pub(crate) use menu::cancel_item;
-pub(crate) use menu::is_item;
+pub(crate) use menu::{cancel_item, is_item};
 pub(crate) use plain::Plain;
 pub(crate) use real::Real;
 pub(crate) use run::{answer_lines, do_lines};
 pub(crate) use sim::{Sim, SimOptions};
 pub(crate) use voice::{Mode, Voice};
 
-use input::{Completions, Entered};
-use sim::Branches;
-use words::Kind;
+use self::input::{Completions, Entered};
+use self::sim::Branches;
+use self::words::Kind;
 
 /// How often the nodes are observed while nobody has entered a line.
 const NEWS: Duration = Duration::from_millis(200);

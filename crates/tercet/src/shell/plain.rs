@@ -22,12 +22,12 @@ use super::input::Completions;
 use super::voice::Voice;
 use super::words::{Kind, needs_the_lab};
 use super::{SUBMIT_CANCELLED, World, ended};
-use crate::commands::{
-    START_A_CLUSTER, await_applied, check_reachable, explain_of, leader_of, status_of,
-    submit_sentence, value_to_json,
-};
+use crate::cli::connect::{START_A_CLUSTER, check_reachable};
 use crate::dev::give_way_to_signal;
+use crate::operate::status::{await_applied, explain_of, leader_of, status_of};
 use crate::output::{self, Failure, api_failure};
+use crate::records::read::value_to_json;
+use crate::records::submit::submit_sentence;
 
 /// How long `restart` waits for an answer of the node, and `leader` for an election.
 const START: Duration = Duration::from_secs(20);

@@ -21,8 +21,10 @@ use super::{
     BlockingClient, SUBMIT_CANCELLED, Shell, Voice, World, ended, offered_of, profile_name,
     step_error,
 };
-use crate::commands::{PageLine, PageLink, explain_of, node_command, status_of};
+use crate::lab::node::node_command;
+use crate::operate::status::{explain_of, status_of};
 use crate::output::note;
+use crate::page::{PageLine, PageLink};
 
 pub(crate) struct Real {
     runner: Runner<'static, RealBackend>,

@@ -288,7 +288,7 @@ impl World for Sim {
     fn status(&mut self) -> anyhow::Result<(Value, String)> {
         let views = self.runner.look()?;
         let at = self.runner.world().elapsed();
-        let nodes: Vec<Value> = views.iter().map(crate::commands::view_json).collect();
+        let nodes: Vec<Value> = views.iter().map(crate::lab::trace::view_json).collect();
         let faults = fault_lines(self);
         let value = json!({"seed": self.options.seed, "branch": self.current, "lab_faults": faults,
             "at_us": u64::try_from(at.as_micros()).unwrap_or(u64::MAX), "nodes": nodes});

@@ -9,8 +9,9 @@ use tercet_lab::ast::ClientState;
 use tercet_lab::backend::LabEvent;
 use tercet_lab::{Progress, is_worth_telling};
 
-use crate::commands::{PageStory, Trace};
+use crate::lab::trace::Trace;
 use crate::output;
+use crate::page::PageStory;
 
 /// The destination of the output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -17,10 +17,10 @@ use std::collections::VecDeque;
 
 use anyhow::anyhow;
 
+use self::undo::{Running, Undo};
 use super::{Shell, Unmet};
 use crate::output::Failure;
 pub(crate) use undo::cancel_item;
-use undo::{Running, Undo};
 
 /// A line of the menu.
 struct Listed {
