@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::{cargo, dist, step};
 
-const TEST: &str = "crates/tercet/tests/contract";
+const TEST: &str = "conformance/openapi";
 
 pub(crate) fn run(seed: u64) -> anyhow::Result<()> {
     step("the program", &mut cargo(&["build", "--release", "--locked", "--quiet"]))?;

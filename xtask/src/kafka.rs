@@ -1,7 +1,7 @@
 //! `cargo xtask kafka`: other people's clients, test suites and programs against three real nodes,
 //! and a comparison of their answers with those of Apache Kafka.
 //!
-//! All but the clients have their harness in `crates/tercet/tests/kafka/nightly`.
+//! All but the clients have their harness in `conformance/kafka/nightly`.
 
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
@@ -11,9 +11,8 @@ use clap::ValueEnum;
 use crate::{dist, e2e_command, exists, program, release, skipped, step};
 
 const TOOLS: &str = "target/kafka-clients";
-const HARNESS: &str = "crates/tercet/tests/kafka/nightly/run.py";
-const HARNESS_PYTHON: &str =
-    include_str!("../../crates/tercet/tests/kafka/nightly/.python-version");
+const HARNESS: &str = "conformance/kafka/nightly/run.py";
+const HARNESS_PYTHON: &str = include_str!("../../conformance/kafka/nightly/.python-version");
 /// 0.3.0, the last release without transactions of version 2.
 const BEFORE_KAFKA_4: &str = "3bf37908";
 
@@ -208,7 +207,7 @@ fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
 
 fn clients() -> anyhow::Result<()> {
     let (programs, tools) = (absolute(dist::environment(TOOLS)?)?, absolute(TOOLS)?);
-    let requirements = "--requirement=crates/tercet/tests/kafka/requirements.txt";
+    let requirements = "--requirement=conformance/kafka/requirements.txt";
     step("the clients for Python", dist::pip(&programs).arg(requirements))?;
     let mut npm = Command::new("npm");
     step(

@@ -15,7 +15,7 @@ from pathlib import Path
 from clusters import QUICK_JIT, TIMEOUT, Cluster, Process, compile_java, fetch_jars, java
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-PROGRAMS = Path(__file__).resolve().parents[3] / "crates/tercet/tests/kafka/nightly/java"
+PROGRAMS = Path(__file__).resolve().parents[3] / "conformance/kafka/nightly/java"
 # As in FlinkCount.java. Each writer takes an id at each checkpoint.
 PARTITIONS, WRITERS = 3, 4
 CHECKPOINT_MS = 200

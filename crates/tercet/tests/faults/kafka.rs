@@ -1,4 +1,4 @@
-//! Kafka's own clients on real processes. Their scripts are in `tests/kafka`.
+//! Kafka's own clients on real processes. Their scripts are in `conformance/kafka`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -25,7 +25,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(150);
 fn python() -> Command {
     let mut command =
         Command::new(std::env::var_os("TERCET_TEST_PYTHON").unwrap_or_else(|| "python3".into()));
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka"));
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../conformance/kafka"));
     // The clients are compiled once, and outside of the source.
     command.env("PYTHONPYCACHEPREFIX", Path::new(env!("CARGO_TARGET_TMPDIR")).join("pycache"));
     command.env_remove("PYTHONDONTWRITEBYTECODE");

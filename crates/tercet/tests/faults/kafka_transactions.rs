@@ -1,4 +1,4 @@
-//! Transactions of Kafka's clients on real processes. Their scripts are in `tests/kafka`.
+//! Transactions of Kafka's clients on real processes. Their scripts are in `conformance/kafka`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

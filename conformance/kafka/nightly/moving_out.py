@@ -23,7 +23,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # type:
 from differential.apache import apache_kafka
 from tools import CLASSES
 
-PAGE = install.HERE.parents[4] / "docs/operate/moving-out.md"
+PAGE = install.HERE.parents[2] / "docs/operate/moving-out.md"
 DAY = 86_400_000
 PARTITIONS = 3
 TOPICS: dict[str, dict[str, str]] = {
