@@ -1,7 +1,7 @@
 """Runs each call that a recipe advises in a sentence, or in a fragment of code.
 
 A call finds its names in `world`, so a new one fails until they are there. The whole programs and
-the `console` blocks run in crates/tercet/tests/faults/recipes.rs.
+the `console` blocks run in crates/tercet/tests/manual/recipes.rs.
 """
 
 import json

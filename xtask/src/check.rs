@@ -13,7 +13,7 @@ use crate::{
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
 /// cause elections that no scenario expects.
 const HEAVY: [&str; 6] =
-    ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life", "kafka::idempotent"];
+    ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life", "kafka::clients::idempotent"];
 
 pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
     if with_cargo_test {
@@ -106,7 +106,7 @@ const GRADES: &str = "own_node::";
 
 /// These tests expect only the elections that they stage. Beside a busy test, a leader can miss the
 /// paper's short election timeout.
-const LAB: [&str; 3] = ["lab::", "lab_hosts::", "sheet::"];
+const LAB: [&str; 3] = ["lab::scenarios::", "lab_hosts::", "sheet::"];
 
 fn faults(command: impl Fn() -> Command) -> anyhow::Result<()> {
     let later = HEAVY.into_iter().chain(LAB).chain([GRADES]).flat_map(|name| ["--skip", name]);

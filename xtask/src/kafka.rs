@@ -218,5 +218,5 @@ fn clients() -> anyhow::Result<()> {
     test.env("TERCET_KAFKA_CLIENTS", "kcat,confluent,kafka_python,aiokafka,kafkajs");
     test.env("TERCET_TEST_PYTHON", programs.join("python"))
         .env("NODE_PATH", tools.join("node_modules"));
-    step("Kafka's clients", test.arg("kafka::clients"))
+    step("Kafka's clients", test.arg("kafka::clients::clients"))
 }

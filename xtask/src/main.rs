@@ -249,12 +249,12 @@ fn swarm_command() -> Command {
 /// The arguments that follow are those of the test program. It is the one that `cargo test` builds: for
 /// one package alone, Cargo would build most dependencies again, with fewer features.
 fn e2e_command() -> Command {
-    cargo(&["test", "--test", "faults", "--locked", "--", "--include-ignored"])
+    cargo(&["test", "--test", "e2e", "--locked", "--", "--include-ignored"])
 }
 
 /// Builds the program as the end-to-end tests run it, and returns its path.
 fn program() -> anyhow::Result<PathBuf> {
-    built_with("faults", "tercet")
+    built_with("e2e", "tercet")
 }
 
 /// Builds a test, and returns the path of the program that Cargo builds with it. So the program shares

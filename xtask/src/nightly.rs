@@ -18,7 +18,7 @@ use crate::{
     model_command, page, release, s3, seeded, site, swarm_command, tables_command,
 };
 
-/// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
+/// The tests of `crates/tercet/tests` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
 const PROCESSES: [(&str, &str); 27] = [
     ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),

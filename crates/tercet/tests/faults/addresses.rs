@@ -1,7 +1,7 @@
 //! Machines that move, or get their address late. A majority with whole disks and right files needs no command.
 
-use crate::foreign::expect;
-use crate::operator::{add, at, on_nodes, says, soon};
+use crate::api::foreign::expect;
+use crate::support::operator::{add, at, on_nodes, says, soon};
 use crate::{TERCET, has, is_root, not_run};
 
 #[test]

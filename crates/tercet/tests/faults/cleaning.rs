@@ -15,10 +15,11 @@ use tercet_client::{ApiError, Client, Position, ReadOptions, Reason, Start, v1};
 use tercet_testkit::{Cluster, Options};
 use tercet_text::show_time;
 
-use crate::backups::restored;
-use crate::disks::SmallDisk;
-use crate::foreign::{appended, expect, expect_of};
-use crate::{dirs, metric, not_run, on_cluster, on_three_with};
+use super::disks::SmallDisk;
+use crate::api::foreign::{appended, expect, expect_of};
+use crate::cli::backups::restored;
+use crate::support::dirs;
+use crate::{metric, not_run, on_cluster, on_three_with};
 
 pub(crate) const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
 

@@ -9,10 +9,10 @@ use tercet_client::v1::{Compaction, NewRecord, Retention};
 use tercet_client::{Client, ReadOptions, Start, StreamHandle};
 use tercet_testkit::Cluster;
 
-use crate::cleaning::SMALL;
-use crate::compaction::{Table, apply, compact};
-use crate::disks::SmallDisk;
-use crate::foreign::{expect, expect_of};
+use super::cleaning::SMALL;
+use super::disks::SmallDisk;
+use crate::api::compaction::{Table, apply, compact};
+use crate::api::foreign::{expect, expect_of};
 use crate::{TERCET, eventually, not_run, on_three_with};
 
 /// Their records take 12 MB, so that a pass has some fifty entries.

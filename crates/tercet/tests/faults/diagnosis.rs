@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use tercet_client::Start;
 use tercet_testkit::Cluster;
 
-use crate::operator::{Running, add, at, gets, on_nodes, says, soon};
+use crate::support::operator::{Running, add, at, gets, on_nodes, says, soon};
 use crate::{has, is_root, not_run};
 
 #[test]

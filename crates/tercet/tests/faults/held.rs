@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tercet_client::Reason;
 
-use crate::cleaning::on_small_disks;
-use crate::foreign::expect_of;
+use super::cleaning::on_small_disks;
+use crate::api::foreign::expect_of;
 use crate::on_three;
-use crate::operator::{at, says, soon};
+use crate::support::operator::{at, says, soon};
 
 #[test]
 #[ignore = "run by cargo xtask test"]

@@ -7,8 +7,9 @@ use anyhow::ensure;
 use tercet_testkit::Options;
 use tercet_wal::{Entry, EntryHeader, FileDisk, KIND_APPEND, Wal, WalBatch, WalOptions};
 
-use crate::foreign::{appended, expect, expect_of};
-use crate::{dirs, on_cluster};
+use crate::api::foreign::{appended, expect, expect_of};
+use crate::on_cluster;
+use crate::support::dirs;
 
 /// Appends the last request for streams once more. Returns the new index.
 fn repeat_last_append(data: &Path) -> anyhow::Result<u64> {

@@ -10,7 +10,7 @@ use anyhow::ensure;
 use tercet_client::Reason;
 use tercet_testkit::{Cluster, Load, StartOptions};
 
-use crate::disks::SmallDisk;
+use super::disks::SmallDisk;
 use crate::{PATIENCE, TERCET, has, not_run, on_three, on_three_with};
 
 fn tercet(cluster: &Cluster, args: &[&str]) -> anyhow::Result<Output> {

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use tercet_client::{Client, ClusterUrl, SubmitOptions};
 
-use crate::dirs::memory_dir;
-use crate::documents::THREE_MACHINES;
+use crate::manual::documents::THREE_MACHINES;
+use crate::support::dirs::memory_dir;
 use crate::{TERCET, await_text, has, is_root, not_run};
 
 /// The namespaces, the bridge between them, and the nodes in them. All of them are removed when

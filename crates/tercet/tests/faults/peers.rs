@@ -10,7 +10,7 @@ use std::net::{TcpListener, TcpStream};
 use anyhow::{Context as _, ensure};
 use tercet_testkit::{Cluster, StartOptions};
 
-use crate::memory::resident_mib;
+use super::memory::resident_mib;
 use crate::{PATIENCE, on_three};
 
 /// The number of false connections. It is larger than the number of links that a node has in any

@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tercet_client::{ApiError, Client, Job, Reason, Start, v1};
 use tercet_testkit::Cluster;
 
-use crate::operator::{at, says, soon};
-use crate::streams_rust::records;
+use crate::api::streams_rust::records;
+use crate::support::operator::{at, says, soon};
 use crate::{PATIENCE, Run, THREE_ELECTION_TIMEOUTS, eventually, on_disk};
 
 const NAME: &str = "each_job_has_one_result";
@@ -209,7 +209,7 @@ impl Worker {
             .append(true)
             .open(cluster.dir().join("workers.log"))?;
         let child = Command::new(std::env::current_exe()?)
-            .args([&format!("queue_faults::{NAME}"), "--exact", "--ignored", "--nocapture"])
+            .args([&format!("faults::queue_faults::{NAME}"), "--exact", "--ignored", "--nocapture"])
             .env(WORKER, cluster.addresses().join(","))
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)

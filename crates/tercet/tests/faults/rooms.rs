@@ -4,8 +4,8 @@ use anyhow::ensure;
 use tercet_client::Reason;
 use tercet_testkit::Cluster;
 
-use crate::foreign::{appended, expect_of};
-use crate::operator::{at, says, soon};
+use crate::api::foreign::{appended, expect_of};
+use crate::support::operator::{at, says, soon};
 use crate::{await_logged_anywhere, eventually, on_three};
 
 #[test]

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tercet_client::{Client, Reason};
 use tercet_testkit::{Cluster, StartOptions};
 
-use crate::operator::{add, at, gets, on_nodes, says, soon};
+use crate::support::operator::{add, at, gets, on_nodes, says, soon};
 
 /// Grows a cluster from n1 alone to three nodes, and returns its id.
 fn grow_from_one(cluster: &mut Cluster) -> anyhow::Result<String> {

@@ -11,7 +11,7 @@ use tercet_client::{Reason, v1};
 use tercet_replica::lines_from;
 use tercet_testkit::{Cluster, Load, Options};
 
-use crate::memory::{long_timeout, resident_mib};
+use super::memory::{long_timeout, resident_mib};
 use crate::{PATIENCE, TERCET, on_disk};
 
 /// Runs a command of a client, and returns what it prints.
