@@ -65,9 +65,8 @@ fn an_entry_that_does_not_fit_is_an_error() {
         let group = Some(Group { members, ..Group::default() });
         Change::Consumer("g".parse().unwrap(), Some(Consumer { group, ..Consumer::default() }))
     };
-    let extended = |changes: &[(u64, Change)]| {
+    let several = |changes: &[(u64, Change)]| {
         let mut bytes = Vec::new();
-        Change::Extend(1).encode(0, &mut bytes);
         changes.iter().for_each(|(id, change)| change.encode(*id, &mut bytes));
         with(&bytes, &[])
     };
@@ -93,15 +92,12 @@ fn an_entry_that_does_not_fit_is_an_error() {
         (change(2, &at(5)), None),
         (change(2, &at(0)), Some("before the first")),
         (change(2, &Change::Offset("nobody".parse().unwrap(), None)), None),
-        (change(2, &offset("any text", 1)), Some("extends the catalog")),
-        (change(0, &group(None)), Some("extends the catalog")),
-        (change(2, &Change::Owner(ClientName::ANONYMOUS)), Some("extends the catalog")),
-        (extended(&[(2, offset("any text", 1)), (0, group(Some(3)))]), None),
-        (extended(&[(0, Change::Extend(2))]), Some("again")),
-        (extended(&[(0, group(Some(2)))]), Some("id of an earlier")),
-        (extended(&[(0, group(Some(3))), (3, Change::Delete)]), Some("an internal stream")),
-        (extended(&[(0, group(Some(3))), (3, at(1))]), Some("does not exist")),
-        (extended(&[(0, bare)]), Some("has nothing")),
+        (several(&[(2, offset("any text", 1)), (0, group(Some(3)))]), None),
+        (several(&[(0, Change::Extend(2))]), Some("again")),
+        (several(&[(0, group(Some(2)))]), Some("id of an earlier")),
+        (several(&[(0, group(Some(3))), (3, Change::Delete)]), Some("an internal stream")),
+        (several(&[(0, group(Some(3))), (3, at(1))]), Some("does not exist")),
+        (several(&[(0, bare)]), Some("has nothing")),
         (change(0, &producer(write)), Some("unknown")),
         (change(0, &producer(ProducerChange::Forget)), Some("unknown")),
         // A copy may be overtaken by a trim or a deletion.
@@ -163,5 +159,23 @@ fn sections_that_are_unknown_repeated_or_corrupt_give_no_unsound_catalog() {
         corrupt[bit / 8] ^= 1 << (bit % 8);
         assert!(with_sections(&corrupt).is_none_or(|found| found.check().is_ok()));
         assert!(with_sections(&bytes[..bit / 8]).as_ref() != Some(&catalog));
+    }
+}
+
+#[test]
+fn a_catalog_of_version_3_takes_no_later_change_before_it_is_extended() {
+    let offset = Offset::new(1, "", None, true);
+    let group = Consumer { group: Some(Group::default()), ..Consumer::default() };
+    for (id, change) in [
+        (1, Change::Offset("any text".parse().unwrap(), Some(offset))),
+        (0, Change::Consumer("g".parse().unwrap(), Some(group))),
+        (1, Change::Owner(ClientName::ANONYMOUS)),
+    ] {
+        let create = Change::Create("a".parse().unwrap(), Retention::default());
+        let mut catalog = Pair::of_version_3([(1, create)]).follower;
+        let why = catalog.change(id, change.clone()).unwrap_err();
+        assert!(why.contains("extends the catalog"), "{why}");
+        catalog.change(0, Change::Extend(1)).unwrap();
+        catalog.change(id, change).unwrap();
     }
 }

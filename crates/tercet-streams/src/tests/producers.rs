@@ -94,7 +94,7 @@ fn one_client_leaves_room_and_idle_producers_give_theirs() {
     let mut pair = Pair::new();
     pair.client = "c".repeat(64).parse().unwrap();
     let count = (0..).take_while(|id| pair.register(*id).is_ok()).count();
-    assert_eq!(count, (1 << 20) / 86);
+    assert_eq!(count, (4 << 20) / 8 * 7 / 86);
     assert_eq!(pair.write("a", (0, 0, 0)), Err(StreamRefusal::TooManyProducers));
     let greedy = std::mem::replace(&mut pair.client, "other".parse().unwrap());
     pair.register(1).unwrap();
