@@ -5,6 +5,8 @@
 
 use std::fmt::Write as _;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
+
 /// The deepest message that is decoded. A deeper one is shown as bytes.
 const DEPTH_MAX: usize = 16;
 /// The greatest number of a field of protobuf.
@@ -20,8 +22,7 @@ pub fn split_schema_id(bytes: &[u8]) -> Option<(u32, &[u8])> {
 
 /// Returns bytes as hexadecimal digits.
 pub fn show_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+    HEXLOWER_PERMISSIVE.encode(bytes)
 }
 
 /// Reads what [`show_hex`] returns, in any case.
@@ -29,10 +30,8 @@ pub fn show_hex(bytes: &[u8]) -> String {
 /// # Errors
 /// If the text has anything but pairs of digits.
 pub fn parse_hex(text: &str) -> Result<Vec<u8>, String> {
-    let digit = |digit: &u8| u8::try_from(char::from(*digit).to_digit(16)?).ok();
-    let byte = |pair: &[u8]| Some(digit(&pair[0])? << 4 | digit(pair.get(1)?)?);
-    let bytes: Option<_> = text.as_bytes().chunks(2).map(byte).collect();
-    bytes.ok_or_else(|| "hex has two digits for each byte, such as 00ff".to_owned())
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes());
+    bytes.map_err(|_| "hex has two digits for each byte, such as 00ff".to_owned())
 }
 
 /// Reads a signed big-endian number of 1, 2, 4 or 8 bytes, as Kafka's serializers write it.
