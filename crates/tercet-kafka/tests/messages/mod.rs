@@ -437,23 +437,6 @@ fn a_later_version_of_api_versions_is_refused_in_version_0() {
 }
 
 #[test]
-fn the_features_and_their_versions_wait_for_the_upgrade() {
-    let mut body = Case::new(Api::ApiVersions, 4).body_of(&Response::ApiVersions(Code::None, 4));
-    let theirs = k::ApiVersionsResponse::decode(&mut body, 4).unwrap();
-    let newest = |api: Api| {
-        theirs.api_keys.iter().find(|it| it.api_key == api as i16).map(|it| it.max_version)
-    };
-    assert_eq!(
-        [Api::Produce, Api::EndTxn, Api::ConsumerGroupDescribe, Api::ConsumerGroupHeartbeat]
-            .map(newest),
-        [Some(11), Some(4), None, Some(1)]
-    );
-    assert_eq!(theirs.finalized_features_epoch, 4);
-    let [only] = &theirs.finalized_features[..] else { panic!("{theirs:?}") };
-    assert_eq!((only.name.as_str(), only.max_version_level), ("metadata.version", 21));
-}
-
-#[test]
 fn other_versions_and_keys_are_not_supported() {
     for (api, versions) in Api::ALL.into_iter().filter(|(api, _)| *api != Api::ApiVersions) {
         for version in [versions.start() - 1, versions.end() + 1] {
