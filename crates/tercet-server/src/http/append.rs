@@ -379,7 +379,7 @@ fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, Api
 /// All of the request happens, or nothing. Appends need the right to append to their streams, positions
 /// and acknowledgements the right to read, and trims the right to operate.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/append", operation_id = "appendAtomically", params(AppendParams),
+    post, path = "", operation_id = "appendAtomically", params(AppendParams),
     request_body(content = AppendRequest, content_type = "application/json"),
     responses((status = 200, description = "The request is committed.", body = v1::AppendResponse)),
 ))]
@@ -397,7 +397,7 @@ pub(crate) async fn append(
 ///
 /// It accepts, releases, rejects or renews them. To store results in the same step, use `acks` in `/v1/append`.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/queues/{queue}/ack", operation_id = "acknowledgeJobs", params(AppendParams),
+    post, path = "", operation_id = "acknowledgeJobs", params(AppendParams),
     request_body(content = Acknowledgement, content_type = "application/json"),
     responses((status = 200, description = "The request is committed.", body = v1::AppendResponse)),
 ))]

@@ -28,7 +28,7 @@ use crate::service::{Context, NodeHandle};
 
 /// Get the state of this node
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/status", operation_id = "getStatus",
+    get, path = "", operation_id = "getStatus",
     responses((status = 200, description = "The state, also without a leader.", body = v1::StatusResponse)),
 ))]
 pub(crate) async fn status(
@@ -40,7 +40,7 @@ pub(crate) async fn status(
 
 /// Explain the state of the cluster in words
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/explain", operation_id = "explainCluster",
+    get, path = "", operation_id = "explainCluster",
     responses((status = 200, description = "The diagnosis of this node.", body = v1::ExplainResponse)),
 ))]
 pub(crate) async fn explain(
@@ -52,7 +52,7 @@ pub(crate) async fn explain(
 
 /// Get the permissions of the client
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/permissions", operation_id = "getPermissions",
+    get, path = "", operation_id = "getPermissions",
     responses((status = 200, description = "What the client may do.", body = Permissions)),
 ))]
 pub(crate) async fn permissions(
@@ -116,7 +116,7 @@ impl About {
 ///
 /// It needs no permission but a valid token. The first line of `/v1/watch` is the same.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/about", operation_id = "getAbout",
+    get, path = "", operation_id = "getAbout",
     responses((status = 200, description = "The cluster, also without a leader.", body = About)),
 ))]
 pub(crate) async fn about(context: Context, _: NoParams) -> Result<Json<About>, Problem> {
@@ -125,7 +125,7 @@ pub(crate) async fn about(context: Context, _: NoParams) -> Result<Json<About>, 
 
 /// List the members
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/members", operation_id = "listMembers",
+    get, path = "", operation_id = "listMembers",
     responses((status = 200, description = "The members by this node's log.", body = v1::MembersResponse)),
 ))]
 pub(crate) async fn members(
@@ -177,7 +177,7 @@ pub(crate) struct MemberParams {
 /// Exactly one of `add`, `replace`, `move` and `remove` names the change. Success means that it is
 /// committed, or that the member is so already.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/members", operation_id = "changeMember", params(MemberParams),
+    post, path = "", operation_id = "changeMember", params(MemberParams),
     responses((status = 200, description = "The members after the change.", body = v1::MembersResponse)),
 ))]
 pub(crate) async fn change_member(
@@ -233,7 +233,7 @@ pub(crate) struct RevokedJson {
 ///
 /// All tokens and certificates with the name are refused, on all nodes and for good.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/revoke", operation_id = "revokeClient", params(RevokeParams),
+    post, path = "", operation_id = "revokeClient", params(RevokeParams),
     responses((status = 200, description = "The revocation is committed.", body = RevokedJson)),
 ))]
 pub(crate) async fn revoke(
@@ -266,7 +266,7 @@ pub(crate) struct Transferred {
 
 /// Hand leadership over
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/transfer", operation_id = "transferLeadership", params(TransferParams),
+    post, path = "", operation_id = "transferLeadership", params(TransferParams),
     responses((status = 200, description = "The node leads.", body = Transferred)),
 ))]
 pub(crate) async fn transfer(
@@ -314,7 +314,7 @@ pub fn wanted(params: &BTreeMap<String, String>) -> Result<v1::WatchRequest, Api
 
 /// Watch what happens on all nodes
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/watch", operation_id = "watchCluster", params(WatchParams),
+    get, path = "", operation_id = "watchCluster", params(WatchParams),
     responses((status = 200, description = "The items of a trace, one in each line, without an end.",
         body = String, content_type = "application/jsonl")),
 ))]
@@ -352,7 +352,7 @@ fn probe(failure: Option<String>) -> Response {
 
 /// Check that the node does its work
 #[cfg_attr(test, utoipa::path(
-    get, path = "/livez", operation_id = "checkLive",
+    get, path = "", operation_id = "checkLive",
     responses((status = 200, description = "ok", body = String)),
 ))]
 pub(crate) async fn live(context: Context) -> Response {
@@ -361,7 +361,7 @@ pub(crate) async fn live(context: Context) -> Response {
 
 /// Check that the node can serve clients
 #[cfg_attr(test, utoipa::path(
-    get, path = "/readyz", operation_id = "checkReady",
+    get, path = "", operation_id = "checkReady",
     responses((status = 200, description = "ok", body = String)),
 ))]
 pub(crate) async fn ready(context: Context) -> Response {
@@ -370,7 +370,7 @@ pub(crate) async fn ready(context: Context) -> Response {
 
 /// Check that the node leads, and that a majority confirms it
 #[cfg_attr(test, utoipa::path(
-    get, path = "/leaderz", operation_id = "checkLeader",
+    get, path = "", operation_id = "checkLeader",
     responses((status = 200, description = "ok", body = String)),
 ))]
 pub(crate) async fn leader(context: Context) -> Response {
@@ -379,7 +379,7 @@ pub(crate) async fn leader(context: Context) -> Response {
 
 /// Get the metrics of this node
 #[cfg_attr(test, utoipa::path(
-    get, path = "/metrics", operation_id = "getMetrics",
+    get, path = "", operation_id = "getMetrics",
     responses((status = 200, description = "The text format of Prometheus, or OpenMetrics by `Accept`.",
         content((String = "text/plain"), (String = "application/openmetrics-text")))),
 ))]
@@ -413,7 +413,7 @@ pub(crate) async fn metrics(context: Context, headers: HeaderMap) -> Result<Resp
 
 /// Get this document
 #[cfg_attr(test, utoipa::path(
-    get, path = "/openapi.json", operation_id = "getOpenApi",
+    get, path = "", operation_id = "getOpenApi",
     responses((status = 200, description = "OpenAPI 3.1.", body = Object)),
 ))]
 pub(crate) async fn openapi() -> Response {

@@ -108,7 +108,7 @@ impl<'a> SearchMatch<'a> {
 /// one after another, each from its newest record backwards. A request makes one bounded step: repeat it with the
 /// `cursor` of the answer, at any node, until the search is `finished`.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/topics/{topic}/search", operation_id = "searchTopic", params(SearchParams),
+    get, path = "", operation_id = "searchTopic", params(SearchParams),
     responses((status = 200, description = "The matches of this step.", body = SearchStep)),
 ))]
 pub(crate) async fn search(
@@ -164,7 +164,7 @@ pub(crate) struct ClientsParams {
 /// Each row says what one client has written and read in one topic, through this node and since its start. The
 /// list has only the topics that the caller may read.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/clients", operation_id = "listClients", params(ClientsParams),
+    get, path = "", operation_id = "listClients", params(ClientsParams),
     responses((status = 200, description = "The busiest rows.", body = v1::ListClientsResponse)),
 ))]
 pub(crate) async fn clients(

@@ -62,7 +62,7 @@ pub(crate) struct ListGroupsParams {
 ///
 /// The list has Kafka's consumer groups and all other consumers that the client may see.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/groups", operation_id = "listGroups", params(ListGroupsParams),
+    get, path = "", operation_id = "listGroups", params(ListGroupsParams),
     responses((status = 200, description = "A part of the list.", body = v1::ListGroupsResponse)),
 ))]
 pub(crate) async fn list(
@@ -89,7 +89,7 @@ pub(crate) async fn list(
 
 /// Describe a group
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/groups/{group}", operation_id = "getGroup", params(GetParams),
+    get, path = "", operation_id = "getGroup", params(GetParams),
     responses((status = 200, description = "The group with its members and offsets.", body = v1::GroupInfo)),
 ))]
 pub(crate) async fn describe(
@@ -156,7 +156,7 @@ pub(super) fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<E
 ///
 /// It moves the offsets in all partitions or in one, unless the group has members. It is safe to repeat.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/groups/{group}/reset", operation_id = "resetGroup", params(ResetGroupParams),
+    post, path = "", operation_id = "resetGroup", params(ResetGroupParams),
     responses((status = 200, description = "The offsets are committed.", body = v1::ResetGroupResponse)),
 ))]
 pub(crate) async fn reset(
@@ -218,7 +218,7 @@ pub(crate) struct DeleteGroupParams {
 ///
 /// Its offsets go with it. A group with members is not deleted.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/groups/{group}", operation_id = "deleteGroup", params(DeleteGroupParams),
+    delete, path = "", operation_id = "deleteGroup", params(DeleteGroupParams),
     responses((status = 200, description = "The deletion is committed.", body = v1::DeleteGroupResponse)),
 ))]
 pub(crate) async fn delete(

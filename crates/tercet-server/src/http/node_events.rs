@@ -21,7 +21,7 @@ use crate::service::{Context, NodeHandle};
 ///
 /// `/v1/watch` has more: all nodes, their states and messages, and the past.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/events", operation_id = "followEvents",
+    get, path = "", operation_id = "followEvents",
     responses((status = 200, description = "Server-sent events from now on, without an end.",
         body = String, content_type = "text/event-stream")),
 ))]

@@ -75,7 +75,7 @@ struct Job<'a> {
 ///
 /// No other worker gets them until they are released, or their lease runs out.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/queues/{queue}/acquire", operation_id = "acquireJobs", params(AcquireParams),
+    post, path = "", operation_id = "acquireJobs", params(AcquireParams),
     responses((status = 200, description = "The jobs, if there are any.", body = Jobs)),
 ))]
 pub(crate) async fn acquire(
@@ -159,7 +159,7 @@ pub(crate) struct ListQueuesParams {
 
 /// List the queues
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/queues", operation_id = "listQueues", params(ListQueuesParams),
+    get, path = "", operation_id = "listQueues", params(ListQueuesParams),
     responses((status = 200, description = "A part of the list, without partitions.", body = v1::ListQueuesResponse)),
 ))]
 pub(crate) async fn list(
@@ -184,7 +184,7 @@ pub(crate) async fn list(
 
 /// Describe a queue
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/queues/{queue}", operation_id = "getQueue", params(GetParams),
+    get, path = "", operation_id = "getQueue", params(GetParams),
     responses((status = 200, description = "The queue with its partitions.", body = v1::QueueInfo)),
 ))]
 pub(crate) async fn describe(
@@ -275,7 +275,7 @@ fn start_of(end: Option<&End>, since_ms: Option<u64>) -> Result<Option<v1::Queue
 ///
 /// It also succeeds if the queue exists with these settings.
 #[cfg_attr(test, utoipa::path(
-    put, path = "/v1/queues/{queue}", operation_id = "createQueue", params(SettingParams),
+    put, path = "", operation_id = "createQueue", params(SettingParams),
     responses((status = 200, description = "The queue exists.", body = v1::ChangeQueueResponse)),
 ))]
 pub(crate) async fn create(
@@ -300,7 +300,7 @@ pub(crate) async fn create(
 
 /// Change the settings of a queue
 #[cfg_attr(test, utoipa::path(
-    patch, path = "/v1/queues/{queue}", operation_id = "configureQueue", params(SettingParams),
+    patch, path = "", operation_id = "configureQueue", params(SettingParams),
     responses((status = 200, description = "The change is committed.", body = v1::ChangeQueueResponse)),
 ))]
 pub(crate) async fn configure(
@@ -342,7 +342,7 @@ pub(crate) struct ResetQueueParams {
 ///
 /// All leases end, and each record from there on is a new job.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/queues/{queue}/reset", operation_id = "resetQueue", params(ResetQueueParams),
+    post, path = "", operation_id = "resetQueue", params(ResetQueueParams),
     responses((status = 200, description = "The reset is committed.", body = v1::ChangeQueueResponse)),
 ))]
 pub(crate) async fn reset(
@@ -371,7 +371,7 @@ pub(crate) struct DeleteQueueParams {
 ///
 /// Its topic and its dead letters stay.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/queues/{queue}", operation_id = "deleteQueue", params(DeleteQueueParams),
+    delete, path = "", operation_id = "deleteQueue", params(DeleteQueueParams),
     responses((status = 200, description = "The deletion is committed.", body = v1::ChangeQueueResponse)),
 ))]
 pub(crate) async fn delete(
@@ -401,7 +401,7 @@ pub(crate) struct RetryParams {
 ///
 /// It makes jobs of the next ones that were not retried yet. Repeat it while the answer says `more`.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/queues/{queue}/retry", operation_id = "retryDeadLetters", params(RetryParams),
+    post, path = "", operation_id = "retryDeadLetters", params(RetryParams),
     responses((status = 200, description = "The jobs wait again.", body = v1::RetryDeadLettersResponse)),
 ))]
 pub(crate) async fn retry(

@@ -98,7 +98,7 @@ pub(super) fn submission_of(
 /// Success means that a majority of the nodes has them on disk. The body may be compressed with gzip
 /// or deflate.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/records", operation_id = "appendRecords",
+    post, path = "", operation_id = "appendRecords",
     params(
         SubmitParams,
         ("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 64,
@@ -227,7 +227,7 @@ impl OfStream for StreamReadParams {
 /// `Accept` chooses between a page as JSON, a page with one escaped value in each line, and
 /// server-sent events without an end.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/records", operation_id = "readRecords",
+    get, path = "", operation_id = "readRecords",
     params(
         ReadParams,
         ("Last-Event-ID" = Option<String>, Header, pattern = "^[0-9]{1,19}(:[0-9]{1,19}:[0-9]{1,19}:[0-9a-f]{8})?$",
@@ -357,7 +357,7 @@ async fn page(
 
 /// Get the beginning and the end of the log
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/tail", operation_id = "getTail",
+    get, path = "", operation_id = "getTail",
     responses((status = 200, description = "A linearizable answer.", body = v1::TailResponse)),
 ))]
 pub(crate) async fn tail(context: Context, _: NoParams) -> Result<Json<v1::TailResponse>, Problem> {

@@ -62,7 +62,7 @@ impl From<Consistency> for v1::Consistency {
 ///
 /// The list has the streams that the client may read, in the order of their names.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/streams", operation_id = "listStreams", params(ListStreamsParams),
+    get, path = "", operation_id = "listStreams", params(ListStreamsParams),
     responses((status = 200, description = "A part of the list.", body = v1::ListStreamsResponse)),
 ))]
 pub(crate) async fn list(
@@ -91,7 +91,7 @@ impl GetParams {
 
 /// Describe a stream
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/streams/{name}", operation_id = "getStream", params(GetParams),
+    get, path = "", operation_id = "getStream", params(GetParams),
     responses((status = 200, description = "The stream with its consumers.", body = v1::StreamInfo)),
 ))]
 pub(crate) async fn describe(
@@ -228,7 +228,7 @@ async fn carry_out(
 ///
 /// The request succeeds, too, if the stream exists with the same limits and the same compaction.
 #[cfg_attr(test, utoipa::path(
-    put, path = "/v1/streams/{name}", operation_id = "createStream", params(LimitParams),
+    put, path = "", operation_id = "createStream", params(LimitParams),
     responses((status = 200, description = "The stream exists.", body = Changed)),
 ))]
 pub(crate) async fn create(
@@ -252,7 +252,7 @@ pub(crate) async fn create(
 ///
 /// What the request leaves out stays as it is.
 #[cfg_attr(test, utoipa::path(
-    patch, path = "/v1/streams/{name}", operation_id = "configureStream", params(LimitParams),
+    patch, path = "", operation_id = "configureStream", params(LimitParams),
     responses((status = 200, description = "The change is committed.", body = Changed)),
 ))]
 pub(crate) async fn configure(
@@ -292,7 +292,7 @@ pub(crate) struct DeleteStreamParams {
 ///
 /// Its records and the positions of its consumers go with it.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/streams/{name}", operation_id = "deleteStream", params(DeleteStreamParams),
+    delete, path = "", operation_id = "deleteStream", params(DeleteStreamParams),
     responses((status = 200, description = "The deletion is committed.", body = Changed)),
 ))]
 pub(crate) async fn delete(
@@ -312,7 +312,7 @@ pub(crate) async fn delete(
 /// The leader begins a pass over each partition, up to its present end. `compaction.pending` in the
 /// description of a stream says whether it is still at work.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/streams/{name}/compact", operation_id = "compactStream", params(DeleteStreamParams),
+    post, path = "", operation_id = "compactStream", params(DeleteStreamParams),
     responses((status = 200, description = "The request for a pass is committed.", body = Changed)),
 ))]
 pub(crate) async fn compact(
@@ -339,7 +339,7 @@ pub(crate) struct ConsumerJson {
 
 /// Get the position of a consumer
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "getPosition",
+    get, path = "", operation_id = "getPosition",
     params(GetParams),
     responses((status = 200, description = "The stored position.", body = ConsumerJson)),
 ))]
@@ -387,7 +387,7 @@ pub(crate) struct StoreParams {
 
 /// Store the position of a consumer
 #[cfg_attr(test, utoipa::path(
-    put, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "storePosition",
+    put, path = "", operation_id = "storePosition",
     params(StoreParams),
     responses((status = 200, description = "The position is committed.", body = Changed)),
 ))]
@@ -433,7 +433,7 @@ pub(crate) struct ForgetParams {
 
 /// Delete the position of a consumer
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "deletePosition",
+    delete, path = "", operation_id = "deletePosition",
     params(ForgetParams),
     responses((status = 200, description = "The consumer has no position.", body = Changed)),
 ))]

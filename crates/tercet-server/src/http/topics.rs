@@ -59,7 +59,7 @@ pub(crate) struct ListTopicsParams {
 ///
 /// A topic is a stream with its further partitions. The list has those that the client may read.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/topics", operation_id = "listTopics", params(ListTopicsParams),
+    get, path = "", operation_id = "listTopics", params(ListTopicsParams),
     responses((status = 200, description = "A part of the list.", body = Topics)),
 ))]
 pub(crate) async fn list(
@@ -86,7 +86,7 @@ pub(crate) async fn list(
 
 /// Describe a topic
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/topics/{topic}", operation_id = "getTopic", params(GetParams),
+    get, path = "", operation_id = "getTopic", params(GetParams),
     responses((status = 200, description = "The topic with its partitions.", body = Topic)),
 ))]
 pub(crate) async fn describe(
@@ -113,7 +113,7 @@ pub(crate) struct PartitionCount {
 ///
 /// The right to append to the topic is enough, so that a writer can choose the partition of a key.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/v1/topics/{topic}/partitions", operation_id = "countPartitions",
+    get, path = "", operation_id = "countPartitions",
     responses((status = 200, description = "A linearizable answer.", body = PartitionCount)),
 ))]
 pub(crate) async fn count_partitions(
@@ -141,7 +141,7 @@ pub(crate) struct CreateParams {
 /// A new topic has one partition, as after its first append, and the right to append is enough. So a writer
 /// knows the partitions before its first record, even if another client creates the topic at the same time.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/v1/topics/{topic}/partitions", operation_id = "ensurePartitions", params(CreateParams),
+    post, path = "", operation_id = "ensurePartitions", params(CreateParams),
     responses((status = 200, description = "A linearizable answer.", body = PartitionCount)),
 ))]
 pub(crate) async fn ensure_partitions(

@@ -65,7 +65,7 @@ pub(crate) struct Trimmed {
 ///
 /// Exactly one of `before`, `keep` and `older-than` says which records go, on all nodes.
 #[cfg_attr(test, utoipa::path(
-    delete, path = "/v1/records", operation_id = "trimRecords", params(TrimParams),
+    delete, path = "", operation_id = "trimRecords", params(TrimParams),
     responses((status = 200, description = "The trim is committed.", body = Trimmed)),
 ))]
 pub(crate) async fn trim(

@@ -39,7 +39,7 @@ const POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; 
 
 /// Get the page that shows the cluster
 #[cfg_attr(test, utoipa::path(
-    get, path = "/", operation_id = "getPage",
+    get, path = "", operation_id = "getPage",
     responses((status = 200, description = "The page.", body = String, content_type = "text/html")),
 ))]
 pub(crate) async fn file(uri: Uri) -> Response {

@@ -1,7 +1,7 @@
 //! The right that each request needs, and the check of it before any handler.
 //!
-//! A request that is not in [`ROUTES`] gets no handler, in no cluster. So a new route cannot be
-//! forgotten here.
+//! A request that is neither a route of HTTP nor in [`GRPC_CALLS`] gets no handler, in no cluster.
+//! So the right of a new one cannot be forgotten.
 
 use std::fmt;
 use std::pin::Pin;
@@ -19,6 +19,7 @@ use hyper::body::{Body as HttpBody, Frame};
 use tercet_client::{ApiError, Outcome, Reason, to_status};
 use tercet_streams::ClientName;
 
+use super::http_routes::{self, HttpRoute};
 use super::routes;
 use crate::command::{ReadSource, Target, invalid};
 use crate::http::{events, path, web_ui};
@@ -48,133 +49,103 @@ pub(super) enum Requirement {
     AnyChange,
 }
 
-const READ: Requirement = Requirement::Right(Right::Read);
-const MONITOR: Requirement = Requirement::Right(Right::Monitor);
-const OPERATE: Requirement = Requirement::Right(Right::Operate);
-const READ_STREAM: Requirement = Requirement::OfStream(Right::Read);
-const APPEND_STREAM: Requirement = Requirement::OfStream(Right::Append);
-const OPERATE_STREAM: Requirement = Requirement::OfStream(Right::Operate);
-const READ_ANY: Requirement = Requirement::OfAny(Right::Read);
-const OPERATE_ANY: Requirement = Requirement::OfAny(Right::Operate);
+pub(super) const NOTHING: Requirement = Requirement::Nothing;
+pub(super) const NAME: Requirement = Requirement::Name;
+pub(super) const READ_OR_APPEND: Requirement = Requirement::ReadOrAppend;
+pub(super) const READ: Requirement = Requirement::Right(Right::Read);
+pub(super) const MONITOR: Requirement = Requirement::Right(Right::Monitor);
+pub(super) const OPERATE: Requirement = Requirement::Right(Right::Operate);
+pub(super) const READ_STREAM: Requirement = Requirement::OfStream(Right::Read);
+pub(super) const APPEND_STREAM: Requirement = Requirement::OfStream(Right::Append);
+pub(super) const OPERATE_STREAM: Requirement = Requirement::OfStream(Right::Operate);
+pub(super) const READ_ANY: Requirement = Requirement::OfAny(Right::Read);
+pub(super) const APPEND_ANY: Requirement = Requirement::OfAny(Right::Append);
+pub(super) const OPERATE_ANY: Requirement = Requirement::OfAny(Right::Operate);
 
-/// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
-/// of the page need only a name: the page itself says what a token lacks.
-const ROUTES: [(&str, &str, Requirement); 102] = [
-    ("GET", "/", Requirement::Name),
-    // XML-RPC: each of its methods has its right.
-    ("POST", "/", Requirement::Name),
-    ("POST", "/RPC2", Requirement::Name),
-    ("GET", "/livez", Requirement::Nothing),
-    ("GET", "/leaderz", Requirement::Nothing),
-    ("GET", "/readyz", Requirement::Nothing),
-    ("GET", "/metrics", MONITOR),
-    ("GET", "/openapi.json", READ_ANY),
-    ("GET", "/v1/records", READ_STREAM),
-    ("POST", "/v1/records", APPEND_STREAM),
-    ("DELETE", "/v1/records", OPERATE_STREAM),
-    ("GET", "/v1/tail", READ_STREAM),
-    ("GET", "/v1/streams", READ_ANY),
-    ("GET", "/v1/streams/{name}", READ_STREAM),
-    ("PUT", "/v1/streams/{name}", OPERATE_STREAM),
-    ("PATCH", "/v1/streams/{name}", OPERATE_STREAM),
-    ("DELETE", "/v1/streams/{name}", OPERATE_STREAM),
-    ("POST", "/v1/streams/{name}/compact", OPERATE_STREAM),
-    ("GET", "/v1/streams/{name}/records", READ_STREAM),
-    ("POST", "/v1/streams/{name}/records", APPEND_STREAM),
-    ("DELETE", "/v1/streams/{name}/records", OPERATE_STREAM),
-    ("GET", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
-    ("PUT", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
-    ("DELETE", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
-    ("POST", "/v1/append", Requirement::Name),
-    ("GET", "/v1/topics", READ_ANY),
-    ("GET", "/v1/topics/{topic}", READ_ANY),
-    ("GET", "/v1/topics/{topic}/search", READ_ANY),
-    ("GET", "/v1/topics/{topic}/partitions", Requirement::ReadOrAppend),
-    ("POST", "/v1/topics/{topic}/partitions", Requirement::OfAny(Right::Append)),
-    ("GET", "/v1/clients", READ_ANY),
-    ("GET", "/v1/groups", READ_ANY),
-    ("GET", "/v1/groups/{group}", READ_ANY),
-    ("DELETE", "/v1/groups/{group}", OPERATE_ANY),
-    ("POST", "/v1/groups/{group}/reset", OPERATE_ANY),
-    ("GET", "/v1/queues", READ_ANY),
-    ("GET", "/v1/queues/{queue}", READ_ANY),
-    ("PUT", "/v1/queues/{queue}", OPERATE_ANY),
-    ("PATCH", "/v1/queues/{queue}", OPERATE_ANY),
-    ("DELETE", "/v1/queues/{queue}", OPERATE_ANY),
-    ("POST", "/v1/queues/{queue}/acquire", READ_ANY),
-    ("POST", "/v1/queues/{queue}/ack", READ_ANY),
-    ("POST", "/v1/queues/{queue}/reset", OPERATE_ANY),
-    ("POST", "/v1/queues/{queue}/retry", OPERATE_ANY),
-    ("GET", "/v1/permissions", Requirement::Name),
-    ("GET", "/v1/about", Requirement::Name),
-    ("GET", "/v1/status", MONITOR),
-    ("GET", "/v1/explain", MONITOR),
-    ("GET", "/v1/members", MONITOR),
-    ("POST", "/v1/members", OPERATE),
-    ("POST", "/v1/transfer", OPERATE),
-    ("POST", "/v1/revoke", OPERATE),
-    ("GET", "/v1/watch", READ),
-    ("GET", "/v1/events", READ),
-    ("POST", "/tercet.v1.Log/Submit", APPEND_STREAM),
-    ("POST", "/tercet.v1.Log/SubmitStream", APPEND_STREAM),
+/// The calls of gRPC, by their paths.
+const GRPC_CALLS: &[(&str, Requirement)] = &[
+    ("/tercet.v1.Log/Submit", APPEND_STREAM),
+    ("/tercet.v1.Log/SubmitStream", APPEND_STREAM),
     // A session is an entry of the log.
-    ("POST", "/tercet.v1.Log/OpenSession", Requirement::AnyChange),
-    ("POST", "/tercet.v1.Log/Read", READ_STREAM),
-    ("POST", "/tercet.v1.Log/ReadStream", READ_STREAM),
-    ("POST", "/tercet.v1.Log/Tail", READ_STREAM),
-    ("POST", "/tercet.v1.Log/Trim", OPERATE_STREAM),
-    ("POST", "/tercet.v1.Streams/Append", Requirement::Name),
-    ("POST", "/tercet.v1.Streams/AppendMany", Requirement::Name),
-    ("POST", "/tercet.v1.Streams/ReadRecords", READ_ANY),
-    ("POST", "/tercet.v1.Streams/ListStreams", READ_ANY),
-    ("POST", "/tercet.v1.Streams/GetStream", READ_ANY),
-    ("POST", "/tercet.v1.Streams/ChangeStream", OPERATE_ANY),
-    ("POST", "/tercet.v1.Groups/ListGroups", READ_ANY),
-    ("POST", "/tercet.v1.Groups/GetGroup", READ_ANY),
-    ("POST", "/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
-    ("POST", "/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
-    ("POST", "/tercet.v1.Groups/CountPartitions", Requirement::ReadOrAppend),
-    ("POST", "/tercet.v1.Queues/Acquire", READ_ANY),
-    ("POST", "/tercet.v1.Queues/ListQueues", READ_ANY),
-    ("POST", "/tercet.v1.Queues/GetQueue", READ_ANY),
-    ("POST", "/tercet.v1.Queues/ChangeQueue", OPERATE_ANY),
-    ("POST", "/tercet.v1.Queues/RetryDeadLetters", OPERATE_ANY),
-    ("POST", "/tercet.v1.Diagnostics/Search", READ_ANY),
-    ("POST", "/tercet.v1.Diagnostics/ListClients", READ_ANY),
-    ("POST", "/tercet.v1.Cluster/Status", MONITOR),
-    ("POST", "/tercet.v1.Cluster/Explain", MONITOR),
-    ("POST", "/tercet.v1.Cluster/Watch", READ),
-    ("POST", "/tercet.v1.Cluster/Members", MONITOR),
-    ("POST", "/tercet.v1.Cluster/ChangeMember", OPERATE),
-    ("POST", "/tercet.v1.Cluster/TransferLeadership", OPERATE),
-    ("POST", "/tercet.v1.Cluster/Revoke", OPERATE),
-    ("POST", "/tercet.v1.Setup/Form", OPERATE),
-    ("POST", "/tercet.v1.Admin/ReadEntries", OPERATE),
-    ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
-    ("POST", "/tercet.v1.Transactions/ListTransactions", OPERATE),
-    ("POST", "/tercet.v1.Transactions/AbortTransaction", OPERATE),
-    ("POST", "/tercet.v1.Imports/PrepareImport", OPERATE_ANY),
-    ("POST", "/tercet.v1.Imports/ImportBatches", OPERATE_ANY),
-    ("POST", "/tercet.v1.Imports/ImportOffsets", OPERATE_ANY),
-    ("POST", "/tercet.v1.Imports/FinishImport", OPERATE_ANY),
-    ("POST", "/tercet.v1.Storage/Clean", OPERATE),
-    ("POST", "/tercet.v1.Lab/Look", READ),
-    ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
-    ("POST", "/grpc.health.v1.Health/Check", Requirement::Nothing),
-    ("POST", "/grpc.health.v1.Health/Watch", Requirement::Nothing),
-    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", READ_ANY),
-    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", READ_ANY),
+    ("/tercet.v1.Log/OpenSession", Requirement::AnyChange),
+    ("/tercet.v1.Log/Read", READ_STREAM),
+    ("/tercet.v1.Log/ReadStream", READ_STREAM),
+    ("/tercet.v1.Log/Tail", READ_STREAM),
+    ("/tercet.v1.Log/Trim", OPERATE_STREAM),
+    ("/tercet.v1.Streams/Append", NAME),
+    ("/tercet.v1.Streams/AppendMany", NAME),
+    ("/tercet.v1.Streams/ReadRecords", READ_ANY),
+    ("/tercet.v1.Streams/ListStreams", READ_ANY),
+    ("/tercet.v1.Streams/GetStream", READ_ANY),
+    ("/tercet.v1.Streams/ChangeStream", OPERATE_ANY),
+    ("/tercet.v1.Groups/ListGroups", READ_ANY),
+    ("/tercet.v1.Groups/GetGroup", READ_ANY),
+    ("/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
+    ("/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
+    ("/tercet.v1.Groups/CountPartitions", READ_OR_APPEND),
+    ("/tercet.v1.Queues/Acquire", READ_ANY),
+    ("/tercet.v1.Queues/ListQueues", READ_ANY),
+    ("/tercet.v1.Queues/GetQueue", READ_ANY),
+    ("/tercet.v1.Queues/ChangeQueue", OPERATE_ANY),
+    ("/tercet.v1.Queues/RetryDeadLetters", OPERATE_ANY),
+    ("/tercet.v1.Diagnostics/Search", READ_ANY),
+    ("/tercet.v1.Diagnostics/ListClients", READ_ANY),
+    ("/tercet.v1.Cluster/Status", MONITOR),
+    ("/tercet.v1.Cluster/Explain", MONITOR),
+    ("/tercet.v1.Cluster/Watch", READ),
+    ("/tercet.v1.Cluster/Members", MONITOR),
+    ("/tercet.v1.Cluster/ChangeMember", OPERATE),
+    ("/tercet.v1.Cluster/TransferLeadership", OPERATE),
+    ("/tercet.v1.Cluster/Revoke", OPERATE),
+    ("/tercet.v1.Setup/Form", OPERATE),
+    ("/tercet.v1.Admin/ReadEntries", OPERATE),
+    ("/tercet.v1.Admin/Upgrade", OPERATE),
+    ("/tercet.v1.Transactions/ListTransactions", OPERATE),
+    ("/tercet.v1.Transactions/AbortTransaction", OPERATE),
+    ("/tercet.v1.Imports/PrepareImport", OPERATE_ANY),
+    ("/tercet.v1.Imports/ImportBatches", OPERATE_ANY),
+    ("/tercet.v1.Imports/ImportOffsets", OPERATE_ANY),
+    ("/tercet.v1.Imports/FinishImport", OPERATE_ANY),
+    ("/tercet.v1.Storage/Clean", OPERATE),
+    ("/tercet.v1.Lab/Look", READ),
+    ("/tercet.v1.Lab/Interfere", OPERATE),
+    ("/grpc.health.v1.Health/Check", NOTHING),
+    ("/grpc.health.v1.Health/Watch", NOTHING),
+    ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", READ_ANY),
+    ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", READ_ANY),
 ];
 
+/// A request that has a handler.
+#[derive(Clone, Copy)]
+struct KnownRequest {
+    method: &'static str,
+    path: &'static str,
+    need: Requirement,
+}
+
+fn known_requests() -> impl Iterator<Item = KnownRequest> {
+    let of_grpc =
+        GRPC_CALLS.iter().map(|&(path, need)| KnownRequest { method: "POST", path, need });
+    let of_http = http_routes::all().map(|&HttpRoute { method, path, need, .. }| KnownRequest {
+        method,
+        path,
+        need,
+    });
+    of_http.chain(of_grpc)
+}
+
 /// Returns what a request needs, or `None` if it has no handler.
-pub(super) fn need_of(method: &Method, path: &str) -> Option<Requirement> {
+fn need_of(method: &Method, path: &str) -> Option<Requirement> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     // Most paths are listed as they are, and to compare them is much faster than to match patterns.
-    let listed = ROUTES.iter().find(|(of, at, _)| *at == path && *of == method);
-    let listed =
-        listed.or_else(|| ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path)));
-    let is_file = || method == "GET" && web_ui::find(path).is_some();
-    listed.map(|(.., need)| *need).or_else(|| is_file().then_some(Requirement::Name))
+    let is_same = |known: &KnownRequest| known.path == path && known.method == method;
+    let fits = |known: &KnownRequest| known.method == method && path::fits(known.path, path);
+    if let Some(known) = known_requests().find(is_same).or_else(|| known_requests().find(fits)) {
+        return Some(known.need);
+    }
+    // The files of the page need only a name: the page itself says what a token lacks.
+    let is_file = method == "GET" && web_ui::find(path).is_some();
+    is_file.then_some(NAME)
 }
 
 /// How many bytes of a refused request are read before the answer.
@@ -359,8 +330,8 @@ impl HttpBody for GuardedBody {
 /// Answers a request that has no handler.
 fn without_handler(request: &Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let others = ROUTES.iter().filter(|(_, at, _)| path::fits(at, path)).map(|(of, ..)| *of);
-    let others = others.collect::<Vec<_>>().join(", ");
+    let others = known_requests().filter(|known| path::fits(known.path, path));
+    let others = others.map(|known| known.method).collect::<Vec<_>>().join(", ");
     if others.is_empty() || is_grpc(request.headers()) {
         return routes::nothing(method, path, request.headers());
     }
@@ -491,7 +462,7 @@ mod tests {
         ] {
             let arrival =
                 Arrival { connection: Arc::clone(&connection), from: [127, 0, 0, 1].into(), proof };
-            for (method, path, need) in ROUTES {
+            for KnownRequest { method, path, need } in known_requests() {
                 let path = path.replace("{name}", "demo").replace("{consumer}", "e");
                 let request =
                     Request::builder().method(method).uri(&path).extension(arrival.clone());
@@ -535,9 +506,8 @@ mod tests {
                 }
             }
         }
-        let listed: BTreeSet<_> = ROUTES
-            .iter()
-            .map(|(method, path, _)| ((*method).to_owned(), (*path).to_owned()))
+        let listed: BTreeSet<_> = known_requests()
+            .map(|known| (known.method.to_owned(), known.path.to_owned()))
             .collect();
         assert_eq!(listed, routes);
         assert_eq!(need_of(&Method::GET, "/app.js"), Some(Requirement::Name));

@@ -8,6 +8,7 @@
 
 mod access;
 mod cork;
+mod http_routes;
 #[cfg(test)]
 mod openapi;
 mod origin;

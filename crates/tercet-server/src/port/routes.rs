@@ -6,19 +6,18 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::post;
 use tercet_client::{ApiError, Reason};
 use tower::Service as _;
 
 use super::origin::{self, Origins};
-use super::{access, pin};
+use super::{access, http_routes, pin};
 use crate::command::invalid;
-use crate::http::{self, web_ui};
+use crate::grpc;
+use crate::http::web_ui;
 use crate::net::headers::is_grpc;
 use crate::net::response::with_warnings;
 use crate::net::{Problem, problem};
 use crate::service::{Context, NodeHandle, warnings};
-use crate::{grpc, xmlrpc};
 
 /// The handlers of the client port, behind their checks.
 pub(crate) struct PortRoutes {
@@ -30,12 +29,15 @@ pub(crate) struct PortRoutes {
 impl PortRoutes {
     /// Returns the routes for all clients, and those for connections beyond the limit: only what operators need.
     pub(crate) fn new(context: &Context, origins: Origins) -> std::io::Result<[Arc<Self>; 2]> {
-        let ([all, few], origins) = (grpc::routers(context)?, Arc::new(origins));
-        let all = (http::router(context.clone(), post(xmlrpc::call)), all.fallback(file));
-        let few = (http::router_for_operators(context.clone()), few.fallback(full));
-        Ok([all, few].map(|(http, grpc)| {
+        let origins = Arc::new(origins);
+        let [all_of_grpc, few_of_grpc] = grpc::routers(context)?;
+        let all_of_http = http_routes::router(http_routes::all(), context);
+        let few_of_http = http_routes::router(http_routes::FOR_OPERATORS.iter(), context);
+        let all = all_of_http.merge(all_of_grpc.fallback(file));
+        let few = few_of_http.merge(few_of_grpc.fallback(full));
+        Ok([all, few].map(|router| {
             // Without its state, a router prepares a handler anew for each request.
-            let router = http.merge(grpc).with_state(());
+            let router = router.with_state(());
             Arc::new(Self { node: context.node.clone(), origins: Arc::clone(&origins), router })
         }))
     }

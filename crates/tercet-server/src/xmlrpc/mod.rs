@@ -151,7 +151,7 @@ static SYSTEM_METHODS: [Method; 3] = [
 ///
 /// `system.listMethods` names the methods. Each has its own right.
 #[cfg_attr(test, utoipa::path(
-    post, path = "/RPC2", operation_id = "callXmlRpc",
+    post, path = "", operation_id = "callXmlRpc",
     request_body(content = String, content_type = "text/xml", description = "A methodCall."),
     responses((status = 200, body = String, content_type = "text/xml",
         description = "A methodResponse. A fault has the reason and the outcome.")),
