@@ -343,11 +343,12 @@ pub fn decode_peer(bytes: &[u8]) -> Result<Vec<PeerMessage>, String> {
     }
 }
 
-/// Returns a frame with operations that node 2 forwards.
-pub fn peer_operations() -> Vec<u8> {
+/// Returns a frame with operations that node 2 forwards in a cluster of this version.
+pub fn peer_operations(version: u32) -> Vec<u8> {
     let request =
         tercet_replica::Request::with_label(7.into(), crate::command::steps::of_each_kind());
-    frame_of(FrameKind::Forward, &forward::encode_submit(1, &request, std::time::Instant::now()))
+    let wire = forward::encode_submit(1, &request, std::time::Instant::now(), version);
+    frame_of(FrameKind::Forward, &wire)
 }
 
 /// Returns a frame with a submit that node 2 forwards, and one with an answer.
@@ -361,7 +362,12 @@ pub fn peer_forwards() -> [Vec<u8>; 2] {
     [
         frame_of(
             FrameKind::Forward,
-            &forward::encode_submit(1, &request, std::time::Instant::now()),
+            &forward::encode_submit(
+                1,
+                &request,
+                std::time::Instant::now(),
+                tercet_replica::VERSION_MAX,
+            ),
         ),
         frame_of(FrameKind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]

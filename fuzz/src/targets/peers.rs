@@ -11,7 +11,7 @@ use tercet_raft::{
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
 use tercet_replica::{
     Consent, Fatal, FormMessage, Generation, PeerMessage, Replica, ReplicaConfig, Standing,
-    UnconfirmedGenesis, VERSION_MAX, Versions, records_body,
+    UnconfirmedGenesis, VERSION_MAX, VERSION_MIN, Versions, records_body,
 };
 use tercet_server::for_fuzzing::{
     PEER_INCARNATION, Said, accept, dial, peer_forwards, peer_frame, peer_hello, peer_hello_reply,
@@ -236,7 +236,7 @@ fn frame_seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> =
         frames.iter().map(|frame| link_input(std::slice::from_ref(frame))).collect();
     seeds.push(link_input(&peer_forwards()));
-    seeds.push(link_input(&[peer_operations()]));
+    seeds.push(link_input(&[peer_operations(VERSION_MIN), peer_operations(VERSION_MAX)]));
     seeds.push([&b"!"[..], &frames.concat()].concat());
     seeds
 }

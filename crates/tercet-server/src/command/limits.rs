@@ -228,11 +228,12 @@ mod tests {
             Operation::new(name.parse().unwrap(), position),
         ] {
             let request = Request::with_label(RequestId::from(1), vec![operation]);
-            let wire = crate::command::forward::encode_submit(1, &request, Instant::now());
-            assert!(
-                prost::Message::encoded_len(&wire)
-                    <= limits.check_operations(request.operations()).unwrap()
-            );
+            let estimate = limits.check_operations(request.operations()).unwrap();
+            for version in [tercet_replica::VERSION_MIN, tercet_replica::VERSION_MAX] {
+                let wire =
+                    crate::command::forward::encode_submit(1, &request, Instant::now(), version);
+                assert!(prost::Message::encoded_len(&wire) <= estimate);
+            }
         }
     }
 

@@ -1,54 +1,18 @@
-//! Turns the messages of the service `Streams` into operations, and back. Clients and forwarding peers
-//! send the same messages, so both get the same checks.
+//! Turns the messages of the service `Streams` into operations. HTTP makes the same messages, so
+//! both protocols get the same checks.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use prost::Message as _;
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_streams::{
     Action, Compaction, ConsumerName, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation,
-    QueueAction, Retention, SettingChanges, TrimTo,
+    Retention, SettingChanges, TrimTo,
 };
 
 use super::{Target, of_stream};
 use crate::config::APPEND_BYTES_MIN;
-
-/// An operation, as a client words it.
-#[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum WireStep {
-    #[prost(message, tag = "1")]
-    Append(Appending),
-    #[prost(message, tag = "2")]
-    Position(v1::PositionChange),
-    #[prost(message, tag = "3")]
-    Trim(v1::StreamTrim),
-    #[prost(message, tag = "4")]
-    Change(v1::ChangeStreamRequest),
-    #[prost(message, tag = "5")]
-    Partition(Partitioning),
-    #[prost(message, tag = "6")]
-    Settings(WireSetting),
-    #[prost(message, tag = "7")]
-    RequiringIdle(RequiringIdle),
-    #[prost(message, tag = "8")]
-    Queue(QueueStep),
-}
-
-/// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Appending {
-    #[prost(string, tag = "1")]
-    stream: String,
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    records: Vec<Bytes>,
-    #[prost(uint64, optional, tag = "3")]
-    expect_next: Option<u64>,
-    #[prost(uint64, optional, tag = "4")]
-    stream_id: Option<u64>,
-}
 
 /// An append of a client that is not checked yet.
 pub(crate) struct Append {
@@ -68,7 +32,7 @@ impl From<v1::StreamAppend> for Append {
 }
 
 impl Append {
-    /// Checks it as [`WireStep::into_operation`] does.
+    /// Checks it. An error names the stream.
     pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
         let Self { stream, records, expect_next, stream_id } = self;
         let target = Target::parse(&stream)?;
@@ -78,90 +42,102 @@ impl Append {
     }
 }
 
-fn append_of(records: Vec<NewRecord>, expect_next: Option<u64>) -> Result<Action, ApiError> {
+pub(super) fn append_of(
+    records: Vec<NewRecord>,
+    expect_next: Option<u64>,
+) -> Result<Action, ApiError> {
     if records.is_empty() {
         return Err(ApiError::new(Reason::Invalid, "an append has one record at least"));
     }
     Ok(Action::Append { records, expect_next })
 }
 
-/// An [`Action::Partition`]. Only peers send this message.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Partitioning {
-    #[prost(string, tag = "1")]
-    stream: String,
-    #[prost(uint64, optional, tag = "2")]
-    stream_id: Option<u64>,
-    #[prost(uint32, tag = "3")]
-    count: u32,
-    #[prost(message, optional, tag = "4")]
-    create: Option<v1::Retention>,
+/// Checks the trim that a client asks for.
+pub(crate) fn operation_of_trim(trim: &v1::StreamTrim) -> Result<Operation, ApiError> {
+    let target = Target::parse(&trim.stream)?;
+    let action = trim_action(trim).map_err(|error| of_stream(&target.name, error))?;
+    Ok(Operation { accepts_loss: trim.accept_loss, ..target.operation(trim.stream_id, action) })
 }
 
-/// An [`Action::Settings`] or an [`Action::CreateWith`], which only peers send, too.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct WireSetting {
-    #[prost(string, tag = "1")]
-    stream: String,
-    #[prost(uint64, optional, tag = "2")]
-    stream_id: Option<u64>,
-    #[prost(message, repeated, tag = "3")]
-    changes: Vec<NamedValue>,
-    #[prost(message, optional, tag = "4")]
-    create: Option<v1::Retention>,
-    /// If set, it is an [`Action::GroupSettings`]. No node sends that before cluster version 5.
-    #[prost(string, optional, tag = "5")]
-    group: Option<String>,
+pub(super) fn trim_action(trim: &v1::StreamTrim) -> Result<Action, ApiError> {
+    let to = match trim.what {
+        Some(What::Before(seq)) => TrimTo::Before(seq),
+        Some(What::Keep(count)) => TrimTo::Keep(count),
+        Some(What::OlderThanMs(ms)) => TrimTo::OlderThan(Duration::from_millis(ms)),
+        None => return Err(super::invalid("a trim needs one of before, keep and older_than_ms")),
+    };
+    Ok(Action::Trim(to))
 }
 
-/// An [`Action::RequireIdle`], which only peers send, too.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct RequiringIdle {
-    #[prost(string, tag = "1")]
-    stream: String,
-    #[prost(uint64, optional, tag = "2")]
-    stream_id: Option<u64>,
-    #[prost(string, tag = "3")]
-    group: String,
-    #[prost(uint64, tag = "4")]
-    idle_ms: u64,
-    #[prost(bool, tag = "5")]
-    deletes: bool,
-    /// A leader of release 0.3.0 skips this field, and so relies on the sender's check alone.
-    #[prost(string, repeated, tag = "6")]
-    prefixes: Vec<String>,
+/// Checks the change of a position that a client asks for.
+pub(crate) fn operation_of_position(change: v1::PositionChange) -> Result<Operation, ApiError> {
+    let target = Target::parse(&change.stream)?;
+    let v1::PositionChange { stream_id, force, .. } = change;
+    let action = position_action(change).map_err(|error| of_stream(&target.name, error))?;
+    Ok(Operation { accepts_loss: force, ..target.operation(stream_id, action) })
 }
 
-/// An [`Action::Queue`]. Only peers send it, and none before cluster version 5.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct QueueStep {
-    #[prost(string, tag = "1")]
-    stream: String,
-    #[prost(uint64, optional, tag = "2")]
-    stream_id: Option<u64>,
-    #[prost(string, tag = "3")]
-    queue: String,
-    #[prost(bytes = "vec", tag = "4")]
-    action: Vec<u8>,
+pub(super) fn position_action(change: v1::PositionChange) -> Result<Action, ApiError> {
+    let v1::PositionChange { consumer, next_seq, expect_seq, note, purged_seq, .. } = change;
+    if note.len() > NOTE_BYTES_MAX {
+        let why = format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
+        return Err(ApiError::new(Reason::TooLarge, why));
+    }
+    let consumer = match next_seq {
+        None => group_name(&consumer)?,
+        Some(_) => consumer_name(&consumer)?,
+    };
+    Ok(Action::Position { consumer, next_seq, expect_seq, note, purged_seq })
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-struct NamedValue {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, optional, tag = "2")]
-    value: Option<String>,
+/// Checks a change of a stream, apart from its compaction and its partitions.
+fn operation_of_change(request: &v1::ChangeStreamRequest) -> Result<Operation, ApiError> {
+    let target = Target::parse(&request.stream)?;
+    if target.has_number && target.name.split().1 == 0 {
+        let why =
+            "it is a partition: name the topic without a number, which changes all partitions";
+        return Err(super::invalid(format!("stream {target}: {why}")));
+    }
+    let action = change_action(request).map_err(|error| of_stream(&target.name, error))?;
+    if let Action::Create(limits) | Action::Configure(limits) = &action {
+        check_size_limit(limits.bytes)
+            .map_err(|why| of_stream(&target.name, super::invalid(why)))?;
+    }
+    Ok(Operation {
+        stream_id: request.stream_id,
+        accepts_loss: request.accept_loss,
+        ..Operation::new(target.name, action)
+    })
+}
+
+pub(super) fn change_action(request: &v1::ChangeStreamRequest) -> Result<Action, ApiError> {
+    match request.change {
+        None if request.compact => Ok(Action::Compact),
+        Some(_) if request.compact => {
+            Err(super::invalid("compact stands alone: send the change first"))
+        }
+        Some(Change::Create(limits)) => {
+            let unless_zero = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+            Ok(Action::Create(retention_of(v1::Retention {
+                age_ms: unless_zero(limits.age_ms),
+                bytes: unless_zero(limits.bytes),
+                records: unless_zero(limits.records),
+            })))
+        }
+        Some(Change::Configure(limits)) => Ok(Action::Configure(retention_of(limits))),
+        Some(Change::Delete(true)) => Ok(Action::Delete),
+        Some(Change::Delete(false)) | None => {
+            Err(super::invalid("say what to change: create, configure, compact or delete"))
+        }
+    }
 }
 
 /// Checks the change of a stream that a client asks for. A compaction and partitions take further operations.
-///
-/// # Errors
-/// As [`WireStep::into_operation`].
 pub(crate) fn operations_of_change(
     mut request: v1::ChangeStreamRequest,
 ) -> Result<Vec<Operation>, ApiError> {
     let (compaction, partitions) = (request.compaction.take(), request.partitions.take());
-    let operation = WireStep::Change(request).into_operation()?;
+    let operation = operation_of_change(&request)?;
     let invalid = |why| Err(of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)));
     let is_setting = matches!(operation.action, Action::Create(_) | Action::Configure(_));
     let (first, settings) = match (compaction, &operation.action) {
@@ -204,242 +180,6 @@ fn settings_of(compaction: v1::Compaction) -> SettingChanges {
     changes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
-impl WireStep {
-    /// Checks the step of a client.
-    ///
-    /// # Errors
-    /// `INVALID` or `TOO_LARGE`, with the stream.
-    pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
-        let (stream, stream_id) = self.stream();
-        let target = Target::parse(stream)?;
-        let is_change = matches!(self, Self::Change(_));
-        if is_change && target.has_number && target.name.split().1 == 0 {
-            let why =
-                "it is a partition: name the topic without a number, which changes all partitions";
-            return Err(ApiError::new(Reason::Invalid, format!("stream {target}: {why}")));
-        }
-        let operation = self.into_forwarded()?;
-        let accepts_loss = operation.accepts_loss;
-        let operation = match is_change {
-            true => operation,
-            false => Operation { accepts_loss, ..target.operation(stream_id, operation.action) },
-        };
-        if let Action::Create(limits) | Action::Configure(limits) = &operation.action {
-            check_size_limit(limits.bytes)
-                .map_err(|why| of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)))?;
-        }
-        Ok(operation)
-    }
-
-    /// Checks a step that a peer has forwarded. It must accept all that an earlier release does.
-    pub(crate) fn into_forwarded(self) -> Result<Operation, ApiError> {
-        let (stream, stream_id) = self.stream();
-        let stream = Target::parse(stream)?.name;
-        let accepts_loss = matches!(
-            self,
-            Self::Trim(v1::StreamTrim { accept_loss: true, .. })
-                | Self::Change(v1::ChangeStreamRequest { accept_loss: true, .. })
-                | Self::Position(v1::PositionChange { force: true, .. })
-        );
-        let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
-        Ok(Operation { stream_id, accepts_loss, ..Operation::new(stream, action) })
-    }
-
-    /// Returns the name and the id of its stream.
-    fn stream(&self) -> (&str, Option<u64>) {
-        match self {
-            Self::Append(append) => (&append.stream, append.stream_id),
-            Self::Position(position) => (&position.stream, position.stream_id),
-            Self::Trim(trim) => (&trim.stream, trim.stream_id),
-            Self::Change(change) => (&change.stream, change.stream_id),
-            Self::Partition(partition) => (&partition.stream, partition.stream_id),
-            Self::Settings(setting) => (&setting.stream, setting.stream_id),
-            Self::RequiringIdle(check) => (&check.stream, check.stream_id),
-            Self::Queue(step) => (&step.stream, step.stream_id),
-        }
-    }
-
-    fn into_action(self) -> Result<Action, ApiError> {
-        let invalid = |why: &str| ApiError::new(Reason::Invalid, why);
-        Ok(match self {
-            Self::Append(Appending { records, expect_next, .. }) => {
-                let record = |encoded| v1::NewRecord::decode(encoded).map(record_of);
-                let records: Result<_, _> = records.into_iter().map(record).collect();
-                append_of(records.map_err(|error| invalid(&error.to_string()))?, expect_next)?
-            }
-            Self::Position(v1::PositionChange {
-                consumer,
-                next_seq,
-                expect_seq,
-                note,
-                purged_seq,
-                ..
-            }) => {
-                if note.len() > NOTE_BYTES_MAX {
-                    let why =
-                        format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
-                    return Err(ApiError::new(Reason::TooLarge, why));
-                }
-                Action::Position {
-                    consumer: match next_seq {
-                        None => group_name(&consumer)?,
-                        Some(_) => consumer_name(&consumer)?,
-                    },
-                    next_seq,
-                    expect_seq,
-                    note,
-                    purged_seq,
-                }
-            }
-            Self::Trim(trim) => Action::Trim(match trim.what {
-                Some(What::Before(seq)) => TrimTo::Before(seq),
-                Some(What::Keep(count)) => TrimTo::Keep(count),
-                Some(What::OlderThanMs(ms)) => TrimTo::OlderThan(Duration::from_millis(ms)),
-                None => {
-                    return Err(invalid("a trim needs one of before, keep and older_than_ms"));
-                }
-            }),
-            Self::Partition(Partitioning { count, create, .. }) => {
-                Action::Partition { count, create: create.map(retention_of) }
-            }
-            Self::Settings(WireSetting { changes, create, group, .. }) => {
-                let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
-                match create {
-                    Some(limits) => Action::CreateWith(retention_of(limits), changes),
-                    None if let Some(group) = group => {
-                        Action::GroupSettings(group_name(&group)?, changes)
-                    }
-                    None => Action::Settings(changes),
-                }
-            }
-            Self::RequiringIdle(RequiringIdle { group, idle_ms, deletes, prefixes, .. }) => {
-                Action::RequireIdle {
-                    group: group_name(&group)?,
-                    idle: Duration::from_millis(idle_ms),
-                    deletes,
-                    prefixes,
-                }
-            }
-            Self::Queue(QueueStep { queue, action, .. }) => {
-                let action = QueueAction::decode(&action)
-                    .ok_or_else(|| invalid("the step of a queue is unknown"))?;
-                Action::Queue(group_name(&queue)?, Box::new(action))
-            }
-            Self::Change(request) if request.compact => match request.change {
-                Some(_) => return Err(invalid("compact stands alone: send the change first")),
-                None => Action::Compact,
-            },
-            Self::Change(request) => match request.change {
-                Some(Change::Create(limits)) => {
-                    let set = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
-                    Action::Create(retention_of(v1::Retention {
-                        age_ms: set(limits.age_ms),
-                        bytes: set(limits.bytes),
-                        records: set(limits.records),
-                    }))
-                }
-                Some(Change::Configure(limits)) => Action::Configure(retention_of(limits)),
-                Some(Change::Delete(true)) => Action::Delete,
-                Some(Change::Delete(false)) | None => {
-                    return Err(invalid(
-                        "say what to change: create, configure, compact or delete",
-                    ));
-                }
-            },
-        })
-    }
-}
-
-impl From<&Operation> for WireStep {
-    fn from(operation: &Operation) -> Self {
-        let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
-        let accept_loss = operation.accepts_loss;
-        let setting = |changes: &SettingChanges, create, group| {
-            let changes = changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
-            let (stream, changes) = (operation.stream.to_string(), changes.collect());
-            Self::Settings(WireSetting { stream, stream_id, changes, create, group })
-        };
-        let change = match &operation.action {
-            Action::Append { records, expect_next } => {
-                let record = |record: &NewRecord| v1::NewRecord {
-                    value: record.value.clone(),
-                    key: record.key.clone(),
-                    headers: record.headers.to_vec().into_iter().map(header_message).collect(),
-                    time_ms: record.time_ms,
-                };
-                let records = records.iter().map(|it| record(it).encode_to_vec().into());
-                let (records, expect_next) = (records.collect(), *expect_next);
-                return Self::Append(Appending { stream, records, expect_next, stream_id });
-            }
-            Action::Position { consumer, next_seq, expect_seq, note, purged_seq } => {
-                return Self::Position(v1::PositionChange {
-                    stream,
-                    consumer: consumer.to_string(),
-                    next_seq: *next_seq,
-                    expect_seq: *expect_seq,
-                    note: note.clone(),
-                    purged_seq: *purged_seq,
-                    force: accept_loss,
-                    stream_id,
-                });
-            }
-            Action::Trim(to) => {
-                let what = Some(match *to {
-                    TrimTo::Before(seq) => What::Before(seq),
-                    TrimTo::Keep(count) => What::Keep(count),
-                    TrimTo::OlderThan(age) => What::OlderThanMs(millis(age)),
-                });
-                return Self::Trim(v1::StreamTrim { stream, stream_id, what, accept_loss });
-            }
-            Action::Partition { count, create } => {
-                let (count, create) = (*count, create.map(retention_message));
-                return Self::Partition(Partitioning { stream, stream_id, count, create });
-            }
-            Action::RequireIdle { group, idle, deletes, prefixes } => {
-                let (group, idle_ms, deletes) = (group.to_string(), millis(*idle), *deletes);
-                return Self::RequiringIdle(RequiringIdle {
-                    stream,
-                    stream_id,
-                    group,
-                    idle_ms,
-                    deletes,
-                    prefixes: prefixes.clone(),
-                });
-            }
-            Action::Queue(queue, step) => {
-                let (queue, mut action) = (queue.to_string(), Vec::new());
-                step.encode(&mut action);
-                return Self::Queue(QueueStep { stream, stream_id, queue, action });
-            }
-            Action::Settings(changes) => return setting(changes, None, None),
-            Action::GroupSettings(group, changes) => {
-                return setting(changes, None, Some(group.to_string()));
-            }
-            Action::CreateWith(limits, changes) => {
-                return setting(changes, Some(retention_message(*limits)), None);
-            }
-            Action::Compact => {
-                let request = v1::ChangeStreamRequest { stream, stream_id, ..Default::default() };
-                return Self::Change(v1::ChangeStreamRequest { compact: true, ..request });
-            }
-            Action::Produce { .. } | Action::Commit { .. } | Action::Import(_) => {
-                unreachable!("it is not forwarded")
-            }
-            Action::Create(limits) => Change::Create(retention_message(*limits)),
-            Action::Configure(limits) => Change::Configure(retention_message(*limits)),
-            Action::Delete => Change::Delete(true),
-        };
-        let change = Some(change);
-        Self::Change(v1::ChangeStreamRequest {
-            stream,
-            stream_id,
-            change,
-            accept_loss,
-            ..Default::default()
-        })
-    }
-}
-
 /// Refuses a limit of size that no append fits into. 0 stands for no limit.
 pub(crate) fn check_size_limit(bytes: Option<u64>) -> Result<(), String> {
     let Some(bytes @ 1..APPEND_BYTES_MIN) = bytes else { return Ok(()) };
@@ -471,7 +211,9 @@ pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
     checked.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
 }
 
-fn record_of(v1::NewRecord { value, key, headers, time_ms }: v1::NewRecord) -> NewRecord {
+pub(super) fn record_of(
+    v1::NewRecord { value, key, headers, time_ms }: v1::NewRecord,
+) -> NewRecord {
     let header = |v1::Header { name, value }| Header { name, value };
     NewRecord { value, key, headers: headers.into_iter().map(header).collect(), time_ms }
 }
@@ -495,6 +237,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 /// Returns an operation of each kind, with all of its fields set.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn of_each_kind() -> Vec<Operation> {
+    use tercet_streams::QueueAction;
+
     let name: Name = "a.b".parse().expect("it is a name");
     let bytes = |text: &'static str| Some(text.into());
     let header = |value| Header { name: "h".to_owned(), value };
@@ -540,21 +284,4 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         ..Operation::new(name.clone(), action)
     })
     .into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Earlier releases forward a `StreamAppend`.
-    #[test]
-    fn a_forwarded_append_has_the_bytes_of_the_schema() {
-        let records = vec![v1::NewRecord::new("v").with_header("h", ""), v1::NewRecord::default()];
-        let (stream, expect_next, stream_id) = ("s".to_owned(), Some(3), Some(4));
-        let sent = v1::StreamAppend { stream, records, expect_next, stream_id };
-        let operation = Append::from(sent.clone()).into_operation().unwrap();
-        let WireStep::Append(forwarded) = WireStep::from(&operation) else { panic!("no append") };
-        assert_eq!(forwarded.encode_to_vec(), sent.encode_to_vec());
-        assert_eq!(WireStep::Append(forwarded).into_operation(), Ok(operation));
-    }
 }

@@ -473,7 +473,8 @@ mod tests {
             };
             let mut request = Submission::from(submit).request;
             request.client = "c".repeat(64).parse().unwrap();
-            let wire = encode_submit(u64::MAX, &request, Instant::now());
+            let wire =
+                encode_submit(u64::MAX, &request, Instant::now(), tercet_replica::VERSION_MAX);
             frame::encode(FrameKind::Forward, &wire, &[], &mut Vec::new());
             config.limits.request_bytes_max += 1;
             assert!(config.check()[0].why.contains("does not fit"));

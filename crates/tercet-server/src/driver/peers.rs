@@ -138,7 +138,8 @@ impl Driver<'_> {
             return;
         }
         let id = self.tag();
-        let message = forward::encode_submit(id, request, deadline);
+        let message =
+            forward::encode_submit(id, request, deadline, self.replica.versions().cluster);
         let program = self.replica.program_version_of(peer, self.now());
         if program.is_some_and(|version| version < forward::VERSION_WHOLE_TOPICS)
             && let Ok(Some(error)) =

@@ -13,7 +13,7 @@ use tercet_streams::{ExpectedSettings, Operation};
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerInPath, StreamName};
 use super::records::{Consistency, Wait, submission_of};
-use crate::command::steps::{WireStep, operations_of_change, retention_of};
+use crate::command::steps::{operation_of_position, operations_of_change, retention_of};
 use crate::command::{Reserved, Target, invalid};
 use crate::net::{Problem, headers};
 use crate::service::Context;
@@ -399,7 +399,7 @@ pub(crate) async fn store_position(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    let step = WireStep::Position(v1::PositionChange {
+    let operation = operation_of_position(v1::PositionChange {
         stream: name.to_string(),
         consumer: consumer.to_string(),
         next_seq: params.next_seq,
@@ -408,8 +408,7 @@ pub(crate) async fn store_position(
         purged_seq: params.purged_seq,
         force: false,
         stream_id: params.stream_id,
-    });
-    let operation = step.into_operation()?;
+    })?;
     context.allow_group(consumer.as_str())?;
     context.refuse_members(consumer, &name.name, context.deadline(params.timeout)).await?;
     carry_out(&context, vec![operation], &headers, params.timeout).await

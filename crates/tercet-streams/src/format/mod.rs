@@ -19,6 +19,7 @@ mod body;
 mod fields;
 pub mod kafka;
 mod list;
+mod operation;
 pub mod plain;
 mod queue;
 mod receipt;

@@ -16,7 +16,7 @@ use super::intake::is_linearizable;
 use super::tombstones;
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
-use crate::command::steps::{Append, WireStep, millis};
+use crate::command::steps::{Append, millis, operation_of_position, operation_of_trim};
 use crate::command::{
     LIST_BYTES, Listing, Query, Reserved, Submission, Target, invalid, listed_bytes, of_stream,
     quoted,
@@ -52,9 +52,11 @@ pub(crate) fn operations_of(
             "a request has one append, position or trim at least, or an acknowledgement",
         ));
     }
-    (trims.into_iter().map(|trim| WireStep::Trim(trim).into_operation()))
+    trims
+        .iter()
+        .map(operation_of_trim)
         .chain(appends.into_iter().map(Append::into_operation))
-        .chain(positions.into_iter().map(|change| WireStep::Position(change).into_operation()))
+        .chain(positions.into_iter().map(operation_of_position))
         .chain(acks.into_iter().map(Ok))
         .collect()
 }

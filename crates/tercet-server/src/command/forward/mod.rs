@@ -1,5 +1,7 @@
 //! The encoding of submits that a node forwards to the leader, and of the answers. A submit is
-//! forwarded at most once.
+//! forwarded at most once, and its operations encode themselves.
+
+mod version_5;
 
 use std::fmt::Display;
 use std::time::Instant;
@@ -10,12 +12,13 @@ use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{Request, RequestId, Submitted};
+use tercet_replica::{Request, RequestId, Submitted, VERSION_MIN};
 use tercet_streams::format::plain;
-use tercet_streams::{Catalog, ClientName, ExpectedSettings, LiveKey, Operation, Reach};
+use tercet_streams::{Catalog, ClientName, NewRecord, Operation, Reach};
 
+use self::version_5::WireOperation;
 use super::limits::check_parts;
-use super::steps::{WireStep, retention_message, retention_of};
+use super::steps::millis;
 
 /// A forwarded submit on the wire.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -38,79 +41,15 @@ pub(crate) struct WireSubmit {
     /// The name of the client; empty if it is anonymous.
     #[prost(string, tag = "7")]
     client: String,
-    /// A program that does not know this field finds no records, and refuses the submit.
+    /// The operations, while the cluster has version 5.
     #[prost(message, repeated, tag = "8")]
-    operations: Vec<WireOperation>,
+    operations_of_version_5: Vec<WireOperation>,
     /// Whether a trim of `default`, which is sent as its name alone, accepts a loss.
     #[prost(bool, tag = "9")]
     accepts_loss: bool,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WireOperation {
-    #[prost(oneof = "WireStep", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
-    step: Option<WireStep>,
-    /// A leader of release 0.4.0 skips this field, and makes the change anyway.
-    #[prost(message, optional, tag = "13")]
-    expected: Option<WireExpectedSettings>,
-    /// Whether its name stands for the whole topic. A leader of release 0.4.0 skips this field and the next,
-    /// and takes the first partition.
-    #[prost(bool, tag = "14")]
-    is_for_topic: bool,
-    #[prost(message, optional, tag = "15")]
-    searched: Option<WireLiveKeys>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WireExpectedSettings {
-    #[prost(message, required, tag = "1")]
-    retention: v1::Retention,
-    #[prost(bool, optional, tag = "2")]
-    is_compacted: Option<bool>,
-}
-
-/// The [`LiveKey`]s of an append, as two lists of the same length.
-#[derive(Clone, PartialEq, prost::Message)]
-struct WireLiveKeys {
-    #[prost(uint32, repeated, tag = "1")]
-    records: Vec<u32>,
-    #[prost(uint32, repeated, tag = "2")]
-    partitions: Vec<u32>,
-}
-
-impl WireOperation {
-    fn of(operation: &Operation) -> Self {
-        let searched = match &operation.reach {
-            Reach::Stream | Reach::Topic => None,
-            Reach::Searched(live_keys) => Some(WireLiveKeys {
-                records: live_keys.iter().map(|live| live.record).collect(),
-                partitions: live_keys.iter().map(|live| live.partition).collect(),
-            }),
-        };
-        let is_for_topic = operation.reach != Reach::Stream;
-        let expected = operation.expected.as_ref().map(|expected| WireExpectedSettings {
-            retention: retention_message(expected.retention),
-            is_compacted: expected.is_compacted,
-        });
-        Self { step: Some(operation.into()), expected, is_for_topic, searched }
-    }
-
-    fn into_operation(self) -> Result<Operation, ApiError> {
-        let step = self.step.ok_or_else(|| unreadable("an operation is unknown"))?;
-        let operation = step.into_forwarded()?;
-        let reach = match self.searched {
-            Some(WireLiveKeys { records, partitions }) => {
-                let live_key = |(record, partition)| LiveKey { record, partition };
-                Reach::Searched(records.into_iter().zip(partitions).map(live_key).collect())
-            }
-            None if self.is_for_topic => Reach::Topic,
-            None => Reach::Stream,
-        };
-        let expected = self.expected.map(|WireExpectedSettings { retention, is_compacted }| {
-            Box::new(ExpectedSettings { retention: retention_of(retention), is_compacted })
-        });
-        Ok(Operation { reach, expected, ..operation })
-    }
+    /// Each as [`Operation::encode`] writes it.
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    operations: Vec<Bytes>,
 }
 
 /// The answer on the wire: a `SubmitStreamResponse`, with the results of the operations.
@@ -149,25 +88,43 @@ pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Op
     Some(super::of_stream(topic, ApiError::new(Reason::UpgradeNeeded, why)))
 }
 
-/// Plain values and trims of `default` go in a short form of their own.
-pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> WireSubmit {
-    let (label, plain) = (request.label(), plain::as_append(request.operations()));
-    let is_plain = plain.is_some() || matches!(label, RequestId::Trim { .. });
-    let operations = if is_plain { &[] } else { request.operations() };
-    let (records, expect_next) = plain.unwrap_or_default();
-    let left = deadline.saturating_duration_since(Instant::now());
-    WireSubmit {
+/// Encodes a request so that each program of the cluster's version understands it.
+pub(crate) fn encode_submit(
+    id: u64,
+    request: &Request,
+    deadline: Instant,
+    cluster_version: u32,
+) -> WireSubmit {
+    let label = request.label();
+    let operations = request.operations();
+    let time_left = deadline.saturating_duration_since(Instant::now());
+    let mut wire = WireSubmit {
         id,
         client: request.client.to_string(),
-        records: records.iter().filter_map(|record| record.value.clone()).collect(),
-        operations: operations.iter().map(WireOperation::of).collect(),
         request: label.to_bytes(),
-        expect_next,
         wait_all: request.wait_all,
-        accepts_loss: is_plain
-            && request.operations().iter().any(|operation| operation.accepts_loss),
-        deadline_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+        deadline_ms: millis(time_left),
+        ..WireSubmit::default()
+    };
+    // Plain values are not copied, and a trim of `default` is all in its label.
+    if let Some((records, expect_next)) = plain::as_append(operations) {
+        wire.records = records.iter().filter_map(|record| record.value.clone()).collect();
+        wire.expect_next = expect_next;
+    } else if matches!(label, RequestId::Trim { .. }) {
+        wire.accepts_loss = operations.iter().any(|operation| operation.accepts_loss);
+    } else if cluster_version == VERSION_MIN {
+        wire.operations_of_version_5 = operations.iter().map(WireOperation::of).collect();
+    } else {
+        wire.operations = operations.iter().map(encode_operation).collect();
     }
+    wire
+}
+
+fn encode_operation(operation: &Operation) -> Bytes {
+    let record_bytes = operation.records().iter().map(NewRecord::bytes).sum::<usize>();
+    let mut out = Vec::with_capacity(record_bytes + 16 * operation.records().len() + 64);
+    operation.encode(&mut out);
+    out.into()
 }
 
 /// Returns the refusal of a forwarded request that the leader cannot read.
@@ -203,18 +160,26 @@ fn request_of(wire: WireSubmit) -> Result<Request, ApiError> {
     };
     let client = client.ok_or_else(|| unreadable("the name of its client is not valid"))?;
     let needs_records = matches!(label, RequestId::Numbered(_) | RequestId::Key(_));
-    if wire.operations.is_empty() {
+    let count = wire.operations.len() + wire.operations_of_version_5.len();
+    if count == 0 {
         if wire.records.is_empty() && needs_records && !wire.wait_all {
             return Err(unreadable("it has no records"));
         }
     } else if !needs_records || !wire.records.is_empty() || wire.expect_next.is_some() {
         return Err(unreadable("it has operations, and is another request as well"));
     }
-    check_parts(wire.operations.len())?;
-    let values = (!wire.records.is_empty())
-        .then(|| Ok(Operation::of_values(wire.records, wire.expect_next)));
-    let operations = wire.operations.into_iter().map(WireOperation::into_operation).chain(values);
-    let operations = operations.collect::<Result<_, _>>()?;
+    check_parts(count)?;
+    let mut operations = Vec::new();
+    for bytes in &wire.operations {
+        let operation = Operation::decode(bytes);
+        operations.push(operation.ok_or_else(|| unreadable("an operation is unknown"))?);
+    }
+    for operation in wire.operations_of_version_5 {
+        operations.push(operation.into_operation()?);
+    }
+    if !wire.records.is_empty() {
+        operations.push(Operation::of_values(wire.records, wire.expect_next));
+    }
     let request = if let RequestId::Trim { before } = label {
         let trim = Operation::trim_default(before);
         Request::of([Operation { accepts_loss: wire.accepts_loss, ..trim }])
@@ -276,7 +241,12 @@ fn result_of(wire: WireReply) -> Result<Submitted, ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use tercet_raft::Random;
+    use tercet_replica::VERSION_MAX;
+    use tercet_streams::{Action, ExpectedSettings, LiveKey};
+
     use super::*;
+    use crate::command::steps::of_each_kind;
 
     #[test]
     fn answers_come_back_as_they_were_given() {
@@ -311,9 +281,15 @@ mod tests {
         };
         let live_keys = vec![LiveKey { record: 1, partition: 3 }];
         let reaches = [Reach::Topic, Reach::Searched(Vec::new()), Reach::Searched(live_keys)];
+        let expected = ExpectedSettings { is_compacted: Some(false), ..Default::default() };
+        let checked = Operation {
+            expected: Some(Box::new(expected)),
+            ..Operation::new("users".parse().unwrap(), Action::Compact)
+        };
         for (label, operations) in [
+            (key.clone(), vec![checked]),
             (key.clone(), reaches.map(for_topic).into()),
-            (key.clone(), crate::command::steps::of_each_kind()),
+            (key.clone(), of_each_kind()),
             (key.clone(), vec![Operation::of_values(values, Some(3))]),
             (key, Vec::new()),
             (RequestId::Trim { before: 9 }, Vec::new()),
@@ -322,29 +298,47 @@ mod tests {
             let client = "billing".parse().unwrap();
             let request =
                 Request { client, wait_all: true, ..Request::with_label(label, operations) };
-            let wire = encode_submit(8, &request, Instant::now());
-            let (id, back) = decode_submit(wire.encode_to_vec().into());
-            let back = back.unwrap();
-            assert_eq!((id, back.client, back.wait_all), (8, request.client, true));
-            assert_eq!((back.name, back.command), (request.name, request.command));
+            for version in [VERSION_MIN, VERSION_MAX] {
+                let wire = encode_submit(8, &request, Instant::now(), version);
+                let (id, back) = decode_submit(wire.encode_to_vec().into());
+                let back = back.unwrap();
+                assert_eq!((id, &back.client, back.wait_all), (8, &request.client, true));
+                assert_eq!((&back.name, &back.command), (&request.name, &request.command));
+            }
         }
     }
 
     #[test]
-    fn an_older_program_finds_no_records_in_operations() {
-        let request =
-            Request::with_label(RequestId::from(77), crate::command::steps::of_each_kind());
-        let mut wire = encode_submit(8, &request, Instant::now());
-        wire.operations.clear();
-        let error = decode_submit(wire.encode_to_vec().into()).1.unwrap_err();
-        assert!(error.message.contains("it has no records"), "{error}");
+    fn only_an_upgraded_cluster_gets_what_release_0_4_0_does_not_know() {
+        let request = Request::with_label(RequestId::from(77), of_each_kind());
+        assert!(encode_submit(8, &request, Instant::now(), VERSION_MIN).operations.is_empty());
+        let wire = encode_submit(8, &request, Instant::now(), VERSION_MAX);
+        assert!(wire.operations_of_version_5.is_empty());
+    }
+
+    #[test]
+    fn a_cut_operation_is_refused_and_a_changed_one_is_decoded_or_refused() {
+        let mut random = Random::new(1);
+        for operation in of_each_kind() {
+            let bytes = encode_operation(&operation);
+            for length in 0..bytes.len() {
+                assert_eq!(Operation::decode(&bytes.slice(..length)), None, "{operation:?}");
+            }
+            for _ in 0..2_000 {
+                let mut changed = bytes.to_vec();
+                let at = usize::try_from(random.below(changed.len() as u64)).unwrap();
+                changed[at] = u8::try_from(random.below(256)).unwrap();
+                if let Some(other) = Operation::decode(&changed.into()) {
+                    assert_eq!(Operation::decode(&encode_operation(&other)), Some(other));
+                }
+            }
+        }
     }
 
     #[test]
     fn a_submit_that_cannot_be_read_is_refused_under_its_number() {
-        let request =
-            Request::with_label(RequestId::from(77), crate::command::steps::of_each_kind());
-        let valid = encode_submit(8, &request, Instant::now());
+        let request = Request::with_label(RequestId::from(77), of_each_kind());
+        let valid = encode_submit(8, &request, Instant::now(), VERSION_MAX);
         let encoded = |change: fn(&mut WireSubmit)| {
             let mut wire = valid.clone();
             change(&mut wire);
@@ -354,8 +348,8 @@ mod tests {
             (encoded(|wire| wire.request = Bytes::from_static(b"\xff")), "its name"),
             (encoded(|wire| wire.client = "\n".to_owned()), "its client"),
             (encoded(|wire| wire.expect_next = Some(1)), "another request as well"),
-            (encoded(|wire| wire.operations[0].step = None), "an operation is unknown"),
-            (encoded(|wire| wire.operations.resize(301, WireOperation::default())), "300 are"),
+            (encoded(|wire| wire.operations[0].clear()), "an operation is unknown"),
+            (encoded(|wire| wire.operations.resize(301, Bytes::new())), "300 are"),
             ([valid.encode_to_vec(), vec![0xff]].concat(), "cannot read"),
         ] {
             let (id, request) = decode_submit(message.into());
