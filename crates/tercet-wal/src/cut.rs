@@ -42,7 +42,7 @@ pub fn cut_at_damage<D: Disk>(
             return Err(error);
         };
         if let Some(number) = number {
-            cut_files(disk, (first, &numbers), number, offset).map_err(io_error("cut", FOLDER))?;
+            cut_files(disk, first, &numbers, number, offset).map_err(io_error("cut", FOLDER))?;
         }
         found.push(error.to_string());
     }
@@ -51,7 +51,8 @@ pub fn cut_at_damage<D: Disk>(
 /// Reads a log that opens, and truncates it at the first corrupt entry.
 fn cut_entries<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<Option<String>, WalError> {
     let (mut wal, _) = Wal::open(disk, options.clone())?;
-    let (mut next, last) = (wal.first_index(), wal.last_index());
+    let mut next = wal.first_index();
+    let last = wal.last_index();
     while next <= last {
         match wal.read(next, last, READ_BYTES) {
             Err(WalError::Faulty { index, .. }) => {
@@ -69,7 +70,8 @@ fn cut_entries<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<Option<Str
 /// the `numbers` that the log needs.
 fn cut_files<D: Disk>(
     disk: &mut D,
-    (first, numbers): (u32, &[u32]),
+    first: u32,
+    numbers: &[u32],
     number: u32,
     offset: u64,
 ) -> io::Result<()> {

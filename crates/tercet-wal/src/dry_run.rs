@@ -159,7 +159,8 @@ impl<F: DiskFile> DiskFile for DryRunFile<F> {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         let mut contents = self.0.borrow_mut();
-        (contents.length, contents.real_length) = (length, contents.real_length.min(length));
+        contents.length = length;
+        contents.real_length = contents.real_length.min(length);
         for (at, bytes) in &mut contents.writes {
             bytes.truncate(to_usize(length.saturating_sub(*at)));
         }

@@ -52,7 +52,8 @@ impl Head {
         if rest.get_u32_le() != crc32c::crc32c(&rest) {
             return None;
         }
-        let (index, term) = (rest.get_u64_le(), rest.get_u64_le());
+        let index = rest.get_u64_le();
+        let term = rest.get_u64_le();
         let first = SegmentHeader::decode(&rest.split_to(SEGMENT_BYTES)).ok()?;
         let is_possible = index > 0 && index < u64::MAX / 2 && first.last_index <= index;
         is_possible.then_some((Self { index, term, content: rest }, first))

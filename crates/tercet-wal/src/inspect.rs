@@ -99,14 +99,19 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
     }
     names.sort();
     // The values that the header of the next segment should have.
-    let (mut next_frame, mut log_id) = (1, 0);
-    let (mut last_index, mut hard_state) = (0, StoredHardState::default());
+    let mut next_frame = 1;
+    let mut log_id = 0;
+    let mut last_index = 0;
+    let mut hard_state = StoredHardState::default();
     let mut first_number = 1;
     match std::fs::read(dir.join(HEAD_FILE)).map(|bytes| Head::decode(bytes.into())) {
         Ok(Some((head, first))) => {
             found(InspectedItem::Trimmed { index: head.index, content: head.content.clone() });
-            (next_frame, log_id, first_number) = (first.first_frame, first.log_id, first.number);
-            (last_index, hard_state) = (first.last_index, first.hard_state);
+            next_frame = first.first_frame;
+            log_id = first.log_id;
+            first_number = first.number;
+            last_index = first.last_index;
+            hard_state = first.hard_state;
             // A crash may have left segments that are no longer needed.
             names.retain(|name| *name >= format!("{first_number:08}.seg"));
         }
@@ -189,7 +194,8 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
         let is_sealed = Seal::found(&bytes).iter().any(|byte| *byte != 0);
         sealed = is_sealed.then(|| name.clone());
         let mut scan = scan_of(&header, &bytes, &unreadable);
-        (last_index, hard_state) = (header.last_index, header.hard_state);
+        last_index = header.last_index;
+        hard_state = header.hard_state;
         let is_gap = header.first_frame != next_frame && position > 0;
         if let Some((segment, offset)) = unclear.take()
             && is_gap

@@ -131,7 +131,8 @@ impl MemContent {
             lengthen(durable, cache.len());
         }
         for range in dirty.drain(..) {
-            let (start, end) = (range.start.min(cache.len()), range.end.min(cache.len()));
+            let start = range.start.min(cache.len());
+            let end = range.end.min(cache.len());
             durable[start..end].copy_from_slice(&cache[start..end]);
         }
     }
@@ -155,8 +156,8 @@ impl MemContent {
         let once: Vec<usize> = once.map(|(page, _)| *page).filter(differs).collect();
         let page = *once.get(at(astray.seed, once.len().max(1)))?;
         let here = self.page(page);
-        let (before, written) =
-            (self.durable[here.clone()].to_vec(), self.cache[here.clone()].to_vec());
+        let before = self.durable[here.clone()].to_vec();
+        let written = self.cache[here.clone()].to_vec();
         let pages = self.durable.len().min(self.cache.len()) / PAGE;
         let elsewhere = at(astray.seed >> 32, pages);
         self.sync();
@@ -260,7 +261,8 @@ impl MemDisk {
     /// Sets the free space of the disk in bytes.
     pub fn set_free_bytes(&self, bytes: u64) {
         let mut state = self.state();
-        (state.free, state.capacity) = (bytes, None);
+        state.free = bytes;
+        state.capacity = None;
     }
 
     /// Makes the disk so small that this many bytes are free now. Files that grow take them, and files

@@ -58,8 +58,13 @@ impl EntryLocation {
     pub(crate) fn new(header: &EntryHeader, offset: u64, id: u64) -> Self {
         let position = |at: u64| u32::try_from(at).expect("a segment is below 4 GiB");
         let bytes = u32::try_from(header.frame_bytes()).expect("an entry is below 4 GiB");
-        let (crc, first_seq) = (header.crc, header.first_seq);
-        Self { offset: position(offset), bytes, id: position(id), crc, first_seq }
+        Self {
+            offset: position(offset),
+            bytes,
+            id: position(id),
+            crc: header.crc,
+            first_seq: header.first_seq,
+        }
     }
 
     /// Returns whether this is the header of the entry that was written here.
@@ -133,20 +138,29 @@ pub(crate) struct SparseIndex {
     pub(crate) count: u64,
     /// The number of entries from one point to the next, at least 1.
     pub(crate) step: u64,
-    /// The offset of the entry and the offset of its descriptor, for the entries `first`, `first +
-    /// step`, …
-    pub(crate) at: Arc<[(u32, u32)]>,
+    /// The points of the entries `first`, `first + step`, …
+    pub(crate) at: Arc<[Point]>,
+}
+
+/// The location of an entry in a [`SparseIndex`]. From one point to the next, `offset` rises and
+/// `id` falls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Point {
+    /// The offset of the entry.
+    pub(crate) offset: u32,
+    /// The offset of its descriptor.
+    pub(crate) id: u32,
 }
 
 impl SparseIndex {
     pub(crate) fn new(contents: &SegmentContents, points_max: usize) -> Self {
         let step = contents.places.len().div_ceil(points_max).max(1);
-        let at = contents.places.iter().step_by(step).map(|place| (place.offset, place.id));
+        let places = contents.places.iter().step_by(step);
         Self {
             first: contents.first,
             count: contents.places.len() as u64,
             step: step as u64,
-            at: at.collect(),
+            at: places.map(|place| Point { offset: place.offset, id: place.id }).collect(),
         }
     }
 
@@ -194,7 +208,8 @@ impl SegmentIndex {
         log_id: u16,
         hard_state: StoredHardState,
         next_frame: u64,
-        (end, ids): (u64, u64),
+        end: u64,
+        ids: u64,
         contents: &SegmentContents,
     ) -> Option<Self> {
         let lists = contents.runs.len() * RUN_BYTES + contents.marks.len() * MARK_BYTES;
@@ -243,7 +258,7 @@ impl SegmentIndex {
             out.put_u64_le(*index);
             out.put_u8(*kind);
         }
-        for (offset, id) in points.at.iter() {
+        for Point { offset, id } in points.at.iter() {
             out.put_u32_le(*offset);
             out.put_u32_le(*id);
         }
@@ -262,28 +277,35 @@ impl SegmentIndex {
         if rest.get_u32_le() != SUMMARY_MAGIC {
             return None;
         }
-        let (segment, log_id) = (rest.get_u32_le(), rest.get_u16_le());
+        let segment = rest.get_u32_le();
+        let log_id = rest.get_u16_le();
         let vote = rest.get_u8();
         rest.advance(1);
-        let (term, next_frame) = (rest.get_u64_le(), rest.get_u64_le());
+        let term = rest.get_u64_le();
+        let next_frame = rest.get_u64_le();
         let first = rest.get_u64_le();
-        let (count, step) = (u64::from(rest.get_u32_le()), u64::from(rest.get_u32_le()));
-        let (end, ids) = (rest.get_u32_le(), rest.get_u32_le());
-        let (runs, marks) = (usize::from(rest.get_u16_le()), usize::from(rest.get_u16_le()));
+        let count = u64::from(rest.get_u32_le());
+        let step = u64::from(rest.get_u32_le());
+        let end = rest.get_u32_le();
+        let ids = rest.get_u32_le();
+        let run_count = usize::from(rest.get_u16_le());
+        let mark_count = usize::from(rest.get_u16_le());
         rest.advance(4);
         // Only forged bytes have such an index: no log gets near the largest number.
         if first == 0 || first > u64::MAX / 2 {
             return None;
         }
-        let points = usize::try_from(count.div_ceil(step.max(1))).ok()?;
-        let length = SUMMARY_HEAD_BYTES + runs * RUN_BYTES + marks * MARK_BYTES;
-        let length = length.checked_add(points.checked_mul(POINT_BYTES)?)?;
+        let point_count = usize::try_from(count.div_ceil(step.max(1))).ok()?;
+        let length = SUMMARY_HEAD_BYTES + run_count * RUN_BYTES + mark_count * MARK_BYTES;
+        let length = length.checked_add(point_count.checked_mul(POINT_BYTES)?)?;
         if crc32c::crc32c(bytes.get(4..length)?) != crc {
             return None;
         }
-        let runs = (0..runs).map(|_| (rest.get_u64_le(), rest.get_u64_le())).collect();
-        let marks = (0..marks).map(|_| (rest.get_u64_le(), rest.get_u8())).collect();
-        let at = (0..points).map(|_| (rest.get_u32_le(), rest.get_u32_le())).collect();
+        let runs = (0..run_count).map(|_| (rest.get_u64_le(), rest.get_u64_le())).collect();
+        let marks = (0..mark_count).map(|_| (rest.get_u64_le(), rest.get_u8())).collect();
+        let at = (0..point_count)
+            .map(|_| Point { offset: rest.get_u32_le(), id: rest.get_u32_le() })
+            .collect();
         let points = SparseIndex { first, count, step: step.max(1), at };
         let hard_state = StoredHardState { term, vote: (vote != 0).then_some(vote) };
         Some(Self { segment, log_id, hard_state, next_frame, end, ids, runs, marks, points })
@@ -315,14 +337,16 @@ impl SegmentIndex {
 
     /// Returns whether the frames and descriptors that the summary describes fit into the segment.
     fn fits_into(&self, header: &SegmentHeader) -> bool {
-        let (end, ids) = (u64::from(self.end), u64::from(self.ids));
+        let end = u64::from(self.end);
+        let ids = u64::from(self.ids);
         let bounds = SEGMENT_HEADER_BYTES <= end && end <= ids && ids <= header.bytes;
         let Some(frames) = self.next_frame.checked_sub(header.first_frame) else {
             return false;
         };
         let slots = header.bytes.saturating_sub(ids) / ID_BYTES as u64;
-        let is_one = |(offset, id): (u32, u32)| {
-            let (offset, id) = (u64::from(offset), u64::from(id));
+        let is_inside = |point: &Point| {
+            let offset = u64::from(point.offset);
+            let id = u64::from(point.id);
             let body = SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES as u64;
             let is_slot = (header.bytes.saturating_sub(id)).is_multiple_of(ID_BYTES as u64);
             (body..end).contains(&offset) && (ids..header.bytes).contains(&id) && is_slot
@@ -330,7 +354,7 @@ impl SegmentIndex {
         bounds
             && (header.bytes - ids).is_multiple_of(ID_BYTES as u64)
             && slots >= frames.saturating_add(self.points.count)
-            && self.points.at.iter().copied().all(is_one)
+            && self.points.at.iter().all(is_inside)
     }
 
     /// Returns whether runs, marks and points are in ascending order and within the segment's
@@ -344,7 +368,7 @@ impl SegmentIndex {
             && self.runs.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1)
             && self.marks.iter().all(|(index, _)| entries.contains(index))
             && self.marks.is_sorted_by(|a, b| a.0 < b.0)
-            && at.is_sorted_by(|a, b| a.0 < b.0 && a.1 > b.1)
+            && at.is_sorted_by(|a, b| a.offset < b.offset && a.id > b.id)
     }
 }
 

@@ -25,11 +25,8 @@ fn check(wal: &Wal<MemDisk>, label: &str) {
         for seq in first_seq..first_seq + u64::from(record_count) {
             assert_eq!(wal.index_of_record(seq).unwrap(), index, "{label}: record {seq}");
             if wal.is_record_sealed(seq) {
-                let found = wal.files().find_record(
-                    seq,
-                    &(wal.first_index()..=wal.last_index()),
-                    (3, 1000),
-                );
+                let found =
+                    wal.files().find_record(seq, &(wal.first_index()..=wal.last_index()), 3, 1000);
                 let found = found.expect(label).read().unwrap();
                 assert_eq!(
                     found,
@@ -92,7 +89,7 @@ fn neighbouring_records_share_one_search() {
     }
     let searches = (1..=1000).filter(|seq| {
         let before = disk.read_bytes();
-        wal.files().find_record(*seq, &(1..=3000), (1, 1000)).unwrap();
+        wal.files().find_record(*seq, &(1..=3000), 1, 1000).unwrap();
         disk.read_bytes() > before
     });
     let searches = searches.count();

@@ -160,8 +160,8 @@ impl<F: DiskFile> PendingRecords<F> {
             ReadPlace::Range(range) => read(range),
             ReadPlace::Sealed(files, indexes) => {
                 let (seq, count) = reading.wanted();
-                let limits = (count, reading.bytes_left().max(1));
-                read(&files.find_cached_record(seq, indexes, limits)?)
+                let bytes_max = reading.bytes_left().max(1);
+                read(&files.find_cached_record(seq, indexes, count, bytes_max)?)
             }
             ReadPlace::Rows(files) => {
                 let places = || reading.places().map(|(place, _)| place);
@@ -187,7 +187,7 @@ impl<F: DiskFile> ReadPlace<F> {
             }
             Self::Sealed(files, indexes) => {
                 let (seq, count) = reading.wanted();
-                match files.find_record(seq, &indexes, (count, reading.bytes_left().max(1))) {
+                match files.find_record(seq, &indexes, count, reading.bytes_left().max(1)) {
                     Some(range) => Self::Range(range).read(reading),
                     None => reading.misplaced = Some(*indexes.start()),
                 }

@@ -126,9 +126,8 @@ impl DiskFile for RealFile {
 
     /// It does not fill the buffer with zeros first, which would take as long as a read from the page cache.
     fn read_vec(&self, length: usize, offset: u64) -> io::Result<Option<Vec<u8>>> {
-        let (Some(file), mut buffer) = (self.open()?, Vec::with_capacity(length)) else {
-            return Ok(None);
-        };
+        let Some(file) = self.open()? else { return Ok(None) };
+        let mut buffer = Vec::with_capacity(length);
         while buffer.len() < length {
             let at = offset + buffer.len() as u64;
             if rustix::io::pread(&*file, rustix::buffer::spare_capacity(&mut buffer), at)? == 0 {
@@ -143,7 +142,8 @@ impl DiskFile for RealFile {
     #[cfg(target_os = "linux")]
     fn read_cached(&self, length: usize, offset: u64) -> Option<Vec<u8>> {
         let file = self.state.try_lock().ok()?.descriptor.upgrade()?;
-        let (mut buffer, flags) = (vec![0; length], rustix::io::ReadWriteFlags::NOWAIT);
+        let mut buffer = vec![0; length];
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
         let read =
             rustix::io::preadv2(&*file, &mut [io::IoSliceMut::new(&mut buffer)], offset, flags);
         (read == Ok(length)).then_some(buffer)

@@ -53,8 +53,12 @@ impl ReclaimTicket {
 
 impl Reclaimer {
     pub(super) fn start() -> io::Result<Self> {
-        let ((queue, files), (pending_bytes, is_stopping)) = (mpsc::channel(), Default::default());
-        let shared = Arc::new(ReclaimerState { queue, pending_bytes, is_stopping });
+        let (queue, files) = mpsc::channel();
+        let shared = Arc::new(ReclaimerState {
+            queue,
+            pending_bytes: AtomicU64::new(0),
+            is_stopping: AtomicBool::new(false),
+        });
         let own = Arc::clone(&shared);
         let thread =
             std::thread::Builder::new().name("tercet-reclaim".to_owned()).spawn(move || {
@@ -100,7 +104,8 @@ impl ReclaimerState {
         // A hard link is somebody's copy, which must stay whole.
         let mut length = if found.nlink() == 0 { found.len() } else { 0 };
         while length > 0 && !self.is_stopping.load(Ordering::Relaxed) {
-            let (stat, begun) = (rustix::fs::fstatvfs(&*file)?, Instant::now());
+            let stat = rustix::fs::fstatvfs(&*file)?;
+            let begun = Instant::now();
             // The node counts pending bytes as free, so most of that sum must be real.
             let is_needed = self.pending_bytes.load(Ordering::Relaxed)
                 > stat.f_bavail.saturating_mul(stat.f_frsize) / 4;

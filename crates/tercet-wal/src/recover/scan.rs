@@ -71,6 +71,14 @@ enum DescriptorSlot {
     Damaged,
 }
 
+/// The header of a frame, and the copies of it that are intact.
+struct FoundHeader {
+    /// Without `has_header`, its `entry_count` is 0: a descriptor does not have that.
+    header: FrameHeader,
+    has_header: bool,
+    has_id: bool,
+}
+
 /// The reason why a frame cannot be reconstructed.
 enum FrameDefect {
     /// A part has neither bytes nor a descriptor, as after an interrupted write.
@@ -157,6 +165,45 @@ impl SegmentScan<'_> {
     /// Reconstructs the next frame from its bytes and, where these are corrupt, from its
     /// descriptors.
     fn frame(&self) -> Result<FoundFrame, FrameDefect> {
+        let FoundHeader { mut header, has_header, has_id } = self.frame_header()?;
+        let offset = self.end;
+        let body = offset + FRAME_HEADER_BYTES as u64;
+        let end = body + u64::from(header.body_bytes);
+        let mut has_ids = has_id;
+        // A corrupt `entry_count` must not reserve too much memory: an entry has at least a header.
+        let count =
+            (header.entry_count as usize).min(header.body_bytes as usize / ENTRY_HEADER_BYTES);
+        let mut entries = Vec::with_capacity(count);
+        // The entries run upwards from `body`, and their descriptors downwards from the frame's.
+        let mut at = body;
+        let mut ids = self.ids - ID_BYTES as u64;
+        let mut index = header.first_index;
+        while at < end {
+            let slot = match ids.checked_sub(ID_BYTES as u64).filter(|below| *below >= end) {
+                Some(below) => {
+                    ids = below;
+                    self.slot(below)
+                }
+                None => DescriptorSlot::Empty,
+            };
+            let (entry, has_id) = self.entry(at, end, index, slot)?;
+            has_ids &= has_id && entry.is_whole;
+            at += entry.header.frame_bytes() as u64;
+            index = index.saturating_add(1);
+            entries.push(entry);
+        }
+        let entry_count = u32::try_from(entries.len()).map_err(|_| CONTRADICTION)?;
+        let ids_bytes = (1 + u64::from(entry_count)) * ID_BYTES as u64;
+        let has_other_count = has_header && header.entry_count != entry_count;
+        if at != end || has_other_count || offset + header.space() + ids_bytes > self.ids {
+            return Err(CONTRADICTION);
+        }
+        header.entry_count = entry_count;
+        Ok(FoundFrame { header, offset, has_header, has_ids, entries })
+    }
+
+    /// Reconstructs the header of the next frame.
+    fn frame_header(&self) -> Result<FoundHeader, FrameDefect> {
         let offset = self.end;
         let body = offset + FRAME_HEADER_BYTES as u64;
         let fits = |bytes: u32| body + u64::from(bytes) <= self.ids;
@@ -176,79 +223,70 @@ impl SegmentScan<'_> {
             }
             DescriptorSlot::Id(_) | DescriptorSlot::Empty | DescriptorSlot::Damaged => None,
         };
-        if found.zip(id).is_some_and(|(found, id)| {
-            found != id.header(self.number, self.log_id, found.entry_count)
-        }) {
-            return Err(CONTRADICTION);
-        }
-        let Some(mut header) =
-            found.or_else(|| id.map(|id| id.header(self.number, self.log_id, 0)))
-        else {
-            return Err(match slot {
-                DescriptorSlot::Empty => FrameDefect::Unwritten,
-                DescriptorSlot::Damaged if self.is_empty(offset, body) => FrameDefect::Unwritten,
-                DescriptorSlot::Damaged | DescriptorSlot::Id(_) => BOTH_DAMAGED,
-            });
+        let header = match (found, id) {
+            (Some(found), Some(id))
+                if found != id.header(self.number, self.log_id, found.entry_count) =>
+            {
+                return Err(CONTRADICTION);
+            }
+            (Some(found), _) => found,
+            (None, Some(id)) => id.header(self.number, self.log_id, 0),
+            (None, None) => {
+                return Err(match slot {
+                    DescriptorSlot::Empty => FrameDefect::Unwritten,
+                    DescriptorSlot::Damaged if self.is_empty(offset, body) => {
+                        FrameDefect::Unwritten
+                    }
+                    DescriptorSlot::Damaged | DescriptorSlot::Id(_) => BOTH_DAMAGED,
+                });
+            }
         };
-        let end = body + u64::from(header.body_bytes);
-        let mut has_ids = id.is_some();
-        // A corrupt `entry_count` must not reserve too much memory: an entry has at least a header.
-        let count =
-            (header.entry_count as usize).min(header.body_bytes as usize / ENTRY_HEADER_BYTES);
-        let mut entries = Vec::with_capacity(count);
-        let (mut at, mut ids, mut index) = (body, self.ids - ID_BYTES as u64, header.first_index);
-        while at < end {
-            let place = u32::try_from(at).map_err(|_| CONTRADICTION)?;
-            let slot = match ids.checked_sub(ID_BYTES as u64).filter(|below| *below >= end) {
-                Some(below) => {
-                    ids = below;
-                    self.slot(below)
-                }
-                None => DescriptorSlot::Empty,
-            };
-            let id = match slot {
-                DescriptorSlot::Id(Descriptor::Entry(id))
-                    if id.index == index
-                        && id.offset == place
-                        && at + id.header(self.log_id).frame_bytes() as u64 <= end =>
-                {
-                    Some(id)
-                }
-                DescriptorSlot::Id(_) | DescriptorSlot::Empty | DescriptorSlot::Damaged => None,
-            };
-            let whole = self.whole_entry(at, end, index);
-            let is_whole = whole.is_some_and(|header| {
-                id.is_none_or(|id| id == EntryDescriptor::of(&header, place))
-            });
-            has_ids &= id.is_some() && is_whole;
-            let Some(header) =
-                whole.filter(|_| is_whole).or_else(|| id.map(|id| id.header(self.log_id)))
-            else {
+        Ok(FoundHeader { header, has_header: found.is_some(), has_id: id.is_some() })
+    }
+
+    /// Reconstructs the entry `index` at the offset `at`, in a frame that ends at `end`. Also
+    /// returns whether `slot` has its descriptor.
+    fn entry(
+        &self,
+        at: u64,
+        end: u64,
+        index: u64,
+        slot: DescriptorSlot,
+    ) -> Result<(FoundEntry, bool), FrameDefect> {
+        let place = u32::try_from(at).map_err(|_| CONTRADICTION)?;
+        let id = match slot {
+            DescriptorSlot::Id(Descriptor::Entry(id))
+                if id.index == index
+                    && id.offset == place
+                    && at + id.header(self.log_id).frame_bytes() as u64 <= end =>
+            {
+                Some(id)
+            }
+            DescriptorSlot::Id(_) | DescriptorSlot::Empty | DescriptorSlot::Damaged => None,
+        };
+        // If the two copies differ, the descriptor counts, and the entry is faulty.
+        let whole = self
+            .whole_entry(at, end, index)
+            .filter(|header| id.is_none_or(|id| id == EntryDescriptor::of(header, place)));
+        let header = match (whole, id) {
+            (Some(header), _) => header,
+            (None, Some(id)) => id.header(self.log_id),
+            (None, None) => {
                 return Err(match slot {
                     DescriptorSlot::Empty => FrameDefect::Unwritten,
                     DescriptorSlot::Damaged | DescriptorSlot::Id(_) => BOTH_DAMAGED,
                 });
-            };
-            entries.push(FoundEntry { header, place, is_whole });
-            at += header.frame_bytes() as u64;
-            index = index.saturating_add(1);
-        }
-        let entry_count = u32::try_from(entries.len()).map_err(|_| CONTRADICTION)?;
-        let ids_bytes = (1 + u64::from(entry_count)) * ID_BYTES as u64;
-        let is_other = found.is_some_and(|found| found.entry_count != entry_count);
-        if at != end || is_other || offset + header.space() + ids_bytes > self.ids {
-            return Err(CONTRADICTION);
-        }
-        header.entry_count = entry_count;
-        let has_header = found.is_some();
-        Ok(FoundFrame { header, offset, has_header, has_ids, entries })
+            }
+        };
+        Ok((FoundEntry { header, place, is_whole: whole.is_some() }, id.is_some()))
     }
 
     /// Returns the faulty entries of the next frame, if the first of them lacks a sector.
     pub(super) fn torn_entries(&self, frame: &FoundFrame) -> Option<TornEntries> {
         let FoundEntry { header, place, .. } =
             frame.entries.iter().find(|entry| !entry.is_whole)?;
-        let (from, to) = (u64::from(*place), u64::from(*place) + header.frame_bytes() as u64);
+        let from = u64::from(*place);
+        let to = from + header.frame_bytes() as u64;
         let is_lost =
             |sector: u64| self.is_empty((sector * SECTOR).max(frame.offset), (sector + 1) * SECTOR);
         let mut slots =
@@ -287,6 +325,11 @@ impl SegmentScan<'_> {
     /// Returns the sequence number of the later frame.
     fn later(&self, last: usize) -> Option<u64> {
         let used = self.end + last as u64 + 1;
+        self.later_descriptor(used).or_else(|| self.later_header(used))
+    }
+
+    /// Searches the bytes before `used` for the descriptor of a later frame.
+    fn later_descriptor(&self, used: u64) -> Option<u64> {
         // Skip the descriptor places after the last byte that is not zero.
         let mut at = self.ids - (self.ids - used) / ID_BYTES as u64 * ID_BYTES as u64;
         while let Some(below) = at.checked_sub(ID_BYTES as u64).filter(|below| *below >= self.end) {
@@ -297,6 +340,12 @@ impl SegmentScan<'_> {
             }
             at = below;
         }
+        None
+    }
+
+    /// Searches the bytes before `used` for the header of a later frame. Frames begin at multiples
+    /// of 8.
+    fn later_header(&self, used: u64) -> Option<u64> {
         let mut offset = self.end + 8;
         while let Some(head) = self.slice(offset, offset + FRAME_HEADER_BYTES as u64) {
             let later = FrameHeader::decode(head).filter(|header| {
@@ -308,7 +357,7 @@ impl SegmentScan<'_> {
                 return Some(header.seq);
             }
             offset += 8;
-            if offset > self.end + last as u64 {
+            if offset >= used {
                 break;
             }
         }

@@ -1,20 +1,23 @@
 //! A snapshot of the list of segments, with which other threads find and read old entries.
+//!
+//! A search for a record bisects the points of all sealed segments, and reads one descriptor for
+//! each step. It then reads the descriptors from the point that it has found on.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, Weak};
 
-use super::read::{BLOCKS_MAX, fitting};
+use super::read::{BLOCKS_MAX, Fitting, fitting};
 use super::{EntryPlace, EntrySpan, Segment, Wal};
 use crate::disk::{Disk, DiskFile};
 use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX};
-use crate::segment_index::SegmentContents;
+use crate::segment_index::{EntryLocation, SegmentContents, SparseIndex};
 
 /// The fewest locations that a search reads, so that the next records need none.
 const LOCATIONS_MIN: u64 = 32;
 
-/// The files of a log at one moment. It holds for the entries that were committed by then, and keeps no file from being
-/// deleted.
+/// The files of a log at one moment. It holds for the entries that were committed by then, and
+/// keeps no file from being deleted.
 #[derive(Debug)]
 pub struct SegmentFiles<F> {
     segments: Vec<Segment<Weak<F>>>,
@@ -22,38 +25,58 @@ pub struct SegmentFiles<F> {
     searched: Mutex<VecDeque<SegmentContents>>,
 }
 
-impl<F: DiskFile> SegmentFiles<F> {
-    /// Returns the segment with an entry, and the index after that segment.
-    fn segment(&self, index: u64) -> Option<(&Segment<Weak<F>>, u64)> {
-        let (before, after) =
-            self.segments.split_at(self.segments.partition_point(|it| it.first <= index));
-        Some((before.last()?, after.first().map_or(u64::MAX, |next| next.first)))
-    }
+/// A request for the entry with a record, and for the entries that follow it.
+struct RecordQuery<'a> {
+    /// The sequence number of the record.
+    seq: u64,
+    /// The entries that may be returned.
+    indexes: &'a RangeInclusive<u64>,
+    count_max: u64,
+    bytes_max: u64,
+}
 
+/// The point from which a search reads descriptors.
+struct FoundPoint<'a, F> {
+    segment: &'a Segment<Weak<F>>,
+    file: Arc<F>,
+    /// The position of the point in the segment's [`SparseIndex`].
+    point: usize,
+    /// The index at which the next segment begins.
+    end_index: u64,
+}
+
+impl<F: DiskFile> SegmentFiles<F> {
     /// Returns the extent of one entry.
     pub fn extent(&self, place: EntryPlace) -> EntrySpan<F> {
-        let found = self.segment(place.index).map(|(it, end)| (Weak::clone(&it.file), end));
-        let (file, end_index) = found.unwrap_or_default();
-        EntrySpan::new(file, place, end_index)
+        match self.segment(place.index) {
+            Some((segment, end_index)) => {
+                EntrySpan::new(Weak::clone(&segment.file), place, end_index)
+            }
+            None => EntrySpan::new(Weak::new(), place, 0),
+        }
     }
 
-    /// Searches the sealed entries among `indexes` for the one with a record. Returns it with the following ones, at
-    /// most so many and about `bytes_max`. After `None`, [`Wal::index_of_record`] shows what is wrong.
+    /// Searches the sealed entries among `indexes` for the one with the record `seq`. Returns it
+    /// with the following ones: at most `count_max` entries, and about `bytes_max` bytes. After
+    /// `None`, [`Wal::index_of_record`] shows what is wrong.
     pub fn find_record(
         &self,
         seq: u64,
         indexes: &RangeInclusive<u64>,
-        (count, bytes_max): (u64, u64),
+        count_max: u64,
+        bytes_max: u64,
     ) -> Option<EntryRange<F>> {
-        let limits = (count, bytes_max.min(STRETCH_BYTES_MAX));
-        self.find_cached_record(seq, indexes, limits).or_else(|| {
-            let contents = self.search(seq, indexes, limits)?;
-            let range = self.range_in(&contents, false, seq, indexes, limits);
-            let mut searched = self.searched.lock().ok()?;
-            searched.truncate(BLOCKS_MAX - 1);
-            searched.push_front(contents);
-            range
-        })
+        let bytes_max = bytes_max.min(STRETCH_BYTES_MAX);
+        if let Some(range) = self.find_cached_record(seq, indexes, count_max, bytes_max) {
+            return Some(range);
+        }
+        let query = RecordQuery { seq, indexes, count_max, bytes_max };
+        let contents = self.read_locations(&query)?;
+        let range = query.select(&contents).and_then(|selected| self.range_of(&selected));
+        let mut searched = self.searched.lock().ok()?;
+        searched.truncate(BLOCKS_MAX - 1);
+        searched.push_front(contents);
+        range
     }
 
     /// Does the same without the disk, if one of the last searches has read the locations.
@@ -61,101 +84,141 @@ impl<F: DiskFile> SegmentFiles<F> {
         &self,
         seq: u64,
         indexes: &RangeInclusive<u64>,
-        limits: (u64, u64),
+        count_max: u64,
+        bytes_max: u64,
     ) -> Option<EntryRange<F>> {
+        let query = RecordQuery { seq, indexes, count_max, bytes_max };
         let searched = self.searched.lock().ok()?;
-        searched.iter().find_map(|contents| self.range_in(contents, true, seq, indexes, limits))
+        searched
+            .iter()
+            .filter_map(|contents| query.select(contents))
+            .filter(|selected| selected.is_conclusive)
+            .find_map(|selected| self.range_of(&selected))
     }
 
-    fn range_in(
-        &self,
-        contents: &SegmentContents,
-        is_cached: bool,
-        seq: u64,
-        indexes: &RangeInclusive<u64>,
-        (count, bytes_max): (u64, u64),
-    ) -> Option<EntryRange<F>> {
-        let at = contents.places.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
-        let first = Some(contents.first + at as u64).filter(|it| indexes.contains(it))?;
-        let (places, is_short) =
-            fitting(&contents.places[at..], count.min(indexes.end() - first + 1), bytes_max);
-        // Only the next location shows that the record is not in a later entry.
-        if is_cached && (is_short || at + 1 == contents.places.len()) {
-            return None;
-        }
-        let (segment, _) = self.segment(first)?;
-        let (file, path) = (segment.file.upgrade()?, segment.name.clone());
-        Some(EntryRange { file, path, first, places: places.to_vec() })
+    /// Returns the segment with an entry, and the index after that segment.
+    fn segment(&self, index: u64) -> Option<(&Segment<Weak<F>>, u64)> {
+        let count = self.segments.partition_point(|segment| segment.first <= index);
+        let (before, after) = self.segments.split_at(count);
+        Some((before.last()?, after.first().map_or(u64::MAX, |next| next.first)))
     }
 
-    /// Reads the locations that [`Self::find_record`] needs, from the descriptors.
-    fn search(
-        &self,
-        seq: u64,
-        indexes: &RangeInclusive<u64>,
-        (count, bytes_max): (u64, u64),
-    ) -> Option<SegmentContents> {
-        // This bisects for the last point that begins at or before the record.
-        let (mut low, mut high) =
-            (*indexes.start(), self.segments.last()?.first.min(indexes.end() + 1));
+    /// Returns `None` if the file of these entries was deleted.
+    fn range_of(&self, selected: &Selection<'_>) -> Option<EntryRange<F>> {
+        let (segment, _) = self.segment(selected.first)?;
+        Some(EntryRange {
+            file: segment.file.upgrade()?,
+            path: segment.name.clone(),
+            first: selected.first,
+            places: selected.places.to_vec(),
+        })
+    }
+
+    /// Reads the locations that a query needs, from the descriptors.
+    fn read_locations(&self, query: &RecordQuery<'_>) -> Option<SegmentContents> {
+        let FoundPoint { segment, file, point, end_index } = self.find_point(query)?;
+        let to = query.end_point(&segment.points, point)?;
+        let mut contents = segment.walk(&*file, point, to).ok()??.contents;
+        contents.cut(end_index.min(query.indexes.end() + 1));
+        Some(contents)
+    }
+
+    /// Returns the last point that begins at or before the record. The point of the first entry
+    /// in `query.indexes` always counts as such. Returns `None` if none of these entries is
+    /// sealed, or if a descriptor cannot be read.
+    fn find_point(&self, query: &RecordQuery<'_>) -> Option<FoundPoint<'_, F>> {
+        let first_index = *query.indexes.start();
+        let first_unsealed = self.segments.last()?.first;
+        // The point of an entry is the last one at or before it. Invariant:
+        // - The points of the entries before `low` begin at or before the record, and `found` is
+        //   the last of them.
+        // - The points of the entries from `high` on begin after the record, or are not searched.
+        let mut low = first_index;
+        let mut high = first_unsealed.min(query.indexes.end() + 1);
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;
-            let (segment, end) = self.segment(middle)?;
-            let (file, point) = (segment.file.upgrade()?, segment.points.before(middle));
+            let (segment, end_index) = self.segment(middle)?;
+            let file = segment.file.upgrade()?;
+            let point = segment.points.before(middle);
             let index = segment.points.index_of(point);
-            if index <= *indexes.start() || segment.first_seq(&*file, index)? <= seq {
-                (found, low) = (
-                    Some((segment, end, file, point)),
-                    segment.points.index_of(point + 1).min(end).max(middle + 1),
-                );
+            if index <= first_index || segment.first_seq(&*file, index)? <= query.seq {
+                // A truncation may have ended the segment before its next point.
+                let next_point = segment.points.index_of(point + 1).min(end_index);
+                low = next_point.max(middle + 1);
+                found = Some(FoundPoint { segment, file, point, end_index });
             } else {
+                assert!(index <= middle, "the point {index} is at or before its entry {middle}");
                 high = index;
             }
         }
-        let (segment, end, file, from) = found?;
-        let points = &segment.points;
-        let later =
-            points.at.get(from + 1..)?.iter().zip(0..).take_while(|((offset, _), steps)| {
-                (steps + 1) * points.step < LOCATIONS_MIN
-                    || steps * points.step + 1 < count
-                        && u64::from(offset - points.at[from + 1].0) < bytes_max
-            });
-        let mut contents = segment.walk(&*file, from, from + 1 + later.count()).ok()??.contents;
-        contents.cut(end.min(indexes.end() + 1));
-        Some(contents)
+        found
+    }
+}
+
+/// The locations with which a [`RecordQuery`] is answered.
+struct Selection<'a> {
+    /// The index of the first entry.
+    first: u64,
+    places: &'a [EntryLocation],
+    /// Whether later locations of the segment could not change the answer.
+    is_conclusive: bool,
+}
+
+impl RecordQuery<'_> {
+    /// Selects the last entry that begins at or before the record, and those that may follow it.
+    fn select<'a>(&self, contents: &'a SegmentContents) -> Option<Selection<'a>> {
+        let begun = contents.places.partition_point(|place| place.first_seq <= self.seq);
+        let at = begun.checked_sub(1)?;
+        let first = contents.first + at as u64;
+        if !self.indexes.contains(&first) {
+            return None;
+        }
+        let count_max = self.count_max.min(self.indexes.end() - first + 1);
+        let Fitting { places, is_short } =
+            fitting(&contents.places[at..], count_max, self.bytes_max);
+        // Only the next location shows that the record is not in a later entry.
+        let has_next = begun < contents.places.len();
+        Some(Selection { first, places, is_conclusive: has_next && !is_short })
+    }
+
+    /// Returns the point up to which descriptors are read, if the record is between the point
+    /// `from` and the next one.
+    fn end_point(&self, points: &SparseIndex, from: usize) -> Option<usize> {
+        // The record may be in the last entry before the next point, so the limits count from
+        // that point on.
+        let later = points.at.get(from + 1..)?;
+        let mut to = from + 1;
+        for (steps, point) in (0..).zip(later) {
+            let entries_after = steps * points.step;
+            let bytes_after = u64::from(point.offset - later[0].offset);
+            let has_too_few = points.step + entries_after < LOCATIONS_MIN;
+            let wants_more = 1 + entries_after < self.count_max && bytes_after < self.bytes_max;
+            if !has_too_few && !wants_more {
+                break;
+            }
+            to += 1;
+        }
+        Some(to)
     }
 }
 
 impl<F> Segment<F> {
+    /// Returns a copy that does not keep the file open.
     fn downgrade(&self) -> Segment<Weak<F>> {
-        let Self {
-            number,
-            bytes,
-            end,
-            ids,
-            first_frame,
-            last_before,
-            hard_state,
-            first,
-            has_summary,
-            ..
-        } = *self;
-        let (name, file, points) =
-            (self.name.clone(), Arc::downgrade(&self.file).into(), self.points.clone());
         Segment {
-            number,
-            name,
-            file,
-            bytes,
-            end,
-            ids,
-            first_frame,
-            last_before,
-            hard_state,
-            first,
-            points,
-            has_summary,
+            number: self.number,
+            name: self.name.clone(),
+            file: Arc::new(Arc::downgrade(&self.file)),
+            bytes: self.bytes,
+            end: self.end,
+            ids: self.ids,
+            first_frame: self.first_frame,
+            last_before: self.last_before,
+            hard_state: self.hard_state,
+            first: self.first,
+            points: self.points.clone(),
+            has_summary: self.has_summary,
         }
     }
 }

@@ -83,7 +83,7 @@ impl<D: Disk> Wal<D> {
 
 /// Returns whether the newest segment has `in_segment` bytes for entries, or else the disk has `on_disk`.
 const fn has_space(free: FreeSpace, in_segment: u64, on_disk: u64, has_records: bool) -> bool {
-    let (for_votes, for_trim) =
-        if has_records { (VOTES_RESERVE, free.reserve / 4) } else { (VOTES_RESERVE / 4, 0) };
+    let for_votes = if has_records { VOTES_RESERVE } else { VOTES_RESERVE / 4 };
+    let for_trim = if has_records { free.reserve / 4 } else { 0 };
     free.newest >= in_segment + for_votes || free.disk.saturating_sub(for_trim) >= on_disk
 }

@@ -31,7 +31,7 @@ use crate::entry_range::read_full;
 use crate::format::{ID_BYTES, SEGMENT_HEADER_BYTES, StoredHardState};
 use crate::head::Head;
 use crate::recover;
-use crate::segment_index::{SegmentContents, SparseIndex};
+use crate::segment_index::{Point, SegmentContents, SparseIndex};
 
 /// The folder of the segment files.
 pub(crate) const FOLDER: &str = "wal";
@@ -247,14 +247,14 @@ struct SparseSpan {
 
 impl<F> Segment<F> {
     fn span(&self, from: usize, to: usize) -> SparseSpan {
-        let id_end = |(_, id): &(u32, u32)| u64::from(*id) + ID_BYTES as u64;
+        let id_end = |point: &Point| u64::from(point.id) + ID_BYTES as u64;
+        let offset = |point: &Point| u64::from(point.offset);
         let end = self.points.at.get(to);
         // The first span begins before the first point: frames without entries and truncated
         // entries may precede it.
         let start = self.points.at.get(from).filter(|_| from > 0);
         SparseSpan {
-            frames: start.map_or(SEGMENT_HEADER_BYTES, |(offset, _)| u64::from(*offset))
-                ..end.map_or(self.end, |(offset, _)| u64::from(*offset)),
+            frames: start.map_or(SEGMENT_HEADER_BYTES, offset)..end.map_or(self.end, offset),
             ids: end.map_or(self.ids, id_end)..start.map_or(self.bytes, id_end),
         }
     }
@@ -455,8 +455,11 @@ impl<D: Disk> Wal<D> {
         if let Some(head) = batch.new_head {
             self.tail.clear();
             self.faulty.clear();
-            (self.tail_bytes, self.staged_count, self.staged_bytes) = (0, 0, 0);
-            (self.staged_truncate, self.staged_head) = (None, Some(head));
+            self.tail_bytes = 0;
+            self.staged_count = 0;
+            self.staged_bytes = 0;
+            self.staged_truncate = None;
+            self.staged_head = Some(head);
         }
         if let Some(from) = batch.truncate_from {
             self.truncate(from);
@@ -516,10 +519,16 @@ impl<D: Disk> Wal<D> {
 
     /// Returns about how many of [`Self::used_bytes`] belong to trimmed entries.
     pub fn trimmed_bytes(&self) -> u64 {
-        let (first, oldest) = (self.first_index(), &self.segments[0]);
-        match (first <= self.kept()).then(|| self.place(first)) {
-            Some(Ok((0, place))) => u64::from(place.offset) + (oldest.bytes - u64::from(place.id)),
-            Some(Ok(_) | Err(_)) | None => 0,
+        let first = self.first_index();
+        if first > self.kept() {
+            return 0;
+        }
+        match self.place(first) {
+            // The trimmed entries precede the first one, and their descriptors follow its descriptor.
+            Ok((0, place)) => {
+                u64::from(place.offset) + (self.segments[0].bytes - u64::from(place.id))
+            }
+            Ok(_) | Err(_) => 0,
         }
     }
 

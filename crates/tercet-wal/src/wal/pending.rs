@@ -2,7 +2,7 @@
 //! thread carries it out, and the log then takes the result. So the owner of a log never blocks.
 //!
 //! ```text
-//!  Wal::begin_write ─► PendingWrite::write ─► PendingSync::sync ─► Wal::end_write
+//!  Wal::begin_write ─► PlannedWrite::write ─► PendingSync::sync ─► Wal::end_write
 //!                      └────────── on any thread ────────────┘
 //! ```
 
@@ -26,10 +26,16 @@ pub(super) struct FrameWrite<F> {
     pub(super) entries: Vec<Entry>,
     pub(super) ids_offset: u64,
     pub(super) ids: Vec<u8>,
-    /// The number and the size of a segment whose file is to be made in the background.
-    pub(super) prepare: Option<(u32, u64)>,
+    pub(super) prepare: Option<NextFile>,
     /// Whether the frame has everything that was staged.
     pub(super) has_all: bool,
+}
+
+/// The file of the next segment, which is to be made in the background.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NextFile {
+    pub(super) number: u32,
+    pub(super) bytes: u64,
 }
 
 /// A new segment.
@@ -145,7 +151,7 @@ impl<F: DiskFile> FrameWrite<F> {
         let written = self.file.write_pieces_at(&pieces, self.offset);
         let result = match written.and_then(|()| self.file.write_at(&self.ids, self.ids_offset)) {
             Ok(()) => {
-                if let Some((number, bytes)) = self.prepare {
+                if let Some(NextFile { number, bytes }) = self.prepare {
                     disk.prepare(&segment_name(number), bytes);
                 }
                 let unsynced = Some((self.file, self.name));

@@ -10,6 +10,7 @@ use super::{Wal, WalError, to_usize};
 use crate::disk::{BLOCK, Disk, DiskFile};
 use crate::entry::{ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry};
 use crate::entry_range::STRETCH_BYTES_MAX;
+use crate::segment_index::EntryLocation;
 
 /// The place of a durable entry in its segment. It holds until the entry is truncated or trimmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,7 +98,8 @@ impl LoadedExtent {
     pub fn entry(&self, place: EntryPlace) -> Option<Entry> {
         let start = to_usize(u64::from(place.offset).checked_sub(self.offset)?);
         let frame = self.buffer.get(start..start + place.bytes as usize)?;
-        Entry::parse(self.buffer.slice_ref(frame)).ok().filter(|it| it.header.index == place.index)
+        let entry = Entry::parse(self.buffer.slice_ref(frame)).ok()?;
+        (entry.header.index == place.index).then_some(entry)
     }
 }
 
@@ -108,13 +110,14 @@ impl<D: Disk> Wal<D> {
     /// Returns an error if a segment cannot be read.
     pub fn places_of(&self, first: u64, last: u64) -> Result<Vec<EntryPlace>, WalError> {
         let mut found = Vec::new();
-        while let Some(next) = Some(first + found.len() as u64).filter(|next| *next <= last) {
-            let places = self.places(next, last, u64::MAX)?.1.into_iter().zip(next..);
-            found.extend(places.map(|(at, index)| EntryPlace {
-                index,
-                offset: at.offset,
-                bytes: at.bytes,
-            }));
+        let mut index = first;
+        while index <= last {
+            let (_, locations) = self.places(index, last, u64::MAX)?;
+            found.reserve(locations.len());
+            for EntryLocation { offset, bytes, .. } in locations {
+                found.push(EntryPlace { index, offset, bytes });
+                index += 1;
+            }
         }
         Ok(found)
     }

@@ -10,9 +10,10 @@ use crate::entry::{ENTRY_HEADER_BYTES, Entry, EntryHeader};
 use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX, StoredEntries, fill, read_full};
 use crate::format::{Descriptor, ID_BYTES};
 use crate::recover;
-use crate::segment_index::{EntryLocation, ScannedDescriptors, SegmentContents, walk};
+use crate::segment_index::{EntryLocation, ScannedDescriptors, SegmentContents, SparseIndex, walk};
 
-/// The number of blocks of locations that are kept. With one, each reader would evict those of the others.
+/// The number of blocks of locations that are kept. With one, each reader would evict those of the
+/// others.
 pub(super) const BLOCKS_MAX: usize = 8;
 
 /// The locations of consecutive entries in a sealed segment.
@@ -132,35 +133,42 @@ impl<D: Disk> Wal<D> {
     ) -> Result<(usize, Vec<EntryLocation>), WalError> {
         let position = self.position_of(first);
         let last = self.segments.get(position + 1).map_or(last, |next| last.min(next.first - 1));
-        if position + 1 == self.segments.len() {
-            let places = &self.contents.places[to_usize(first - self.contents.first)..];
-            return Ok((position, fitting(places, last - first + 1, bytes_max).0.to_vec()));
-        }
+        let places = if position + 1 == self.segments.len() {
+            let rest = &self.contents.places[to_usize(first - self.contents.first)..];
+            fitting(rest, last - first + 1, bytes_max).places.to_vec()
+        } else {
+            self.sealed_places(position, first, last, bytes_max)?
+        };
+        Ok((position, places))
+    }
+
+    /// Does the work of [`Self::places`] in the sealed segment at `position`. The locations come
+    /// from the cache, or from the descriptors, or, if these are corrupt, from a scan.
+    fn sealed_places(
+        &self,
+        position: usize,
+        first: u64,
+        last: u64,
+        bytes_max: u64,
+    ) -> Result<Vec<EntryLocation>, WalError> {
         let mut blocks = self.blocks.borrow_mut();
         let LocationCache { walked, scanned } = &mut *blocks;
         let count_max = last - first + 1;
         if let Some(rest) = scanned.as_ref().and_then(|block| block.from(position, first)) {
-            return Ok((position, fitting(rest, count_max, bytes_max).0.to_vec()));
+            return Ok(fitting(rest, count_max, bytes_max).places.to_vec());
         }
         // A sequential reader usually finds its next entries in the cache, but perhaps not all of
         // them.
         let known = walked.iter().find_map(|block| block.from(position, first)).unwrap_or_default();
-        if let (found, false) = fitting(known, count_max, bytes_max) {
-            return Ok((position, found.to_vec()));
+        let cached = fitting(known, count_max, bytes_max);
+        if !cached.is_short {
+            return Ok(cached.places.to_vec());
         }
         let mut places = known.to_vec();
-        let points = &self.segments[position].points;
-        let from = points.before(first + places.len() as u64);
-        // Read the descriptors up to the point that covers `last` or `bytes_max`.
-        let mut to = from + 1;
-        let begin = places.first().map(|place| place.offset);
-        let far = begin
-            .or_else(|| points.at.get(to).map(|(offset, _)| *offset))
-            .map_or(u64::MAX, |begin| u64::from(begin).saturating_add(bytes_max));
-        while to <= points.before(last) && u64::from(points.at[to].0) < far {
-            to += 1;
-        }
-        let block_first = if places.is_empty() { points.index_of(from) } else { first };
+        let segment = &self.segments[position];
+        let from = segment.points.before(first + places.len() as u64);
+        let to = end_point(&segment.points, from, places.first(), last, bytes_max);
+        let block_first = if places.is_empty() { segment.points.index_of(from) } else { first };
         let block = match self.walk(position, from, to)? {
             Some(ScannedDescriptors { contents, .. }) => {
                 places.extend(contents.places);
@@ -169,13 +177,13 @@ impl<D: Disk> Wal<D> {
                 &walked[0]
             }
             None => {
-                let found = recover::scan_sealed(&self.segments[position], self.options.log_id)?;
-                let SegmentContents { first, places, .. } = found.0;
+                let (contents, _) = recover::scan_sealed(segment, self.options.log_id)?;
+                let SegmentContents { first, places, .. } = contents;
                 scanned.insert(LocationBlock { segment: position, first, places })
             }
         };
         let rest = &block.places[to_usize(first - block.first)..];
-        Ok((position, fitting(rest, count_max, bytes_max).0.to_vec()))
+        Ok(fitting(rest, count_max, bytes_max).places.to_vec())
     }
 
     /// Reads the descriptors between two points of a sealed segment. Returns `None` if some of them
@@ -203,8 +211,12 @@ impl<D: Disk> Wal<D> {
         let next_faulty = self.faulty.range(first..=last).next().map(|(index, _)| index - 1);
         let (position, places) = self.places(first, next_faulty.unwrap_or(last), bytes_max)?;
         let segment = &self.segments[position];
-        let (file, path) = (Arc::clone(&segment.file), segment.name.clone());
-        Ok(EntryRange { file, path, first, places })
+        Ok(EntryRange {
+            file: Arc::clone(&segment.file),
+            path: segment.name.clone(),
+            first,
+            places,
+        })
     }
 
     /// Returns the index of the entry that contains the record with this sequence number. The log
@@ -224,7 +236,8 @@ impl<D: Disk> Wal<D> {
             return Ok(self.contents.first + in_newest as u64 - 1);
         }
         // Invariant: entry `low` begins at or before the record, entry `high` after it.
-        let (mut low, mut high) = (self.first_index(), self.contents.first);
+        let mut low = self.first_index();
+        let mut high = self.contents.first;
         while let Some(middle) = self.point_between(low, high) {
             if self.first_seq(middle)? <= seq {
                 low = middle;
@@ -232,6 +245,7 @@ impl<D: Disk> Wal<D> {
                 high = middle;
             }
         }
+        // No point is left to compare with, so the locations from `low` on are read.
         while low < high {
             let (_, places) = self.places(low, high - 1, u64::MAX)?;
             let before = places.partition_point(|place| place.first_seq <= seq) as u64;
@@ -245,8 +259,8 @@ impl<D: Disk> Wal<D> {
 
     /// Returns whether [`Self::index_of_record`] may have to read descriptors from the disk.
     pub fn is_record_sealed(&self, seq: u64) -> bool {
-        self.tail.front().is_none_or(|it| seq < it.header.first_seq)
-            && self.contents.places.first().is_none_or(|it| seq < it.first_seq)
+        self.tail.front().is_none_or(|entry| seq < entry.header.first_seq)
+            && self.contents.places.first().is_none_or(|place| seq < place.first_seq)
     }
 
     /// Returns the index of a point near the middle between `low` and `high`, or `None` if no point
@@ -265,9 +279,10 @@ impl<D: Disk> Wal<D> {
     /// segment, this reads only its descriptor.
     fn first_seq(&self, index: u64) -> Result<u64, WalError> {
         let segment = &self.segments[self.position_of(index)];
-        segment
-            .first_seq(&*segment.file, index)
-            .map_or_else(|| Ok(self.header(index)?.first_seq), Ok)
+        match segment.first_seq(&*segment.file, index) {
+            Some(seq) => Ok(seq),
+            None => Ok(self.header(index)?.first_seq),
+        }
     }
 
     fn header_on_disk(&self, index: u64) -> Result<EntryHeader, WalError> {
@@ -324,25 +339,45 @@ impl<T> Segment<T> {
         }))
     }
 
-    /// Returns the sequence number at which an entry begins, if it is a point and its descriptor is intact.
+    /// Returns the sequence number at which an entry begins, if it is a point and its descriptor
+    /// is intact.
     pub(super) fn first_seq<F: DiskFile>(&self, file: &F, index: u64) -> Option<u64> {
-        let (_, at) = self.points.at.get(self.points.before(index))?;
-        let Descriptor::Entry(id) =
-            Descriptor::decode(&file.read_vec(ID_BYTES, u64::from(*at)).ok()??)?
-        else {
-            return None;
-        };
+        let point = self.points.at.get(self.points.before(index))?;
+        let bytes = file.read_vec(ID_BYTES, u64::from(point.id)).ok()??;
+        let Descriptor::Entry(id) = Descriptor::decode(&bytes)? else { return None };
         (id.index == index).then_some(id.first_seq)
     }
 }
 
-/// Returns the first locations, at most `count_max` and no more than fit into `bytes_max`, but at
-/// least one. Also returns whether `places` ended before one of these limits was reached.
-pub(super) fn fitting(
-    places: &[EntryLocation],
-    count_max: u64,
+/// Returns the first point after `from` that is beyond the entry `last`, or beyond `bytes_max`
+/// bytes. These count from the entry `first`, or from the next point if its location is unknown.
+fn end_point(
+    points: &SparseIndex,
+    from: usize,
+    first: Option<&EntryLocation>,
+    last: u64,
     bytes_max: u64,
-) -> (&[EntryLocation], bool) {
+) -> usize {
+    let mut to = from + 1;
+    let begin =
+        first.map(|place| place.offset).or_else(|| points.at.get(to).map(|point| point.offset));
+    let end = begin.map_or(u64::MAX, |begin| u64::from(begin).saturating_add(bytes_max));
+    while to <= points.before(last) && u64::from(points.at[to].offset) < end {
+        to += 1;
+    }
+    to
+}
+
+/// The result of [`fitting`].
+pub(super) struct Fitting<'a> {
+    pub(super) places: &'a [EntryLocation],
+    /// Whether the locations ended before a limit was reached.
+    pub(super) is_short: bool,
+}
+
+/// Returns the first locations, at most `count_max` and no more than fit into `bytes_max`, but at
+/// least one.
+pub(super) fn fitting(places: &[EntryLocation], count_max: u64, bytes_max: u64) -> Fitting<'_> {
     let mut bytes = 0;
     let fits = |place: &&EntryLocation| {
         bytes += u64::from(place.bytes);
@@ -351,5 +386,8 @@ pub(super) fn fitting(
     };
     let wanted = usize::try_from(count_max).unwrap_or(usize::MAX);
     let count = places.iter().take(wanted).take_while(fits).count().max(1).min(places.len());
-    (&places[..count.min(wanted)], count == places.len() && wanted > count)
+    Fitting {
+        places: &places[..count.min(wanted)],
+        is_short: count == places.len() && wanted > count,
+    }
 }

@@ -50,12 +50,15 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// Fails as [`Self::end_scrub`] does.
     pub fn scrub(&mut self, first: u64, bytes_max: u64) -> Result<(u64, Vec<u64>), WalError> {
-        let (mut next, mut left, mut damaged) = (first, bytes_max, Vec::new());
+        let mut next = first;
+        let mut left = bytes_max;
+        let mut damaged = Vec::new();
         while let Some(pending) = self.begin_scrub(next, left) {
             let part = pending.load();
             let (then, found) = self.end_scrub(part)?;
             damaged.extend(found);
-            (next, left) = (then, left.saturating_sub(part.bytes));
+            next = then;
+            left = left.saturating_sub(part.bytes);
             if next == 1 || left == 0 {
                 return Ok((next, damaged));
             }
@@ -82,31 +85,56 @@ impl<D: Disk> Wal<D> {
             return None;
         }
         let position = self.position_of(first);
-        let segment = &self.segments[position];
-        let (ranges, last, bytes) = if let Some(next) = self.segments.get(position + 1) {
-            let points = &segment.points;
-            let from = points.before(first);
-            let size = |to| {
-                let frames = segment.span(from, to).frames;
-                frames.end - frames.start
-            };
-            let to = (from + 1..points.at.len())
-                .find(|to| size(*to) >= bytes_max)
-                .unwrap_or(points.at.len());
-            let SparseSpan { frames, ids } = segment.span(from, to);
-            ([frames, ids], points.index_of(to).min(next.first) - 1, size(to))
+        let mut pending = if position + 1 < self.segments.len() {
+            self.plan_sealed_scrub(position, first, bytes_max)
         } else {
-            let places = &self.contents.places[to_usize(first - self.contents.first)..];
-            let (mut count, mut bytes) = (0, 0);
-            while count < places.len() && (count == 0 || bytes < bytes_max) {
-                bytes += u64::from(places[count].bytes);
-                count += 1;
-            }
-            let frames = u64::from(places[0].offset)..places[count - 1].end();
-            ([frames, 0..0], first + count as u64 - 1, bytes)
+            self.plan_newest_scrub(position, first, bytes_max)
         };
-        let part = LoadedScrub { first, last: last.min(self.last_written()), bytes };
-        Some(PendingScrub { file: Arc::clone(&segment.file), ranges, part })
+        pending.part.last = pending.part.last.min(self.last_written());
+        Some(pending)
+    }
+
+    /// Plans a part from one point of a sealed segment to a later one, with its descriptors.
+    fn plan_sealed_scrub(
+        &self,
+        position: usize,
+        first: u64,
+        bytes_max: u64,
+    ) -> PendingScrub<D::File> {
+        let segment = &self.segments[position];
+        let points = &segment.points;
+        let from = points.before(first);
+        let size = |to| {
+            let frames = segment.span(from, to).frames;
+            frames.end - frames.start
+        };
+        let to = (from + 1..points.at.len())
+            .find(|to| size(*to) >= bytes_max)
+            .unwrap_or(points.at.len());
+        let SparseSpan { frames, ids } = segment.span(from, to);
+        let last = points.index_of(to).min(self.segments[position + 1].first) - 1;
+        let part = LoadedScrub { first, last, bytes: size(to) };
+        PendingScrub { file: Arc::clone(&segment.file), ranges: [frames, ids], part }
+    }
+
+    /// Plans a part of the newest segment. Its locations are in memory, so no descriptor is read.
+    fn plan_newest_scrub(
+        &self,
+        position: usize,
+        first: u64,
+        bytes_max: u64,
+    ) -> PendingScrub<D::File> {
+        let places = &self.contents.places[to_usize(first - self.contents.first)..];
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < places.len() && (count == 0 || bytes < bytes_max) {
+            bytes += u64::from(places[count].bytes);
+            count += 1;
+        }
+        let frames = u64::from(places[0].offset)..places[count - 1].end();
+        let part = LoadedScrub { first, last: first + count as u64 - 1, bytes };
+        let file = Arc::clone(&self.segments[position].file);
+        PendingScrub { file, ranges: [frames, 0..0], part }
     }
 
     /// Verifies a part of the log. Returns the index at which to continue, which is 1 after the last
@@ -118,8 +146,8 @@ impl<D: Disk> Wal<D> {
     pub fn end_scrub(&mut self, part: LoadedScrub) -> Result<(u64, Vec<u64>), WalError> {
         let mut damaged = Vec::new();
         // The log may have been trimmed or truncated while the part was loaded.
-        let (mut index, last) =
-            (part.first.max(self.first_index()), part.last.min(self.last_written()));
+        let mut index = part.first.max(self.first_index());
+        let last = part.last.min(self.last_written());
         while index <= last {
             let end = self.scrub_identifiers(index)?.min(last);
             if self.faulty.contains_key(&index) {
@@ -148,7 +176,8 @@ impl<D: Disk> Wal<D> {
             return Ok(u64::MAX);
         }
         let points = &segment.points;
-        let (from, to) = (points.before(index), points.before(index) + 1);
+        let from = points.before(index);
+        let to = from + 1;
         let end = points.index_of(to) - 1;
         if index != points.index_of(from) {
             return Ok(end);

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use super::pending::WriteJob;
-use super::{Segment, SegmentEnd, Wal, WalError};
+use super::{Segment, SegmentEnd, Wal, WalError, to_usize};
 use crate::disk::Disk;
 use crate::format::SegmentHeader;
 use crate::head::Head;
@@ -12,14 +12,18 @@ impl<D: Disk> Wal<D> {
     /// Returns the ends of all segments but the newest, the oldest first. Each is an entry of the log, so a
     /// segment that is empty or wholly trimmed counts as a part of the next one.
     pub fn segment_ends(&self) -> Vec<SegmentEnd> {
-        let (mut index, mut bytes_after) = (0, self.bytes());
-        let pairs = self.segments.windows(2).map(|pair| {
+        let mut ends = Vec::new();
+        let mut index = 0;
+        let mut bytes_after = self.bytes();
+        for [segment, next] in self.segments.array_windows() {
             // A log that was truncated since may have ended earlier when a later segment was full.
-            index = pair[1].last_before.max(index);
-            bytes_after -= pair[0].bytes;
-            SegmentEnd { index, bytes_after }
-        });
-        pairs.filter(|end| end.index >= self.first_index()).collect()
+            index = next.last_before.max(index);
+            bytes_after -= segment.bytes;
+            if index >= self.first_index() {
+                ends.push(SegmentEnd { index, bytes_after });
+            }
+        }
+        ends
     }
 
     /// Returns the number of segments.
@@ -34,12 +38,13 @@ impl<D: Disk> Wal<D> {
             return if index < self.last_index() { self.staged_bytes as u64 } else { 0 };
         }
         let segments = &self.segments[self.position_of(next)..];
-        let (points, contents) = (&segments[0].points, &self.contents);
+        let points = &segments[0].points;
         let offset = match segments {
-            [_newest] => contents.places[super::to_usize(next - contents.first)].offset,
-            _ => points.at[points.before(next)].0,
+            [_newest] => self.contents.places[to_usize(next - self.contents.first)].offset,
+            _ => points.at[points.before(next)].offset,
         };
-        segments.iter().map(|it| it.end).sum::<u64>() - u64::from(offset) + self.staged_bytes as u64
+        let written: u64 = segments.iter().map(|segment| segment.end).sum();
+        written - u64::from(offset) + self.staged_bytes as u64
     }
 
     /// Prepares the deletion of all files with entries up to this one. Returns their length, and the entry up to
@@ -48,11 +53,13 @@ impl<D: Disk> Wal<D> {
         // The disk may have space for a segment by now.
         self.is_last_segment &= self.spare_bytes() == 0;
         self.seal_after = index;
-        let count =
-            self.segments.iter().rposition(|it| it.last_before < index).map_or(0, |last| last + 1);
-        let end =
-            self.segments.get(..=count).and_then(|all| all.iter().map(|it| it.last_before).max());
-        (self.segments[..count].iter().map(|it| it.bytes).sum(), end)
+        let last = self.segments.iter().rposition(|segment| segment.last_before < index);
+        let count = last.map_or(0, |last| last + 1);
+        let bytes = self.segments[..count].iter().map(|segment| segment.bytes).sum();
+        // Only the header of the next segment tells where the last of these files ends.
+        let with_next = self.segments.get(..=count).unwrap_or_default();
+        let end = with_next.iter().map(|segment| segment.last_before).max();
+        (bytes, end)
     }
 
     /// Does the work of [`Self::request_trim`] and [`Self::commit`].
@@ -89,9 +96,9 @@ impl<D: Disk> Wal<D> {
 
     /// Plans the write of the requested head, unless a later one has replaced the log since.
     pub(super) fn plan_trim(&mut self) -> Option<WriteJob<D::File>> {
-        let head = self.requested_trim.clone().filter(|head| head.index >= self.first_index());
-        self.requested_trim.clone_from(&head);
-        let head = head?;
+        let first_index = self.first_index();
+        self.requested_trim.take_if(|head| head.index < first_index);
+        let head = self.requested_trim.clone()?;
         let is_spare = |next: &&Segment<D::File>| next.last_before <= head.index;
         let first = &self.segments[self.segments.iter().skip(1).take_while(is_spare).count()];
         let header = SegmentHeader {

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use super::pending::{
-    CompletedWrite, Follows, FrameWrite, PlannedWrite, SegmentWrite, WriteJob, WriteOutcome,
+    CompletedWrite, Follows, FrameWrite, NextFile, PlannedWrite, SegmentWrite, WriteJob,
+    WriteOutcome,
 };
 use super::{Segment, Wal, WalError, segment_name, to_usize};
 use crate::disk::{BLOCK, Disk, DiskFile as _};
+use crate::entry::Entry;
 use crate::format::{
     Descriptor, EntryDescriptor, FRAME_HEADER_BYTES, FrameDescriptor, FrameHeader, ID_BYTES,
     SEAL_OFFSET, SEGMENT_HEADER_BYTES, Seal, SegmentHeader, frame_space,
@@ -40,6 +42,15 @@ pub enum WriteResult {
     NoSpace,
     /// The disk has no space for the head of the requested trim. The request is dropped.
     NoSpaceToTrim,
+}
+
+/// A frame that could be made of the first staged entries.
+#[derive(Clone, Copy)]
+struct FrameSize {
+    /// The number of its entries.
+    count: usize,
+    /// The [`space`] that it takes.
+    space: u64,
 }
 
 /// Returns the space that a frame takes with its descriptors.
@@ -107,10 +118,11 @@ impl<D: Disk> Wal<D> {
         } else if let Some(count) = self.segment_made_for.or_else(|| self.count_that_fills()) {
             WriteJob::Frame(self.plan_frame(count))
         } else {
-            self.segment_made_for = Some(self.first_frame().0).filter(|count| *count > 0);
+            self.segment_made_for = Some(self.first_frame().count).filter(|count| *count > 0);
             WriteJob::Segment(self.plan_segment())
         };
-        (self.is_writing, self.is_deleting) = (true, matches!(job, WriteJob::Delete(_)));
+        self.is_writing = true;
+        self.is_deleting = matches!(job, WriteJob::Delete(_));
         Ok(Some(PlannedWrite(job)))
     }
 
@@ -123,7 +135,8 @@ impl<D: Disk> Wal<D> {
         &mut self,
         completed: CompletedWrite<D::File>,
     ) -> Result<WriteResult, WalError> {
-        (self.is_writing, self.is_deleting) = (false, false);
+        self.is_writing = false;
+        self.is_deleting = false;
         self.poisoned |= completed.0.is_err();
         Ok(match completed.0? {
             WriteOutcome::Frame { has_all } => {
@@ -140,7 +153,8 @@ impl<D: Disk> Wal<D> {
                 WriteResult::Files
             }
             WriteOutcome::SegmentRefused => {
-                (self.is_last_segment, self.segment_made_for) = (true, None);
+                self.is_last_segment = true;
+                self.segment_made_for = None;
                 WriteResult::NoSpace
             }
             WriteOutcome::Head(head, first) => {
@@ -160,6 +174,10 @@ impl<D: Disk> Wal<D> {
         self.segments.last().expect("a log has a segment")
     }
 
+    fn staged_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.tail.range(self.tail.len() - self.staged_count..)
+    }
+
     /// Returns whether the newest segment must end early, so that it can be deleted.
     fn must_seal(&self) -> bool {
         self.segments.last().is_some_and(|last| {
@@ -169,7 +187,7 @@ impl<D: Disk> Wal<D> {
 
     /// Returns whether the newest segment has room for what is staged.
     fn fits_staged(&self) -> bool {
-        let mut staged = self.tail.range(self.tail.len() - self.staged_count..);
+        let mut staged = self.staged_entries();
         let reserve = if self.staged_count == 0 {
             GAP
         } else if self.is_last_segment && staged.all(|entry| entry.header.record_count == 0) {
@@ -189,41 +207,40 @@ impl<D: Disk> Wal<D> {
         self.fills_segments = true;
     }
 
-    /// Returns the frames that may take the first staged entries, each as their number and its space.
-    fn partial_frames(&self) -> impl Iterator<Item = (usize, u64)> {
+    /// Returns the frames that may take the first staged entries, the smallest first.
+    fn partial_frames(&self) -> impl Iterator<Item = FrameSize> {
         let has_only_entries = self.staged_hard_state.is_none()
             && self.staged_head.is_none()
             && self.staged_truncate.is_none();
         let count = if self.fills_segments && has_only_entries { self.staged_count } else { 0 };
-        self.tail.range(self.tail.len() - count..).zip(1..).scan(0, |bytes, (entry, count)| {
+        self.staged_entries().take(count).zip(1..).scan(0, |bytes, (entry, count)| {
             *bytes += entry.frame.len();
-            Some((count, space(count, *bytes)))
+            Some(FrameSize { count, space: space(count, *bytes) })
         })
     }
 
     /// Returns how many staged entries fit in the newest segment, if they are worth a sync of their own.
     fn count_that_fills(&self) -> Option<usize> {
         let newest = self.segments.last().filter(|_| !self.must_seal())?;
-        let (count, need) = self
-            .partial_frames()
-            .take_while(|(_, need)| need + VOTES_RESERVE <= newest.room())
-            .last()?;
-        (need > newest.bytes / 64).then_some(count)
+        let fits = |frame: &FrameSize| frame.space + VOTES_RESERVE <= newest.room();
+        let largest = self.partial_frames().take_while(fits).last()?;
+        (largest.space > newest.bytes / 64).then_some(largest.count)
     }
 
-    /// Returns the number of entries and the space of the frame that a new segment is made for.
-    fn first_frame(&self) -> (usize, u64) {
+    /// Returns the frame that a new segment is made for.
+    fn first_frame(&self) -> FrameSize {
         let usual = self.options.segment_bytes.max(SMALL_SEGMENT_BYTES);
-        let fitting = self
-            .partial_frames()
-            .take_while(|(count, need)| *count == 1 || segment_for(*need) <= usual);
-        fitting.last().unwrap_or((self.staged_count, space(self.staged_count, self.staged_bytes)))
+        let fits = |frame: &FrameSize| frame.count == 1 || segment_for(frame.space) <= usual;
+        let whole = FrameSize {
+            count: self.staged_count,
+            space: space(self.staged_count, self.staged_bytes),
+        };
+        self.partial_frames().take_while(fits).last().unwrap_or(whole)
     }
 
     /// Takes what is staged out as a frame, up to `count` entries, and records where they will be.
     fn plan_frame(&mut self, count: usize) -> FrameWrite<D::File> {
-        let entries: Vec<_> =
-            self.tail.range(self.tail.len() - self.staged_count..).take(count).cloned().collect();
+        let entries: Vec<_> = self.staged_entries().take(count).cloned().collect();
         let bytes: usize = entries.iter().map(|entry| entry.frame.len()).sum();
         let first_index = self.kept() + 1;
         self.hard_state = self.staged_hard_state.take().unwrap_or(self.hard_state);
@@ -240,6 +257,31 @@ impl<D: Disk> Wal<D> {
         if let Some(from) = header.truncate_from {
             self.cut(from);
         }
+        let offset = self.newest().end;
+        let ids = self.place_frame(&header, &entries);
+        self.last_on_disk = self.contents.next_index() - 1;
+        self.unwritten_from = Some(first_index);
+        self.next_frame += 1;
+        self.unstage(count, bytes);
+        let prepare = self.plan_next_file();
+        self.is_next_prepared |= prepare.is_some();
+        let segment = self.newest();
+        FrameWrite {
+            file: Arc::clone(&segment.file),
+            name: segment.name.clone(),
+            offset,
+            header: header.encode(),
+            entries,
+            ids_offset: segment.ids,
+            ids,
+            prepare,
+            has_all: !self.staged,
+        }
+    }
+
+    /// Gives a frame the next space of the newest segment, and records the locations of its
+    /// entries. Returns the bytes of its descriptors.
+    fn place_frame(&mut self, header: &FrameHeader, entries: &[Entry]) -> Vec<u8> {
         let segment = self.segments.last_mut().expect("a log has a segment");
         let narrow = |at: u64| u32::try_from(at).expect("a segment is below 4 GiB");
         let offset = segment.end;
@@ -251,46 +293,36 @@ impl<D: Disk> Wal<D> {
             segment.ids -= ID_BYTES as u64;
             segment.ids
         };
-        add_id(Descriptor::Frame(FrameDescriptor::of(&header, narrow(offset))));
+        add_id(Descriptor::Frame(FrameDescriptor::of(header, narrow(offset))));
         let mut at = offset + FRAME_HEADER_BYTES as u64;
-        for entry in &entries {
+        for entry in entries {
             let id = add_id(Descriptor::Entry(EntryDescriptor::of(&entry.header, narrow(at))));
             self.contents.push(&entry.header, EntryLocation::new(&entry.header, at, id));
             at += entry.frame.len() as u64;
         }
         segment.end += header.space();
-        self.last_on_disk = self.contents.next_index() - 1;
-        self.unwritten_from = Some(first_index);
-        self.next_frame += 1;
-        self.staged_count -= count;
-        self.staged_bytes -= bytes;
-        (self.staged, self.segment_made_for) = (self.staged_count > 0, None);
-        self.partial_writes = if self.staged { self.partial_writes + 1 } else { 0 };
-        let prepare = self.plan_next_file();
-        let Segment { file, name, ids: ids_offset, .. } = self.newest();
-        let (file, name, header) = (Arc::clone(file), name.clone(), header.encode());
-        FrameWrite {
-            file,
-            name,
-            offset,
-            header,
-            entries,
-            ids_offset: *ids_offset,
-            ids,
-            prepare,
-            has_all: !self.staged,
-        }
+        ids
     }
 
-    /// Returns the number and the size of the next segment, when it is time to make its file: the
-    /// newest one is half full of small frames, and the reserve of the disk would stay free.
-    fn plan_next_file(&mut self) -> Option<(u32, u64)> {
-        let (segment, bytes) = (self.newest(), self.options.segment_bytes.max(segment_for(0)));
-        let is_due = segment.room() < segment.bytes / 2
+    /// Records that a frame has taken the first `count` staged entries, of together `bytes`.
+    const fn unstage(&mut self, count: usize, bytes: usize) {
+        self.staged_count -= count;
+        self.staged_bytes -= bytes;
+        self.staged = self.staged_count > 0;
+        self.segment_made_for = None;
+        self.partial_writes = if self.staged { self.partial_writes + 1 } else { 0 };
+    }
+
+    /// Returns the file of the next segment, when it is time to make it: the newest one is half
+    /// full of small frames, and the reserve of the disk would stay free.
+    fn plan_next_file(&self) -> Option<NextFile> {
+        let segment = self.newest();
+        let bytes = self.options.segment_bytes.max(segment_for(0));
+        let is_due = !self.is_next_prepared
+            && segment.room() < segment.bytes / 2
             && bytes <= self.spare_bytes()
             && !self.has_large_frames();
-        (is_due && !std::mem::replace(&mut self.is_next_prepared, true))
-            .then(|| (self.next_segment(), bytes))
+        is_due.then(|| NextFile { number: self.next_segment(), bytes })
     }
 
     fn has_large_frames(&self) -> bool {
@@ -306,25 +338,17 @@ impl<D: Disk> Wal<D> {
 
     /// Plans the next segment, with room for its first frame.
     pub(super) fn plan_segment(&self) -> SegmentWrite<D::File> {
-        let need = if self.staged { self.first_frame().1 } else { 0 };
+        let need = if self.staged { self.first_frame().space } else { 0 };
         // A new head deletes all other segments, so it must work with very little space.
         let bytes_min = if self.staged_head.is_some() {
             segment_for(need)
         } else {
             self.smallest_segment(need)
         };
-        // A whole segment could take the reserve, without which a full disk cannot be trimmed.
-        let (mut whole, spare) = (self.options.segment_bytes, self.spare_bytes());
-        if self.must_seal() && !self.is_next_prepared {
-            // Writes wait while the file is filled with zeros.
-            whole = whole.min(4 * SMALL_SEGMENT_BYTES);
-        }
-        let bytes =
-            if self.is_next_prepared || whole <= spare { whole } else { spare / 2 / BLOCK * BLOCK };
         let mut header = SegmentHeader {
             log_id: self.options.log_id,
             number: self.next_segment(),
-            bytes: bytes.max(bytes_min),
+            bytes: self.affordable_segment_bytes().max(bytes_min),
             first_frame: self.next_frame,
             last_index: self.last_on_disk,
             hard_state: self.hard_state,
@@ -337,28 +361,53 @@ impl<D: Disk> Wal<D> {
                 header.last_index = head.index;
                 Follows::Head(head.clone())
             }
-            (None, Some(Segment { file, name, number, .. })) => {
-                // The summary is optional, so it can be written together with the seal.
-                let (points, summary) = self.summarise();
-                let mut block = self.seal(*number).encode().to_vec();
-                block.resize(to_usize(SUMMARY_OFFSET - SEAL_OFFSET), 0);
-                block.extend(summary_block(summary.as_ref()));
-                let (file, name) = (Arc::clone(file), name.clone());
-                Follows::Segment { file, name, block, points, has_summary: summary.is_some() }
-            }
+            (None, Some(newest)) => self.plan_seal(newest),
             (None, None) => Follows::Nothing,
         };
         SegmentWrite { header, bytes_min, is_allocated: self.has_large_frames(), follows }
     }
 
+    /// Returns the size of the next segment, unless its first frame needs more.
+    fn affordable_segment_bytes(&self) -> u64 {
+        let mut whole = self.options.segment_bytes;
+        if self.is_next_prepared {
+            return whole;
+        }
+        if self.must_seal() {
+            // Writes wait while the file is filled with zeros.
+            whole = whole.min(4 * SMALL_SEGMENT_BYTES);
+        }
+        // A whole segment could take the reserve, without which a full disk cannot be trimmed.
+        let spare = self.spare_bytes();
+        if whole <= spare { whole } else { spare / 2 / BLOCK * BLOCK }
+    }
+
+    /// Plans the seal of the newest segment. The summary is optional, so it can be written together
+    /// with the seal.
+    fn plan_seal(&self, newest: &Segment<D::File>) -> Follows<D::File> {
+        let (points, summary) = self.summarise();
+        let mut block = self.seal(newest.number).encode().to_vec();
+        block.resize(to_usize(SUMMARY_OFFSET - SEAL_OFFSET), 0);
+        block.extend(summary_block(summary.as_ref()));
+        Follows::Segment {
+            file: Arc::clone(&newest.file),
+            name: newest.name.clone(),
+            block,
+            points,
+            has_summary: summary.is_some(),
+        }
+    }
+
     fn end_segment(&mut self, file: D::File, made: SegmentWrite<D::File>) -> Result<(), WalError> {
-        (self.is_next_prepared, self.is_last_segment) = (false, false);
+        self.is_next_prepared = false;
+        self.is_last_segment = false;
         let before = self.segments.len();
         match made.follows {
             Follows::Nothing => self.begin_segment(file, &made.header),
             Follows::Segment { points, has_summary, .. } => {
                 let sealed = &mut self.segments[before - 1];
-                (sealed.points, sealed.has_summary) = (points, has_summary);
+                sealed.points = points;
+                sealed.has_summary = has_summary;
                 // A read may have found a corrupt entry while the summary was written.
                 if self.faulty.range(self.contents.first..).next().is_some() {
                     self.forget_summary(before - 1)?;
@@ -366,7 +415,8 @@ impl<D: Disk> Wal<D> {
                 self.begin_segment(file, &made.header);
             }
             Follows::Head(head) => {
-                (self.hard_state, self.last_on_disk) = (made.header.hard_state, head.index);
+                self.hard_state = made.header.hard_state;
+                self.last_on_disk = head.index;
                 // A later head may have been staged meanwhile.
                 self.staged_head.take_if(|staged| staged.index == head.index);
                 self.head = Some(head);
@@ -414,10 +464,11 @@ impl<D: Disk> Wal<D> {
 
     /// Returns the sparse index of the newest segment, and its summary if it can have one.
     fn summarise(&self) -> (SparseIndex, Option<SegmentIndex>) {
-        let (Segment { number, end, ids, .. }, contents) = (self.newest(), &self.contents);
-        let (log_id, place) = (self.options.log_id, (*end, *ids));
+        let Segment { number, end, ids, .. } = *self.newest();
+        let contents = &self.contents;
+        let log_id = self.options.log_id;
         let summary =
-            SegmentIndex::of(*number, log_id, self.hard_state, self.next_frame, place, contents);
+            SegmentIndex::of(number, log_id, self.hard_state, self.next_frame, end, ids, contents);
         let points = match &summary {
             Some(summary) => summary.points.clone(),
             None => SparseIndex::new(contents, POINTS_MAX),
@@ -436,7 +487,8 @@ impl<D: Disk> Wal<D> {
         let (points, summary) = self.summarise();
         self.contents = SegmentContents::new(self.last_on_disk + 1);
         let newest = self.segments.last_mut().expect("a log has a segment");
-        (newest.points, newest.has_summary) = (points, summary.is_some());
+        newest.points = points;
+        newest.has_summary = summary.is_some();
         summary_block(summary.as_ref())
     }
 
