@@ -145,9 +145,10 @@ impl BatchContent<'_> {
     /// Returns the greatest time of a record.
     pub(crate) fn greatest_ms(&self, time_of_day_ms: u64) -> u64 {
         match self {
-            Self::List(records) => {
-                records.iter().map(|it| it.time_ms.unwrap_or(time_of_day_ms)).fold(0, u64::max)
-            }
+            Self::List(records) => records
+                .iter()
+                .map(|record| record.time_ms.unwrap_or(time_of_day_ms))
+                .fold(0, u64::max),
             Self::Sent(_, true) => time_of_day_ms,
             Self::Sent(batch, false) => batch.times_ms.1.cast_unsigned(),
             Self::Survivors(survivors) => survivors.greatest_ms,
@@ -161,7 +162,9 @@ impl BatchContent<'_> {
         match self {
             Self::List(records) => {
                 let mut bytes = 0;
-                records.iter().for_each(|it| put_record(&mut |piece| bytes += piece.len(), it));
+                for record in records.iter() {
+                    put_record(&mut |piece| bytes += piece.len(), record);
+                }
                 bytes
             }
             Self::Sent(batch, _) => 1 + 4 + batch.bytes(),
@@ -175,7 +178,9 @@ impl BatchContent<'_> {
     fn encode(&self, out: &mut Vec<u8>, first_seq: u64, time_of_day_ms: u64) {
         match self {
             Self::List(records) => {
-                records.iter().for_each(|it| put_record(&mut |piece| out.put_slice(piece), it));
+                for record in records.iter() {
+                    put_record(&mut |piece| out.put_slice(piece), record);
+                }
             }
             Self::Sent(batch, is_stamped) => {
                 out.put_u8(SENT);
@@ -247,13 +252,14 @@ impl<'a> EncodedBatch<'a> {
         client: &ClientName,
         content: &BatchContent<'_>,
     ) {
+        let (greatest_ms, time_of_day_ms) = times;
         let start = out.len();
         out.put_u32_le(0);
         span.encode(out);
-        out.put_u64_le(times.0);
-        out.put_u64_le(times.1);
+        out.put_u64_le(greatest_ms);
+        out.put_u64_le(time_of_day_ms);
         client.encode(out);
-        content.encode(out, span.first_seq, times.1);
+        content.encode(out, span.first_seq, time_of_day_ms);
         let rest = length(out.len() - start - 4);
         out[start..start + 4].copy_from_slice(&rest);
     }
@@ -264,8 +270,8 @@ impl<'a> EncodedBatch<'a> {
         let mut own = get_bytes(rest)?;
         let bytes = &all[..4 + own.len()];
         let span = Span::decode(&mut own)?;
-        let (greatest_ms, time_of_day_ms) =
-            (own.try_get_u64_le().ok()?, own.try_get_u64_le().ok()?);
+        let greatest_ms = own.try_get_u64_le().ok()?;
+        let time_of_day_ms = own.try_get_u64_le().ok()?;
         Some(Self { span, greatest_ms, time_of_day_ms, bytes, client_and_records: own })
     }
 
@@ -309,13 +315,14 @@ impl<'a> EncodedBatch<'a> {
             rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS | IMPORTED))?;
         let plain_bytes = rest.try_get_u32_le().ok()? as usize;
         let records_before = if tag == SURVIVORS { Some(get_number(&mut rest)?) } else { None };
-        let (head, is_imported) = (BatchHead::of(rest)?, tag == IMPORTED);
+        let head = BatchHead::of(rest)?;
+        let is_imported = tag == IMPORTED;
         Some(Embedded { head, bytes: rest, plain_bytes, records_before, is_imported })
     }
 
     /// Returns the head of its record batch, if that was imported.
     pub(crate) fn imported(&self) -> Option<BatchHead> {
-        self.embedded().filter(|it| it.is_imported).map(|it| it.head)
+        self.embedded().filter(|embedded| embedded.is_imported).map(|embedded| embedded.head)
     }
 
     /// Returns how many records it counts for in the answer to its request.
@@ -326,7 +333,9 @@ impl<'a> EncodedBatch<'a> {
 
     /// Returns the length of the records without compression, if they have one.
     pub(crate) fn decompressed_bytes(&self) -> Option<usize> {
-        self.embedded().filter(|it| it.head.is_compressed()).map(|it| it.plain_bytes)
+        self.embedded()
+            .filter(|embedded| embedded.head.is_compressed())
+            .map(|embedded| embedded.plain_bytes)
     }
 
     /// Returns the bytes that [`Self::records`] reads: a slice of `owner`, which holds the batch, or a buffer
@@ -360,7 +369,7 @@ impl<'a> EncodedBatch<'a> {
     /// Returns the greatest time of its own records.
     pub(crate) fn latest_ms(&self) -> u64 {
         let of_list = || self.listed().map(|record| record.time_ms).fold(0, u64::max);
-        self.embedded().map_or_else(of_list, |it| it.head.greatest_ms.cast_unsigned())
+        self.embedded().map_or_else(of_list, |embedded| embedded.head.greatest_ms.cast_unsigned())
     }
 
     /// Returns whether a leader can have made the batch. Of Kafka's encoding it checks only the head, because
@@ -375,16 +384,16 @@ impl<'a> EncodedBatch<'a> {
             && first_seq > 0
             && stream.max(first_seq).max(log_ms).max(bytes_before) < u64::MAX / 2
             && ClientName::decode(&mut { self.client_and_records }).is_some()
-            && self.embedded().map_or_else(is_list, |it| it.fits(&self.span))
+            && self.embedded().map_or_else(is_list, |embedded| embedded.fits(&self.span))
             && self.fits_transaction()
     }
 
     fn fits_transaction(&self) -> bool {
         let Some([tag @ (TRANSACTIONAL | MARKER), ..]) = self.after_client() else { return true };
-        let fits = |it: Marker| {
+        let fits = |marker: Marker| {
             self.span.count == 1
-                && it.part.first_seq < self.span.first_seq
-                && (1..=self.span.first_seq).contains(&it.after_previous)
+                && marker.part.first_seq < self.span.first_seq
+                && (1..=self.span.first_seq).contains(&marker.after_previous)
                 && self.record_bytes().is_some_and(<[u8]>::is_empty)
         };
         self.transaction().is_some_and(|part| part.fits(&self.span))

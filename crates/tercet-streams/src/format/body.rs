@@ -41,7 +41,8 @@ impl Beginning {
 
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
         let mut rest = entry.body();
-        let (first_seq, record_bytes) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let first_seq = rest.try_get_u64_le().ok()?;
+        let record_bytes = rest.try_get_u64_le().ok()?;
         let greatest_ms = rest.try_get_u64_le().ok()?;
         let is_valid = entry.header.kind == KIND_CATALOG
             && entry.header.record_count == 0
@@ -211,10 +212,11 @@ impl Change {
             SETTINGS => Self::Settings(get_settings(rest)?),
             PASS if id != DEFAULT_ID => Self::Pass(PassStep::decode(rest)?),
             DELETE if id != DEFAULT_ID => Self::Delete,
-            PRODUCER => ProducerChange::decode(rest).map(|(key, it)| Self::Producer(key, it))?,
-            TRANSACTION => {
-                TransactionChange::decode(rest).map(|(key, it)| Self::Transaction(key, it))?
+            PRODUCER => {
+                ProducerChange::decode(rest).map(|(key, change)| Self::Producer(key, change))?
             }
+            TRANSACTION => TransactionChange::decode(rest)
+                .map(|(key, change)| Self::Transaction(key, change))?,
             _ => return None,
         };
         Some((id, change))
@@ -242,9 +244,10 @@ impl<'a> EntryBody<'a> {
     pub(crate) fn split(kind: u8, mut rest: &'a [u8]) -> Option<Self> {
         match kind {
             KIND_APPEND => {
-                let (receipt, changes) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
-                let receipt = rest.split_off(..receipt as usize)?;
-                let changes = rest.split_off(..changes as usize)?;
+                let receipt_bytes = rest.try_get_u32_le().ok()?;
+                let changes_bytes = rest.try_get_u32_le().ok()?;
+                let receipt = rest.split_off(..receipt_bytes as usize)?;
+                let changes = rest.split_off(..changes_bytes as usize)?;
                 Some(Self { receipt, changes, cleaned: None, batches: rest })
             }
             KIND_RELOCATE => Some(Self {
@@ -334,12 +337,17 @@ pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
         .take_while(|(_, change)| !matches!(change, Change::Pass(PassStep::Switch { .. })))
         .filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)))
         .filter(|(_, change)| !matches!(change, Change::Queue(_, change) if change.is_loss()));
-    kept.for_each(|(id, change)| change.encode(id, &mut changes));
+    for (id, change) in kept {
+        change.encode(id, &mut changes);
+    }
     let mut out =
         EntryBody::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
-    let has_survivors =
-        |it: &EncodedBatch<'_>| it.embedded().is_some_and(|it| it.records_before.is_some());
-    body.batches().filter(|it| !has_survivors(it)).for_each(|it| out.put_slice(it.bytes));
+    let has_survivors = |batch: &EncodedBatch<'_>| {
+        batch.embedded().is_some_and(|embedded| embedded.records_before.is_some())
+    };
+    for batch in body.batches().filter(|batch| !has_survivors(batch)) {
+        out.put_slice(batch.bytes);
+    }
     Some(out)
 }
 
@@ -351,7 +359,8 @@ pub fn begins_at(entry: &Entry, first_seq: u64) -> Option<Vec<u8>> {
 /// Returns the body of an Append after which no stream of a catalog deletes records by itself, and the number
 /// of streams that did so by their limits or by compaction.
 pub fn without_limits(catalog: &Catalog) -> (Vec<u8>, usize) {
-    let (mut changes, mut count) = (Vec::new(), 0);
+    let mut changes = Vec::new();
+    let mut count = 0;
     for (id, stream) in catalog.by_id(0) {
         let is_limited = stream.extent.retention != Retention::default();
         if is_limited {

@@ -74,7 +74,7 @@ impl FromIterator<Header> for Headers {
     fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
         let mut out = Vec::new();
         for Header { name, value } in headers {
-            put_header(&mut out, (&name, value.as_deref()));
+            put_header(&mut out, &name, value.as_deref());
         }
         Self(Bytes::from(out.into_boxed_slice()))
     }
@@ -83,12 +83,14 @@ impl FromIterator<Header> for Headers {
 impl From<HeaderBytes<'_>> for Headers {
     fn from(headers: HeaderBytes<'_>) -> Self {
         let mut out = Vec::new();
-        headers.for_each(|header| put_header(&mut out, header));
+        for (name, value) in headers {
+            put_header(&mut out, name, value);
+        }
         Self(Bytes::from(out.into_boxed_slice()))
     }
 }
 
-fn put_header(out: &mut Vec<u8>, (name, value): (&str, Option<&[u8]>)) {
+fn put_header(out: &mut Vec<u8>, name: &str, value: Option<&[u8]>) {
     let put = &mut |piece: &[u8]| out.extend_from_slice(piece);
     put_bytes(put, name.as_bytes());
     match value {
@@ -129,7 +131,9 @@ pub(super) fn get_record<'a>(
         if flags & HAS_TIME == 0 { time_of_day_ms } else { rest.try_get_u64_le().ok()? };
     let mut part =
         |flag: u8| if flags & flag == 0 { Some(None) } else { get_bytes(rest).map(Some) };
-    let (value, key, headers) = (part(HAS_VALUE)?, part(HAS_KEY)?, part(HAS_HEADERS)?);
+    let value = part(HAS_VALUE)?;
+    let key = part(HAS_KEY)?;
+    let headers = part(HAS_HEADERS)?;
     Some(RecordRef {
         seq,
         time_ms,

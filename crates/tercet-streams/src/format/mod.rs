@@ -122,14 +122,15 @@ pub fn is_readable(entry: &Entry) -> bool {
     EntryBody::of(entry)
         .into_iter()
         .flat_map(EntryBody::batches)
-        .all(|it| it.is_readable(&entry.frame))
+        .all(|batch| batch.is_readable(&entry.frame))
 }
 
 /// Returns whether an entry has new records of a client. Those of a group or a compaction come without an
 /// operation, and the marker of an abort is not a record.
 pub fn has_new_records(entry: &Entry) -> bool {
     entry.header.record_count > 0
-        || Receipt::of(entry).is_some_and(|it| it.record_count > 0 && it.results().len() > 0)
+        || Receipt::of(entry)
+            .is_some_and(|receipt| receipt.record_count > 0 && receipt.results().len() > 0)
 }
 
 /// Returns the new values of `default` in an entry with records, as slices of the entry's bytes.
@@ -139,7 +140,8 @@ pub fn has_new_records(entry: &Entry) -> bool {
 pub fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, RecordsError> {
     let body = EntryBody::of(entry);
     let plain = body.is_none().then(|| plain::Plain::of(entry)).transpose()?;
-    let records = body.into_iter().flat_map(EntryBody::new_of_default).flat_map(|it| it.listed());
+    let records =
+        body.into_iter().flat_map(EntryBody::new_of_default).flat_map(|batch| batch.listed());
     let values = records.map(|record| record.value.unwrap_or_default());
     Ok(plain.into_iter().flat_map(|plain| plain.values(0)).chain(values))
 }

@@ -74,7 +74,8 @@ impl<'a> Plain<'a> {
 
     fn decode(mut rest: &'a [u8], count: u32) -> Option<Self> {
         let time_of_day_ms = rest.try_get_u64_le().ok()?;
-        let (client, label) = (ClientName::decode(&mut rest)?, get_label(&mut rest)?);
+        let client = ClientName::decode(&mut rest)?;
+        let label = get_label(&mut rest)?;
         let lengths = rest.as_chunks().0.get(..count as usize)?;
         let adds_up = 4 * u64::from(count) + sum_of(lengths) == rest.len() as u64;
         (adds_up && (label[0] == OPEN_SESSION) == (count == 0)).then_some(Self {

@@ -75,11 +75,12 @@ impl<'a> Receipt<'a> {
     pub(super) fn in_body(body: EntryBody<'a>) -> Option<Self> {
         let mut rest = body.receipt;
         let time_of_day_ms = rest.try_get_u64_le().ok()?;
-        let (client, label) = (ClientName::decode(&mut rest)?, get_label(&mut rest)?);
+        let client = ClientName::decode(&mut rest)?;
+        let label = get_label(&mut rest)?;
         let digest = rest.try_get_u32_le().ok()?;
         let (results, []) = rest.as_chunks() else { return None };
         let record_count =
-            body.batches().fold(0_u32, |sum, it| sum.saturating_add(it.new_records()));
+            body.batches().fold(0_u32, |sum, batch| sum.saturating_add(batch.new_records()));
         let is_valid = label[0] != OPEN_SESSION
             && results.len() <= usize::from(u16::MAX)
             && results.iter().all(|result| get_number(&mut &result[..]).is_some());
@@ -112,7 +113,7 @@ fn put_changes(out: &mut Vec<u8>, changes: &[(String, Option<String>)]) {
 pub fn digest_of(operations: &[Operation]) -> u32 {
     if let Some((records, _)) = plain::as_append(operations) {
         let values = plain::values_in(records);
-        let lengths = values.clone().fold(0, |sum, it| crc32c_append(sum, &length(it.len())));
+        let lengths = values.clone().fold(0, |sum, value| crc32c_append(sum, &length(value.len())));
         return values.fold(lengths, crc32c_append);
     }
     let mut digest = 0;

@@ -133,7 +133,8 @@ impl BatchRecords<'_> {
         while self.seqs.start < seq {
             let before = (self.rest, self.count);
             if self.next().is_none_or(|record| record.seq >= seq) {
-                ((self.rest, self.count), self.seqs.start) = (before, seq);
+                (self.rest, self.count) = before;
+                self.seqs.start = seq;
             }
         }
         (count - self.count).into()
@@ -168,7 +169,8 @@ impl<'a> Iterator for BatchRecords<'a> {
                 }
             }
         };
-        (self.count, self.seqs.start) = (left, record.seq + 1);
+        self.count = left;
+        self.seqs.start = record.seq + 1;
         Some(record)
     }
 }

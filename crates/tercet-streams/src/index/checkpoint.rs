@@ -35,6 +35,6 @@ pub(crate) fn load<D: Disk>(disk: &mut D, incarnations: &[u128]) -> Option<Catal
     let bytes = file::read(&file, 0..length)?;
     let (mut rest, crc) = bytes.split_last_chunk()?;
     let is_own = crc32c::crc32c(rest) == u32::from_le_bytes(*crc)
-        && rest.try_get_u128_le().is_ok_and(|it| incarnations.contains(&it));
+        && rest.try_get_u128_le().is_ok_and(|incarnation| incarnations.contains(&incarnation));
     if is_own { Catalog::decode(&mut rest) } else { None }
 }

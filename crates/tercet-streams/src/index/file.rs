@@ -52,8 +52,12 @@ impl IndexRow {
 
     fn decode(mut bytes: &[u8]) -> Self {
         let span = Span::decode(&mut bytes).expect("a row has a fixed length");
-        let (index, offset, bytes) = (bytes.get_u64_le(), bytes.get_u32_le(), bytes.get_u32_le());
-        Self { span, place: EntryPlace { index, offset, bytes } }
+        let place = EntryPlace {
+            index: bytes.get_u64_le(),
+            offset: bytes.get_u32_le(),
+            bytes: bytes.get_u32_le(),
+        };
+        Self { span, place }
     }
 }
 
@@ -170,27 +174,44 @@ impl<F: DiskFile> IndexFile<F> {
         }
     }
 
-    /// Returns the rows from the first one for which `is_before` is false.
+    /// Returns the rows from the first one for which `is_before` is false. It must be false for all
+    /// later rows, too.
     pub(crate) fn seek(
         self: &Arc<Self>,
         is_before: impl Fn(&IndexRow) -> bool,
     ) -> Result<RowCursor<F>, Corrupt> {
-        let fences = || self.fences.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut low, mut high, mut steps) = (0, self.block_count(), 0);
+        // Invariant: `is_before` holds for all rows of the blocks before `low`, and for the last
+        // row of no block from `high` on.
+        let mut low = 0;
+        let mut high = self.block_count();
+        let mut steps = 0;
         while low < high {
             let middle = low + (high - low) / 2;
-            let known = fences().get(&middle).copied();
-            let last = known.map_or_else(|| self.block(middle)?.pop().ok_or(Corrupt), Ok)?;
-            if known.is_none() && steps < FENCED_STEPS {
-                fences().insert(middle, last);
+            if is_before(&self.last_row(middle, steps < FENCED_STEPS)?) {
+                low = middle + 1;
+            } else {
+                high = middle;
             }
-            (low, high) = if is_before(&last) { (middle + 1, high) } else { (low, middle) };
             steps += 1;
         }
+        assert_eq!(low, high, "the search ends at one block");
         let mut cursor = RowCursor { next_block: low, ..RowCursor::new(Arc::clone(self)) };
         cursor.peek()?;
         cursor.at = cursor.rows.partition_point(is_before);
         Ok(cursor)
+    }
+
+    /// Returns the last row of a block. With `is_fence`, the row is remembered.
+    fn last_row(&self, block: u64, is_fence: bool) -> Result<IndexRow, Corrupt> {
+        let fences = || self.fences.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(row) = fences().get(&block) {
+            return Ok(*row);
+        }
+        let row = self.block(block)?.pop().ok_or(Corrupt)?;
+        if is_fence {
+            fences().insert(block, row);
+        }
+        Ok(row)
     }
 }
 
@@ -221,7 +242,8 @@ impl<F: DiskFile> RowCursor<F> {
 
     pub(crate) fn peek(&mut self) -> Result<Option<IndexRow>, Corrupt> {
         if self.at == self.rows.len() && self.next_block < self.file.block_count() {
-            (self.rows, self.at) = (self.file.block(self.next_block)?, 0);
+            self.rows = self.file.block(self.next_block)?;
+            self.at = 0;
             self.next_block += 1;
         }
         Ok(self.rows.get(self.at).copied())
@@ -321,7 +343,8 @@ pub(crate) struct Merge<F> {
 
 impl<F: DiskFile> Merge<F> {
     pub(crate) fn new(files: &[Arc<IndexFile<F>>]) -> Self {
-        let (first, last) = (&files[0].label, &files[files.len() - 1].label);
+        let first = &files[0].label;
+        let last = &files[files.len() - 1].label;
         let entries = first.entries.start..last.entries.end;
         let inputs = files.iter().cloned().map(RowCursor::new).collect();
         Self {
@@ -342,17 +365,7 @@ impl<F: DiskFile> Merge<F> {
             None => IndexWriter::create(disk, self.label.clone())?,
         };
         for _ in 0..SLICE_ROWS {
-            let mut least: Option<(IndexRow, &mut RowCursor<F>)> = None;
-            for input in &mut self.inputs {
-                let row =
-                    input.peek().map_err(|Corrupt| io::Error::other("a file of it is corrupt"))?;
-                if let Some(row) = row
-                    && least.as_ref().is_none_or(|(least, _)| row.key() < least.key())
-                {
-                    least = Some((row, input));
-                }
-            }
-            let Some((row, input)) = least else { return writer.finish(disk).map(Some) };
+            let Some((row, input)) = self.least()? else { return writer.finish(disk).map(Some) };
             input.advance();
             if row.place.index >= first_index {
                 writer.push(&row)?;
@@ -362,5 +375,20 @@ impl<F: DiskFile> Merge<F> {
         writer.file.sync()?;
         self.writer = Some(writer);
         Ok(None)
+    }
+
+    /// Returns the least of the next rows, and the input that has it.
+    fn least(&mut self) -> io::Result<Option<(IndexRow, &mut RowCursor<F>)>> {
+        let mut least: Option<(IndexRow, &mut RowCursor<F>)> = None;
+        for input in &mut self.inputs {
+            let row =
+                input.peek().map_err(|Corrupt| io::Error::other("a file of it is corrupt"))?;
+            if let Some(row) = row
+                && least.as_ref().is_none_or(|(least, _)| row.key() < least.key())
+            {
+                least = Some((row, input));
+            }
+        }
+        Ok(least)
     }
 }

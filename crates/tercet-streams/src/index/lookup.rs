@@ -84,7 +84,9 @@ impl<F: DiskFile> Lookup<F> {
     /// Searches the files, the newest first, and follows the stream through those that it has searched.
     pub(crate) fn run(mut self) -> Result<Vec<IndexRow>, Corrupt> {
         let mut cursors = Vec::new();
-        while let Some(file) = self.files.pop().filter(|_| !self.has_first()) {
+        while !self.has_first()
+            && let Some(file) = self.files.pop()
+        {
             let mut cursor = file.seek(|row| self.bounds.is_before(row))?;
             while let Some(row) = cursor.peek()?.filter(|row| row.span.stream == self.bounds.stream)
             {
@@ -117,15 +119,34 @@ impl<F: DiskFile> StreamIndex<F> {
         record_count: u64,
         rows_max: usize,
     ) -> Lookup<F> {
-        let (first_index, rows, files) = (self.first_index, Vec::new(), Vec::new());
-        let mut lookup = Lookup { bounds, record_count, rows_max, first_index, rows, files };
+        let mut lookup = Lookup {
+            bounds,
+            record_count,
+            rows_max,
+            first_index: self.first_index,
+            rows: Vec::new(),
+            files: Vec::new(),
+        };
         let runs = || {
             let runs = self.tables().filter_map(|table| table.runs.get(&bounds.stream)).flatten();
             runs.map(|run| run[run.partition_point(|row| bounds.is_before(row))..].iter())
         };
-        runs().for_each(|mut run| _ = run.any(|row| lookup.offer(*row)));
+        // Each run offers its first row whose entry is not trimmed.
+        for run in runs() {
+            for row in run {
+                if lookup.offer(*row) {
+                    break;
+                }
+            }
+        }
         if lookup.has_first() || self.files.is_empty() {
-            runs().rev().for_each(|mut run| _ = run.all(|row| lookup.extend(*row)));
+            for run in runs().rev() {
+                for row in run {
+                    if !lookup.extend(*row) {
+                        break;
+                    }
+                }
+            }
         } else {
             lookup.files.clone_from(&self.files);
         }

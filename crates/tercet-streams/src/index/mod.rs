@@ -55,7 +55,8 @@ impl IndexTable {
 
     fn add(&mut self, entry: &Entry, place: EntryPlace) {
         assert_eq!(place.index, self.entries.end, "the index sees each entry once");
-        (self.entries.end, self.term) = (place.index + 1, entry.header.term);
+        self.entries.end = place.index + 1;
+        self.term = entry.header.term;
         self.entry_bytes += entry.frame.len() as u64;
         for batch in EntryBody::of(entry).into_iter().flat_map(EntryBody::batches) {
             self.push(IndexRow { span: batch.span, place });
@@ -266,7 +267,7 @@ impl<F: DiskFile> StreamIndex<F> {
     ) {
         self.recent.add(entry, place);
         // The checkpoints must not take more writing than the log does.
-        let checkpoint_bytes = (catalog.bytes()) as u64;
+        let checkpoint_bytes = catalog.bytes() as u64;
         // If the jobs lag, fewer and larger files let them catch up.
         let bytes_max =
             if self.has_unstored() { u64::MAX } else { entry_bytes_max.max(checkpoint_bytes) };
@@ -318,9 +319,13 @@ impl<F: DiskFile> StreamIndex<F> {
     /// Returns the next work on files. A merge begins only if twice its bytes are below `spare_bytes`.
     pub(crate) fn begin_job(&mut self, spare_bytes: u64) -> Option<IndexJob<F>> {
         let work = if let Some(table) = self.frozen.front() {
-            let (entries, term) = (table.entries.clone(), table.term);
-            let label =
-                Label { incarnation: self.incarnation, entries, term, level: 0, row_count: 0 };
+            let label = Label {
+                incarnation: self.incarnation,
+                entries: table.entries.clone(),
+                term: table.term,
+                level: 0,
+                row_count: 0,
+            };
             IndexWork::Table(Arc::clone(table), label)
         } else if let Some(checkpoint) = self.checkpoint.take() {
             IndexWork::Checkpoint(self.incarnation, checkpoint)
@@ -336,7 +341,8 @@ impl<F: DiskFile> StreamIndex<F> {
 
     fn plan_merge(&self, spare_bytes: u64) -> Option<Merge<F>> {
         let are_neighbours = |pair: &[Arc<IndexFile<F>>]| {
-            let (a, b) = (&pair[0].label, &pair[1].label);
+            let a = &pair[0].label;
+            let b = &pair[1].label;
             a.level == b.level && a.entries.end == b.entries.start
         };
         let fits = |files: &&[Arc<IndexFile<F>>]| {
@@ -387,12 +393,19 @@ impl<F: DiskFile> IndexJob<F> {
             let _ = disk.discard(&file.label.name(), &file.file);
         }
         self.result = match &mut self.work {
-            IndexWork::Table(table, label) => table
-                .write(disk, label.clone())
-                .map(Some)
-                .inspect_err(|_| file::discard(disk, label)),
+            IndexWork::Table(table, label) => {
+                let written = table.write(disk, label.clone());
+                if written.is_err() {
+                    file::discard(disk, label);
+                }
+                written.map(Some)
+            }
             IndexWork::Merge(merge, first_index) => {
-                merge.run(disk, *first_index).inspect_err(|_| file::discard(disk, &merge.label))
+                let merged = merge.run(disk, *first_index);
+                if merged.is_err() {
+                    file::discard(disk, &merge.label);
+                }
+                merged
             }
             IndexWork::Checkpoint(incarnation, catalog) => {
                 checkpoint::store(disk, &checkpoint::encode(*incarnation, catalog)).map(|()| None)

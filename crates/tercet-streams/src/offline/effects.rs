@@ -23,7 +23,8 @@ pub struct EntryEffects {
 impl CatalogReplay {
     /// Describes the next entry. Unless `all` is set, it names only what can remove records.
     pub fn effects(&self, entry: &Entry, all: bool) -> EntryEffects {
-        let (body, seqs) = (EntryBody::of(entry), entry.header.first_seq..entry.header.next_seq());
+        let body = EntryBody::of(entry);
+        let seqs = entry.header.first_seq..entry.header.next_seq();
         let plain = (all && body.is_none() && !seqs.is_empty()).then(|| appends("default", seqs));
         let Some(receipt) = Receipt::of(entry).filter(|_| body.is_some() || plain.is_some()) else {
             return EntryEffects::default();
@@ -31,15 +32,19 @@ impl CatalogReplay {
         let body = body.unwrap_or_default();
         let created = body.created();
         let name = |id| {
-            let known =
-                self.catalog().and_then(|it| it.owner_of(id).or(it.get(id))).map(|it| &it.name);
+            let known = self
+                .catalog()
+                .and_then(|catalog| catalog.owner_of(id).or(catalog.get(id)))
+                .map(|stream| &stream.name);
             known
                 .or(created.get(&id))
                 .map_or_else(|| format!("the stream with id {id}"), ToString::to_string)
         };
         // The trims of a group's own stream are many, and no user asks for them.
-        let is_internal =
-            |id| self.catalog().is_some_and(|it| it.get(id).is_some() && it.owner_of(id).is_none());
+        let is_internal = |id| {
+            self.catalog()
+                .is_some_and(|catalog| catalog.get(id).is_some() && catalog.owner_of(id).is_none())
+        };
         let changes = body.changes().filter_map(|(id, change)| match change {
             Change::Delete | Change::Trim(_) | Change::Settings(_) if !all && is_internal(id) => {
                 None
@@ -53,7 +58,7 @@ impl CatalogReplay {
             Change::Offset(consumer, position) => all.then(|| {
                 let to = position
                     .filter(crate::catalog::Offset::is_position)
-                    .map_or("none".to_owned(), |it| it.next_seq.to_string());
+                    .map_or("none".to_owned(), |offset| offset.next_seq.to_string());
                 format!("sets the position of {consumer} in {} to {to}", name(id))
             }),
             Change::Pass(PassStep::Switch { tail, .. }) => {

@@ -38,7 +38,8 @@ impl CatalogReplay {
         if index > 0 && first_seq > 0 && (kind == KIND_CATALOG || EntryBody::of(entry).is_some()) {
             self.catalog.get_or_insert_with(|| Catalog::plain(index - 1, first_seq));
         }
-        let is_next = |it: &&mut Catalog| it.index() + 1 == index && self.inconsistent.is_none();
+        let is_next =
+            |catalog: &&mut Catalog| catalog.index() + 1 == index && self.inconsistent.is_none();
         if let Some(catalog) = self.catalog.as_mut().filter(is_next) {
             self.inconsistent = catalog.apply(entry).err();
         }

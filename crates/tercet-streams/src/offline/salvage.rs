@@ -46,21 +46,36 @@ pub fn salvage<D: Disk>(
     catalog: Catalog,
     mut next_seq: u64,
 ) -> Result<Option<(Catalog, Vec<StreamLoss>)>, WalError> {
-    let Some(mut last) = wal.head().map(|head| (head.term, head.index)) else { return Ok(None) };
-    let (term, index) = (catalog.term, catalog.index);
-    let is_in_log = (wal.first_index()..=wal.last_index()).contains(&index);
-    if (term, index) == last || is_in_log && wal.header(index)?.term == term {
+    let Some(head) = wal.head() else { return Ok(None) };
+    let is_at_head = catalog.term == head.term && catalog.index == head.index;
+    let is_in_log = (wal.first_index()..=wal.last_index()).contains(&catalog.index);
+    if is_at_head || is_in_log && wal.header(catalog.index)?.term == catalog.term {
         return Ok(None);
     }
-    let (runs, confused, undecided) = Default::default();
-    let mut salvage = Salvage { catalog, runs, confused, undecided };
-    while last.1 < wal.last_index() {
-        for entry in wal.read(last.1 + 1, wal.last_index(), u64::MAX)? {
-            (last, next_seq) = ((entry.header.term, entry.header.index), entry.header.next_seq());
+    let mut salvage = Salvage {
+        catalog,
+        runs: Runs::default(),
+        confused: BTreeSet::new(),
+        undecided: Undecided::default(),
+    };
+    let mut last_term = head.term;
+    let mut last_index = head.index;
+    while last_index < wal.last_index() {
+        for entry in wal.read(last_index + 1, wal.last_index(), u64::MAX)? {
+            last_term = entry.header.term;
+            last_index = entry.header.index;
+            next_seq = entry.header.next_seq();
             salvage.note(&entry);
         }
     }
-    Ok(Some(salvage.finish(last, next_seq)))
+    Ok(Some(salvage.finish(last_term, last_index, next_seq)))
+}
+
+/// What the log has of the base of a compacted stream.
+#[derive(Clone, Copy)]
+struct KeptBase {
+    id: u64,
+    extent: Extent,
 }
 
 #[derive(Debug)]
@@ -86,9 +101,13 @@ impl Salvage {
                 Change::Create(name, _) => Some((id, name)),
                 Change::Consumer(_, Some(new)) => new.members().map(|id| (id, Name::internal(id))),
                 Change::Pass(PassStep::Begin(next)) => {
-                    let is_own =
-                        self.catalog.get(id).is_some_and(|it| it.compacted().base == Some(next));
-                    self.confused.extend((!is_own).then_some(next));
+                    let is_own = self
+                        .catalog
+                        .get(id)
+                        .is_some_and(|stream| stream.compacted().base == Some(next));
+                    if !is_own {
+                        self.confused.insert(next);
+                    }
                     Some((next, Name::internal(next)))
                 }
                 Change::Configure(_)
@@ -109,15 +128,16 @@ impl Salvage {
             };
             if let Some((id, name)) = created {
                 self.catalog.next_id = self.catalog.next_id.max(id + 1);
-                self.confused
-                    .extend(self.catalog.get(id).filter(|own| own.name != name).map(|_| id));
+                if self.catalog.get(id).is_some_and(|own| own.name != name) {
+                    self.confused.insert(id);
+                }
             }
         }
     }
 
     /// Returns the catalog as of the last entry of the log, and the streams that lose records. `next_seq` is
     /// the next record of `default`, which the headers of the entries fix.
-    fn finish(mut self, (term, index): (u64, u64), next_seq: u64) -> (Catalog, Vec<StreamLoss>) {
+    fn finish(mut self, term: u64, index: u64, next_seq: u64) -> (Catalog, Vec<StreamLoss>) {
         // A repetition of a lost batch must not pass for written.
         self.catalog.producers = Producers::new(self.catalog.version());
         // A recovered cluster begins without members.
@@ -136,15 +156,21 @@ impl Salvage {
             stream.created_after = stream.created_after.min(index);
         }
         let later = std::mem::replace(&mut self.catalog.transactions, Transactions::new());
-        let names = BTreeMap::from_iter(owners.iter().map(|(id, it)| (*id, it.name.clone())));
-        let losses = owners
-            .into_iter()
-            .filter_map(|(id, it)| self.keep((id, it), next_seq, &later))
-            .collect();
-        let (kept, catalog) = (self.catalog.clone(), &mut self.catalog);
-        catalog
-            .cut_queues(|id| names.get(&id).and_then(|it| kept.id_of(it.as_str())).unwrap_or(id));
-        (catalog.term, catalog.index, catalog.cleaned, catalog.changed) = (term, index, 0, index);
+        let names =
+            BTreeMap::from_iter(owners.iter().map(|(id, stream)| (*id, stream.name.clone())));
+        let mut losses = Vec::new();
+        for (id, stream) in owners {
+            losses.extend(self.keep(id, stream, next_seq, &later));
+        }
+        let kept = self.catalog.clone();
+        let catalog = &mut self.catalog;
+        catalog.cut_queues(|id| {
+            names.get(&id).and_then(|name| kept.id_of(name.as_str())).unwrap_or(id)
+        });
+        catalog.term = term;
+        catalog.index = index;
+        catalog.cleaned = 0;
+        catalog.changed = index;
         catalog.since = catalog.since.min(Some(index));
         (self.catalog, losses)
     }
@@ -152,21 +178,18 @@ impl Salvage {
     /// Cuts a stream down to what the log has of it, and returns its loss. `later` are the transactions of the head.
     fn keep(
         &mut self,
-        (id, mut stream): (u64, Stream),
+        id: u64,
+        mut stream: Stream,
         next_seq: u64,
         later: &Transactions,
     ) -> Option<StreamLoss> {
-        let (had, tail, compacted) =
-            (self.catalog.seqs_of(&stream), stream.extent, stream.compacted());
+        let had = self.catalog.seqs_of(&stream);
+        let tail = stream.extent;
+        let compacted = stream.compacted();
         let is_confused = self.confused.contains(&id);
         let run = self.runs.last(id);
         let run = run.filter(|run| !is_confused && (id != DEFAULT_ID || run.next_seq == next_seq));
-        let base = stream.base().filter(|base| !is_confused && !self.confused.contains(&base.id));
-        let base = base.and_then(|base| {
-            let own = self.runs.last(base.id).filter(|own| own.next_seq == base.horizon)?;
-            let joins = run.is_none_or(|run| run.first.first_seq <= base.horizon);
-            joins.then(|| (base.id, with_run(self.catalog.extent(base.id), own, had.start)))
-        });
+        let base = if is_confused { None } else { self.kept_base(&stream, run, had.start) };
         stream.extent = match (run, base) {
             (Some(Run { next_seq, bytes_after, .. }), Some(_)) if next_seq > tail.cut.first_seq => {
                 Extent { next_seq, total_bytes: bytes_after.max(tail.cut.dead_bytes), ..tail }
@@ -182,22 +205,25 @@ impl Salvage {
         };
         for owned in compacted.owned() {
             self.catalog.edit(match base {
-                Some((id, extent)) if id == owned => Edit::Stream(StreamEdit::Extent(id, extent)),
+                Some(KeptBase { id, extent }) if id == owned => {
+                    Edit::Stream(StreamEdit::Extent(id, extent))
+                }
                 Some(_) | None => Edit::Stream(StreamEdit::Remove(owned)),
             });
         }
         let kept =
-            base.map_or(stream.extent, |(_, base)| base).cut.first_seq..stream.extent.next_seq;
+            base.map_or(stream.extent, |base| base.extent).cut.first_seq..stream.extent.next_seq;
         // Numbers are used again, so what was stated of them no longer holds.
         let compacted = if base.is_some() { compacted } else { Compacted::default() };
         let compacted = Compacted { next: None, wanted_seq: 0, ..compacted };
         stream.compacted = stream.compacted.map(|_| Box::new(compacted));
-        for (_, offset) in stream.offsets.iter_mut().filter(|it| it.1.is_position()) {
+        for (_, offset) in stream.offsets.iter_mut().filter(|(_, offset)| offset.is_position()) {
             offset.next_seq = offset.next_seq.min(kept.end);
         }
         if let Some(import) = stream.import.as_mut().filter(|_| kept.end < had.end) {
             // Nobody knows when the copy was as short as it is now, so it counts as lagging.
-            (import.gap_seq, import.caught_up.time_ms) = (import.gap_seq.min(kept.end), 1);
+            import.gap_seq = import.gap_seq.min(kept.end);
+            import.caught_up.time_ms = 1;
         }
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
         let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });
@@ -205,8 +231,27 @@ impl Salvage {
         self.catalog.edit(Edit::Stream(StreamEdit::Remove(id)));
         let id = if is_confused { self.catalog.next_id } else { id };
         self.catalog.edit(Edit::Stream(StreamEdit::Insert(id, Box::new(stream))));
-        undecided.into_iter().for_each(|first_seq| reopen(&mut self.catalog, id, first_seq));
+        for first_seq in undecided {
+            reopen(&mut self.catalog, id, first_seq);
+        }
         loss
+    }
+
+    /// Returns the last run of a stream's base, from `first_seq` on, if it reaches the horizon and
+    /// joins `tail_run`.
+    fn kept_base(
+        &self,
+        stream: &Stream,
+        tail_run: Option<Run>,
+        first_seq: u64,
+    ) -> Option<KeptBase> {
+        let base = stream.base().filter(|base| !self.confused.contains(&base.id))?;
+        let own = self.runs.last(base.id).filter(|own| own.next_seq == base.horizon)?;
+        if tail_run.is_some_and(|run| run.first.first_seq > base.horizon) {
+            return None;
+        }
+        let extent = with_run(self.catalog.extent(base.id), own, first_seq);
+        Some(KeptBase { id: base.id, extent })
     }
 }
 

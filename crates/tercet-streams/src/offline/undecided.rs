@@ -48,8 +48,8 @@ impl Undecided {
         }
         for batch in body.batches() {
             let Some(part) = batch.transaction() else { continue };
-            let (seen, next_seq) =
-                (self.streams.entry(batch.span.stream).or_default(), batch.span.next_seq());
+            let seen = self.streams.entry(batch.span.stream).or_default();
+            let next_seq = batch.span.next_seq();
             if batch.marker().is_some() {
                 seen.ended.insert(part.first_seq);
                 seen.aborted_seq = seen.aborted_seq.max(next_seq);
@@ -71,9 +71,10 @@ impl Undecided {
         id: u64,
         stream: &mut Stream,
     ) -> Vec<u64> {
-        let (seen, seqs) = (self.streams.remove(&id).unwrap_or_default(), stream.extent.seqs());
+        let seen = self.streams.remove(&id).unwrap_or_default();
+        let seqs = stream.extent.seqs();
         let begun_here: BTreeSet<_> =
-            self.open.values().flatten().filter(|it| it.0 == id).collect();
+            self.open.values().flatten().filter(|(stream, _)| *stream == id).collect();
         // One that began before the log may have been committed there. Otherwise it has a lost marker, or is open.
         let is_committed = |first_seq: u64| {
             !begun_here.contains(&(id, first_seq))
@@ -86,8 +87,13 @@ impl Undecided {
                 && !seen.ended.contains(first_seq)
                 && !is_committed(*first_seq)
         };
-        let undecided =
-            seen.written.clone().into_iter().filter(is_undecided).map(|it| it.0).collect();
+        let undecided = seen
+            .written
+            .clone()
+            .into_iter()
+            .filter(is_undecided)
+            .map(|(first_seq, _)| first_seq)
+            .collect();
         if stream.aborted_seq > 0 || seen.stable_seq > 0 {
             // A reader must not search for a marker that is not kept.
             stream.aborted_seq = seen.aborted_seq.clamp(seqs.start, seqs.end);

@@ -42,7 +42,8 @@ pub(super) fn decompress(
         ZSTD => zstd,
         _ => return Err(UnknownCodec),
     };
-    let (mut rest, mut is_portable) = (input, false);
+    let mut rest = input;
+    let mut is_portable = false;
     while !rest.is_empty() {
         let consumed = input.len() - rest.len();
         // A stored batch has one frame, so this never refuses a read.
@@ -106,7 +107,8 @@ fn gzip(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, B
 
 fn snappy(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
     let mut add = |block: &[u8]| {
-        let (start, size) = (out.len(), snap::raw::decompress_len(block).map_err(|_| Corrupt)?);
+        let start = out.len();
+        let size = snap::raw::decompress_len(block).map_err(|_| Corrupt)?;
         if size > bytes_max - start {
             return Err(TooLarge);
         }
@@ -155,7 +157,8 @@ mod tests {
             let mut out = Vec::new();
             compress(codec, &plain, &mut out).map(|()| out).unwrap()
         });
-        let (header, trailer) = (&gzip[..10], &gzip[gzip.len() - 8..]);
+        let header = &gzip[..10];
+        let trailer = &gzip[gzip.len() - 8..];
         let (blocks, end) = lz4.split_at(lz4.len() - 4);
         for (what, attributes, parts) in [
             ("empty blocks", GZIP, [header, &[2, 8, 0x20, 0x80, 0].repeat(20_000), &gzip[10..]]),

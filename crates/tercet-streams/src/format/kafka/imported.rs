@@ -109,11 +109,13 @@ impl ImportedBatch {
     ) -> Result<Option<Self>, ImportError> {
         let head = head_of(&bytes)?;
         let (plain, may_stay) = head.unpack_imported(&bytes, limits.plain_bytes_max)?;
-        let mut times_ms = (i64::MAX, 0);
+        let mut earliest_ms = i64::MAX;
+        let mut greatest_ms = 0;
         head.check_each(&plain, |record| {
             let offset = head.offset_of(record);
             let time_ms = head.time_of(record);
-            times_ms = (times_ms.0.min(time_ms), times_ms.1.max(time_ms));
+            earliest_ms = earliest_ms.min(time_ms);
+            greatest_ms = greatest_ms.max(time_ms);
             if offset < from {
                 return Ok(());
             }
@@ -127,11 +129,10 @@ impl ImportedBatch {
             Ok(())
         })?;
         let attributes = head.attributes & (CODEC | APPEND_TIME);
-        let head =
-            BatchHead { attributes, greatest_ms: times_ms.1, producer: (-1, -1, -1), ..head };
+        let head = BatchHead { attributes, greatest_ms, producer: (-1, -1, -1), ..head };
         let is_whole =
             head.first_seq() > from && head.next_seq() - head.first_seq() <= IMPORTED_SEQS_MAX;
-        Ok(match is_whole && may_stay && times_ms.0 >= 0 {
+        Ok(match is_whole && may_stay && earliest_ms >= 0 {
             true => (head.count > 0).then_some(Self { bytes, head, plain_bytes: plain.len() }),
             false => Self::encode(head, &plain, from),
         })
@@ -142,8 +143,8 @@ impl ImportedBatch {
         let all = std::iter::from_fn(|| BorrowedRecord::decode(&mut plain));
         let mut records = all.skip_while(|record| head.offset_of(record) < from).peekable();
         let first_seq = head.offset_of(records.peek()?) + 1;
-        let (mut bytes, next_seq) =
-            (Vec::new(), head.next_seq().min(first_seq + IMPORTED_SEQS_MAX));
+        let mut bytes = Vec::new();
+        let next_seq = head.next_seq().min(first_seq + IMPORTED_SEQS_MAX);
         let mut writer = BatchWriter::begin(&mut bytes, first_seq);
         for record in records.take_while(|record| head.offset_of(record) + 1 < next_seq) {
             let place = (head.offset_of(&record) + 1, head.time_of(&record).max(0));
@@ -185,7 +186,8 @@ impl ImportedBatch {
     pub fn for_each(&self, take: &mut dyn FnMut(StreamRecord)) {
         let plain = self.head.stored_records(&self.bytes, self.plain_bytes);
         let plain = plain.expect("the batch was checked");
-        let (count, encoding) = (self.head.count.cast_unsigned(), RecordEncoding::Kafka(self.head));
+        let count = self.head.count.cast_unsigned();
+        let encoding = RecordEncoding::Kafka(self.head);
         let records = BatchRecords { rest: &plain, count, seqs: self.seqs(), encoding };
         records.for_each(|record| take(record.into_record(&plain)));
     }

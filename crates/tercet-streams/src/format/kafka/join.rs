@@ -10,8 +10,9 @@ const RECORDS_MAX: i32 = 4;
 
 /// Appends checked batches to `out`, and joins small ones with the batch before them.
 pub fn join_batches(out: &mut Vec<u8>, batches: &mut dyn Iterator<Item = &[u8]>) {
-    let mut batches =
-        batches.map(|it| (BatchHead::of(it).expect("the batch was checked"), it)).peekable();
+    let mut batches = batches
+        .map(|batch| (BatchHead::of(batch).expect("the batch was checked"), batch))
+        .peekable();
     while let Some((mut head, first)) = batches.next() {
         let start = out.len();
         out.extend_from_slice(first);

@@ -34,12 +34,15 @@ struct Lz4Descriptor {
 
 impl Lz4Descriptor {
     fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (magic, all) = (rest.split_off(..MAGIC.len())?, *rest);
+        let magic = rest.split_off(..MAGIC.len())?;
+        let all = *rest;
         if magic == LEGACY_MAGIC {
-            let (flags, block_max) = (INDEPENDENT, 8 << 20);
+            let flags = INDEPENDENT;
+            let block_max = 8 << 20;
             return Some(Self { is_legacy: true, flags, block_max, content_size: None });
         }
-        let (flags, size) = (rest.try_get_u8().ok()?, rest.try_get_u8().ok()?);
+        let flags = rest.try_get_u8().ok()?;
+        let size = rest.try_get_u8().ok()?;
         let content_size =
             if flags & CONTENT_SIZE == 0 { None } else { Some(rest.try_get_u64_le().ok()?) };
         let checksum = XxHash32::oneshot(0, &all[..all.len() - rest.len()]).to_le_bytes()[1];
@@ -69,14 +72,18 @@ pub(super) fn frame(
         let matches = flags & flag == 0 || rest.try_get_u32_le() == Ok(XxHash32::oneshot(0, bytes));
         matches.then_some(()).ok_or(Corrupt)
     };
-    let (start, is_linked) = (out.len(), flags & INDEPENDENT == 0);
+    let start = out.len();
+    let is_linked = flags & INDEPENDENT == 0;
     // Java's client needs blocks that do not refer to each other.
     let mut is_portable = !is_legacy && !is_linked;
     while !(is_legacy && rest.is_empty())
         && let length @ 1.. = rest.try_get_u32_le().map_err(|_| Corrupt)?
     {
-        let block = rest.split_off(..(length & !RAW) as usize).filter(|it| it.len() <= block_max);
-        let (block, before) = (block.ok_or(Corrupt)?, out.len());
+        let block = rest.split_off(..(length & !RAW) as usize).ok_or(Corrupt)?;
+        if block.len() > block_max {
+            return Err(Corrupt);
+        }
+        let before = out.len();
         check(BLOCK_CHECKSUMS, block, rest)?;
         if length & RAW == 0 {
             put_block(out, block, is_linked.then_some(start), block_max)?;
@@ -95,7 +102,8 @@ pub(super) fn frame(
     }
     // Trailing bytes that begin no frame are ignored.
     if !rest.is_empty() && !rest.starts_with(MAGIC) {
-        (*rest, is_portable) = (&[], false);
+        *rest = &[];
+        is_portable = false;
     }
     Ok(is_portable)
 }
@@ -107,7 +115,8 @@ fn put_block(
     window_at: Option<usize>,
     block_max: usize,
 ) -> Result<(), BatchError> {
-    let (start, mut room) = (out.len(), block.len());
+    let start = out.len();
+    let mut room = block.len();
     loop {
         room = (room * GROWTH).min(block_max);
         out.resize(start + room, 0);
@@ -117,7 +126,8 @@ fn put_block(
             None => decompress_into(block, free),
         };
         if room == block_max || !matches!(written, Err(DecompressError::OutputTooSmall { .. })) {
-            return written.map(|bytes| out.truncate(start + bytes)).map_err(|_| Corrupt);
+            out.truncate(start + written.map_err(|_| Corrupt)?);
+            return Ok(());
         }
     }
 }
@@ -143,8 +153,8 @@ mod tests {
     fn the_buffer_does_not_depend_on_the_block_size_that_a_frame_names() {
         let plain = b"a small batch ".repeat(20);
         let [small, large] = [BlockSize::Max64KB, BlockSize::Max4MB].map(|size| {
-            let (input, mut out) =
-                (encoded(FrameInfo::new().block_size(size), &plain, 999), Vec::new());
+            let input = encoded(FrameInfo::new().block_size(size), &plain, 999);
+            let mut out = Vec::new();
             assert_eq!((frame(&mut &input[..], &mut out, 8 << 20), &out), (Ok(true), &plain));
             out.capacity()
         });
@@ -170,7 +180,8 @@ mod tests {
                 frame(&mut input, &mut out, 1 << 20).ok().map(|_| out)
             };
             assert_eq!(ours(&input), Some(plain), "seed {seed}");
-            let (at, mut theirs) = (below(input.len()), Vec::new());
+            let at = below(input.len());
+            let mut theirs = Vec::new();
             input[at] ^= 1 << below(8);
             let read = FrameDecoder::new(&input[..]).read_to_end(&mut theirs);
             assert_eq!(ours(&input), read.ok().map(|_| theirs), "seed {seed}");

@@ -82,7 +82,8 @@ impl BatchHead {
     #[inline]
     pub fn of(batch: &[u8]) -> Option<Self> {
         let mut rest = batch.get(..HEAD_BYTES).filter(|head| head[VERSION_AT] == VERSION)?;
-        let (first_offset, length) = (rest.get_i64(), rest.get_u32() as usize);
+        let first_offset = rest.get_i64();
+        let length = rest.get_u32() as usize;
         rest.advance(AFTER_CHECKSUM - AFTER_LENGTH);
         Some(Self {
             first_offset,
@@ -150,7 +151,8 @@ impl BatchHead {
     pub(crate) fn records(
         &self,
         batch: &Bytes,
-        (bytes_likely, bytes_max): (usize, usize),
+        bytes_likely: usize,
+        bytes_max: usize,
     ) -> Result<(Bytes, bool), BatchError> {
         match self.attributes & CODEC {
             0 => Ok((batch.slice(HEAD_BYTES..), true)),
@@ -161,13 +163,16 @@ impl BatchHead {
                     .map(|is_portable| (out.into(), is_portable))
             }
             #[cfg(target_family = "wasm")]
-            _ => Err(BatchError::UnknownCodec).inspect_err(|_| _ = (bytes_likely, bytes_max)),
+            _ => {
+                _ = (bytes_likely, bytes_max);
+                Err(BatchError::UnknownCodec)
+            }
         }
     }
 
     /// Does the same for a batch from outside. The second result says whether it may be stored as it is.
     fn unpack(&self, batch: &Bytes, bytes_max: usize) -> Result<(Bytes, bool), BatchError> {
-        let (plain, is_portable) = self.records(batch, (RATIO_LIKELY * batch.len(), bytes_max))?;
+        let (plain, is_portable) = self.records(batch, RATIO_LIKELY * batch.len(), bytes_max)?;
         let sent_bytes = batch.len() - HEAD_BYTES;
         if is_padded(sent_bytes, plain.len()) {
             return Err(BatchError::Padded);
@@ -179,10 +184,11 @@ impl BatchHead {
 
     /// Returns the records of a batch in the log, which take `plain_bytes` without their compression.
     pub(crate) fn stored_records(&self, batch: &Bytes, plain_bytes: usize) -> Option<Bytes> {
-        let records = self.records(batch, (plain_bytes, plain_bytes));
+        let records = self.records(batch, plain_bytes, plain_bytes);
         #[cfg(not(target_family = "wasm"))]
         if records.is_err() {
-            let (codec, input) = (self.attributes & CODEC, &batch[HEAD_BYTES..]);
+            let codec = self.attributes & CODEC;
+            let input = &batch[HEAD_BYTES..];
             return compression::decompress_leniently(codec, input, plain_bytes).map(Bytes::from);
         }
         records.ok().map(|(plain, _)| plain)
@@ -221,7 +227,8 @@ impl<'a> BorrowedRecord<'a> {
     #[inline]
     pub fn decode(all: &mut &'a [u8]) -> Option<Self> {
         let rest = &mut get_bytes(all)??;
-        let (_attributes, delta_ms) = (rest.split_off_first()?, get_varlong(rest)?);
+        let _attributes = rest.split_off_first()?;
+        let delta_ms = get_varlong(rest)?;
         let offset_delta = get_varint(rest)?;
         let content = *rest;
         let key = get_bytes(rest)?;
@@ -234,7 +241,8 @@ impl<'a> BorrowedRecord<'a> {
     #[inline]
     fn content_bytes(&self) -> Option<usize> {
         let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let (mut bytes, mut headers) = (size(self.key) + size(self.value), self.headers);
+        let mut bytes = size(self.key) + size(self.value);
+        let mut headers = self.headers;
         for _ in 0..self.header_count {
             let (name, value) = get_header(&mut headers)?;
             bytes += Header::FRAMING_BYTES + name.len() + size(value);
@@ -263,7 +271,8 @@ fn get_raw_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Option<&'a [u8]>
 
 #[inline]
 fn get_zigzag(rest: &mut &[u8], bits: u32) -> Option<i64> {
-    let (mut zigzag, mut shift) = (0_u64, 0);
+    let mut zigzag = 0_u64;
+    let mut shift = 0;
     while shift < bits {
         let byte = *rest.split_off_first()?;
         zigzag |= u64::from(byte & 0x7f) << shift;

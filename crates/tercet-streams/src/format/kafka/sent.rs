@@ -101,7 +101,9 @@ impl RecordBatch {
             opens_transaction: false,
             topic_id: None,
         };
-        let (mut rest, mut has_some_key, mut is_numbered) = (&plain[..], false, true);
+        let mut rest = &plain[..];
+        let mut has_some_key = false;
+        let mut is_numbered = true;
         for offset_delta in 0..head.count {
             let record = BorrowedRecord::decode(&mut rest).ok_or(BatchError::Malformed)?;
             batch.note(record).ok_or(BatchError::Malformed)?;
@@ -138,7 +140,8 @@ impl RecordBatch {
         let first_ms = BatchHead::of(&bytes).expect("it has a head").first_ms;
         self.head = BatchHead { attributes: 0, bytes: bytes.len(), first_ms, ..self.head };
         self.head.seal(&mut bytes);
-        (self.plain_bytes, self.is_rewritten) = (bytes.len() - HEAD_BYTES, true);
+        self.plain_bytes = bytes.len() - HEAD_BYTES;
+        self.is_rewritten = true;
         self.bytes = bytes.into_boxed_slice().into();
     }
 
@@ -161,7 +164,7 @@ impl RecordBatch {
         let mut bytes = Vec::new();
         let mut writer = BatchWriter::begin(&mut bytes, 1);
         for (seq, NewRecord { value, key, headers, time_ms }) in (1..).zip(records) {
-            let time_ms = time_ms.map_or(-1, |it| it.min(u64::MAX / 4).cast_signed());
+            let time_ms = time_ms.map_or(-1, |ms| ms.min(u64::MAX / 4).cast_signed());
             writer.push(
                 &mut bytes,
                 (seq, time_ms),
@@ -203,8 +206,8 @@ impl RecordBatch {
 
     /// Decodes the records.
     pub fn to_records(&self) -> Vec<NewRecord> {
-        let sizes = (self.plain_bytes, self.plain_bytes);
-        let (plain, _) = self.head.records(&self.bytes, sizes).expect("the batch was checked");
+        let decoded = self.head.records(&self.bytes, self.plain_bytes, self.plain_bytes);
+        let (plain, _) = decoded.expect("the batch was checked");
         let mut rest = &plain[..];
         let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| plain.slice_ref(bytes));
         let new = |BorrowedRecord { delta_ms, key, value, headers, .. }| NewRecord {

@@ -8,8 +8,10 @@ pub struct BatchWriter {
     /// The place of the batch in the buffer.
     start: usize,
     first_seq: u64,
-    /// The time of the first record, and the greatest one.
-    times_ms: (i64, u64),
+    /// The time of the first record.
+    first_ms: i64,
+    /// The greatest time of a record.
+    greatest_ms: u64,
     count: i32,
 }
 
@@ -21,7 +23,7 @@ impl BatchWriter {
     pub fn begin(out: &mut Vec<u8>, first_seq: u64) -> Self {
         let start = out.len();
         out.resize(start + HEAD_BYTES, 0);
-        Self { start, first_seq, times_ms: (0, 0), count: 0 }
+        Self { start, first_seq, first_ms: 0, greatest_ms: 0, count: 0 }
     }
 
     /// Adds a record with its sequence number, time, key and value.
@@ -32,21 +34,28 @@ impl BatchWriter {
         [key, value]: [Option<&[u8]>; 2],
         headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)> + Clone,
     ) {
-        let first_ms = if self.count == 0 { time_ms } else { self.times_ms.0 };
-        self.times_ms = (first_ms, self.times_ms.1.max(time_ms.cast_unsigned()));
+        if self.count == 0 {
+            self.first_ms = time_ms;
+        }
+        self.greatest_ms = self.greatest_ms.max(time_ms.cast_unsigned());
         self.count += 1;
-        let deltas = [time_ms.wrapping_sub(first_ms), self.delta_of(seq).into()];
-        let (count, header_bytes) =
-            headers.clone().fold((0, 0), |(count, bytes), (name, value)| {
-                (count + 1, bytes + size_of(Some(name.as_bytes())) + size_of(value))
-            });
-        let numbers = varint_bytes(deltas[0]) + varint_bytes(deltas[1]) + varint_bytes(count);
+        let delta_ms = time_ms.wrapping_sub(self.first_ms);
+        let offset_delta = i64::from(self.delta_of(seq));
+        let mut header_count = 0;
+        let mut header_bytes = 0;
+        for (name, value) in headers.clone() {
+            header_count += 1;
+            header_bytes += size_of(Some(name.as_bytes())) + size_of(value);
+        }
+        let numbers =
+            varint_bytes(delta_ms) + varint_bytes(offset_delta) + varint_bytes(header_count);
         put_varint(out, length(1 + numbers + size_of(key) + size_of(value) + header_bytes).into());
         out.push(0);
-        deltas.into_iter().for_each(|delta| put_varint(out, delta));
+        put_varint(out, delta_ms);
+        put_varint(out, offset_delta);
         put_bytes(out, key);
         put_bytes(out, value);
-        put_varint(out, count);
+        put_varint(out, header_count);
         for (name, value) in headers {
             put_bytes(out, Some(name.as_bytes()));
             put_bytes(out, value);
@@ -72,8 +81,8 @@ impl BatchWriter {
             bytes: out.len() - self.start,
             attributes,
             last_delta: self.delta_of(next_seq - 1),
-            first_ms: self.times_ms.0,
-            greatest_ms: self.times_ms.1.cast_signed(),
+            first_ms: self.first_ms,
+            greatest_ms: self.greatest_ms.cast_signed(),
             producer: (-1, -1, -1),
             count: self.count,
         };
