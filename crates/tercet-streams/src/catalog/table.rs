@@ -114,7 +114,7 @@ impl Catalog {
             Change::Consumer(name, consumer) => self.edit_for_consumer(name, consumer)?,
             Change::Producer(key, change) => self.edit_for_producer(key, change)?,
             Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
-            Change::Queue(name, change) => self.edit_for_queue((id, stream?), &name, change)?,
+            Change::Queue(name, change) => self.edit_for_queue(id, stream?, &name, change)?,
             Change::Import(change) => Self::edit_for_import(id, stream?, change)?,
             Change::CreatedAfter(index) => self.edit_for_created_after(id, stream?, index)?,
             Change::Upgrade(version) => Edit::Upgrade(version),

@@ -1,4 +1,5 @@
-//! Gives dead jobs up. One entry appends their dead letters and ends them, so each letter is written once.
+//! Gives dead jobs up. One entry appends their dead letters and ends them, so each letter is
+//! written once.
 
 use super::letter::{Ids, Sender};
 use super::{Window, WindowRead};
@@ -40,6 +41,7 @@ impl DeadJobs {
         partitions.filter_map(move |(id, _)| Self::in_stream(catalog, queue, id))
     }
 
+    /// Returns the first dead jobs in the stream with an id, as far as one read can find them.
     fn in_stream(catalog: &Catalog, queue: QueueInfo<'_>, id: u64) -> Option<Self> {
         let all = queue.partition(id).runs().iter();
         let mut dead = all.filter(|run| run.state.dead_since().is_some()).peekable();
@@ -78,8 +80,8 @@ impl DeadJobs {
         self.runs[0].state.dead_since()
     }
 
-    /// Returns the request that gives up the jobs within a window, at most `limit`. A dead letter with more than
-    /// `bytes_max` loses the job's value and headers, and then its key.
+    /// Returns the request that gives up the jobs within a window, at most `limit`. A dead letter
+    /// with more than `bytes_max` loses the job's value and headers, and then its key.
     pub fn request<M>(&self, window: &Window<M>, limit: usize, bytes_max: usize) -> GiveUp {
         let jobs = self.runs.iter().flat_map(|run| run.seqs.clone().map(move |seq| (seq, run)));
         let jobs = jobs.take_while(|(seq, _)| *seq < window.seqs.end);
@@ -99,9 +101,13 @@ impl DeadJobs {
         GiveUp { operations, seqs }
     }
 
+    /// Returns the fullest letter of a job that fits into `bytes_max`, or else the bare one.
     fn letter<M>(&self, window: &Window<M>, seq: u64, run: &JobRun, bytes_max: usize) -> NewRecord {
         let bare = self.sender.bare_letter(seq, run);
-        let Some(job) = window.record(seq).filter(|_| self.copies_records) else { return bare };
+        if !self.copies_records {
+            return bare;
+        }
+        let Some(job) = window.record(seq) else { return bare };
         let whole = self.sender.whole_letter(job, run);
         let keyed = NewRecord { key: job.key.clone(), ..bare.clone() };
         [whole, keyed].into_iter().find(|letter| letter.bytes() <= bytes_max).unwrap_or(bare)

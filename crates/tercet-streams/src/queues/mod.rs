@@ -116,7 +116,8 @@ impl WindowRead {
 
     /// Returns the read for a replica.
     pub fn reading(&self) -> Reading {
-        let (start, id) = (Start::Seq(self.from_seq), Some(self.stream_id));
+        let start = Start::Seq(self.from_seq);
+        let id = Some(self.stream_id);
         Reading::of(self.stream.clone(), id, start, self.limit, self.bytes_max)
             .with_isolation(self.isolation)
             .up_to_damage()

@@ -1,4 +1,5 @@
-//! Retries one page of a queue's dead letters. It appends nothing, so no other reader of the topic notices:
+//! Retries one page of a queue's dead letters. It appends nothing, so no other reader of the topic
+//! notices:
 //!
 //! | the job's record | the job |
 //! | --- | --- |
@@ -54,7 +55,9 @@ pub struct RetryRequest {
 enum LetterPlan {
     /// It depends on the record at the job's place.
     Look(u64),
+    /// The job waits again, with its own record.
     Revive(u64),
+    /// The job waits again, and is read from the letter.
     ReadLetter(u64),
     Skip,
 }
@@ -84,7 +87,8 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// Begins at the first letter that was not retried. Without `end_seq`, it ends with those that there are now.
+    /// Begins at the first letter that was not retried. Without `end_seq`, it ends with those that
+    /// there are now.
     ///
     /// # Errors
     /// Returns [`RetryError::NoLetters`].
@@ -121,19 +125,25 @@ impl Retry {
 
     /// Returns the page to read next. Call [`Self::note_read`] with it.
     pub fn next_read(&self) -> Option<WindowRead> {
-        self.unread.clone().or_else(|| {
-            self.letters.iter().find_map(|planned| {
-                let LetterPlan::Look(id) = planned.plan else { return None };
-                WindowRead::new(&self.catalog, id, planned.letter.seq, 1, Isolation::Uncommitted)
-            })
+        if self.unread.is_some() {
+            return self.unread.clone();
+        }
+        self.letters.iter().find_map(|planned| {
+            let LetterPlan::Look(id) = planned.plan else { return None };
+            WindowRead::new(&self.catalog, id, planned.letter.seq, 1, Isolation::Uncommitted)
         })
     }
 
     /// Takes the result of [`Self::next_read`].
     pub fn note_read<M>(&mut self, window: &Window<M>) {
-        if self.unread.take().is_some() {
-            return self.note_page(window);
+        match self.unread.take() {
+            Some(_) => self.note_page(window),
+            None => self.note_look(window),
         }
+    }
+
+    /// Decides on the first letter that depends on the record at its job's place.
+    fn note_look<M>(&mut self, window: &Window<M>) {
         for planned in &mut self.letters {
             if let LetterPlan::Look(id) = planned.plan {
                 planned.plan = match window.record(planned.letter.seq) {
@@ -146,6 +156,7 @@ impl Retry {
         }
     }
 
+    /// Makes a plan for each of the queue's letters in the page.
     fn note_page<M>(&mut self, window: &Window<M>) {
         self.page = window.seqs.start..window.seqs.end.min(self.end_seq);
         let queue_id = self.queue().id();
@@ -184,7 +195,8 @@ impl Retry {
         self.catalog.version().has(Feature::JobMarks)
     }
 
-    /// Leaves the second half of the letters to the next page. Returns `false` if there is only one.
+    /// Leaves the second half of the letters to the next page. Returns `false` if there is only
+    /// one.
     pub fn halve(&mut self) -> bool {
         let has_several = self.letters.len() > 1;
         if has_several {
@@ -197,15 +209,14 @@ impl Retry {
     /// Returns the request, after all reads.
     ///
     /// # Errors
-    /// Returns [`RetryError::UpgradeNeeded`]. That letter and the later ones can be retried after the upgrade.
+    /// Returns [`RetryError::UpgradeNeeded`]. That letter and the later ones can be retried after
+    /// the upgrade.
     pub fn request(&self) -> Result<RetryRequest, RetryError> {
-        let letters_id = self.catalog.id_of(self.topic.as_str());
-        let Some(letters_id) = letters_id.filter(|_| !self.page.is_empty()) else {
+        if self.page.is_empty() {
             return Ok(RetryRequest::default());
-        };
-        let step = |id, action| {
-            let stream = self.catalog.name_of(id).expect("it was found");
-            Operation::of_jobs(&self.queue, (stream, id), action)
+        }
+        let Some(letters_id) = self.catalog.id_of(self.topic.as_str()) else {
+            return Ok(RetryRequest::default());
         };
         let mut request = RetryRequest::default();
         let mut page = self.page.clone();
@@ -214,11 +225,13 @@ impl Retry {
                 LetterPlan::Look(_) => unreachable!("all reads are done"),
                 LetterPlan::Skip => request.skipped += 1,
                 LetterPlan::Revive(id) => {
-                    request.operations.push(step(id, QueueAction::Revive(vec![letter.seq])));
+                    request.operations.push(self.step(id, QueueAction::Revive(vec![letter.seq])));
                 }
                 LetterPlan::ReadLetter(id) if self.can_read_letters() => {
                     let place = LetterPlace { stream_id: letters_id, seq: *seq };
-                    request.operations.push(step(id, QueueAction::ReviveFrom(letter.seq, place)));
+                    request
+                        .operations
+                        .push(self.step(id, QueueAction::ReviveFrom(letter.seq, place)));
                 }
                 LetterPlan::ReadLetter(_) if *seq == page.start => {
                     return Err(RetryError::UpgradeNeeded);
@@ -232,8 +245,14 @@ impl Retry {
         request.retried = request.operations.len() as u64;
         request.more = page.end < self.end_seq;
         let retried = QueueAction::Retried(page, request.retried + request.skipped);
-        request.operations.insert(0, step(letters_id, retried));
+        request.operations.insert(0, self.step(letters_id, retried));
         Ok(request)
+    }
+
+    /// Returns a step of the queue in the stream with an id.
+    fn step(&self, id: u64, action: QueueAction) -> Operation {
+        let stream = self.catalog.name_of(id).expect("it was found");
+        Operation::of_jobs(&self.queue, (stream, id), action)
     }
 }
 

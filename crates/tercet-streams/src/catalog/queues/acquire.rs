@@ -1,5 +1,5 @@
-//! A leader's decision on an acquisition. The sender has read a *window* of records, and the leader picks among them
-//! by the end of its log:
+//! A leader's decision on an acquisition. The sender has read a *window* of records, and the leader
+//! picks among them by the end of its log:
 //!
 //! ```text
 //!  seq       3  4  5 │ 6  7  8  9       window 3..10, limit 3
@@ -17,8 +17,8 @@ use crate::catalog::Feature;
 use crate::format::{Change, millis};
 use crate::leader::draft::Draft;
 use crate::{
-    Acquired, Acquisition, ConsumerName, JobRun, JobState, LEASE_MAX, PENDING_MAX, QueueRefusal,
-    QueueSettings, StreamRefusal,
+    Acquired, Acquisition, ConsumerName, Holder, JobRun, JobState, LEASE_MAX, PENDING_MAX,
+    QueueRefusal, QueueSettings, StreamRefusal,
 };
 
 /// The choice of jobs for one acquisition.
@@ -73,6 +73,7 @@ impl<'a> Choice<'a> {
         }
     }
 
+    /// Takes the jobs that wait and are due. One in its last attempts is taken only alone.
     fn take_due(&mut self, queue: QueueInfo<'_>, id: u64, settings: &QueueSettings, log_ms: u64) {
         let suspects = HeldSuspects::of(queue);
         for run in queue.partition(id).runs_in(self.request.window.clone()) {
@@ -111,68 +112,102 @@ impl<'a> Choice<'a> {
     }
 }
 
+/// Returns the jobs that a holder has in all partitions, if it is a lease.
+fn runs_of_lease(queue: QueueInfo<'_>, holder: Holder) -> impl Iterator<Item = &JobRun> {
+    let runs = queue.partitions().flat_map(|(_, partition)| partition.runs());
+    runs.filter(move |run| holder.is_lease() && run.state.holder() == Some(holder))
+}
+
+const fn is_inside(seqs: &Range<u64>, window: &Range<u64>) -> bool {
+    window.start <= seqs.start && seqs.end <= window.end
+}
+
 impl Draft<'_> {
+    /// Picks jobs in the stream with an id, and adds the steps that give them to their holder.
     pub(super) fn acquire(
         &mut self,
         id: u64,
         name: &ConsumerName,
-        request @ Acquisition { holder, limit, lease, window, present }: &Acquisition,
+        request: &Acquisition,
     ) -> Result<Acquired, StreamRefusal> {
         let queue = self.queue(name)?;
-        let mut new_owner = None;
-        let (settings, partition) = (queue.settings(), queue.partition(id));
-        let ends = self.catalog().ends(id).expect("the stream was looked up");
-        let is_inside = |seqs: &Range<u64>| window.start <= seqs.start && seqs.end <= window.end;
-        if window.is_empty() || !are_ordered(&**present) || !present.iter().all(is_inside) {
-            return Err(StreamRefusal::Invalid("the records of an acquisition are out of order"));
-        }
-        let may_begin = || queue.room() > 0 && self.is_in_reach(queue, id);
-        if window.end > ends.next_seq() || !queue.has_cursor(id) && !may_begin() {
-            return Err(QueueRefusal::Outdated.into());
-        }
-        let lease = lease.unwrap_or(settings.lease).clamp(Duration::from_millis(1), LEASE_MAX);
+        self.check_window(queue, id, request)?;
+        let settings = queue.settings();
+        let lease = request.lease.unwrap_or(settings.lease);
+        let lease = lease.clamp(Duration::from_millis(1), LEASE_MAX);
         let mut choice = Choice {
             request,
             steps: Steps::of(queue, id),
-            held: JobState::Held(*holder, self.log_ms + millis(lease)),
-            left: (*limit).min(PENDING_MAX).into(),
+            held: JobState::Held(request.holder, self.log_ms + millis(lease)),
+            left: request.limit.min(PENDING_MAX).into(),
             jobs: Vec::new(),
         };
-        let runs = queue.partitions().flat_map(|(_, partition)| partition.runs());
-        let mut own =
-            runs.filter(|run| holder.is_lease() && run.state.holder() == Some(*holder)).peekable();
-        if own.peek().is_some() {
-            // A window that was read for new jobs may have only some of them. The others would wait for the lease to end.
-            if *limit == 0 || own.all(|run| is_inside(&run.seqs)) {
+
+        let mut takes_new_jobs = false;
+        let own = || runs_of_lease(queue, request.holder);
+        if own().next().is_some() {
+            // A window that was read for new jobs may have only some of them. The others would wait
+            // for the lease to end.
+            if request.limit == 0 || own().all(|run| is_inside(&run.seqs, &request.window)) {
                 choice.take_own(queue, id);
             }
-        } else if *limit > 0 {
+        } else if request.limit > 0 {
             choice.take_due(queue, id, &settings, self.log_ms);
-            let room = u64::from(settings.pending_max).saturating_sub(partition.pending());
-            let mut room = room.min(queue.room());
-            let changes_owner =
-                self.receipt.client != *queue.owner() && self.version().has(Feature::QueueOwners);
-            if changes_owner {
-                // A client whose share is full gets one job, and with it the queue. Dispatchers see only the
-                // room of its owner, and would ask in vain.
-                room = room.min(queue.room_for(&self.receipt.client).max(1));
-            }
             let due = choice.jobs.len();
             choice.steps.pass_trimmed(queue, id);
-            choice.take_new(room);
-            new_owner =
-                (changes_owner && choice.jobs.len() > due).then(|| self.receipt.client.clone());
+            choice.take_new(self.room_for_new_jobs(queue, id, &settings));
+            takes_new_jobs = choice.jobs.len() > due;
         }
-        drop(own);
+
         let Choice { steps, jobs, .. } = choice;
-        if steps.updates.is_empty() && steps.cursor == partition.cursor() {
+        if steps.updates.is_empty() && steps.cursor == queue.partition(id).cursor() {
             return Err(QueueRefusal::Outdated.into());
         }
         let acquired = Acquired { cursor: steps.cursor, lease, jobs };
-        if let Some(owner) = new_owner {
-            self.change(id, Change::Queue(name.clone(), QueueChange::Owner(owner)));
+        if takes_new_jobs && self.would_take_over(queue) {
+            let owner = QueueChange::Owner(self.receipt.client.clone());
+            self.change(id, Change::Queue(name.clone(), owner));
         }
         self.make_steps(id, name, steps);
         Ok(acquired)
+    }
+
+    /// Checks that the window of a request is in order, and that the queue may take jobs from it.
+    fn check_window(
+        &self,
+        queue: QueueInfo<'_>,
+        id: u64,
+        request: &Acquisition,
+    ) -> Result<(), StreamRefusal> {
+        let Acquisition { window, present, .. } = request;
+        let ends = self.catalog().ends(id).expect("the stream was looked up");
+        let is_in_order = !window.is_empty()
+            && are_ordered(&**present)
+            && present.iter().all(|seqs| is_inside(seqs, window));
+        if !is_in_order {
+            return Err(StreamRefusal::Invalid("the records of an acquisition are out of order"));
+        }
+        let may_read = queue.has_cursor(id) || (queue.room() > 0 && self.is_in_reach(queue, id));
+        if window.end > ends.next_seq() || !may_read {
+            return Err(QueueRefusal::Outdated.into());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the request's client becomes the new owner of a queue if it takes new jobs.
+    fn would_take_over(&self, queue: QueueInfo<'_>) -> bool {
+        self.receipt.client != *queue.owner() && self.version().has(Feature::QueueOwners)
+    }
+
+    /// Returns how many new jobs the request's client may take in the stream with an id.
+    fn room_for_new_jobs(&self, queue: QueueInfo<'_>, id: u64, settings: &QueueSettings) -> u64 {
+        let pending = queue.partition(id).pending();
+        let room = u64::from(settings.pending_max).saturating_sub(pending).min(queue.room());
+        if !self.would_take_over(queue) {
+            return room;
+        }
+        // A client whose share is full gets one job, and with it the queue. Dispatchers see only
+        // the room of its owner, and would ask in vain.
+        room.min(queue.room_for(&self.receipt.client).max(1))
     }
 }

@@ -28,7 +28,8 @@ impl Draft<'_> {
         self.catalog().name_of(id).is_some_and(|stream| queue.reach().has(stream.as_str()))
     }
 
-    /// Adds a step of a queue in the stream with an id, and its results. `next` is the operation after it.
+    /// Adds a step of a queue in the stream with an id, and its results. `next` is the operation
+    /// after it.
     pub(crate) fn step_queue(
         &mut self,
         id: u64,
@@ -42,24 +43,27 @@ impl Draft<'_> {
                 self.results.extend(acquired.to_results());
                 return Ok(());
             }
-            QueueAction::Create(settings, cursors) => self.create_queue(name, settings, cursors),
+            QueueAction::Create(settings, cursors) => self.create_queue(name, settings, cursors)?,
             QueueAction::Configure(changes) => {
                 self.queue(name)?;
-                self.configure_group(name, changes)
+                self.configure_group(name, changes)?;
             }
-            QueueAction::Begin(cursors) => self.begin_queue(name, cursors),
+            QueueAction::Begin(cursors) => self.begin_queue(name, cursors)?,
             QueueAction::Reset(cursors) => {
-                self.reset_queue(name, cursors).map(|()| self.retire_dead_letters(name))
+                self.reset_queue(name, cursors)?;
+                self.retire_dead_letters(name);
             }
             QueueAction::Acknowledge(holder, verdicts) => {
-                self.acknowledge(id, name, *holder, verdicts)
+                self.acknowledge(id, name, *holder, verdicts)?;
             }
-            QueueAction::ReleaseAll(holder) => self.release_all(name, *holder),
-            QueueAction::GiveUp(seqs) => self.give_up(id, name, seqs, next),
-            QueueAction::Revive(seqs) => self.revive(id, name, seqs, None),
-            QueueAction::ReviveFrom(seq, letter) => self.revive(id, name, &[*seq], Some(*letter)),
-            QueueAction::Retried(seqs, count) => self.note_retried(id, name, seqs, *count),
-        }?;
+            QueueAction::ReleaseAll(holder) => self.release_all(name, *holder)?,
+            QueueAction::GiveUp(seqs) => self.give_up(id, name, seqs, next)?,
+            QueueAction::Revive(seqs) => self.revive(id, name, seqs, None)?,
+            QueueAction::ReviveFrom(seq, letter) => {
+                self.revive(id, name, &[*seq], Some(*letter))?
+            }
+            QueueAction::Retried(seqs, count) => self.note_retried(id, name, seqs, *count)?,
+        }
         self.results.push(id);
         Ok(())
     }
@@ -72,7 +76,10 @@ impl Draft<'_> {
     ) -> Result<(), StreamRefusal> {
         if let Ok(queue) = self.queue(name) {
             let wanted = QueueSettings::of(&changed_settings(&BTreeMap::new(), settings)?);
-            return Ok((queue.settings() == wanted).then_some(()).ok_or(QueueRefusal::Exists)?);
+            if queue.settings() != wanted {
+                return Err(QueueRefusal::Exists.into());
+            }
+            return Ok(());
         }
         self.check_kind(name, GroupKind::Share)?;
         let mut old = self.group(name);
@@ -98,7 +105,8 @@ impl Draft<'_> {
     ) -> Result<(), StreamRefusal> {
         let queue = self.queue(name)?;
         let new = cursors.iter().filter(|(id, _)| !queue.has_cursor(*id));
-        self.reset_queue(name, &Vec::from_iter(new.map(|(id, seq)| (*id, Some(*seq)))))
+        let new = Vec::from_iter(new.map(|(id, seq)| (*id, Some(*seq))));
+        self.reset_queue(name, &new)
     }
 
     /// A stream may have been deleted since its id was looked up, and is then left out.
@@ -109,19 +117,20 @@ impl Draft<'_> {
     ) -> Result<(), StreamRefusal> {
         self.queue(name)?;
         for (id, cursor) in cursors {
-            let (queue, catalog) = (self.queue(name)?, self.catalog());
+            let queue = self.queue(name)?;
+            let catalog = self.catalog();
             let Some(stream) = catalog.get(*id).filter(|it| !it.name.is_internal()) else {
                 continue;
             };
             let seqs = catalog.seqs_of(stream);
-            if cursor.is_some() && !self.is_in_reach(queue, *id) {
-                return Err(QueueRefusal::Outdated.into());
-            }
-            if cursor.is_some()
-                && !queue.has_cursor(*id)
-                && !catalog.consumers.usage.has_room(queue.owner(), ITEM_BYTES)
-            {
-                return Err(StreamRefusal::TooManyPositions);
+            if cursor.is_some() {
+                if !self.is_in_reach(queue, *id) {
+                    return Err(QueueRefusal::Outdated.into());
+                }
+                let usage = &catalog.consumers.usage;
+                if !queue.has_cursor(*id) && !usage.has_room(queue.owner(), ITEM_BYTES) {
+                    return Err(StreamRefusal::TooManyPositions);
+                }
             }
             let cursor = cursor.map(|seq| seq.clamp(seqs.start, seqs.end));
             self.change(*id, Change::Queue(name.clone(), QueueChange::Reset(cursor)));
@@ -129,7 +138,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A held job stays pending even if its record is trimmed. So only its true holder can append its results.
+    /// A held job stays pending even if its record is trimmed. So only its true holder can append
+    /// its results.
     fn acknowledge(
         &mut self,
         id: u64,
@@ -137,11 +147,14 @@ impl Draft<'_> {
         holder: Holder,
         verdicts: &[(Range<u64>, Verdict)],
     ) -> Result<(), StreamRefusal> {
-        let (queue, log_ms) = (self.queue(name)?, self.log_ms);
-        let (settings, partition) = (queue.settings(), queue.partition(id));
+        let queue = self.queue(name)?;
+        let settings = queue.settings();
+        let partition = queue.partition(id);
         let mut named = Vec::from_iter(verdicts.iter().map(|(seqs, _)| seqs));
         named.sort_unstable_by_key(|seqs| seqs.start);
-        are_ordered(named).then_some(()).ok_or(OUT_OF_ORDER)?;
+        if !are_ordered(named) {
+            return Err(OUT_OF_ORDER);
+        }
         let mut steps = Steps::of(queue, id);
         for (seqs, verdict) in verdicts {
             if let Some(done) = gaps(seqs.clone(), partition.runs(), |run| &run.seqs).next() {
@@ -151,22 +164,7 @@ impl Draft<'_> {
                 if run.state.holder() != Some(holder) {
                     return Err(QueueRefusal::NotHeld(run.seqs.start).into());
                 }
-                match *verdict {
-                    Verdict::Accept => {
-                        steps.counted.accepted += run.count();
-                        steps.updates.push(Update::Done(run.seqs));
-                    }
-                    Verdict::Release(delay) => {
-                        // Its worker has survived it.
-                        let run = JobRun { is_suspect: false, ..run };
-                        steps.fail(&run, &settings, log_ms, delay.unwrap_or(settings.retry_delay));
-                    }
-                    Verdict::Reject => steps.set(&run, JobState::Rejected(log_ms)),
-                    Verdict::Renew(lease) => {
-                        let lease = lease.unwrap_or(settings.lease).min(LEASE_MAX);
-                        steps.set(&run, JobState::Held(holder, log_ms + millis(lease)));
-                    }
-                }
+                steps.follow_verdict(run, holder, *verdict, &settings, self.log_ms);
             }
         }
         self.make_steps(id, name, steps);
@@ -174,19 +172,23 @@ impl Draft<'_> {
     }
 
     fn release_all(&mut self, name: &ConsumerName, holder: Holder) -> Result<(), StreamRefusal> {
-        let held = self.queue(name)?.partitions().filter_map(|(id, partition)| {
+        let release = Verdict::Release(Some(Duration::ZERO));
+        let mut held = Vec::new();
+        for (id, partition) in self.queue(name)?.partitions() {
             let own = partition.runs().iter().filter(|run| run.state.holder() == Some(holder));
-            let release = Verdict::Release(Some(Duration::ZERO));
             let verdicts = Vec::from_iter(own.map(|run| (run.seqs.clone(), release)));
-            (!verdicts.is_empty()).then_some((id, verdicts))
-        });
-        let held = Vec::from_iter(held);
-        held.into_iter()
-            .try_for_each(|(id, verdicts)| self.acknowledge(id, name, holder, &verdicts))
+            if !verdicts.is_empty() {
+                held.push((id, verdicts));
+            }
+        }
+        for (id, verdicts) in held {
+            self.acknowledge(id, name, holder, &verdicts)?;
+        }
+        Ok(())
     }
 
-    /// Ends the leases of the members of earlier terms, and those that have run out. Native workers' leases
-    /// end only with `ends_native`.
+    /// Ends the leases of the members of earlier terms, and those that have run out. Native
+    /// workers' leases end only with `ends_native`.
     pub(super) fn end_leases(&mut self, ends_native: bool) {
         let catalog = self.catalog().clone();
         let log_ms = self.log_ms;
@@ -212,6 +214,35 @@ impl Draft<'_> {
                     }
                 }
                 self.make_steps(id, queue.name, steps);
+            }
+        }
+    }
+}
+
+impl Steps {
+    /// Adds what the holder of a run says of its jobs at a log time.
+    fn follow_verdict(
+        &mut self,
+        run: JobRun,
+        holder: Holder,
+        verdict: Verdict,
+        settings: &QueueSettings,
+        log_ms: u64,
+    ) {
+        match verdict {
+            Verdict::Accept => {
+                self.counted.accepted += run.count();
+                self.updates.push(Update::Done(run.seqs));
+            }
+            Verdict::Release(delay) => {
+                // Its worker has survived it.
+                let run = JobRun { is_suspect: false, ..run };
+                self.fail(&run, settings, log_ms, delay.unwrap_or(settings.retry_delay));
+            }
+            Verdict::Reject => self.set(&run, JobState::Rejected(log_ms)),
+            Verdict::Renew(lease) => {
+                let lease = lease.unwrap_or(settings.lease).min(LEASE_MAX);
+                self.set(&run, JobState::Held(holder, log_ms + millis(lease)));
             }
         }
     }

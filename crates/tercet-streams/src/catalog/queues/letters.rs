@@ -23,7 +23,10 @@ use crate::{
 /// Returns each of these numbers as a range.
 fn ranges_of(seqs: &[u64]) -> Result<Vec<Range<u64>>, StreamRefusal> {
     let ranges = Vec::from_iter(seqs.iter().map(|seq| *seq..seq.saturating_add(1)));
-    (are_ordered(&ranges) && !seqs.contains(&0)).then_some(ranges).ok_or(OUT_OF_ORDER)
+    if !are_ordered(&ranges) || seqs.contains(&0) {
+        return Err(OUT_OF_ORDER);
+    }
+    Ok(ranges)
 }
 
 impl Draft<'_> {
@@ -149,7 +152,9 @@ impl Draft<'_> {
             && queue.retried_before(id).max(kept.start) <= seqs.start
             && seqs.end <= kept.end
             && count <= seqs.end.saturating_sub(seqs.start);
-        is_new.then_some(()).ok_or(QueueRefusal::Outdated)?;
+        if !is_new {
+            return Err(QueueRefusal::Outdated.into());
+        }
         // Somebody may have appended copies of letters.
         let count = count.min(queue.unretried());
         let change = QueueChange::Retried { next_seq: seqs.end, count };
@@ -165,10 +170,12 @@ impl Draft<'_> {
         let count = queue.unretried();
         let topic = queue.settings().dead_letters;
         let letters = topic.and_then(|topic| self.catalog().find(topic.as_str()));
-        let end = letters.map(|(id, stream)| (id, stream.extent.next_seq));
-        if let Some((id, next_seq)) = end.or((count > 0).then_some((DEFAULT_ID, 0))) {
-            self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
-        }
+        let (id, next_seq) = match letters {
+            Some((id, stream)) => (id, stream.extent.next_seq),
+            None if count > 0 => (DEFAULT_ID, 0),
+            None => return,
+        };
+        self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
     }
 
     /// Lowers the count of dead jobs to the number of records that can still be their letters. That is exact unless

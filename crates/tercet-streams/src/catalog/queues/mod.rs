@@ -48,13 +48,20 @@ pub(crate) struct Queue {
     /// The client in whose share its partitions and jobs count: the last one that took new jobs, or else its creator.
     owner: ClientName,
     totals: QueueTotals,
-    /// The id of a stream with dead letters, and the first one there that no retry has looked at.
-    retried: (u64, u64),
+    retried: RetryCursor,
     /// The number after its last dead letter, if that was written in cluster version 6.
     letters_end: Option<u64>,
     partitions: SharedMap<u64, QueuePartition>,
     /// The pending jobs of all partitions.
     jobs: JobCounts,
+}
+
+/// The first dead letter that no retry has looked at.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+struct RetryCursor {
+    /// The id of the stream with the letters.
+    stream_id: u64,
+    next_seq: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -94,7 +101,9 @@ impl QueueTotals {
     }
 
     fn encode(self, out: &mut Vec<u8>) {
-        self.numbers().into_iter().for_each(|number| put_varint(out, number));
+        for number in self.numbers() {
+            put_varint(out, number);
+        }
     }
 
     fn decode(rest: &mut &[u8]) -> Option<Self> {
@@ -153,7 +162,8 @@ impl QueueChange {
             }
             Self::Retried { next_seq, count } => {
                 out.put_u8(3);
-                [next_seq, count].into_iter().for_each(|number| put_varint(out, *number));
+                put_varint(out, *next_seq);
+                put_varint(out, *count);
             }
             Self::Owner(client) => {
                 out.put_u8(4);
@@ -195,7 +205,7 @@ enum EditedPart {
     Row(Option<Box<Queue>>),
     Partition(u64, Option<QueuePartition>),
     Jobs(u64, Splice),
-    Totals(QueueTotals, (u64, u64)),
+    Totals(QueueTotals, RetryCursor),
     Owner(ClientName),
     LettersEnd(Option<u64>),
 }
@@ -279,7 +289,8 @@ impl Catalog {
     /// Returns the edit that makes a change of a queue in a stream, if that fits.
     pub(super) fn edit_for_queue(
         &self,
-        (id, stream): (u64, &Stream),
+        id: u64,
+        stream: &Stream,
         name: &ConsumerName,
         change: QueueChange,
     ) -> Checked<Edit> {
@@ -287,7 +298,8 @@ impl Catalog {
         require(!stream.name.is_internal(), "it changes a stream that does not exist")?;
         let totals =
             |counted, retried| edit(name, EditedPart::Totals(queue.totals.plus(counted), retried));
-        let (old, next_seq) = (queue.partition(id), stream.extent.next_seq);
+        let old = queue.partition(id);
+        let next_seq = stream.extent.next_seq;
         Ok(match change {
             QueueChange::Jobs { cursor, updates, counted } => {
                 require((old.cursor..=next_seq).contains(&cursor), "its cursor is out of place")?;
@@ -295,19 +307,23 @@ impl Catalog {
                 let fits = are_ordered(named.clone())
                     && named.all(|seqs| 0 < seqs.start && seqs.end <= cursor);
                 require(fits, "its jobs are out of order, or beyond the cursor")?;
-                let begin = (!queue.partitions.contains_key(&id))
-                    .then(|| edit(name, EditedPart::Partition(id, Some(UNTOUCHED.clone()))));
-                let jobs = edit(name, EditedPart::Jobs(id, old.splice_for(cursor, &updates)));
-                let totals =
-                    (counted != QueueTotals::default()).then(|| totals(counted, queue.retried));
-                Edit::All(begin.into_iter().chain([jobs]).chain(totals).collect())
+                let mut edits = Vec::new();
+                if !queue.partitions.contains_key(&id) {
+                    edits.push(edit(name, EditedPart::Partition(id, Some(UNTOUCHED.clone()))));
+                }
+                edits.push(edit(name, EditedPart::Jobs(id, old.splice_for(cursor, &updates))));
+                if counted != QueueTotals::default() {
+                    edits.push(totals(counted, queue.retried));
+                }
+                Edit::All(edits)
             }
             QueueChange::Reset(cursor) => {
                 require(cursor <= Some(next_seq), "its cursor is out of place")?;
                 edit(name, EditedPart::Partition(id, cursor.map(QueuePartition::at)))
             }
             QueueChange::Retried { next_seq, count } => {
-                totals(QueueTotals { retried: count, ..QueueTotals::default() }, (id, next_seq))
+                let counted = QueueTotals { retried: count, ..QueueTotals::default() };
+                totals(counted, RetryCursor { stream_id: id, next_seq })
             }
             QueueChange::Owner(owner) => edit(name, EditedPart::Owner(owner)),
             QueueChange::LettersEnd(seq) => edit(name, EditedPart::LettersEnd(Some(seq))),
@@ -331,9 +347,12 @@ impl Catalog {
                 self.edit(edit(name, EditedPart::Partition(*id, None)));
                 self.edit(edit(name, EditedPart::Partition(new_id(*id), Some(new))));
             }
-            let (id, seq) = (new_id(queue.retried.0), queue.retried.1);
-            let seq = self.get(id).map_or(seq, |stream| seq.min(stream.extent.next_seq));
-            self.edit(edit(name, EditedPart::Totals(queue.totals, (id, seq))));
+            let mut retried = queue.retried;
+            retried.stream_id = new_id(retried.stream_id);
+            if let Some(stream) = self.get(retried.stream_id) {
+                retried.next_seq = retried.next_seq.min(stream.extent.next_seq);
+            }
+            self.edit(edit(name, EditedPart::Totals(queue.totals, retried)));
         }
     }
 }
@@ -414,7 +433,8 @@ impl CatalogTable for QueueTable {
             let Queue { owner, totals, retried, partitions, .. } = queue;
             put_text(out, owner.as_str());
             totals.encode(out);
-            [retried.0, retried.1].into_iter().for_each(|number| put_varint(out, number));
+            put_varint(out, retried.stream_id);
+            put_varint(out, retried.next_seq);
             if catalog.version().has(Feature::OwnLetters) {
                 out.put_u64_le(queue.id);
                 put_varint(out, queue.letters_end.unwrap_or(0));
@@ -428,8 +448,12 @@ impl CatalogTable for QueueTable {
 
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         for name in Vec::from_iter(names(catalog).cloned()) {
-            let (owner, totals) = (get_client(rest)?, QueueTotals::decode(rest)?);
-            let retried = (get_small_varint(rest)?, get_small_varint(rest)?);
+            let owner = get_client(rest)?;
+            let totals = QueueTotals::decode(rest)?;
+            let retried = RetryCursor {
+                stream_id: get_small_varint(rest)?,
+                next_seq: get_small_varint(rest)?,
+            };
             let mut queue = Queue { owner, totals, retried, ..Queue::default() };
             if catalog.version().has(Feature::OwnLetters) {
                 queue.id = rest.try_get_u64_le().ok()?;
@@ -438,7 +462,9 @@ impl CatalogTable for QueueTable {
             let get =
                 |rest: &mut &[u8]| Some((get_small_varint(rest)?, QueuePartition::decode(rest)?));
             for (id, partition) in get_list(rest, get)? {
-                queue.set_partition(id, Some(partition)).is_none().then_some(())?;
+                if queue.set_partition(id, Some(partition)).is_some() {
+                    return None;
+                }
             }
             Self::edit(catalog, QueueEdit(name, EditedPart::Row(Some(Box::new(queue)))));
         }
@@ -470,8 +496,10 @@ impl CatalogTable for QueueTable {
     }
 
     fn forget_stream(&self, catalog: &Catalog, id: u64, stream: &Stream) -> Vec<Edit> {
-        let ids = (!self.is_empty(catalog)).then(|| catalog.deleted_with(id, stream)).flatten();
-        let Some(ids) = ids else { return Vec::new() };
+        if self.is_empty(catalog) {
+            return Vec::new();
+        }
+        let Some(ids) = catalog.deleted_with(id, stream) else { return Vec::new() };
         let own = catalog.queues.rows.iter().flat_map(|(name, queue)| {
             let deleted = queue.partitions.keys().filter(|id| ids.contains(id));
             deleted.map(|id| edit(name, EditedPart::Partition(*id, None)))

@@ -82,7 +82,8 @@ pub(crate) fn gaps<T>(
     items: &[T],
     range_of: fn(&T) -> &Range<u64>,
 ) -> impl Iterator<Item = Range<u64>> {
-    let (mut next, end) = (seqs.start, seqs.end..seqs.end);
+    let mut next = seqs.start;
+    let end = seqs.end..seqs.end;
     let covered = overlaps(seqs, items, range_of).map(|(part, _)| part).chain([end]);
     covered
         .map(move |part| std::mem::replace(&mut next, part.end)..part.start)
@@ -198,8 +199,10 @@ impl QueuePartition {
     }
 
     /// Makes a splice, and returns its inverse.
-    pub(super) fn splice(&mut self, Splice { cursor, at, runs }: Splice) -> Splice {
-        let (inverse, added) = (at.start..at.start + runs.len(), count(&runs));
+    pub(super) fn splice(&mut self, splice: Splice) -> Splice {
+        let Splice { cursor, at, runs } = splice;
+        let inverse = at.start..at.start + runs.len();
+        let added = count(&runs);
         let runs = Vec::from_iter(self.runs.splice(at, runs));
         self.pending = self.pending + added - count(&runs);
         if self.runs.is_empty() {

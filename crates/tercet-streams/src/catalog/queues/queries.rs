@@ -122,7 +122,8 @@ impl<'a> QueueInfo<'a> {
 
     /// Returns the first record of a stream with dead letters that no retry has looked at.
     pub const fn retried_before(&self, id: u64) -> u64 {
-        if self.row.retried.0 == id { self.row.retried.1 } else { 0 }
+        let retried = self.row.retried;
+        if retried.stream_id == id { retried.next_seq } else { 0 }
     }
 
     /// Returns the numbers between which its unretried letters are, if the stream with an id is its topic for them.
