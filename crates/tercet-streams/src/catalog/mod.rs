@@ -237,7 +237,8 @@ impl Catalog {
         let extent = &mut self.streams.get_mut(&DEFAULT_ID).expect("it always exists").extent;
         self.first_seqs =
             self.first_seqs + u128::from(seqs.start) - u128::from(extent.cut.first_seq);
-        (extent.cut.first_seq, extent.next_seq) = (seqs.start, seqs.end);
+        extent.cut.first_seq = seqs.start;
+        extent.next_seq = seqs.end;
     }
 
     /// Applies the next entry of the log. After an error, the catalog must not be used.
@@ -258,14 +259,17 @@ impl Catalog {
 
     fn apply_next(&mut self, entry: &Entry, touched: &mut Touched) -> Checked {
         let EntryHeader { term, index, first_seq, kind, .. } = entry.header;
-        let (was_plain, seqs, body) = (self.is_plain(), self.default_seqs(), EntryBody::of(entry));
+        let was_plain = self.is_plain();
+        let seqs = self.default_seqs();
+        let body = EntryBody::of(entry);
         if was_plain && kind != KIND_CATALOG {
             require(body.is_none(), "no entry before it begins the catalog")?;
             require(first_seq == seqs.end, "its records do not continue default")?;
             self.skip_plain(index, seqs.start..entry.header.next_seq());
             return Ok(());
         }
-        (self.term, self.index) = (term, index);
+        self.term = term;
+        self.index = index;
         if kind == KIND_CATALOG {
             require(was_plain, "it begins the catalog again")?;
             self.begin(Beginning::of(entry).ok_or("it cannot be read")?, first_seq);
@@ -279,28 +283,11 @@ impl Catalog {
             }
             Some(body) => {
                 self.changed = index;
-                let mut deleted = Vec::new();
-                for (id, change) in body.changes() {
-                    deleted.extend((change == Change::Delete).then_some(id));
-                    // A base does not know its owner. The stream of a group is trimmed only together with an append.
-                    if matches!(change, Change::Trim(_))
-                        && body.batches().all(|batch| batch.span.stream != id)
-                        && self.get(id).is_some_and(|it| it.name.is_internal())
-                    {
-                        *touched = Touched::All;
-                    }
-                    touched.note(&self.change(id, change)?);
-                }
-                // A tolerance: an entry lists its changes first, even if its request appended and then deleted.
+                let deleted = self.apply_changes(&body, touched)?;
+                // A tolerance: an entry lists its changes first, even if its request appended and
+                // then deleted.
                 for batch in body.batches().filter(|batch| !deleted.contains(&batch.span.stream)) {
-                    self.check_encoding(&batch)?;
-                    touched.note(&self.append(&batch.span, batch.size(), batch.greatest_ms)?);
-                    batch.marker().map(|it| self.note_marker(&batch.span, it)).transpose()?;
-                    if let Some(seq) =
-                        batch.imported().and_then(|it| it.gap_seq(batch.span.first_seq))
-                    {
-                        self.note_gap(batch.span.stream, seq);
-                    }
+                    self.apply_batch(&batch, touched)?;
                 }
             }
         }
@@ -308,10 +295,46 @@ impl Catalog {
         require(is_counted, "its header does not count the records of default")
     }
 
+    /// Applies the changes of an entry, and returns the ids of the streams that they delete.
+    fn apply_changes(&mut self, body: &EntryBody<'_>, touched: &mut Touched) -> Checked<Vec<u64>> {
+        let mut deleted = Vec::new();
+        for (id, change) in body.changes() {
+            if change == Change::Delete {
+                deleted.push(id);
+            }
+            // A base does not know its owner. The stream of a group is trimmed only together with
+            // an append.
+            let trims_base = matches!(change, Change::Trim(_))
+                && body.batches().all(|batch| batch.span.stream != id)
+                && self.get(id).is_some_and(|stream| stream.name.is_internal());
+            if trims_base {
+                *touched = Touched::All;
+            }
+            touched.note(&self.change(id, change)?);
+        }
+        Ok(deleted)
+    }
+
+    /// Applies a new batch of an entry, with its marker or its gap.
+    fn apply_batch(&mut self, batch: &EncodedBatch<'_>, touched: &mut Touched) -> Checked {
+        let span = &batch.span;
+        self.check_encoding(batch)?;
+        touched.note(&self.append(span, batch.size(), batch.greatest_ms)?);
+        if let Some(marker) = batch.marker() {
+            self.note_marker(span, marker)?;
+        }
+        if let Some(seq) = batch.imported().and_then(|imported| imported.gap_seq(span.first_seq)) {
+            self.note_gap(span.stream, seq);
+        }
+        Ok(())
+    }
+
     /// Ends the plain part of the log with the entry at the catalog index. `default` goes on with `next_seq`.
     pub(crate) fn begin(&mut self, beginning: Beginning, next_seq: u64) {
         let Beginning { first_seq, record_bytes, greatest_ms } = beginning;
-        (self.since, self.changed, self.plain_bytes) = (Some(self.index), self.index, record_bytes);
+        self.since = Some(self.index);
+        self.changed = self.index;
+        self.plain_bytes = record_bytes;
         let extent = Extent {
             cut: Cut { first_seq, dead_bytes: first_seq * record_bytes, oldest_ms: 0 },
             next_seq,
@@ -328,13 +351,14 @@ impl Catalog {
         let extent = &mut stream.ok_or("it appends to a stream that does not exist")?.extent;
         let before = *extent;
         let continues =
-            (span.first_seq, span.bytes_before) == (before.next_seq, before.total_bytes);
+            span.first_seq == before.next_seq && span.bytes_before == before.total_bytes;
         require(continues, "its records do not continue their stream")?;
         if extent.cut.first_seq == span.first_seq {
             extent.cut.oldest_ms = span.log_ms;
         }
         extent.next_seq = span.next_seq();
-        (extent.total_bytes, extent.greatest_ms) = (span.bytes_before + size, greatest_ms);
+        extent.total_bytes = span.bytes_before + size;
+        extent.greatest_ms = greatest_ms;
         self.live_bytes += u128::from(size);
         Ok(Edit::Stream(StreamEdit::Extent(span.stream, before)))
     }
@@ -342,7 +366,8 @@ impl Catalog {
     /// Checks that only an extended catalog gets Kafka's encoding, only a base or an import gets holes, and only
     /// an open transaction gets records.
     fn check_encoding(&self, batch: &EncodedBatch<'_>) -> Checked {
-        let (stream, embedded) = (self.get(batch.span.stream), batch.embedded());
+        let stream = self.get(batch.span.stream);
+        let embedded = batch.embedded();
         let is_imported = embedded.is_some_and(|it| it.is_imported);
         require(
             stream.is_some_and(Stream::is_importing) == is_imported,

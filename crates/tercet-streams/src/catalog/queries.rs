@@ -151,7 +151,9 @@ impl<'a> ConsumerInfo<'a> {
 
     fn offset_in(&self, stream_id: u64, stream: &'a Stream) -> Option<OffsetInfo<'a>> {
         let offset @ &Offset { next_seq, is_of_group, .. } = stream.offset(self.name)?;
-        let (stream, note, leader_epoch) = (&stream.name, offset.note(), offset.leader_epoch());
+        let stream = &stream.name;
+        let note = offset.note();
+        let leader_epoch = offset.leader_epoch();
         Some(OffsetInfo { stream, stream_id, next_seq, note, leader_epoch, is_of_group })
     }
 
@@ -240,7 +242,8 @@ impl Catalog {
 
     /// Describes the topic whose partition 0 has this id.
     pub fn topic_with_id(&self, id: u64) -> Option<TopicInfo> {
-        let (name, Stream { extent, settings, .. }) = (self.topic_name(id)?, self.get(id)?);
+        let name = self.topic_name(id)?;
+        let Stream { extent, settings, .. } = self.get(id)?;
         let partition = |id| {
             let stream = &self.streams[&id];
             PartitionInfo { id, seqs: self.seqs_of(stream), bytes: self.bytes_of(stream) }
@@ -355,7 +358,8 @@ impl Catalog {
         };
         let created = body.created();
         let named = |batch: EncodedBatch<'_>| {
-            let (span, count) = (batch.span, batch.imported().map(|it| it.count.cast_unsigned()));
+            let span = batch.span;
+            let count = batch.imported().map(|it| it.count.cast_unsigned());
             let name = created.get(&span.stream).or_else(|| Some(&self.get(span.stream)?.name))?;
             (!name.is_internal()).then(|| (name.to_string(), count.unwrap_or(span.count).into()))
         };

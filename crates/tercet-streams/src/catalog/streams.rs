@@ -38,7 +38,8 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub(super) const fn new(name: Name, retention: Retention) -> Self {
-        let (extent, owner) = (Extent::empty(retention), ClientName::ANONYMOUS);
+        let extent = Extent::empty(retention);
+        let owner = ClientName::ANONYMOUS;
         Self {
             name,
             extent,
@@ -136,9 +137,43 @@ pub(super) struct StreamTable;
 impl StreamTable {
     pub(super) fn decode_row(catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         let (id, mut stream) = Stream::decode_common(catalog, rest)?;
-        (stream.owner, stream.settings) = (get_client(rest)?, get_settings(rest)?);
+        stream.owner = get_client(rest)?;
+        stream.settings = get_settings(rest)?;
         Self::edit(catalog, StreamEdit::Insert(id, Box::new(stream)));
         Some(())
+    }
+
+    /// Adds a stream, and counts it in all sums of the catalog.
+    fn insert(catalog: &mut Catalog, id: u64, stream: Stream) {
+        let version = catalog.version();
+        catalog.next_id = catalog.next_id.max(id + 1);
+        catalog.stream_usage.note(&stream.owner, 0, version.stream_bytes(&stream));
+        for (name, offset) in &stream.offsets {
+            catalog.consumers.note(id, name, None, Some(offset));
+        }
+        catalog.live_bytes += live(&stream.extent);
+        catalog.first_seqs += first(&stream.extent);
+        if stream.is_configured() {
+            catalog.configured.insert_mut(id);
+        }
+        let same_name = shared::replace(&mut catalog.ids, &stream.name, Some(id));
+        let same_id = shared::replace(&mut catalog.streams, &id, Some(stream));
+        assert!(same_name.is_none() && same_id.is_none(), "stream {id} has its own name and id");
+    }
+
+    /// Takes a stream out of the table and of those sums.
+    fn remove(catalog: &mut Catalog, id: u64) -> Stream {
+        let version = catalog.version();
+        let stream = shared::replace(&mut catalog.streams, &id, None).expect(EXISTS);
+        catalog.live_bytes -= live(&stream.extent);
+        catalog.first_seqs -= first(&stream.extent);
+        catalog.configured.remove_mut(&id);
+        catalog.ids.remove_mut(&stream.name);
+        catalog.stream_usage.note(&stream.owner, version.stream_bytes(&stream), 0);
+        for (name, offset) in &stream.offsets {
+            catalog.consumers.note(id, name, Some(offset), None);
+        }
+        stream
     }
 }
 
@@ -146,38 +181,12 @@ impl CatalogTable for StreamTable {
     type Edit = StreamEdit;
 
     fn edit(catalog: &mut Catalog, edit: StreamEdit) -> StreamEdit {
-        let version = catalog.version();
         match edit {
             StreamEdit::Insert(id, stream) => {
-                catalog.next_id = catalog.next_id.max(id + 1);
-                catalog.stream_usage.note(&stream.owner, 0, version.stream_bytes(&stream));
-                for (name, offset) in &stream.offsets {
-                    catalog.consumers.note(id, name, [None, Some(offset)]);
-                }
-                catalog.live_bytes += live(&stream.extent);
-                catalog.first_seqs += first(&stream.extent);
-                if stream.is_configured() {
-                    catalog.configured.insert_mut(id);
-                }
-                let replaced = (
-                    shared::replace(&mut catalog.ids, &stream.name, Some(id)),
-                    shared::replace(&mut catalog.streams, &id, Some(*stream)),
-                );
-                assert!(matches!(replaced, (None, None)), "stream {id} has its own name and id");
+                Self::insert(catalog, id, *stream);
                 StreamEdit::Remove(id)
             }
-            StreamEdit::Remove(id) => {
-                let stream = shared::replace(&mut catalog.streams, &id, None).expect(EXISTS);
-                catalog.live_bytes -= live(&stream.extent);
-                catalog.first_seqs -= first(&stream.extent);
-                catalog.configured.remove_mut(&id);
-                catalog.ids.remove_mut(&stream.name);
-                catalog.stream_usage.note(&stream.owner, version.stream_bytes(&stream), 0);
-                for (name, offset) in &stream.offsets {
-                    catalog.consumers.note(id, name, [Some(offset), None]);
-                }
-                StreamEdit::Insert(id, Box::new(stream))
-            }
+            StreamEdit::Remove(id) => StreamEdit::Insert(id, Box::new(Self::remove(catalog, id))),
             StreamEdit::Extent(id, extent) => {
                 let own = &mut catalog.streams.get_mut(&id).expect(EXISTS).extent;
                 assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
@@ -226,7 +235,9 @@ impl CatalogTable for StreamTable {
     fn check(&self, catalog: &Catalog) -> Checked {
         let Catalog { ids, streams, next_id, stream_usage, .. } = catalog;
         require(ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID), "default is missing")?;
-        let (mut bytes, mut live_bytes, mut first_seqs) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut live_bytes = 0;
+        let mut first_seqs = 0;
         for (id, stream) in streams {
             require(ids.get(&stream.name) == Some(id) && id < next_id, "an id is not unique")?;
             require(stream.extent.is_sound(), "a stream begins after its end")?;
@@ -269,13 +280,15 @@ impl Catalog {
         part: fn(&mut Stream) -> &mut T,
         new: T,
     ) -> T {
-        let (version, stream) = (self.version(), self.streams.get_mut(&id).expect(EXISTS));
+        let version = self.version();
+        let stream = self.streams.get_mut(&id).expect(EXISTS);
         self.stream_usage.note(&stream.owner, version.stream_bytes(stream), 0);
         let old = std::mem::replace(part(stream), new);
         self.stream_usage.note(&stream.owner, 0, version.stream_bytes(stream));
-        match stream.is_configured() {
-            true => self.configured.insert_mut(id),
-            false => _ = self.configured.remove_mut(&id),
+        if stream.is_configured() {
+            self.configured.insert_mut(id);
+        } else {
+            self.configured.remove_mut(&id);
         }
         old
     }

@@ -168,7 +168,8 @@ impl Operation {
 
     /// Returns a step of a queue in the partition with this name and id.
     pub fn of_jobs(queue: &ConsumerName, stream: (&Name, u64), action: QueueAction) -> Self {
-        let (stream, stream_id) = (stream.0.clone(), Some(stream.1));
+        let stream_id = Some(stream.1);
+        let stream = stream.0.clone();
         Self { stream, stream_id, ..Self::of_queue(queue, action) }
     }
 

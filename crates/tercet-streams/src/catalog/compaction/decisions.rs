@@ -14,7 +14,8 @@ impl Draft<'_> {
     /// Asks for passes over all partitions of a stream, up to the records that are too young.
     pub(crate) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), NoEntry> {
         for id in self.catalog().partitions(name) {
-            let (catalog, stream) = (self.catalog(), self.stream(id));
+            let catalog = self.catalog();
+            let stream = self.stream(id);
             let settings = catalog.policy_of(stream);
             let lag = settings
                 .ok_or(StreamRefusal::Invalid(NOT_COMPACTED))

@@ -103,7 +103,8 @@ impl Compacted {
 
     pub(super) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let mut id = || get_number(rest).map(|id| (id > 0).then_some(id));
-        let (base, next) = (id()?, id()?);
+        let base = id()?;
+        let next = id()?;
         Some(Self {
             base,
             next,
@@ -201,7 +202,8 @@ impl Catalog {
     }
 
     pub(super) fn compaction_info(&self, stream: &Stream) -> Option<CompactionInfo> {
-        let (settings, base) = (self.policy_of(stream), stream.base());
+        let settings = self.policy_of(stream);
+        let base = stream.base();
         let Compacted { wanted_seq, outcome, .. } = stream.compacted();
         (settings.is_some() || base.is_some()).then(|| CompactionInfo {
             settings,
@@ -224,7 +226,8 @@ impl Catalog {
 
     /// Returns the edit that moves the cut of a stream, if that fits. A trim of the tail deletes the base.
     pub(super) fn edit_for_trim(&self, id: u64, stream: &Stream, cut: Cut) -> Checked<Edit> {
-        let (old, new) = (stream.extent, Extent { cut, ..stream.extent });
+        let old = stream.extent;
+        let new = Extent { cut, ..stream.extent };
         require(cut.first_seq >= old.cut.first_seq, "it brings trimmed records back")?;
         require(new.is_sound(), "it trims beyond the end of a stream")?;
         let Some(base) = stream.base() else {
@@ -241,7 +244,8 @@ impl Catalog {
     /// Returns the edit that makes a step of a compaction, if that fits.
     pub(super) fn edit_for_pass(&self, id: u64, stream: &Stream, step: PassStep) -> Checked<Edit> {
         require(!stream.name.is_internal(), "it compacts an internal stream")?;
-        let (old, first_seq) = (stream.compacted(), self.seqs_of(stream).start);
+        let old = stream.compacted();
+        let first_seq = self.seqs_of(stream).start;
         let (new, mut edits) = match (step, old.next) {
             (PassStep::Want(wanted_seq), _) => (Compacted { wanted_seq, ..old }, Vec::new()),
             (PassStep::Begin(_), Some(_)) => return Err("it begins a pass during another"),

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use super::ConsumerRow;
 use crate::catalog::transactions::decisions::Superseding;
-use crate::catalog::{Consumer, Feature, Group, Offset};
+use crate::catalog::{Catalog, Consumer, Feature, Group, Offset};
 use crate::format::{BatchContent, Change};
 use crate::leader::draft::{Draft, changed_settings};
 use crate::leader::sweep::Sweep;
@@ -22,6 +23,13 @@ const SWEPT_MAX: usize = 256;
 
 /// The new offset of a consumer with its note, or `None` to delete it.
 pub(crate) type NewOffset<'a> = Option<(u64, &'a str)>;
+
+/// What a sweep does with a group.
+enum GroupSweep {
+    /// It becomes this consumer, which has no members.
+    Empty(Consumer),
+    Expire,
+}
 
 impl<'a> Draft<'a> {
     fn consumer(&self, name: &ConsumerName) -> Option<&Consumer> {
@@ -54,7 +62,8 @@ impl<'a> Draft<'a> {
             true => purged_seq.map_or(present, |seen| seen.min(present)),
             false => 0,
         };
-        let (old, next_seq) = (stream.offset(consumer), stream.extent.next_seq);
+        let old = stream.offset(consumer);
+        let next_seq = stream.extent.next_seq;
         let position = old.filter(|old| old.is_position()).map_or(0, |old| old.next_seq);
         if expect_seq.is_some_and(|expected| expected != position) {
             return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
@@ -81,12 +90,8 @@ impl<'a> Draft<'a> {
         leader_epoch: Option<u32>,
     ) -> Result<u64, StreamRefusal> {
         self.check_generation(name, generation)?;
-        self.offset(
-            id,
-            name,
-            new.map(|(next_seq, note)| Offset::new(next_seq, note, leader_epoch, true)),
-            true,
-        )
+        let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, leader_epoch, true));
+        self.offset(id, name, new, true)
     }
 
     /// Checks that a group has this generation, or with `None` no members.
@@ -115,7 +120,8 @@ impl<'a> Draft<'a> {
         }
         let before = self.catalog().consumers.bytes_of(name);
         // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
-        let (is_use, is_native) = (new.is_some(), new.as_ref().is_some_and(|it| !it.is_of_group));
+        let is_use = new.is_some();
+        let is_native = new.as_ref().is_some_and(|it| !it.is_of_group);
         self.change(id, Change::Offset(name.clone(), new));
         if let Some(old) = self.consumer(name).filter(|_| is_use) {
             let group = old.group.clone().or_else(|| is_group.then(Group::default));
@@ -174,8 +180,8 @@ impl<'a> Draft<'a> {
         if settings == old.settings {
             return Ok(());
         }
-        let [before, after] =
-            [&old.settings, &settings].map(|it| QueueSettings::of(it).dead_letters);
+        let before = QueueSettings::of(&old.settings).dead_letters;
+        let after = QueueSettings::of(&settings).dead_letters;
         self.check_letter_topic(changes)?;
         self.set_group(name, Group { settings, ..old })?;
         if before != after {
@@ -203,7 +209,8 @@ impl<'a> Draft<'a> {
         before: usize,
         is_native: bool,
     ) -> Result<(), StreamRefusal> {
-        let (client, used_ms) = (self.receipt.client.clone(), self.log_ms);
+        let client = self.receipt.client.clone();
+        let used_ms = self.log_ms;
         let owner = self.consumer(name).map_or(&client, |old| &old.owner).clone();
         let mut new = Consumer { used_ms, owner, group };
         if new.members().is_some() && self.consumer(name).and_then(Consumer::members).is_none() {
@@ -279,34 +286,21 @@ impl<'a> Draft<'a> {
     }
 
     /// Removes the groups that are idle and whose records are gone, and the members whose record is lost.
-    pub(super) fn sweep_groups(&mut self, Sweep { node, lost, .. }: &Sweep<'_>) {
+    pub(super) fn sweep_groups(&mut self, sweep: &Sweep<'_>) {
         let catalog = self.catalog();
         let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
-            if let Some(id) = row.consumer.group.as_ref()?.members {
-                // Such a record would keep the log from being cleaned. Its members can join again.
-                // But a node that is down may have it, and `lost` is not updated after a repair.
-                let is_lost = node.has_unrepairable_entry
-                    && lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
-                return is_lost.then(|| (name.clone(), Some(row.consumer.without_members())));
-            }
-            // A queue's workers may wait for months without a trace in the log.
-            let has_settings =
-                !row.consumer.group.as_ref()?.settings.is_empty() || row.consumer.is_queue();
-            let kept = if row.has_group_offsets() {
-                node.group_retention
-            } else {
-                (!has_settings).then_some(EMPTY_KEPT)
-            }?;
-            let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
-            let has_pending = || catalog.transactions.pending.streams_of(name).next().is_some();
-            let is_due = idle > kept && !has_pending() && !catalog.needs_group(name);
-            is_due.then(|| (name.clone(), None))
+            Some((name.clone(), catalog.sweep_of_group(name, row, sweep)?))
         });
-        for (name, emptied) in due.take(SWEPT_MAX).collect::<Vec<_>>() {
-            if emptied.is_some() {
-                self.change(DEFAULT_ID, Change::Consumer(name, emptied));
-            } else if !self.expire_group(&name) {
-                break;
+        for (name, action) in Vec::from_iter(due.take(SWEPT_MAX)) {
+            match action {
+                GroupSweep::Empty(emptied) => {
+                    self.change(DEFAULT_ID, Change::Consumer(name, Some(emptied)));
+                }
+                GroupSweep::Expire => {
+                    if !self.expire_group(&name) {
+                        break;
+                    }
+                }
             }
         }
     }
@@ -321,30 +315,71 @@ impl<'a> Draft<'a> {
             }
             GroupChange::Store { group: name, generation, kind, protocol_type, members } => {
                 self.check_kind(name, *kind)?;
-                let (had, next_id) =
-                    (self.consumer(name).and_then(Consumer::members), self.catalog().next_id);
-                let id = members.as_ref().map(|_| had.unwrap_or(next_id));
-                let (generation, protocol_type) = (*generation, protocol_type.clone());
                 let group = Group {
-                    generation,
-                    protocol_type,
-                    members: id,
+                    generation: *generation,
+                    protocol_type: protocol_type.clone(),
                     kind: *kind,
                     ..self.group(name)
                 };
-                self.set_group(name, group)?;
-                let Some((id, members)) = id.zip(members.clone()) else { return Ok(()) };
-                if had.is_none() {
-                    self.check_room_of(id)?;
-                }
-                self.trim(id, self.catalog().extent(id).end());
-                self.append(id, BatchContent::List(vec![NewRecord::from(members)].into()), None)
-                    .map(drop)
+                self.store_group(name, group, members.clone().map(NewRecord::from))
             }
             GroupChange::Delete(name, prefixes) => {
                 self.check_generation(name, None)?;
                 self.require_idle(name, Duration::ZERO, true, prefixes)
             }
         }
+    }
+
+    /// Stores a group. The record of its members replaces the last one in its internal stream.
+    fn store_group(
+        &mut self,
+        name: &ConsumerName,
+        group: Group,
+        members: Option<NewRecord>,
+    ) -> Result<(), StreamRefusal> {
+        let Some(members) = members else {
+            return self.set_group(name, Group { members: None, ..group });
+        };
+        let had = self.consumer(name).and_then(Consumer::members);
+        let id = had.unwrap_or(self.catalog().next_id);
+        self.set_group(name, Group { members: Some(id), ..group })?;
+        if had.is_none() {
+            self.check_room_of(id)?;
+        }
+        self.trim(id, self.catalog().extent(id).end());
+        self.append(id, BatchContent::List(vec![members].into()), None)?;
+        Ok(())
+    }
+}
+
+impl Catalog {
+    /// Returns what a sweep must do with a consumer, if that is a group.
+    fn sweep_of_group(
+        &self,
+        name: &ConsumerName,
+        row: &ConsumerRow,
+        sweep: &Sweep<'_>,
+    ) -> Option<GroupSweep> {
+        let Sweep { node, lost, .. } = sweep;
+        let group = row.consumer.group.as_ref()?;
+        if let Some(id) = group.members {
+            // Such a record would keep the log from being cleaned. Its members can join again.
+            // But a node that is down may have it, and `lost` is not updated after a repair.
+            let is_lost = node.has_unrepairable_entry
+                && lost.get(&id).is_some_and(|seqs| seqs.end == self.extent(id).next_seq);
+            return is_lost.then(|| GroupSweep::Empty(row.consumer.without_members()));
+        }
+        let kept = if row.has_group_offsets() {
+            node.group_retention?
+        } else if group.settings.is_empty() && !row.consumer.is_queue() {
+            EMPTY_KEPT
+        } else {
+            // A queue's workers may wait for months without a trace in the log.
+            return None;
+        };
+        let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
+        let has_pending = || self.transactions.pending.streams_of(name).next().is_some();
+        let is_due = idle > kept && !has_pending() && !self.needs_group(name);
+        is_due.then_some(GroupSweep::Expire)
     }
 }

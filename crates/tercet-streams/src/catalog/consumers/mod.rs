@@ -114,7 +114,8 @@ impl Consumer {
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (used_ms, owner) = (get_number(rest)?, get_client(rest)?);
+        let used_ms = get_number(rest)?;
+        let owner = get_client(rest)?;
         let group = match rest.try_get_u8().ok()? {
             0 => None,
             tag @ (1 | 2) => Some(Group::decode(rest, tag == 1)?),
@@ -163,12 +164,17 @@ impl Consumers {
 
     /// Adds, changes or removes a consumer, and returns what it was.
     pub(super) fn set(&mut self, name: &ConsumerName, new: Option<Consumer>) -> Option<Consumer> {
-        let (mut row, version) = (self.rows.get_mut(name), self.usage.version);
+        let mut row = self.rows.get_mut(name);
+        let version = self.usage.version;
         let offset_bytes = row.as_ref().map_or(0, |row| row.offset_bytes);
         let bytes = |it: &Consumer| offset_bytes + version.consumer_bytes(name, it);
         let old = row.as_mut().map(|row| std::mem::take(&mut row.consumer));
-        old.iter().for_each(|old| self.usage.note(&old.owner, bytes(old), 0));
-        new.iter().for_each(|new| self.usage.note(&new.owner, 0, bytes(new)));
+        if let Some(old) = &old {
+            self.usage.note(&old.owner, bytes(old), 0);
+        }
+        if let Some(new) = &new {
+            self.usage.note(&new.owner, 0, bytes(new));
+        }
         match (row, new) {
             (Some(row), Some(consumer)) => row.consumer = consumer,
             (None, Some(consumer)) => {
@@ -187,13 +193,21 @@ impl Consumers {
     }
 
     /// Records that an offset in the stream with an id has come, changed or gone.
-    pub(super) fn note(&mut self, id: u64, name: &ConsumerName, offsets: [Option<&Offset>; 2]) {
+    pub(super) fn note(
+        &mut self,
+        id: u64,
+        name: &ConsumerName,
+        before: Option<&Offset>,
+        after: Option<&Offset>,
+    ) {
         let bytes = |offset: Option<&Offset>| {
             offset.map_or(0, |offset| self.usage.version.offset_bytes(id, name, offset))
         };
-        let [old, new] = offsets.map(bytes);
-        let [old_native, new_native] = offsets.map(|it| bytes(it.filter(|it| !it.is_of_group)));
-        if (old, old_native) == (new, new_native) {
+        let native_bytes =
+            |offset: Option<&Offset>| bytes(offset.filter(|offset| !offset.is_of_group));
+        let (old, old_native) = (bytes(before), native_bytes(before));
+        let (new, new_native) = (bytes(after), native_bytes(after));
+        if old == new && old_native == new_native {
             return;
         }
         let row = self.rows.get_mut(name).expect("a consumer is there before its offsets");
@@ -229,7 +243,7 @@ impl Catalog {
         let stream = self.streams.get_mut(&id).expect("an offset is in a stream that exists");
         let place = stream.place_of(name);
         let old = place.ok().map(|at| &stream.offsets[at].1);
-        self.consumers.note(id, name, [old, new.as_ref()]);
+        self.consumers.note(id, name, old, new.as_ref());
         match (place, new) {
             (Ok(at), Some(new)) => Some(std::mem::replace(&mut stream.offsets[at].1, new)),
             (Ok(at), None) => Some(stream.offsets.remove(at).1),
@@ -283,22 +297,29 @@ impl Catalog {
         name: ConsumerName,
         new: Option<Consumer>,
     ) -> Checked<Edit> {
-        let (row, mut edits) = (self.consumers.rows.get(&name), Vec::new());
+        let row = self.consumers.rows.get(&name);
+        let mut edits = Vec::new();
         let streams = row.map_or(&[][..], |row| &row.streams);
         let had = row.and_then(|row| row.consumer.members());
         let has = new.as_ref().and_then(Consumer::members);
-        edits.extend(had.filter(|_| had != has).map(|id| Edit::Stream(StreamEdit::Remove(id))));
+        if let Some(id) = had
+            && had != has
+        {
+            edits.push(Edit::Stream(StreamEdit::Remove(id)));
+        }
         match &new {
-            None => edits.extend(
-                streams
-                    .iter()
-                    .map(|id| Edit::Consumer(ConsumerEdit::Offset(*id, name.clone(), None))),
-            ),
+            None => {
+                for id in streams {
+                    edits.push(Edit::Consumer(ConsumerEdit::Offset(*id, name.clone(), None)));
+                }
+            }
             Some(new) if new.group.is_none() && streams.is_empty() => {
                 return Err("it keeps a consumer that has nothing");
             }
             Some(Consumer { owner, .. }) => {
-                if let Some(id) = has.filter(|_| had != has) {
+                if let Some(id) = has
+                    && had != has
+                {
                     let stream = Stream::new(Name::internal(id), Retention::default());
                     edits.push(
                         self.edit_for_creation(id, Stream { owner: owner.clone(), ..stream })?,
@@ -372,7 +393,8 @@ impl CatalogTable for ConsumerTable {
             let mut row =
                 ConsumerRow { consumer: Consumer::decode(rest)?, ..ConsumerRow::default() };
             for _ in 0..rest.try_get_u32_le().ok()? {
-                let (id, offset) = (get_varint(rest)?, Offset::decode(rest)?);
+                let id = get_varint(rest)?;
+                let offset = Offset::decode(rest)?;
                 let bytes = catalog.version().offset_bytes(id, &name, &offset);
                 row.offset_bytes += bytes;
                 row.native_bytes += if offset.is_of_group { 0 } else { bytes };

@@ -92,7 +92,8 @@ impl Offset {
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (next_seq, length_and_flags) = (rest.try_get_u64_le().ok()?, get_varint(rest)?);
+        let next_seq = rest.try_get_u64_le().ok()?;
+        let length_and_flags = get_varint(rest)?;
         let note =
             get_utf8(rest, usize::try_from((length_and_flags & !HAS_PURGED_SEQ) >> 2).ok()?)?;
         let epoch = (length_and_flags & 2 != 0).then(|| rest.try_get_u32_le()).transpose().ok()?;

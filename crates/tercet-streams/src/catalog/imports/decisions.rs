@@ -35,7 +35,8 @@ impl<'a> Draft<'a> {
         if !(1..=SOURCE_BYTES_MAX).contains(&source.len()) {
             return Err(StreamRefusal::Invalid("the name of a source has 1 to 255 bytes"));
         }
-        let (first, ids) = (self.stream(id), self.catalog().partitions(name));
+        let first = self.stream(id);
+        let ids = self.catalog().partitions(name);
         if first.is_importing() && first.import.as_ref().is_some_and(|it| *it.source == *source) {
             return Ok(id);
         }

@@ -170,9 +170,10 @@ impl CatalogTable for ImportTable {
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
         while !rest.is_empty() {
             let id = get_number(rest).filter(|id| catalog.get(*id).is_some())?;
-            let (gap_seq, caught_up) = (get_number(rest)?, get_caught_up(rest)?);
-            let (final_seq, source) =
-                (Some(get_number(rest)?).filter(|seq| *seq > 0), get_text(rest)?);
+            let gap_seq = get_number(rest)?;
+            let caught_up = get_caught_up(rest)?;
+            let final_seq = Some(get_number(rest)?).filter(|seq| *seq > 0);
+            let source = get_text(rest)?;
             let row = ImportInfo { source: source.into(), gap_seq, caught_up, final_seq };
             Self::edit(catalog, SetImport(id, Some(Box::new(row))));
         }

@@ -1,6 +1,6 @@
 //! A leader's decisions on idempotent producers.
 
-use crate::catalog::{Feature, ProducerChange, ProducerKey, Written};
+use crate::catalog::{Feature, ProducerChange, ProducerKey, TransactionKey, Written};
 use crate::format::Change;
 use crate::leader::NoEntry;
 use crate::leader::draft::{Draft, FindCut};
@@ -14,6 +14,13 @@ const SWEPT_MAX: usize = 256;
 /// Returns the checksum of the records, if they are the batch of a Kafka client.
 const fn checksum_of(append: &Operation) -> Option<u32> {
     if let Action::Produce { batch, .. } = &append.action { Some(batch.checksum) } else { None }
+}
+
+/// The transaction of a batch.
+struct BatchTransaction {
+    key: TransactionKey,
+    /// Whether the batch adds its stream to the transaction.
+    adds_stream: bool,
 }
 
 impl<'a> Draft<'a> {
@@ -36,45 +43,70 @@ impl<'a> Draft<'a> {
         let key = (self.receipt.client.clone(), sequence.producer);
         let count = u32::try_from(append.record_count()).expect("far below 4 billion");
         let id = self.catalog().id_of(stream.as_str());
-        if let Action::Produce { batch, .. } = &append.action
-            && (id.is_none() || self.is_for_older_topic(batch, stream))
-        {
-            return Err(refuse(StreamRefusal::NotFound));
-        }
-        let (mut transaction, mut begins) = (None, false);
-        // A fenced producer must not hear that its batch is out of order, or it would try to repair that.
-        if let Action::Produce { batch, .. } = &append.action
-            && let Some(producer) = &batch.transaction
-        {
-            let holder = self.check_holder(producer).map_err(|why| refuse(why.into()))?;
-            // A producer that counts on has written to a deleted topic of this name, and would commit only the rest.
-            begins = batch.opens_transaction && !id.is_some_and(|id| self.has_added(&holder, id));
-            transaction = Some(holder);
-        }
+        let transaction = self.check_batch(append, id).map_err(refuse)?;
+        // A producer that counts on has written to a deleted topic of this name, and would commit
+        // only the rest.
+        let begins = transaction.as_ref().is_some_and(|transaction| transaction.adds_stream);
         let known = self.catalog().producers.check(&key, id, sequence, count, begins);
         let checksum = checksum_of(append);
         if let Some((id, original)) = id.zip(known.map_err(refuse)?) {
-            let first_seq = original.first_seq;
-            // The open transaction would commit without this batch. Nor can it be appended: it may be a delayed copy.
-            if transaction.is_some_and(|key| self.is_before_transaction(&key, id, first_seq)) {
-                return Err(refuse(StreamRefusal::SequenceReused));
-            }
-            match original.checksum {
-                None => self.repeats = Some((id, first_seq)),
-                stored if stored == checksum => {}
-                Some(_) => return Err(refuse(StreamRefusal::SequenceReused)),
-            }
-            self.results.extend(Appended { first_seq, append_time_ms: None }.to_results());
-            return Ok(());
+            return self.repeat_batch(id, original, checksum, transaction).map_err(refuse);
         }
+
         self.add_all(std::slice::from_ref(append), find_cut)?;
         let Appended { first_seq, .. } =
             Appended::from_results(&self.results).expect("it was appended");
         let checksum = checksum.filter(|_| id.is_some_and(|id| self.keeps_checksums(id)));
         let batch = Written { first: sequence.first, count, first_seq, checksum };
-        let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
-        let write = ProducerChange::Write { log_ms, stream, epoch, batch };
+        let write = ProducerChange::Write {
+            log_ms: self.log_ms,
+            stream: stream.clone(),
+            epoch: sequence.epoch,
+            batch,
+        };
         self.admit(&key, Some(write)).map_err(refuse)
+    }
+
+    /// Checks the topic and the producer of a Kafka client's batch, and returns its transaction.
+    /// This comes before the check of its sequence: a fenced producer must not hear that its batch
+    /// is out of order, or it would try to repair that.
+    fn check_batch(
+        &self,
+        append: &Operation,
+        id: Option<u64>,
+    ) -> Result<Option<BatchTransaction>, StreamRefusal> {
+        let Action::Produce { batch, .. } = &append.action else { return Ok(None) };
+        let id = id.ok_or(StreamRefusal::NotFound)?;
+        if self.is_for_older_topic(batch, &append.stream) {
+            return Err(StreamRefusal::NotFound);
+        }
+        let Some(producer) = &batch.transaction else { return Ok(None) };
+        let key = self.check_holder(producer)?;
+        let adds_stream = batch.opens_transaction && !self.has_added(&key, id);
+        Ok(Some(BatchTransaction { key, adds_stream }))
+    }
+
+    /// Adds the result of an earlier batch in the stream with an id, for one with its sequence.
+    fn repeat_batch(
+        &mut self,
+        id: u64,
+        original: Written,
+        checksum: Option<u32>,
+        transaction: Option<BatchTransaction>,
+    ) -> Result<(), StreamRefusal> {
+        let first_seq = original.first_seq;
+        // The open transaction would commit without this batch. Nor can it be appended: it may be a
+        // delayed copy.
+        if transaction.is_some_and(|open| self.is_before_transaction(&open.key, id, first_seq)) {
+            return Err(StreamRefusal::SequenceReused);
+        }
+        match original.checksum {
+            None => self.repeats = Some((id, first_seq)),
+            stored if stored == checksum => {}
+            Some(_) => return Err(StreamRefusal::SequenceReused),
+        }
+        self.results.extend(Appended { first_seq, append_time_ms: None }.to_results());
+        Ok(())
     }
 
     /// Returns whether a new batch of a stream keeps its checksum. Checksums must not take the room of producers.
@@ -92,11 +124,14 @@ impl<'a> Draft<'a> {
         key: &ProducerKey,
         write: Option<ProducerChange>,
     ) -> Result<(), StreamRefusal> {
-        let (before, log_ms) = (self.catalog().producers.usage.bytes(), self.log_ms);
-        let add = ProducerChange::Add { log_ms, is_registered: write.is_none() };
-        for change in (!self.catalog().producers.knows(key)).then_some(add).into_iter().chain(write)
-        {
-            self.change(DEFAULT_ID, Change::Producer(key.clone(), change));
+        let before = self.catalog().producers.usage.bytes();
+        let log_ms = self.log_ms;
+        if !self.catalog().producers.knows(key) {
+            let add = ProducerChange::Add { log_ms, is_registered: write.is_none() };
+            self.change(DEFAULT_ID, Change::Producer(key.clone(), add));
+        }
+        if let Some(write) = write {
+            self.change(DEFAULT_ID, Change::Producer(key.clone(), write));
         }
         if self.catalog().producers.usage.bytes() <= before {
             return Ok(());

@@ -262,8 +262,8 @@ impl Catalog {
         key: ProducerKey,
         change: ProducerChange,
     ) -> Checked<Edit> {
-        let (known, is_new) =
-            (self.producers.by_key.get(&key), matches!(change, ProducerChange::Add { .. }));
+        let known = self.producers.by_key.get(&key);
+        let is_new = matches!(change, ProducerChange::Add { .. });
         require(known.is_none() == is_new, "it adds a known producer, or changes an unknown one")?;
         Ok(Edit::Producer(Box::new(match change {
             ProducerChange::Forget => ProducerEdit::Whole(key, None),
@@ -373,7 +373,8 @@ impl ProducerTable {
         add_window: impl Fn(&Catalog, &mut Producer, &mut &[u8]) -> Option<()>,
     ) -> Option<()> {
         for _ in 0..get_number(rest)? {
-            let (key, used_ms) = (get_key(rest)?, get_number(rest)?);
+            let key = get_key(rest)?;
+            let used_ms = get_number(rest)?;
             let is_registered = rest.try_get_u8().ok()? == 1;
             let mut producer = Producer { used_ms, is_registered, windows: Vec::new() };
             for _ in 0..rest.try_get_u32_le().ok()? {

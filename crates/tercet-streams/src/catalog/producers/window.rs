@@ -39,7 +39,8 @@ impl Written {
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (first, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+        let first = rest.try_get_u32_le().ok()?;
+        let count = rest.try_get_u32_le().ok()?;
         Some(Self { first, count, first_seq: get_number(rest)?, checksum: None })
     }
 
@@ -148,13 +149,15 @@ impl BatchWindow {
         let stream = get_varint(rest)?;
         let epoch_and_bits = get_varint(rest)?;
         let epoch = (epoch_and_bits & u64::from(u16::MAX)).try_into().ok()?;
-        let (mut window, mut next) = (Self::empty(stream, name_of(stream)?, epoch), None);
+        let mut window = Self::empty(stream, name_of(stream)?, epoch);
+        let mut next = None;
         for batch in &mut window.batches {
             let count = get_varint(rest)?.try_into().ok()?;
             if count == 0 {
                 break;
             }
-            let (first, first_seq) = (get_varint(rest)?.try_into().ok()?, get_varint(rest)?);
+            let first = get_varint(rest)?.try_into().ok()?;
+            let first_seq = get_varint(rest)?;
             *batch = Written { first, count, first_seq, checksum: None }.relative_to(next);
             next = Some(*batch).filter(|batch| batch.first_seq < u64::MAX / 2);
             next?;

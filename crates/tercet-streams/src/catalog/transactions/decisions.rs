@@ -23,8 +23,8 @@ use crate::leader::NoEntry;
 use crate::leader::draft::Draft;
 use crate::{
     Action, CONSUMER_BYTES_MAX, ConsumerName, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name, Operation,
-    PendingOffsets, ProducerConnection, ProducerEpoch, StreamRefusal, TransactionPhase,
-    TransactionRefusal, TransactionRequest, TransactionStep,
+    PendingOffset, PendingOffsets, ProducerConnection, ProducerEpoch, StreamRefusal,
+    TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
 };
 
 /// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence it.
@@ -209,13 +209,13 @@ impl Draft<'_> {
     ) -> Result<(), NoEntry> {
         let mut state = self.held_by(key, by).map_err(NoEntry::unnamed)?;
         state.last_control = self.next_use(state.last_control, over).map_err(NoEntry::unnamed)?;
-        let (added, mut ids) =
-            (&self.transaction(key).expect("it is held").streams, BTreeSet::new());
+        let mut ids = BTreeSet::new();
         // The batch for `default` is refused instead, because only that response has room for the reason.
         for name in streams.iter().filter(|name| !name.is_default()) {
             let id = self.catalog().id_of(name.as_str());
             ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(NoEntry::of(name))?);
         }
+        let added = &self.transaction(key).expect("it is held").streams;
         ids.retain(|id| !added.contains_key(id));
         self.set_state(key, self.opened(state));
         self.add_ids(key, Vec::from_iter(ids)).map_err(NoEntry::unnamed)
@@ -229,7 +229,10 @@ impl Draft<'_> {
             self.change_transaction(key, TransactionChange::Add(ids));
         }
         // An abort cannot be refused, so a stream needs the room for its markers now.
-        growing.into_iter().try_for_each(|id| self.check_room_of(id).map(drop))
+        for id in growing {
+            self.check_room_of(id)?;
+        }
+        Ok(())
     }
 
     fn add_offsets(
@@ -237,31 +240,22 @@ impl Draft<'_> {
         key: &TransactionKey,
         by: ProducerEpoch,
         over: ProducerConnection,
-        PendingOffsets { group, generation, offsets, opens }: &PendingOffsets,
+        pending: &PendingOffsets,
     ) -> Result<(), NoEntry> {
+        let PendingOffsets { group, generation, offsets, opens } = pending;
         let mut state = self.held_by(key, by).map_err(NoEntry::unnamed)?;
         state.last_offsets = self.next_use(state.last_offsets, over).map_err(NoEntry::unnamed)?;
         if !state.is_open() && !opens {
             return Err(NoEntry::unnamed(TransactionRefusal::NotOpen));
         }
         self.check_generation(group, *generation).map_err(NoEntry::unnamed)?;
-        let (mut new, mut bytes) = (Vec::new(), 0);
-        for it in offsets {
-            let id = match self.catalog().id_of(it.stream.as_str()) {
-                None => Err(StreamRefusal::NotFound),
-                Some(id) if it.stream_id.is_some_and(|named| named != id) => {
-                    Err(StreamRefusal::Recreated)
-                }
-                Some(_) if it.next_seq == 0 || it.note.len() > GROUP_NOTE_BYTES_MAX => {
-                    Err(StreamRefusal::Invalid("the offset is negative, or its metadata too long"))
-                }
-                Some(id) => Ok(id),
-            };
-            let of = (id.map_err(NoEntry::of(&it.stream))?, group.clone());
-            let mut offset = Offset::new(it.next_seq, &it.note, it.leader_epoch, true);
-            let others = self.catalog().transactions.pending_in(&of);
-            let others = others.filter(|(other, it)| *other != key && !it.is_superseded());
-            if let Some(rank) = others.map(|(_, it)| it.rank()).max() {
+        let mut new = Vec::new();
+        let mut bytes = 0;
+        for sent in offsets {
+            let id = self.check_sent_offset(sent).map_err(NoEntry::of(&sent.stream))?;
+            let of = (id, group.clone());
+            let mut offset = Offset::new(sent.next_seq, &sent.note, sent.leader_epoch, true);
+            if let Some(rank) = self.highest_rank_beside(key, &of) {
                 offset = offset.ranked_after(rank);
             }
             bytes += group.as_str().len() + offset.bytes();
@@ -277,6 +271,26 @@ impl Draft<'_> {
         if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(NoEntry::unnamed) }
     }
 
+    /// Checks an offset that a producer has sent, and returns the id of its stream.
+    fn check_sent_offset(&self, sent: &PendingOffset) -> Result<u64, StreamRefusal> {
+        let id = self.catalog().id_of(sent.stream.as_str()).ok_or(StreamRefusal::NotFound)?;
+        if sent.stream_id.is_some_and(|named| named != id) {
+            return Err(StreamRefusal::Recreated);
+        }
+        if sent.next_seq == 0 || sent.note.len() > GROUP_NOTE_BYTES_MAX {
+            return Err(StreamRefusal::Invalid("the offset is negative, or its metadata too long"));
+        }
+        Ok(id)
+    }
+
+    /// Returns the highest rank among the offsets that other transactions have pending for a group
+    /// in the stream with an id.
+    fn highest_rank_beside(&self, key: &TransactionKey, of: &(u64, ConsumerName)) -> Option<u32> {
+        let pending = self.catalog().transactions.pending_in(of);
+        let others = pending.filter(|(other, offset)| *other != key && !offset.is_superseded());
+        others.map(|(_, offset)| offset.rank()).max()
+    }
+
     /// Supersedes the pending offsets that these operations have overwritten or deleted.
     pub(crate) fn supersede_by(&mut self, operations: &[Operation]) {
         let mut changed = BTreeMap::new();
@@ -286,7 +300,9 @@ impl Draft<'_> {
                 && let Some(id) = self.catalog().id_of(stream.as_str())
             {
                 let by = changed.entry((id, group.clone())).or_insert(Superseding::Store);
-                *by = next_seq.map_or(Superseding::Deletion, |_| *by);
+                if next_seq.is_none() {
+                    *by = Superseding::Deletion;
+                }
             }
         }
         self.supersede(changed);
@@ -363,7 +379,8 @@ impl Draft<'_> {
         if commits && !state.is_open() {
             return Err(TransactionRefusal::Ended.into());
         }
-        let (holder, previous) = (successor(by, new_producer), Some(Previous::End(by)));
+        let holder = successor(by, new_producer);
+        let previous = Some(Previous::End(by));
         self.conclude(key, TransactionState { holder, previous, ..state }, commits)?;
         if holder.producer() != by.producer() {
             self.forget_producer((key.0.clone(), by.producer()));
@@ -415,7 +432,8 @@ impl Draft<'_> {
             Vec::from_iter(self.transaction(key).into_iter().flat_map(Transaction::written));
         self.set_state(key, state);
         for (id, first_seq) in written {
-            let (stream, open) = (self.stream(id), self.catalog().transactions.open_in(id).next());
+            let stream = self.stream(id);
+            let open = self.catalog().transactions.open_in(id).next();
             let part = TransactionPart {
                 first_seq,
                 stable_seq: open.unwrap_or(stream.extent.next_seq + 1),
@@ -437,8 +455,9 @@ impl Draft<'_> {
     /// Checks that an instance of the request's client holds a transactional id.
     pub(crate) fn check_holder(
         &self,
-        (id, instance): &(Arc<str>, ProducerEpoch),
+        producer: &(Arc<str>, ProducerEpoch),
     ) -> Result<TransactionKey, TransactionRefusal> {
+        let (id, instance) = producer;
         let key = (self.receipt.client.clone(), Arc::clone(id));
         self.held_by(&key, *instance).map(|_| key)
     }

@@ -51,7 +51,8 @@ impl TransactionState {
         let last_use = |rest: &mut &[u8]| {
             Some(LastUse { connection: rest.try_get_u64_le().ok()?, index: get_number(rest)? })
         };
-        let (holder, previous) = (instance(rest)?, instance(rest)?);
+        let holder = instance(rest)?;
+        let previous = instance(rest)?;
         let flags = usize::from(rest.try_get_u8().ok()?);
         Some(Self {
             holder,
@@ -167,8 +168,10 @@ impl Catalog {
             self.edit(Edit::Transaction(TransactionEdit::Aborted(id, seq)));
         }
         for _ in 0..rest.try_get_u32_le().ok()? {
-            let (key, state) = (get_key(rest)?, TransactionState::decode(rest)?);
-            let (streams, offsets) = (get_list(rest, get_pair)?, get_list(rest, get_offset)?);
+            let key = get_key(rest)?;
+            let state = TransactionState::decode(rest)?;
+            let streams = get_list(rest, get_pair)?;
+            let offsets = get_list(rest, get_offset)?;
             let new = Transaction { state, streams, offsets };
             self.transactions.edit(&key, RowEdit::Whole(Some(new)));
         }

@@ -47,7 +47,8 @@ impl Transactions {
                 is_reused: row.state.uses == Uses::Many,
                 newer: None,
             });
-        let (mut used, limit) = (self.usage.bytes(), self.usage.limit());
+        let mut used = self.usage.bytes();
+        let limit = self.usage.limit();
         if used <= limit / 4 * 3 {
             return idle
                 .filter(|id| id.age > KEPT)
@@ -63,11 +64,15 @@ impl Transactions {
         idle.retain(|id| id.age > id.newer.map_or(kept, |_| KEPT_IN_SERIES));
         idle.sort_by_key(|id| Reverse((id.newer, id.age)));
         // This frees more than necessary, so that not every sweep has to sort the table.
-        let needed = idle.into_iter().take_while(|id| {
+        let mut expired = Vec::new();
+        for id in idle.into_iter().take(SWEPT_MAX) {
+            if used <= limit / 3 * 2 {
+                break;
+            }
             used -= id.bytes;
-            used + id.bytes > limit / 3 * 2
-        });
-        needed.take(SWEPT_MAX).map(|id| id.key.clone()).collect()
+            expired.push(id.key.clone());
+        }
+        expired
     }
 }
 
@@ -96,7 +101,8 @@ impl Draft<'_> {
                 (age_ms >= row.state.timeout_ms.into())
                     .then(|| (key.clone(), TransactionPhase::TimedOut))
             });
-        let (late, expired) = (Vec::from_iter(late.take(SWEPT_MAX)), table.expired(self.log_ms));
+        let late = Vec::from_iter(late.take(SWEPT_MAX));
+        let expired = table.expired(self.log_ms);
         for (key, phase) in late {
             self.abort_and_fence(&key, phase);
         }

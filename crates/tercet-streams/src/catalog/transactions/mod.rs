@@ -202,7 +202,7 @@ impl Transactions {
                 for first in new.into_iter().flat_map(Transaction::written) {
                     self.firsts.insert_mut(first);
                 }
-                self.pending.note(key, [old.as_ref(), new]);
+                self.pending.note(key, old.as_ref(), new);
                 let size = |it: Option<&Transaction>| it.map_or(0, |it| it.bytes(key));
                 self.usage.note(&key.0, size(old.as_ref()), size(new));
                 RowEdit::Whole(old)
@@ -243,7 +243,7 @@ impl Catalog {
         key: TransactionKey,
         change: TransactionChange,
     ) -> Checked<Edit> {
-        let (old, mut edits) = (self.transactions.by_key.get(&key), Vec::new());
+        let old = self.transactions.by_key.get(&key);
         let open = old.filter(|it| it.state.is_open()).ok_or("its transaction is not open");
         let edit = match change {
             TransactionChange::Forget => {
@@ -254,24 +254,7 @@ impl Catalog {
                 Ok(open) if state.is_open() => Transaction { state: *state, ..open.clone() },
                 Ok(_) | Err(_) => Transaction::new(*state),
             })),
-            TransactionChange::Add(ids) => {
-                let (open, mut added) = (open?, BTreeSet::new());
-                for id in ids {
-                    let stream = self.for_transaction(id)?;
-                    require(!stream.name.is_default(), "it adds default to a transaction")?;
-                    edits.extend(
-                        (stream.aborted_seq == 0)
-                            .then_some(Edit::Transaction(TransactionEdit::Aborted(id, 1))),
-                    );
-                    require(
-                        !open.streams.contains_key(&id) && added.insert(id),
-                        "it adds a stream again",
-                    )?;
-                    let edit = Box::new(RowEdit::First(id, Some(0)));
-                    edits.push(Edit::Transaction(TransactionEdit::Row(key.clone(), edit)));
-                }
-                return Ok(Edit::All(edits));
-            }
+            TransactionChange::Add(ids) => return self.edit_for_added(&key, open?, ids),
             TransactionChange::Write(id, first_seq) => {
                 let is_first = open?.streams.get(&id) == Some(&0)
                     && self.extent(id).next_seq == first_seq
@@ -289,7 +272,29 @@ impl Catalog {
                 RowEdit::Whole(Some(new))
             }
         };
-        edits.push(Edit::Transaction(TransactionEdit::Row(key, Box::new(edit))));
+        Ok(Edit::All(vec![Edit::Transaction(TransactionEdit::Row(key, Box::new(edit)))]))
+    }
+
+    /// Returns the edit that adds the streams with these ids to an open transaction, if they fit.
+    fn edit_for_added(
+        &self,
+        key: &TransactionKey,
+        open: &Transaction,
+        ids: Vec<u64>,
+    ) -> Checked<Edit> {
+        let mut edits = Vec::new();
+        let mut added = BTreeSet::new();
+        for id in ids {
+            let stream = self.for_transaction(id)?;
+            require(!stream.name.is_default(), "it adds default to a transaction")?;
+            let is_new = !open.streams.contains_key(&id) && added.insert(id);
+            require(is_new, "it adds a stream again")?;
+            if stream.aborted_seq == 0 {
+                edits.push(Edit::Transaction(TransactionEdit::Aborted(id, 1)));
+            }
+            let edit = Box::new(RowEdit::First(id, Some(0)));
+            edits.push(Edit::Transaction(TransactionEdit::Row(key.clone(), edit)));
+        }
         Ok(Edit::All(edits))
     }
 
@@ -308,7 +313,7 @@ impl Catalog {
 
     /// Describes the transactional ids, in the order of their clients and their names.
     pub fn transactions(&self) -> impl Iterator<Item = TransactionInfo> {
-        self.transactions.by_key.iter().map(|it| self.transaction_info(it))
+        self.transactions.by_key.iter().map(|(key, row)| self.transaction_info(key, row))
     }
 
     /// Describes those of all clients that have this id or this producer.
@@ -320,7 +325,7 @@ impl Catalog {
         let found = self.transactions.by_key.iter().filter(move |((_, name), row)| {
             **name == *id || producer == Some(row.state.holder.producer())
         });
-        found.map(|row| self.transaction_info(row))
+        found.map(|(key, row)| self.transaction_info(key, row))
     }
 
     /// Returns the index of the last request of any transactional producer, or 0. A connection that was opened
@@ -333,21 +338,22 @@ impl Catalog {
     /// Describes those whose transaction is open.
     pub fn open_transactions(&self) -> impl Iterator<Item = TransactionInfo> {
         let open = self.transactions.by_key.iter().filter(|(_, it)| it.state.is_open());
-        open.map(|it| self.transaction_info(it))
+        open.map(|(key, row)| self.transaction_info(key, row))
     }
 
-    fn transaction_info(&self, (key, it): (&TransactionKey, &Transaction)) -> TransactionInfo {
+    fn transaction_info(&self, key: &TransactionKey, row: &Transaction) -> TransactionInfo {
         let name = |id: &u64| self.streams[id].name.clone();
-        let stream = |(id, first_seq): (_, &u64)| (name(id), Some(*first_seq).filter(|it| *it > 0));
+        let stream =
+            |(id, first_seq): (_, &u64)| (name(id), Some(*first_seq).filter(|seq| *seq > 0));
         TransactionInfo {
             client: key.0.clone(),
             id: Arc::clone(&key.1),
-            holder: it.state.holder,
-            timeout: Duration::from_millis(it.state.timeout_ms.into()),
-            phase: it.state.phase,
-            since_ms: it.state.since_ms,
-            streams: it.streams.iter().map(stream).collect(),
-            offsets: (it.offsets.iter().filter(|(_, offset)| !offset.is_superseded()))
+            holder: row.state.holder,
+            timeout: Duration::from_millis(row.state.timeout_ms.into()),
+            phase: row.state.phase,
+            since_ms: row.state.since_ms,
+            streams: row.streams.iter().map(stream).collect(),
+            offsets: (row.offsets.iter().filter(|(_, offset)| !offset.is_superseded()))
                 .map(|((id, group), _)| (group.clone(), name(id)))
                 .collect(),
         }
@@ -399,9 +405,8 @@ impl CatalogTable for TransactionTable {
 
     fn check(&self, catalog: &Catalog) -> Checked {
         let mut firsts = 0;
-        for transaction @ Transaction { state, streams, offsets } in
-            catalog.transactions.by_key.values()
-        {
+        for transaction in catalog.transactions.by_key.values() {
+            let Transaction { state, streams, offsets } = transaction;
             let is_empty = streams.is_empty() && offsets.is_empty();
             require(state.is_open() || is_empty, "a transaction has ended, and has content")?;
             for (id, first_seq) in streams {

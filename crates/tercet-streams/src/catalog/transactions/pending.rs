@@ -73,8 +73,13 @@ impl PendingIndex {
     }
 
     /// Records that a transaction has changed.
-    pub(super) fn note(&mut self, key: &TransactionKey, old_and_new: [Option<&Transaction>; 2]) {
-        let [old, new] = old_and_new.map(|transaction| {
+    pub(super) fn note(
+        &mut self,
+        key: &TransactionKey,
+        old: Option<&Transaction>,
+        new: Option<&Transaction>,
+    ) {
+        let [old, new] = [old, new].map(|transaction| {
             let offsets = transaction.into_iter().flat_map(|it| &it.offsets);
             offsets.filter(|(_, it)| !it.is_deleted()).map(|((id, group), _)| (group.clone(), *id))
         });

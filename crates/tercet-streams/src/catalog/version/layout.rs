@@ -87,15 +87,17 @@ impl Catalog {
             body = get_sized(&mut body.get(1..)?)?;
         }
         // `default` has the lowest id.
-        let (_id, _name, cut) =
-            (get_number(&mut body)?, get_name(&mut body)?, Cut::decode(&mut body)?);
+        let _id = get_number(&mut body)?;
+        let _name = get_name(&mut body)?;
+        let cut = Cut::decode(&mut body)?;
         *rest = header;
         Some((index?, cut.first_seq))
     }
 
     /// Takes a catalog from the beginning of `rest`. Returns `None` if no log can have led to it.
     pub fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (term, index) = (get_number(rest)?, get_number(rest)?);
+        let term = get_number(rest)?;
+        let index = get_number(rest)?;
         let mut catalog = Self {
             term,
             index,

@@ -22,7 +22,8 @@ pub(super) fn decode_stream(catalog: &mut Catalog, rest: &mut &[u8]) -> Option<(
     let (id, stream) = Stream::decode_common(catalog, rest)?;
     catalog.edit(Edit::Stream(StreamEdit::Insert(id, Box::new(stream))));
     for _ in 0..rest.try_get_u32_le().ok()? {
-        let (name, offset) = (get_name(rest)?.as_str().parse().ok()?, get_position(rest)?);
+        let name = get_name(rest)?.as_str().parse().ok()?;
+        let offset = get_position(rest)?;
         catalog.change(id, Change::Offset(name, Some(offset))).ok()?;
     }
     Some(())
@@ -39,7 +40,8 @@ pub(super) fn decode_window(
     producer: &mut Producer,
     rest: &mut &[u8],
 ) -> Option<()> {
-    let (name, epoch) = (get_name(rest)?, rest.try_get_u16_le().ok()?);
+    let name = get_name(rest)?;
+    let epoch = rest.try_get_u16_le().ok()?;
     let found = catalog.find(name.as_str());
     let mut window = BatchWindow::empty(found.map_or(0, |(id, _)| id), &name, epoch);
     for batch in &mut window.batches {
