@@ -60,7 +60,7 @@ impl Draft<'_> {
             QueueAction::GiveUp(seqs) => self.give_up(id, name, seqs, next)?,
             QueueAction::Revive(seqs) => self.revive(id, name, seqs, None)?,
             QueueAction::ReviveFrom(seq, letter) => {
-                self.revive(id, name, &[*seq], Some(*letter))?
+                self.revive(id, name, &[*seq], Some(*letter))?;
             }
             QueueAction::Retried(seqs, count) => self.note_retried(id, name, seqs, *count)?,
         }
