@@ -227,27 +227,7 @@ impl<F: DiskFile> Streams<F> {
         self.keep_leader(lead.map(|lead| lead.term));
         match job.0 {
             _ if !self.has_catalog() => {}
-            JobWork::Load { purpose, read, .. } => {
-                let entries = read?;
-                entries.iter().try_for_each(check_kind)?;
-                let bytes = entries.iter().map(|it| it.frame.len() as u64).sum();
-                match (purpose, &mut self.leader) {
-                    (LoadPurpose::Catalog, leader) => {
-                        leader.iter_mut().for_each(|it| it.throttle.note_catalog(bytes));
-                        self.take(wal, &entries)?;
-                    }
-                    (LoadPurpose::Gap, _) => {
-                        for (entry, place) in entries.iter().zip(places_of(wal, &entries)?) {
-                            self.index.fill(entry, place, wal.segment_bytes());
-                        }
-                    }
-                    (LoadPurpose::Cleaning, Some(leader)) => {
-                        leader.throttle.note_cleaning(bytes);
-                        return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), &entries));
-                    }
-                    (LoadPurpose::Cleaning, None) => {}
-                }
-            }
+            JobWork::Load { purpose, read, .. } => return self.end_load(wal, purpose, &read?),
             JobWork::Index(job) => {
                 let failure = self.index.end_job(job).err();
                 self.schedule.failure = failure.map(|error| (error.to_string(), now + BACKOFF));
@@ -269,6 +249,34 @@ impl<F: DiskFile> Streams<F> {
                     leader.census.end_job(now, job);
                 }
             }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Gives the entries that a job has read to their user. Returns what the cleaner proposes because of them.
+    fn end_load<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+        purpose: LoadPurpose,
+        entries: &[Entry],
+    ) -> Result<Vec<Proposal>, MachineFailure> {
+        entries.iter().try_for_each(check_kind)?;
+        let bytes = entries.iter().map(|it| it.frame.len() as u64).sum();
+        match (purpose, &mut self.leader) {
+            (LoadPurpose::Catalog, leader) => {
+                leader.iter_mut().for_each(|it| it.throttle.note_catalog(bytes));
+                self.take(wal, entries)?;
+            }
+            (LoadPurpose::Gap, _) => {
+                for (entry, place) in entries.iter().zip(places_of(wal, entries)?) {
+                    self.index.fill(entry, place, wal.segment_bytes());
+                }
+            }
+            (LoadPurpose::Cleaning, Some(leader)) => {
+                leader.throttle.note_cleaning(bytes);
+                return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), entries));
+            }
+            (LoadPurpose::Cleaning, None) => {}
         }
         Ok(Vec::new())
     }

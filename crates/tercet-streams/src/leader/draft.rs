@@ -11,28 +11,35 @@
 //! ```
 //! The encoding is chosen last, by [`Draft::finish`] or [`Draft::finish_plain`].
 //!
-//! This file has the decisions on streams. Each other table of the catalog has its own `decisions.rs`.
+//! [`Draft::add_all`] takes the operations of a request through these files:
+//!
+//! ```text
+//!  form.rs         refuses what is wrong whatever the catalog holds
+//!  operations.rs   finds the stream, and chooses the decision for the action
+//!  records.rs      appends records
+//!  streams.rs      creates streams and partitions, and changes their settings
+//!  needs.rs        refuses to delete what is still needed
+//! ```
+//! Each other table of the catalog has its own `decisions.rs`.
 
+mod form;
 mod needs;
+mod operations;
 mod records;
+mod streams;
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
+use self::operations::Context;
+pub(crate) use self::streams::changed_settings;
 use super::{Lead, NewEntry, NoEntry};
-use crate::catalog::{Catalog, Cut, Edit, Extent, Feature, ImportChange, Stream, Version};
+use crate::catalog::{Catalog, Cut, Edit, Stream, Version};
 use crate::cuts::Unknown;
-use crate::format::{BatchContent, Change, EncodedBatch, EntryBody, Receipt, Span, millis, plain};
-use crate::{
-    Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Name,
-    Operation, PARTITIONS_MAX, QueueRefusal, Retention, StreamRefusal, TrimTo,
-};
+use crate::format::{BatchContent, Change, EncodedBatch, EntryBody, Receipt, Span, plain};
+use crate::{Action, DEFAULT_ID, Name, Operation, StreamRefusal, TrimTo};
 
-/// The most settings of a topic, and the most bytes in the name and in the value of one.
-const SETTINGS_MAX: (usize, usize, usize) = (100, 255, 4096);
 /// The maximum length of the body of an entry. A peer receives it in one message.
 const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
 /// The size of an entry's changes from which it [is large](Draft::is_large).
@@ -122,6 +129,31 @@ impl<'a> Draft<'a> {
         draft
     }
 
+    /// Adds the operations of a request, and then checks the state that they leave together.
+    pub(crate) fn add_all(
+        &mut self,
+        operations: &'a [Operation],
+        find_cut: &FindCut<'_>,
+    ) -> Result<(), NoEntry> {
+        let first_new_id = self.catalog().next_id;
+        let tables = self.tables_configured_by(operations);
+        for (at, operation) in operations.iter().enumerate() {
+            let (earlier, next) = (&operations[..at], operations.get(at + 1));
+            self.add_operation(operation, &Context { earlier, next, first_new_id, find_cut })?;
+        }
+        if !self.catalog().transactions.pending.is_empty() {
+            self.supersede_by(operations);
+        }
+        // One request may turn compaction on, and remove the limit.
+        let is_setting = |it: &&Operation| {
+            matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
+        };
+        for Operation { stream, .. } in operations.iter().filter(is_setting) {
+            self.check_limits(stream).map_err(NoEntry::of(stream))?;
+        }
+        tables.into_iter().try_for_each(|topic| self.check_keys_stay(topic))
+    }
+
     /// Returns whether the entry would change nothing.
     pub(crate) const fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.batches.is_empty()
@@ -186,148 +218,6 @@ impl<'a> Draft<'a> {
         self.catalog().get(id).expect("the stream was looked up")
     }
 
-    /// Adds the operations of a request.
-    pub(crate) fn add_all(
-        &mut self,
-        operations: &'a [Operation],
-        find_cut: &FindCut<'_>,
-    ) -> Result<(), NoEntry> {
-        let first_new_id = self.catalog().next_id;
-        let tables = self.tables_configured_by(operations);
-        for (at, operation) in operations.iter().enumerate() {
-            let Operation { stream, stream_id, action, .. } = operation;
-            let refuse = &NoEntry::of(stream);
-            let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
-            check(operation, &operations[..at])
-                .map_err(|why| refuse(StreamRefusal::Invalid(why)))?;
-            let result = match (found, action) {
-                (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
-                    Err(StreamRefusal::Recreated)
-                }
-                (Some((id, _)), _) if !self.is_as_expected(id, operation) => {
-                    Err(StreamRefusal::Reconfigured)
-                }
-                (None, Action::Create(_) | Action::CreateWith(..)) if stream.split().1 > 0 => {
-                    Err(StreamRefusal::Invalid(
-                        "this names a partition: choose a name without a colon, and give it partitions",
-                    ))
-                }
-                (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
-                (None, Action::Append { records, expect_next }) if stream_id.is_none() => self
-                    .create(stream, Retention::default())
-                    .and_then(|id| self.append_if(id, records, *expect_next)),
-                (None, Action::Create(limits)) if stream_id.is_none() => {
-                    self.create(stream, merged(Retention::default(), limits))
-                }
-                (None, Action::CreateWith(limits, changes)) if stream_id.is_none() => self
-                    .create(stream, merged(Retention::default(), limits))
-                    .and_then(|id| self.settings(id, changes)),
-                (None, Action::Partition { count, create: Some(limits) })
-                    if stream_id.is_none() =>
-                {
-                    let created = self.create(stream, merged(Retention::default(), limits));
-                    created.and_then(|id| self.partition(stream, id, *count))
-                }
-                (None, _) => Err(StreamRefusal::NotFound),
-                (Some((id, _)), Action::Append { records, expect_next }) => {
-                    self.append_if(id, records, *expect_next)
-                }
-                (Some((id, _)), Action::Produce { batch, sent_bytes }) => {
-                    let appended = self.produce(id, batch, *sent_bytes).map_err(refuse)?;
-                    self.results.extend(appended.to_results());
-                    continue;
-                }
-                (
-                    Some((id, _)),
-                    Action::Commit { group, generation, next_seq, note, leader_epoch },
-                ) => self.commit(
-                    id,
-                    group,
-                    *generation,
-                    next_seq.map(|seq| (seq, &**note)),
-                    *leader_epoch,
-                ),
-                (Some((id, _)), Action::RequireIdle { group, idle, deletes, prefixes }) => {
-                    let result = self.require_idle(group, *idle, *deletes, prefixes);
-                    result.map_err(NoEntry::unnamed)?;
-                    Ok(id)
-                }
-                (Some((id, _)), Action::GroupSettings(group, changes)) => {
-                    self.configure_group(group, changes).map_err(NoEntry::unnamed)?;
-                    Ok(id)
-                }
-                (Some((id, _)), Action::Queue(queue, action)) => {
-                    // The stream is named only if the refusal is about one of its jobs.
-                    self.step_queue(id, queue, action, operations.get(at + 1)).map_err(|why| {
-                        let is_of_job =
-                            matches!(why, StreamRefusal::Queue(QueueRefusal::NotHeld(_)));
-                        if is_of_job { refuse(why) } else { NoEntry::unnamed(why) }
-                    })?;
-                    continue;
-                }
-                (Some((id, _)), Action::Import(step)) => self.step_import((id, stream), step),
-                (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
-                (
-                    Some((id, _)),
-                    Action::Position { consumer, next_seq, expect_seq, note, purged_seq },
-                ) => {
-                    let new = next_seq.map(|seq| (seq, &**note));
-                    if !operation.accepts_loss {
-                        self.check_no_members(id, consumer).map_err(refuse)?;
-                    }
-                    self.position(id, consumer, new, *expect_seq, *purged_seq)
-                }
-                (Some((_, Extent { next_seq, .. })), Action::Trim(TrimTo::Before(before)))
-                    if *before > next_seq =>
-                {
-                    Err(StreamRefusal::Future { next_seq })
-                }
-                (Some((id, _)), Action::Trim(TrimTo::Keep(count)))
-                    if self.may_be_aborted(id, *count) =>
-                {
-                    Err(StreamRefusal::Invalid(
-                        "its last numbers may belong to aborted transactions, or to gaps of an import: read its last records and trim before the first, as tercet trim --keep does",
-                    ))
-                }
-                (Some((id, _)), Action::Trim(to)) => {
-                    self.trim_for(operation, id, find_cut(self.catalog(), id, *to)?)
-                }
-                (Some((id, _)), Action::Compact) => {
-                    Ok(self.want_pass(stream, find_cut).map(|()| id)?)
-                }
-                (Some((id, _)), Action::Create(limits)) => self.check_same(id, limits, &[]),
-                (Some((id, _)), Action::CreateWith(limits, changes)) => {
-                    self.check_same(id, limits, changes)
-                }
-                (Some((id, extent)), Action::Configure(limits)) => {
-                    self.change_all(stream, &Change::Configure(merged(extent.retention, limits)));
-                    Ok(id)
-                }
-                (Some((id, _)), Action::Delete) => {
-                    self.delete_topic(stream);
-                    Ok(id)
-                }
-                (Some(_), Action::Partition { create: Some(_), .. }) => Err(StreamRefusal::Exists),
-                (Some((id, _)), Action::Partition { count, .. }) => {
-                    let before = operations[..at].last().filter(|it| it.stream == *stream);
-                    self.grow(stream, id, *count, before, id >= first_new_id)
-                }
-            };
-            self.results.push(result.map_err(refuse)?);
-        }
-        if !self.catalog().transactions.pending.is_empty() {
-            self.supersede_by(operations);
-        }
-        // One request may turn compaction on, and remove the limit.
-        let is_setting = |it: &&Operation| {
-            matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
-        };
-        for Operation { stream, .. } in operations.iter().filter(is_setting) {
-            self.check_limits(stream).map_err(NoEntry::of(stream))?;
-        }
-        tables.into_iter().try_for_each(|topic| self.check_keys_stay(topic))
-    }
-
     /// Trims a stream or its base, unless it begins later already. Returns its first sequence number.
     pub(crate) fn trim(&mut self, id: u64, cut: Cut) -> u64 {
         let (own, base) = (self.stream(id).extent.cut, self.stream(id).base());
@@ -364,210 +254,5 @@ impl<'a> Draft<'a> {
         for id in self.catalog().partitions(stream) {
             self.change(id, change.clone());
         }
-    }
-
-    /// Adds partitions to a stream that exists. `before` is the operation before this one, on that stream.
-    fn grow(
-        &mut self,
-        stream: &Name,
-        id: u64,
-        count: u32,
-        before: Option<&Operation>,
-        is_new: bool,
-    ) -> Result<u64, StreamRefusal> {
-        let before = before.map(|operation| &operation.action);
-        let creates = matches!(before, Some(Action::Create(_) | Action::CreateWith(..)));
-        match (count as usize).cmp(&self.catalog().partitions(stream).len()) {
-            Ordering::Equal if creates || matches!(before, Some(Action::Configure(_))) => Ok(id),
-            _ if creates && !is_new => Err(StreamRefusal::Exists),
-            Ordering::Greater => self.partition(stream, id, count),
-            Ordering::Equal | Ordering::Less => Err(StreamRefusal::Invalid(
-                "it has as many partitions or more, and none can be removed",
-            )),
-        }
-    }
-
-    fn partition(&mut self, stream: &Name, id: u64, count: u32) -> Result<u64, StreamRefusal> {
-        let (present, retention) =
-            (self.catalog().partitions(stream).len(), self.catalog().extent(id).retention);
-        for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
-            let new = self.create(&name, retention)?;
-            if self.stream(id).is_importing() {
-                self.change(new, Change::Import(ImportChange::Begin("".into())));
-                self.check_room_of(new)?;
-            }
-        }
-        Ok(id)
-    }
-
-    fn create(&mut self, name: &Name, retention: Retention) -> Result<u64, StreamRefusal> {
-        let id = self.change(self.catalog().next_id, Change::Create(name.clone(), retention));
-        if !self.receipt.client.is_anonymous() {
-            self.change(id, Change::Owner(self.receipt.client.clone()));
-        }
-        if self.version().has(Feature::Creations) && name.split().1 == 0 {
-            self.change(id, Change::CreatedAfter(self.catalog().index));
-        }
-        self.check_room_of(id)
-    }
-
-    fn is_as_expected(&self, id: u64, operation: &Operation) -> bool {
-        let Some(expected) = &operation.expected else { return true };
-        let stream = self.stream(id);
-        let is_compacted = self.catalog().policy_of(stream).is_some();
-        merged(stream.extent.retention, &expected.retention) == stream.extent.retention
-            && expected.is_compacted.is_none_or(|expected| expected == is_compacted)
-    }
-
-    /// Checks that a stream to create exists with the same limits and the same compaction.
-    fn check_same(
-        &self,
-        id: u64,
-        limits: &Retention,
-        changes: &[(String, Option<String>)],
-    ) -> Result<u64, StreamRefusal> {
-        let settings =
-            changes.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-        // The other settings are those that only Kafka's clients can name.
-        let named = |it: Compaction| (it.tombstone_retention, it.min_lag);
-        let (stream, wanted) = (self.stream(id), Compaction::of(&settings.collect()).map(named));
-        let is_same = merged(Retention::default(), limits) == stream.extent.retention
-            && self.catalog().policy_of(stream).map(named) == wanted;
-        if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
-    }
-
-    /// Checks that a stream that is new or has grown fits into the share of its owner.
-    pub(crate) fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
-        let owner = &self.stream(id).owner;
-        self.catalog()
-            .stream_usage
-            .has_room(owner, 0)
-            .then_some(id)
-            .ok_or(StreamRefusal::TooManyStreams)
-    }
-
-    fn settings(
-        &mut self,
-        id: u64,
-        changes: &[(String, Option<String>)],
-    ) -> Result<u64, StreamRefusal> {
-        let old = &self.stream(id).settings;
-        let new = changed_settings(old, changes)?;
-        if new == *old {
-            return Ok(id);
-        }
-        if Compaction::of(old).is_none() && Compaction::of(&new).is_some() {
-            self.check_no_letters_in(id)?;
-        }
-        let before = self.catalog().stream_usage.bytes();
-        self.change(id, Change::Settings(new));
-        if self.catalog().stream_usage.bytes() > before { self.check_room_of(id) } else { Ok(id) }
-    }
-}
-
-/// Returns settings after these changes, if they stay within the limits.
-pub(crate) fn changed_settings(
-    old: &BTreeMap<String, String>,
-    changes: &[(String, Option<String>)],
-) -> Result<BTreeMap<String, String>, StreamRefusal> {
-    let mut new = old.clone();
-    for (name, value) in changes {
-        new.remove(name);
-        new.extend(value.clone().map(|value| (name.clone(), value)));
-    }
-    let (count_max, name_max, value_max) = SETTINGS_MAX;
-    let fits =
-        |(name, value): (&String, &String)| name.len() <= name_max && value.len() <= value_max;
-    if new.len() > count_max || !new.iter().all(fits) {
-        return Err(StreamRefusal::Invalid(
-            "a topic has up to 100 settings of 4096 bytes each, and so have all brokers together",
-        ));
-    }
-    Ok(new)
-}
-
-/// Checks what does not depend on the catalog. `earlier` are the operations before this one.
-fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static str> {
-    let appends = |other: &Operation| other.stream == operation.stream && other.appends();
-    let is_of_topic =
-        matches!(operation.import(), Some(ImportAction::Begin(_) | ImportAction::Finish(_)));
-    Err(match &operation.action {
-        Action::Append { records, .. } if records.is_empty() => "an append has one record at least",
-        Action::Position { next_seq: Some(0), .. } | Action::Commit { next_seq: Some(0), .. } => {
-            "a position is 1 at least"
-        }
-        Action::Position { note, .. } if note.len() > NOTE_BYTES_MAX => {
-            "a note has at most 255 bytes"
-        }
-        Action::Commit { note, .. } if note.len() > GROUP_NOTE_BYTES_MAX => {
-            "the metadata of an offset has at most 4096 bytes"
-        }
-        Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
-        // A follower applies the changes first, and would find a cursor beyond the end of its stream.
-        Action::Queue(_, step)
-            if step.moves_cursors() && earlier.iter().any(Operation::appends) =>
-        {
-            "a step that moves a queue's cursor must come before the appends"
-        }
-        Action::Import(_) if is_of_topic && earlier.iter().any(Operation::appends) => {
-            "an import must begin or finish before the appends"
-        }
-        Action::Import(_) if is_of_topic && operation.stream.split().1 > 0 => {
-            "it is a partition: an import begins and finishes for the whole topic"
-        }
-        Action::CreateWith(..) | Action::Compact if operation.stream.is_default() => {
-            "it cannot be compacted: use a named stream"
-        }
-        Action::Settings(changes)
-            if operation.stream.is_default()
-                && changes.iter().any(|it| it.0 == Compaction::POLICY) =>
-        {
-            "it cannot be compacted: use a named stream"
-        }
-        Action::Create(_) | Action::Configure(_) if operation.stream.is_default() => {
-            "it always exists, and its limits are in [retention] of the nodes' configuration"
-        }
-        Action::Delete if operation.stream.is_default() => "it cannot be deleted: trim it instead",
-        Action::Partition { create: None, .. } if operation.stream.is_default() => {
-            "it has one partition"
-        }
-        Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
-            "a stream has 1 to 1000 partitions"
-        }
-        Action::Configure(_)
-        | Action::Settings(_)
-        | Action::Compact
-        | Action::Delete
-        | Action::Partition { .. }
-            if operation.stream.split().1 > 0 =>
-        {
-            "it is a partition: name the stream without its number, which changes all partitions"
-        }
-        Action::Partition { .. }
-        | Action::Append { .. }
-        | Action::Produce { .. }
-        | Action::Commit { .. }
-        | Action::RequireIdle { .. }
-        | Action::GroupSettings(..)
-        | Action::Queue(..)
-        | Action::Import(_)
-        | Action::Settings(_)
-        | Action::Position { .. }
-        | Action::Trim(_)
-        | Action::Create(_)
-        | Action::CreateWith(..)
-        | Action::Compact
-        | Action::Configure(_)
-        | Action::Delete => return Ok(()),
-    })
-}
-
-/// Returns limits with those replaced that `new` sets, and those removed that are 0 in it.
-fn merged(old: Retention, new: &Retention) -> Retention {
-    let limit = |old: Option<u64>, new: Option<u64>| new.or(old).filter(|limit| *limit > 0);
-    Retention {
-        age: limit(old.age.map(millis), new.age.map(millis)).map(std::time::Duration::from_millis),
-        bytes: limit(old.bytes, new.bytes),
-        records: limit(old.records, new.records),
     }
 }

@@ -35,7 +35,7 @@ pub use self::plan::{Needs, ReadPlan};
 pub use self::reading::Reading;
 use self::scan::LogScan;
 use crate::index::{Lookup, LookupBounds};
-use crate::{RecordsError, StreamError, StreamRefusal, Streams};
+use crate::{Name, RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -74,6 +74,16 @@ pub enum ReadError {
     /// Only a newer program understands an entry.
     #[error(transparent)]
     Unsupported(#[from] crate::Unsupported),
+}
+
+impl ReadError {
+    /// Returns the error of a read before `first_seq`, with which its stream begins.
+    fn trimmed(stream: &Name, first_seq: u64) -> Self {
+        if stream.is_default() {
+            return Self::Trimmed { first_seq };
+        }
+        StreamError { stream: stream.clone(), why: StreamRefusal::Trimmed { first_seq } }.into()
+    }
 }
 
 impl From<WalError> for ReadError {
@@ -250,13 +260,7 @@ impl<F: DiskFile> Streams<F> {
             let next_seq = reading.resolve(&held);
             reading.follow_aborts();
             if next_seq < held.start && !reading.reads_trimmed {
-                let (first_seq, stream) = (held.start, reading.stream().clone());
-                return Err(match stream.is_default() {
-                    true => ReadError::Trimmed { first_seq },
-                    false => {
-                        StreamError { stream, why: StreamRefusal::Trimmed { first_seq } }.into()
-                    }
-                });
+                return Err(ReadError::trimmed(reading.stream(), held.start));
             }
             if is_cut_short || !may_go_on || reading.is_enough() || next_seq >= held.end {
                 if !is_cut_short {
@@ -340,42 +344,20 @@ impl<F: DiskFile> Streams<F> {
         let (seq, count) = reading.wanted();
         let (stream, rows_max) = (reading.id_at(seq), reading.rows_max);
         let lookup = |seq| {
-            self.index.lookup_many(
-                LookupBounds { stream, seq, ..LookupBounds::default() },
-                count,
-                rows_max,
-            )
+            let bounds = LookupBounds { stream, seq, ..LookupBounds::default() };
+            self.index.lookup_many(bounds, count, rows_max)
         };
         let (looked_up, misplaced) = (reading.looked_up.take(), reading.misplaced.take());
         if self.has_catalog() {
-            let passed = reading.rows.partition_point(|row| row.span.next_seq() <= seq);
-            reading.rows.drain(..passed);
-            match reading
-                .rows
-                .front()
-                // The row of a marker may begin later. The marker itself shows whether it is the next one.
-                .filter(|row| {
-                    row.span.stream == stream
-                        && (row.span.first_seq <= seq || reading.wants_markers())
-                })
-                .map(|row| row.place.index)
-            {
-                // Only a read by the descriptors shows whether the entry is corrupt.
-                Some(index) if index >= wal.first_index() && misplaced == Some(index) => {
-                    return entries_for(wal, reading, index, index);
-                }
-                Some(index) if index >= wal.first_index() && wal.cached(index).is_some() => {
-                    let mut left = READ_BYTES;
-                    let mut entries =
-                        Vec::from_iter(reading.places().map_while(|(place, bytes)| {
-                            wal.cached(place.index)
-                                .filter(|_| left > 0)
-                                .inspect(|_| left = left.saturating_sub(bytes))
-                        }));
-                    entries.dedup_by_key(|entry| entry.header.index);
-                    return reading.take(entries).map(|()| None);
-                }
+            match next_row_entry(reading, stream, seq) {
                 Some(index) if index >= wal.first_index() => {
+                    // Only a read by the descriptors shows whether the entry is corrupt.
+                    if misplaced == Some(index) {
+                        return entries_for(wal, reading, index, index);
+                    }
+                    if wal.cached(index).is_some() {
+                        return take_cached_rows(wal, reading).map(|()| None);
+                    }
                     let Some(next) = reading.lacks_rows_from() else {
                         return Ok(Some(ReadPlace::Rows(wal.files())));
                     };
@@ -401,6 +383,25 @@ impl<F: DiskFile> Streams<F> {
         // Nearly every entry has records, so this many entries contain most of the wanted records.
         entries_for(wal, reading, index, self.applied.min(index.saturating_add(count - 1)))
     }
+}
+
+/// Drops the rows of a read before the record `seq`. Returns the index of its entry, if the next row names it.
+fn next_row_entry(reading: &mut Reading, stream: u64, seq: u64) -> Option<u64> {
+    let passed = reading.rows.partition_point(|row| row.span.next_seq() <= seq);
+    reading.rows.drain(..passed);
+    let row = reading.rows.front().filter(|row| row.span.stream == stream)?;
+    // The row of a marker may begin later. The marker itself shows whether it is the next one.
+    (row.span.first_seq <= seq || reading.wants_markers()).then_some(row.place.index)
+}
+
+/// Gives a read the entries of its next rows, as far as they are in memory.
+fn take_cached_rows<D: Disk>(wal: &Wal<D>, reading: &mut Reading) -> Result<(), ReadError> {
+    let mut left = READ_BYTES;
+    let mut entries = Vec::from_iter(reading.places().map_while(|(place, bytes)| {
+        wal.cached(place.index).filter(|_| left > 0).inspect(|_| left = left.saturating_sub(bytes))
+    }));
+    entries.dedup_by_key(|entry| entry.header.index);
+    reading.take(entries)
 }
 
 /// Gives a read the beginning of these entries if that is in memory, and otherwise returns its place.

@@ -42,7 +42,7 @@ use super::NodeView;
 use super::account::Sizes;
 use super::draft::{Draft, FindCut};
 use super::view::LeaderView;
-use crate::catalog::{Catalog, PassStep, Stream, WaitingQueues};
+use crate::catalog::{Catalog, Cut, PassStep, Stream, WaitingQueues};
 use crate::format::Change;
 use crate::index::StreamIndex;
 use crate::{ConsumerName, Name, ReadError, TrimTo};
@@ -357,16 +357,7 @@ impl<F: DiskFile> Compactor<F> {
                 let Ok(base) = find_cut(catalog, next, TrimTo::Before(first_seq)) else {
                     return AfterJob::Wait;
                 };
-                let outcome = pass.outcome(draft.log_ms);
-                let growth =
-                    stream.extent.retention.bytes.and(pass.writer.meter.growth().to_change());
-                draft.change(
-                    id,
-                    Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }),
-                );
-                if let Some(change) = growth {
-                    draft.change(next, change);
-                }
+                add_switch(draft, pass, next, base);
                 AfterJob::GoOn
             }
             _ if left > room => AfterJob::Stopped(Some(Obstacle::Disk(pass.written_bytes + left))),
@@ -380,15 +371,7 @@ impl<F: DiskFile> Compactor<F> {
                 }
             }
             (_, Some(next)) => {
-                let mut bytes = 0;
-                let is_due = pass.has_entry();
-                for survivors in pass.writer.outbox.iter().take_while(|_| is_due) {
-                    bytes += survivors.bytes.len();
-                    if bytes > pass.entry_bytes && !draft.is_empty() {
-                        break;
-                    }
-                    draft.add_survivors(next, survivors.clone());
-                }
+                add_due_survivors(draft, pass, next);
                 AfterJob::GoOn
             }
         };
@@ -409,6 +392,32 @@ impl<F: DiskFile> Compactor<F> {
         catalog: &'a Catalog,
     ) -> impl Iterator<Item = (&'a Name, Obstacle)> {
         self.rests.iter().filter_map(|(id, rest)| Some((&catalog.get(*id)?.name, rest.obstacle?)))
+    }
+}
+
+/// Adds the change by which the stream `next`, from the cut `base` on, becomes the base of a pass's stream.
+fn add_switch<F: DiskFile>(draft: &mut Draft<'_>, pass: &Pass<F>, next: u64, base: Cut) {
+    let outcome = pass.outcome(draft.log_ms);
+    let limit = draft.stream(pass.id).extent.retention.bytes;
+    let growth = limit.and(pass.writer.meter.growth().to_change());
+    draft.change(pass.id, Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }));
+    if let Some(change) = growth {
+        draft.change(next, change);
+    }
+}
+
+/// Appends the survivors that fit into one entry to the stream `next`, if that entry is due.
+fn add_due_survivors<F: DiskFile>(draft: &mut Draft<'_>, pass: &Pass<F>, next: u64) {
+    if !pass.has_entry() {
+        return;
+    }
+    let mut bytes = 0;
+    for survivors in &pass.writer.outbox {
+        bytes += survivors.bytes.len();
+        if bytes > pass.entry_bytes && !draft.is_empty() {
+            break;
+        }
+        draft.add_survivors(next, survivors.clone());
     }
 }
 
