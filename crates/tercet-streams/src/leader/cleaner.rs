@@ -206,7 +206,7 @@ impl Cleaner {
             view.segments.last().map(|end| end.index).max(goal).unwrap_or(0).max(self.wanted);
         match &self.stage {
             CleanerStage::Blocked(span) if !catalog.is_live(span) => {
-                self.stage = CleanerStage::Skipping
+                self.stage = CleanerStage::Skipping;
             }
             CleanerStage::Copying { until, .. } if view.has_room => self.end = self.end.max(*until),
             // Without room for copies, the scan still passes the batches that die.
