@@ -67,8 +67,8 @@ impl SettingEdit {
 
 pub(crate) fn decode_edits(r: &mut Reader, is_incremental: bool) -> Option<Vec<SettingEdit>> {
     r.structs(|r| {
-        let (name, operation) =
-            (r.string()?, if is_incremental { r.i8()? } else { SettingEdit::SET });
+        let name = r.string()?;
+        let operation = if is_incremental { r.i8()? } else { SettingEdit::SET };
         Some(SettingEdit { name, operation, value: r.nullable_string()? })
     })
 }

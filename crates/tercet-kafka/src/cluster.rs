@@ -43,7 +43,7 @@ impl std::ops::BitOr for Operations {
 impl Writer {
     /// Appends operations, or the value which says that the client has not asked.
     pub(crate) fn operations(&mut self, operations: Option<Operations>) -> &mut Self {
-        self.i32(operations.map_or(i32::MIN, |it| it.0))
+        self.i32(operations.map_or(i32::MIN, |operations| operations.0))
     }
 }
 

@@ -37,7 +37,9 @@ pub(crate) fn has_user_data(assignment: Bytes) -> bool {
 pub fn owned(subscription: Bytes) -> Vec<(String, Vec<i32>)> {
     let r = &mut Reader::new(subscription);
     let mut take = || {
-        let (version, _topics, _user_data) = (r.i16()?, r.array(Reader::string)?, r.bytes()?);
+        let version = r.i16()?;
+        let _topics = r.array(Reader::string)?;
+        let _user_data = r.bytes()?;
         partitions(r).filter(|_| version >= 1)
     };
     take().unwrap_or_default()

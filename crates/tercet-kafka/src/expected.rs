@@ -57,10 +57,11 @@ impl Api {
                     | (Code::StaleMemberEpoch, Self::TxnOffsetCommit, ..6)
             )
         };
-        let equivalent = EQUIVALENT.into_iter().filter(|it| it.0 == code).map(|it| it.1);
-        let class = [&RETRIABLE[..], &FORBIDDEN].into_iter().filter(|it| it.contains(&code));
+        let equivalent =
+            EQUIVALENT.into_iter().filter(|(own, _)| *own == code).map(|(_, other)| other);
+        let class = [&RETRIABLE[..], &FORBIDDEN].into_iter().filter(|class| class.contains(&code));
         (std::iter::once(code).chain(equivalent).chain(class.flatten().copied()))
-            .find(|it| self.codes().contains(it) && !is_too_new(it))
+            .find(|candidate| self.codes().contains(candidate) && !is_too_new(candidate))
             .unwrap_or(Code::UnknownServerError)
     }
 }

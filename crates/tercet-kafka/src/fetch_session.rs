@@ -49,14 +49,15 @@ impl FetchSession {
         random: impl FnOnce() -> u64,
     ) -> Result<Option<Self>, Code> {
         if request.session_id == 0 || matches!(request.session_epoch, 0 | -1) {
-            return Ok((request.session_epoch == 0 && count(&request.from) >= PARTITIONS_MIN)
-                .then(|| {
-                    let id = i32::try_from(random() >> 33).expect("it has 31 bits").max(1);
-                    Self { id, epoch: 0, topics: Vec::new() }
-                }));
+            if request.session_epoch != 0 || count(&request.from) < PARTITIONS_MIN {
+                return Ok(None);
+            }
+            let id = i32::try_from(random() >> 33).expect("it has 31 bits").max(1);
+            return Ok(Some(Self { id, epoch: 0, topics: Vec::new() }));
         }
-        let mut session =
-            known.filter(|it| it.id == request.session_id).ok_or(Code::FetchSessionIdNotFound)?;
+        let mut session = known
+            .filter(|session| session.id == request.session_id)
+            .ok_or(Code::FetchSessionIdNotFound)?;
         if session.epoch != request.session_epoch {
             return Err(Code::InvalidFetchSessionEpoch);
         }
@@ -64,13 +65,14 @@ impl FetchSession {
         session.update(std::mem::take(&mut request.from));
         let is_id = |(topic, _): &(TopicRef, _)| matches!(topic, TopicRef::Id(_));
         if count(&session.topics) > ELEMENTS_MAX
-            || session.topics.iter().any(|it| is_id(it) != request.has_ids)
+            || session.topics.iter().any(|topic| is_id(topic) != request.has_ids)
         {
             return Err(Code::FetchSessionIdNotFound);
         }
-        request.from.extend(session.topics.iter().map(|(topic, partitions)| {
-            (topic.clone(), partitions.iter().map(|(number, it)| (*number, it.from)).collect())
-        }));
+        for (topic, partitions) in &session.topics {
+            let from = partitions.iter().map(|(number, cached)| (*number, cached.from));
+            request.from.push((topic.clone(), from.collect()));
+        }
         Ok(Some(session))
     }
 
@@ -97,15 +99,23 @@ impl FetchSession {
                     None => added.push((number, Cached { from, ends: None })),
                 }
             }
-            new.extend((!added.is_empty()).then_some((topic, added)));
+            if !added.is_empty() {
+                new.push((topic, added));
+            }
         }
         if !new.is_empty() {
             self.topics.append(&mut new);
             self.topics.sort_by(|(a, _), (b, _)| a.cmp(b));
-            self.topics.dedup_by(|later, kept| {
-                (later.0 == kept.0).then(|| kept.1.append(&mut later.1)).is_some()
+            self.topics.dedup_by(|(topic, partitions), (kept_topic, kept)| {
+                let is_same = topic == kept_topic;
+                if is_same {
+                    kept.append(partitions);
+                }
+                is_same
             });
-            self.topics.iter_mut().for_each(|(_, all)| all.sort_by_key(|(number, _)| *number));
+            for (_, partitions) in &mut self.topics {
+                partitions.sort_by_key(|(number, _)| *number);
+            }
         }
     }
 
@@ -117,7 +127,8 @@ impl FetchSession {
         answers: &mut Answers,
         has_room: bool,
     ) -> (i32, Option<Self>) {
-        let goes_on = has_room && answers.iter().flat_map(|(_, all)| all).all(|(_, it)| it.is_ok());
+        let goes_on =
+            has_room && answers.iter().flat_map(|(_, all)| all).all(|(_, answer)| answer.is_ok());
         if self.epoch == 0 {
             if !goes_on {
                 return (0, None);
@@ -127,10 +138,12 @@ impl FetchSession {
         answers.retain_mut(|(topic, answers)| {
             let known = find(&mut self.topics, topic).map(Vec::as_mut_slice).unwrap_or_default();
             answers.retain(|(number, answer)| {
-                let (Ok(it), Some(cached)) = (answer, find(known, number)) else { return true };
-                let ends = [it.first_offset, it.stable_offset, it.end_offset];
-                cached.ends.replace(ends) != Some(ends)
-                    || it.records.iter().any(|piece| !piece.is_empty())
+                let Ok(fetched) = answer else { return true };
+                let Some(cached) = find(known, number) else { return true };
+                let ends = Some([fetched.first_offset, fetched.stable_offset, fetched.end_offset]);
+                let has_moved = cached.ends != ends;
+                cached.ends = ends;
+                has_moved || fetched.records.iter().any(|piece| !piece.is_empty())
             });
             !answers.is_empty()
         });
@@ -153,13 +166,18 @@ mod tests {
 
     /// Names the topic again for each partition, as Java's client may.
     fn listed<T>(all: Partitions<T>) -> ByPartition<T, TopicRef> {
-        all.into_iter().rev().map(|((topic, number), it)| (topic, vec![(number, it)])).collect()
+        all.into_iter()
+            .rev()
+            .map(|((topic, number), value)| (topic, vec![(number, value)]))
+            .collect()
     }
 
     fn mapped<T>(topics: ByPartition<T, TopicRef>) -> Partitions<T> {
         topics
             .into_iter()
-            .flat_map(|(topic, all)| all.into_iter().map(move |(n, it)| ((topic.clone(), n), it)))
+            .flat_map(|(topic, all)| {
+                all.into_iter().map(move |(n, value)| ((topic.clone(), n), value))
+            })
             .collect()
     }
 
@@ -168,8 +186,10 @@ mod tests {
     }
 
     fn request((session_id, session_epoch): (i32, i32), from: Partitions<(i64, usize)>) -> Fetch {
-        let (wait, isolation, from, forgotten) =
-            (Default::default(), Isolation::Committed, listed(from), Vec::new());
+        let wait = Default::default();
+        let isolation = Isolation::Committed;
+        let from = listed(from);
+        let forgotten = Vec::new();
         Fetch {
             wait,
             bytes_min: 1,
@@ -189,8 +209,12 @@ mod tests {
 
     #[test]
     fn a_client_learns_exactly_the_news_of_its_partitions() {
-        let (mut random, mut session, mut id) = (Random::new(1), None, 0);
-        let (mut wanted, mut known, mut changed) = (Partitions::new(), Partitions::new(), all());
+        let mut random = Random::new(1);
+        let mut session = None;
+        let mut id = 0;
+        let mut wanted = Partitions::new();
+        let mut known = Partitions::new();
+        let mut changed = all();
         for epoch in 0..2000 {
             let mut request = request((id, epoch), changed.clone());
             let gone = key(random.below(60));
@@ -206,7 +230,8 @@ mod tests {
                 (wanted.len(), wanted.clone())
             );
 
-            let (mut answers, mut news) = (Partitions::new(), Vec::new());
+            let mut answers = Partitions::new();
+            let mut news = Vec::new();
             for key in wanted.keys() {
                 let ends @ [first_offset, stable_offset, end_offset] =
                     [(); 3].map(|()| u64::from(random.chance(5)));
@@ -239,7 +264,9 @@ mod tests {
                     .collect(),
             );
             let session = FetchSession::begin(known, &mut request, || 0)?;
-            Ok::<_, Code>(session.map_or((0, None), |it| it.end(request, &mut answers, true)))
+            Ok::<_, Code>(
+                session.map_or((0, None), |session| session.end(request, &mut answers, true)),
+            )
         };
         for (id_and_epoch, is_refused, expected) in [
             ((1, 1), false, Ok((1, true))),

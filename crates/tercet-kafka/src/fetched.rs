@@ -29,7 +29,8 @@ pub fn encode_page(
     has_append_time: bool,
 ) {
     let of_records = records.iter().map(|record| record.bytes() + 16).sum::<usize>();
-    out.reserve(HEAD_BYTES + of_records + batches.iter().map(|it| it.sent().len()).sum::<usize>());
+    let of_batches = batches.iter().map(|batch| batch.sent().len()).sum::<usize>();
+    out.reserve(HEAD_BYTES + of_records + of_batches);
     if records.is_empty() && batches.len() >= JOINED_MIN {
         join_batches(out, &mut batches.iter().map(StoredBatch::sent));
         // Only the length counts in the budget of memory.
@@ -39,8 +40,8 @@ pub fn encode_page(
         let end_seq = stored.map_or(u64::MAX, |stored| stored.seqs().start);
         while let Some(first) = records.first().filter(|first| first.seq < end_seq) {
             let end_seq = end_seq.min(first.seq + BatchWriter::SEQS_MAX);
-            let joins = |it: &&StreamRecord| {
-                it.seq < end_seq && (!has_append_time || it.time_ms == first.time_ms)
+            let joins = |record: &&StreamRecord| {
+                record.seq < end_seq && (!has_append_time || record.time_ms == first.time_ms)
             };
             let (run, rest) = records.split_at(records.iter().take_while(joins).count());
             put_batch(out, run, if has_append_time { APPEND_TIME } else { 0 });
@@ -53,9 +54,11 @@ pub fn encode_page(
 /// Appends the marker of an abort with this sequence number. A consumer moves past it, and shows nothing.
 pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
     // The key has a version and the kind, and the value a version and the epoch of the coordinator.
-    let (start, [key, value]) = (out.len(), [&[0; 4][..], &[0; 6]].map(Some));
+    let key: &[u8] = &[0; 4];
+    let value: &[u8] = &[0; 6];
+    let start = out.len();
     let mut writer = BatchWriter::begin(out, seq);
-    writer.push(out, (seq, 0), [key, value], std::iter::empty());
+    writer.push(out, (seq, 0), [Some(key), Some(value)], std::iter::empty());
     writer.end(out, seq + 1, TRANSACTIONAL | CONTROL);
     // Some clients look for a marker only in a batch that has a producer.
     let head = BatchHead::of(&out[start..]).expect("it was just encoded");
@@ -65,7 +68,7 @@ pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
 fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
     let mut writer = BatchWriter::begin(out, records[0].seq);
     for StreamRecord { seq, time_ms, value, key, headers } in records {
-        let headers = headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
+        let headers = headers.iter().map(|header| (header.name.as_str(), header.value.as_deref()));
         writer.push(out, (*seq, signed(*time_ms)), [key.as_deref(), value.as_deref()], headers);
     }
     writer.end(out, records[records.len() - 1].seq + 1, flags);
@@ -75,21 +78,23 @@ fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
 /// whole. With `keeps_first`, the first record stays whatever its size. Returns the sequence number after those
 /// that are left, if any are.
 pub fn cut_batches(batches: &mut Vec<u8>, bytes_max: usize, keeps_first: bool) -> Option<u64> {
-    let (mut start, mut next_seq) = (0, None);
+    let mut start = 0;
+    let mut next_seq = None;
     while let Some(head) = BatchHead::of(&batches[start..]) {
-        let (end, keeps_first) = (start + head.bytes, keeps_first && start == 0);
-        let kept = match head.is_compressed() {
-            _ if end <= bytes_max => Some(head),
-            true => keeps_first.then_some(head),
-            false => cut_batch(
-                head,
-                &mut batches[start..end],
-                bytes_max.saturating_sub(start),
-                keeps_first,
-            ),
+        let end = start + head.bytes;
+        let keeps_first = keeps_first && start == 0;
+        let kept = if end <= bytes_max {
+            Some(head)
+        } else if head.is_compressed() {
+            keeps_first.then_some(head)
+        } else {
+            let room = bytes_max.saturating_sub(start);
+            cut_batch(head, &mut batches[start..end], room, keeps_first)
         };
-        start += kept.map_or(0, |kept| kept.bytes);
-        next_seq = kept.map(|kept| kept.next_seq()).or(next_seq);
+        if let Some(kept) = kept {
+            start += kept.bytes;
+            next_seq = Some(kept.next_seq());
+        }
         if end > bytes_max {
             break;
         }
@@ -105,17 +110,19 @@ fn cut_batch(
     bytes_max: usize,
     keeps_first: bool,
 ) -> Option<BatchHead> {
-    let (mut rest, mut kept) =
-        (&batch[HEAD_BYTES..], BatchHead { count: 0, greatest_ms: 0, ..head });
+    let mut rest = &batch[HEAD_BYTES..];
+    let mut kept = BatchHead { count: 0, greatest_ms: 0, ..head };
     while let Some(record) = BorrowedRecord::decode(&mut rest)
         && (batch.len() - rest.len() <= bytes_max || keeps_first && kept.count == 0)
     {
-        (kept.bytes, kept.count) = (batch.len() - rest.len(), kept.count + 1);
+        kept.bytes = batch.len() - rest.len();
+        kept.count += 1;
         kept.last_delta = record.offset_delta;
         kept.greatest_ms = kept.greatest_ms.max(head.time_of(&record));
     }
-    (kept.count > 0).then(|| {
-        kept.seal(&mut batch[..kept.bytes]);
-        kept
-    })
+    if kept.count == 0 {
+        return None;
+    }
+    kept.seal(&mut batch[..kept.bytes]);
+    Some(kept)
 }

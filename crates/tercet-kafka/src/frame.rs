@@ -66,7 +66,8 @@ pub fn decode(frame: Bytes) -> Result<(RequestHeader, Request), DecodeError> {
     };
     let (api, _) =
         Api::ALL.into_iter().find(is_it).ok_or(DecodeError::Unsupported { key, version })?;
-    (r.version, r.is_flexible) = (version, api.is_flexible(version));
+    r.version = version;
+    r.is_flexible = api.is_flexible(version);
     r.tags().ok_or(DecodeError::Header)?;
     let request = api.decode_body(r).ok_or(DecodeError::Body(api))?;
     Ok((RequestHeader { api, version, correlation_id, client_id }, request))

@@ -67,7 +67,8 @@ pub struct Membership {
 
 impl Membership {
     pub(crate) fn decode(r: &mut Reader, instance_since: i16) -> Option<Self> {
-        let (group, generation) = (r.string()?, r.i32()?);
+        let group = r.string()?;
+        let generation = r.i32()?;
         Some(Self { group, generation, member: MemberId::decode(r, instance_since)? })
     }
 }

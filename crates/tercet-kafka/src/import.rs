@@ -39,7 +39,9 @@ impl CommittedRecords {
     pub fn of(mut records: Bytes, offset: u64, stable_offset: u64, aborted: &[(i64, i64)]) -> Self {
         let mut ahead = Vec::from_iter(aborted.iter().map(|&(producer, first)| (first, producer)));
         ahead.sort_unstable_by(|a, b| b.cmp(a));
-        let (all, mut kept, mut aborting) = (records.clone(), Vec::new(), BTreeSet::new());
+        let all = records.clone();
+        let mut kept = Vec::new();
+        let mut aborting = BTreeSet::new();
         let mut found =
             Self { batches: Bytes::new(), next_offset: offset, has_holes: false, obstacle: None };
         while length_of(&records).is_some_and(|length| length <= records.len()) {
@@ -52,7 +54,8 @@ impl CommittedRecords {
                     break;
                 }
             };
-            let (next_offset, (producer, ..)) = (head.next_seq() - 1, head.producer);
+            let next_offset = head.next_seq() - 1;
+            let (producer, ..) = head.producer;
             if next_offset > stable_offset {
                 break;
             }
@@ -60,7 +63,9 @@ impl CommittedRecords {
                 found.obstacle = Some((found.next_offset, ImportError::Corrupt));
                 break;
             }
-            while let Some((_, producer)) = ahead.pop_if(|it| it.0 < next_offset.cast_signed()) {
+            while let Some((_, producer)) =
+                ahead.pop_if(|(first, _)| *first < next_offset.cast_signed())
+            {
                 aborting.insert(producer);
             }
             let is_marker = head.attributes & CONTROL != 0;
@@ -107,7 +112,7 @@ fn check(batch: &[u8]) -> Result<BatchHead, ImportError> {
         return Err(ImportError::OldFormat);
     }
     BatchHead::of(batch)
-        .filter(|it| it.has_offsets() && has_checksum(batch))
+        .filter(|head| head.has_offsets() && has_checksum(batch))
         .ok_or(ImportError::Corrupt)
 }
 

@@ -122,7 +122,10 @@ impl PlacedBatch {
         outcome: Result<Submitted, Failure>,
         gaps: &Gaps,
     ) -> Result<Produced, NotProduced> {
-        let done = outcome.map_err(|failure| self.refuse(&failure, gaps))?;
+        let done = match outcome {
+            Ok(done) => done,
+            Err(failure) => return Err(self.refuse(&failure, gaps)),
+        };
         let Appended { first_seq, append_time_ms } = done.appended();
         Ok(Produced { offset: first_seq - 1, time_ms: append_time_ms, first_offset: None })
     }
@@ -130,12 +133,17 @@ impl PlacedBatch {
     fn refuse(self, failure: &Failure, gaps: &Gaps) -> NotProduced {
         let ends_connection =
             !failure.of_stream().is_some_and(StreamRefusal::concerns_one_partition);
-        let is_first = ends_connection && !self.has_failed.swap(true, Ordering::Relaxed);
+        let mut is_first = false;
+        if ends_connection {
+            let had_failed = self.has_failed.swap(true, Ordering::Relaxed);
+            is_first = !had_failed;
+        }
         let is_moving = matches!(
             failure.why(),
             Some(SubmitError::NotLeader | SubmitError::Transferring | SubmitError::CatchingUp)
         );
-        let (mut refusal, mut is_lasting) = (failure.refusal(), failure.is_lasting());
+        let mut refusal = failure.refusal();
+        let mut is_lasting = failure.is_lasting();
         if refusal.code == Code::InvalidRecord {
             refusal.records = self.keyless;
         } else if refusal.code == Code::OutOfOrderSequenceNumber {
@@ -168,7 +176,8 @@ mod tests {
             )]);
             (pipeline.place(&mut request, 1), request.order.place)
         };
-        let (first, second) = (place(), place());
+        let first = place();
+        let second = place();
         assert_eq!([first.1, second.1], [Some((7, 0)), Some((7, 1))]);
         drop((first, second));
         assert_eq!(place().1, Some((7, 0)), "nothing is in flight");

@@ -107,7 +107,8 @@ impl RawBatch {
             );
             return Err(Code::MessageTooLarge.because(why));
         }
-        let (is_compressed, bytes) = (head.is_compressed(), bytes.clone());
+        let is_compressed = head.is_compressed();
+        let bytes = bytes.clone();
         Ok(Self { limits, sequence, is_transactional, count, is_compressed, bytes })
     }
 
@@ -130,7 +131,8 @@ impl RawBatch {
     /// # Errors
     /// Returns a refusal if they exceed the limits, or do not match their count or lengths.
     pub fn check(self, may_stay_compressed: bool) -> Result<CheckedBatch, Refusal> {
-        let (bytes_max, plain_bytes_max) = (self.limits.bytes_max, self.plain_bytes_max());
+        let bytes_max = self.limits.bytes_max;
+        let plain_bytes_max = self.plain_bytes_max();
         let records = RecordBatch::check(self.bytes, plain_bytes_max, may_stay_compressed);
         let records = records.map_err(|why| match why {
             BatchError::UnknownCodec => Code::UnsupportedCompressionType.because(why.to_string()),

@@ -29,13 +29,14 @@ pub struct Transactor {
 }
 
 pub(crate) fn instance(r: &mut Reader) -> Option<Option<ProducerEpoch>> {
-    let (producer, epoch) = (r.i64()?.try_into().ok(), r.i16()?.try_into().ok());
+    let producer = r.i64()?.try_into().ok();
+    let epoch = r.i16()?.try_into().ok();
     Some(producer.zip(epoch).map(|(producer, epoch)| ProducerEpoch::new(producer, epoch)))
 }
 
 pub(crate) fn put_instance(w: &mut Writer, instance: Option<ProducerEpoch>) -> &mut Writer {
-    w.number(instance.map(|it| it.producer()))
-        .i16(instance.map_or(-1, |it| it.epoch().cast_signed()))
+    w.number(instance.map(|instance| instance.producer()))
+        .i16(instance.map_or(-1, |instance| instance.epoch().cast_signed()))
 }
 
 impl Transactor {

@@ -6,7 +6,8 @@ use crate::requests::{Api, LACKING};
 /// Returns a sentence that names a request which is not in [`Api::ALL`], and the next step.
 pub fn advice(key: i16, version: i16) -> String {
     if let Some((api, versions)) = Api::ALL.iter().find(|(api, _)| *api as i16 == key) {
-        let (oldest, newest) = (versions.start(), versions.end());
+        let oldest = versions.start();
+        let newest = versions.end();
         let step = if version < *oldest { "a newer" } else { "an older" };
         return format!(
             "version {version} of {api:?} is not supported, only {oldest} to {newest}: let the client \

@@ -119,7 +119,8 @@ impl Reader {
     /// Skips the tagged fields at the end of a structure.
     pub fn tags(&mut self) -> Option<()> {
         for _ in 0..if self.is_flexible { self.varint()? } else { 0 } {
-            let (_tag, size) = (self.varint()?, self.varint()?);
+            let _tag = self.varint()?;
+            let size = self.varint()?;
             self.take(size)?;
         }
         Some(())
@@ -381,7 +382,8 @@ impl Writer {
 
     pub(crate) fn message(&mut self, refusal: Option<&Refusal>) -> &mut Self {
         let message = refusal.map(|refusal| refusal.message.as_str());
-        let message = message.filter(|it| !it.is_empty() && self.message_bytes < MESSAGE_BYTES_MAX);
+        let message =
+            message.filter(|text| !text.is_empty() && self.message_bytes < MESSAGE_BYTES_MAX);
         self.message_bytes += message.map_or(0, str::len);
         self.nullable_string(message)
     }
@@ -429,9 +431,12 @@ impl Writer {
         let Self { mut out, shared, .. } = self;
         let size = out.len() - 4 + shared.iter().map(|(_, part)| part.len()).sum::<usize>();
         out[..4].copy_from_slice(&length(size).to_be_bytes());
-        let (out, mut pieces, mut start) = (Bytes::from(out), Vec::new(), 0);
+        let out = Bytes::from(out);
+        let mut pieces = Vec::new();
+        let mut start = 0;
         for (end, part) in shared {
-            pieces.extend([out.slice(std::mem::replace(&mut start, end)..end), part]);
+            pieces.extend([out.slice(start..end), part]);
+            start = end;
         }
         pieces.push(out.slice(start..));
         pieces

@@ -7,21 +7,23 @@
 //! One store is in flight at a time, and takes all changes up to its start.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tercet_streams::GroupKind;
 
 use super::consumer::KnownTopics;
-use super::group::{GroupState, LiveGroup};
+use super::group::{GroupState, LiveGroup, NewAnswer};
 use super::io::{
     Ask, CoordinatorOutput, GroupAnswer, GroupCall, Leadership, Loaded, OutputTicket, Permit,
     StoredGroup,
 };
 use super::join::Applicant;
 use super::memory::GroupMemory;
+use super::offsets::Allowed;
 use super::snapshot::Snapshot;
 use crate::code::Code;
+use crate::groups::SyncRequest;
 
 /// How long a request waits for a load or a store.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -98,16 +100,38 @@ pub(super) struct Durable<W> {
     committed: u64,
     /// The revision of the latest store.
     sent: u64,
-    /// The fence of that store, and the time at which all stores so far are within the pace.
+    /// The fence of that store.
     sent_fence: Option<i32>,
+    /// The time at which all stores so far are within the pace.
     paced_until: Duration,
-    /// The group's [fence](LiveGroup::fence), and the revision that has set it.
-    fence: (Option<i32>, u64),
-    /// The calls that wait for the load, or for the fence to be committed, with their deadlines.
-    deferred: Vec<(W, GroupCall, Duration)>,
+    /// The group's [fence](LiveGroup::fence).
+    fence: Option<i32>,
+    /// The revision that has set the fence.
+    fence_revision: u64,
+    /// The calls that wait for the load, or for the fence to be committed.
+    deferred: Vec<WaitingCall<W>>,
     /// The answers that wait for a revision, in order.
     held: VecDeque<HeldAnswer<W>>,
     lingers_until: Duration,
+}
+
+/// A call that has not been carried out yet.
+#[derive(Debug)]
+pub(super) struct WaitingCall<W> {
+    pub(super) waiter: W,
+    pub(super) call: GroupCall,
+    /// The time until which it may be deferred.
+    pub(super) deadline: Duration,
+}
+
+/// What a group makes of a call.
+enum Decision<'a> {
+    Answer(GroupAnswer),
+    /// The client may change the offsets, except in these topics.
+    Write(BTreeMap<String, Code>),
+    /// The group takes the waiter of a join or a sync, because other members may have to act first.
+    Join(Box<Applicant>),
+    Sync(&'a SyncRequest),
 }
 
 #[derive(Debug)]
@@ -129,7 +153,8 @@ impl<W> Default for Durable<W> {
             sent: 0,
             sent_fence: None,
             paced_until: Duration::ZERO,
-            fence: (None, 0),
+            fence: None,
+            fence_revision: 0,
             deferred: Vec::new(),
             held: VecDeque::new(),
             lingers_until: Duration::ZERO,
@@ -145,82 +170,39 @@ pub(super) struct GroupStep<'a, W> {
 }
 
 impl<W> Durable<W> {
-    /// Carries out a call, or defers it until `deadline` at most.
-    pub(super) fn call(
-        &mut self,
-        step: &mut GroupStep<'_, W>,
-        waiter: W,
-        call: GroupCall,
-        deadline: Duration,
-    ) {
+    /// Carries out a call, or defers it.
+    pub(super) fn call(&mut self, step: &mut GroupStep<'_, W>, waiting: WaitingCall<W>) {
         let Some(group) = &mut self.group else {
-            self.deferred.push((waiter, call, deadline));
+            self.deferred.push(waiting);
             return self.settle(step);
         };
-        let (now, is_consumer) = (step.shared.now, group.state == GroupState::Consumer);
-        let GroupCall { rights, in_log, ask, .. } = &call;
-        let (client, topics) = ((rights, *in_log), step.shared.topics.as_ref());
-        let allowed = match ask {
-            _ if let Some(refusal) = group.refuse_kind(ask, *in_log) => Err(refusal),
-            Ask::Commit(of, partitions) | Ask::CommitPending(of, partitions) => {
-                let is_pending = matches!(ask, Ask::CommitPending(..));
-                group.allow_commit(now, client, (of, is_pending), partitions)
-            }
-            Ask::DeleteOffsets(topics) => group.allow_offset_deletion(rights, *in_log, topics),
-            Ask::Delete => group.allow_deletion(rights, *in_log),
-            Ask::ConsumerHeartbeat(from) => Err(group
-                .consumer_heartbeat(from, client, step.shared)
-                .map_or_else(|refusal| refusal, GroupAnswer::Assigned)),
-            Ask::ShareHeartbeat(from) => Err(group
-                .share_heartbeat(from, client, step.shared)
-                .map_or_else(|refusal| refusal, GroupAnswer::Assigned)),
-            Ask::DescribeConsumers => {
-                Err(group.describe_consumers(client, GroupKind::Consumer, topics))
-            }
-            Ask::DescribeShare => Err(group.describe_consumers(client, GroupKind::Share, topics)),
-            Ask::Heartbeat(of) if is_consumer => Err(group
-                .translate_heartbeat(of, step.shared)
-                .map_or_else(GroupAnswer::Refused, |()| GroupAnswer::Alive)),
-            Ask::Sync(request) if is_consumer => Err(group
-                .translate_sync(now, request)
-                .map_or_else(GroupAnswer::Refused, GroupAnswer::Synced)),
-            Ask::Heartbeat(of) => Err(group.heartbeat(now, of)),
-            Ask::Leave(members) => {
-                Err(group.leave(now, members, group.is_open_to(rights, *in_log)))
-            }
-            Ask::Describe => Err(group.describe(rights, *in_log)),
-            Ask::Sync(request) => {
-                group.sync(now, request.clone(), waiter, &mut step.shared.memory);
-                return self.settle(step);
-            }
-            Ask::Join(joiner) => match Applicant::new(joiner.clone(), rights.clone()) {
-                Ok(applicant) => {
-                    group.join((applicant, *in_log), waiter, step.shared);
-                    return self.settle(step);
-                }
-                Err(refusal) => Err(refusal),
-            },
-        };
+        let now = step.shared.now;
+        let call = &waiting.call;
+        let is_consumer = group.state == GroupState::Consumer;
         let is_commit = matches!(call.ask, Ask::Commit(..) | Ask::CommitPending(..));
         // The fence of a consumer group may rise all the time. So its commits follow the last store without waiting.
         let fence_ahead = self.sent_fence.filter(|_| is_consumer && is_commit);
-        match allowed {
-            Err(answer) => {
-                group.answers.push((waiter, call.ask.member().map(str::to_owned), answer));
+        match group.decide(call, step.shared) {
+            Decision::Answer(answer) => {
+                let member = call.ask.member().map(str::to_owned);
+                group.answers.push(NewAnswer { waiter: waiting.waiter, member, answer });
+            }
+            Decision::Join(applicant) => {
+                group.join(*applicant, call.in_log, waiting.waiter, step.shared)
+            }
+            Decision::Sync(request) => {
+                group.sync(now, request.clone(), waiting.waiter, &mut step.shared.memory)
             }
             // The log would refuse the write, because it has another generation.
-            Ok(_) if self.committed < self.fence.1 && fence_ahead.is_none() => {
-                self.deferred.push((waiter, call, deadline));
+            Decision::Write(_) if self.committed < self.fence_revision && fence_ahead.is_none() => {
+                self.deferred.push(waiting);
             }
-            Ok(refused) => {
+            Decision::Write(refused) => {
                 let lingers = is_commit && step.name.len() <= LINGER_NAME_BYTES;
                 self.lingers_until = if lingers { now + LINGER } else { now };
-                let permit = Permit {
-                    term: step.lead.term,
-                    generation: fence_ahead.or(self.fence.0),
-                    refused,
-                };
-                step.shared.outputs.push_back(CoordinatorOutput::Write(waiter, permit));
+                let generation = fence_ahead.or(self.fence);
+                let permit = Permit { term: step.lead.term, generation, refused };
+                step.shared.outputs.push_back(CoordinatorOutput::Write(waiting.waiter, permit));
             }
         }
         self.settle(step);
@@ -251,21 +233,19 @@ impl<W> Durable<W> {
         };
         self.attempts.end(now, ticket, found.is_some());
         let Some((stored, snapshot)) = found else { return };
-        let group = self.group.insert(LiveGroup::empty(
-            stored.generation,
-            stored.kind,
-            stored.protocol_type,
-        ));
+        let StoredGroup { generation, kind, protocol_type, .. } = stored;
+        let group = self.group.insert(LiveGroup::empty(generation, kind, protocol_type));
         match snapshot {
             Ok(None) => {}
             Ok(Some(snapshot)) => {
                 group.restore(now, step.name, snapshot, &mut step.shared.memory);
-                (self.fence, self.sent_fence) = ((group.fence(), 0), group.fence());
+                self.fence = group.fence();
+                self.fence_revision = 0;
+                self.sent_fence = self.fence;
             }
             Err(why) => {
-                step.shared
-                    .outputs
-                    .push_back(CoordinatorOutput::MembersLost { group: step.name.to_owned(), why });
+                let lost = CoordinatorOutput::MembersLost { group: step.name.to_owned(), why };
+                step.shared.outputs.push_back(lost);
                 self.store_again();
             }
         }
@@ -279,10 +259,11 @@ impl<W> Durable<W> {
         ticket: OutputTicket,
         is_committed: bool,
     ) {
-        if self.group.is_some()
-            && self.attempts.end(step.shared.now, ticket, is_committed)
-            && is_committed
-        {
+        if self.group.is_none() {
+            return;
+        }
+        let is_current = self.attempts.end(step.shared.now, ticket, is_committed);
+        if is_current && is_committed {
             self.committed = self.sent;
             self.settle(step);
             self.resume(step);
@@ -297,7 +278,7 @@ impl<W> Durable<W> {
     fn store_again(&mut self) {
         if let Some(group) = &mut self.group {
             group.revision += 1;
-            self.fence.1 = group.revision;
+            self.fence_revision = group.revision;
         }
     }
 
@@ -309,8 +290,8 @@ impl<W> Durable<W> {
     ) -> bool {
         let now = step.shared.now;
         let late: Vec<_> =
-            self.deferred.extract_if(.., |(.., deadline)| now >= *deadline).collect();
-        for (waiter, call, _) in late {
+            self.deferred.extract_if(.., |waiting| now >= waiting.deadline).collect();
+        for WaitingCall { waiter, call, .. } in late {
             let answer = match (&self.group, &call.ask) {
                 (Some(_), _) => GroupAnswer::Refused(Code::CoordinatorNotAvailable),
                 // Clients expect no code for a load in these two responses.
@@ -336,7 +317,7 @@ impl<W> Durable<W> {
         if let Some(group) = &mut self.group {
             let owed = LazyCell::new(|| {
                 let held = self.held.iter().filter_map(|held| held.member.as_deref());
-                let deferred = self.deferred.iter().filter_map(|(_, call, _)| call.ask.member());
+                let deferred = self.deferred.iter().filter_map(|waiting| waiting.call.ask.member());
                 BTreeSet::from_iter(held.chain(deferred))
             });
             group.expire(step.shared.now, is_gone, |id| owed.contains(id));
@@ -348,51 +329,66 @@ impl<W> Durable<W> {
     pub(super) fn into_waiters(self) -> impl Iterator<Item = W> {
         let members = self.group.into_iter().flat_map(|group| group.members.into_values());
         (self.held.into_iter().map(|held| held.waiter))
-            .chain(self.deferred.into_iter().map(|(waiter, ..)| waiter))
+            .chain(self.deferred.into_iter().map(|waiting| waiting.waiter))
             .chain(members.filter_map(|member| member.waiter))
     }
 
     /// Ends a step: begins the load or the store that is due, and sends the answers that need not wait.
     pub(super) fn settle(&mut self, step: &mut GroupStep<'_, W>) {
-        let (now, name) = (step.shared.now, || step.name.to_owned());
         let Some(group) = &mut self.group else {
-            let ticket = self.attempts.begin(step.shared);
-            return step
-                .shared
-                .outputs
-                .extend(ticket.map(|ticket| CoordinatorOutput::Load { ticket, group: name() }));
-        };
-        group.advance(now);
-        let revision = group.revision;
-        if group.fence() != self.fence.0 {
-            assert!(revision > self.committed, "a new generation is a change that is stored");
-            self.fence = (group.fence(), revision);
-        }
-        if revision > self.committed
-            && now + PACE_BURST >= self.paced_until
-            && let Some(ticket) = self.attempts.begin(step.shared)
-        {
-            group.check_invariants();
-            (self.sent, self.sent_fence) = (revision, self.fence.0);
-            let stored = group.stored(step.lead.cluster_generation);
-            if let (GroupState::Consumer, Some(members)) = (group.state, &stored.members) {
-                let bytes = u32::try_from(members.len()).expect("the size of a group is limited");
-                self.paced_until = self.paced_until.max(now) + PACE_PER_BYTE * bytes;
+            if let Some(ticket) = self.attempts.begin(step.shared) {
+                let load = CoordinatorOutput::Load { ticket, group: step.name.to_owned() };
+                step.shared.outputs.push_back(load);
             }
-            step.shared.outputs.push_back(CoordinatorOutput::Store {
-                ticket,
-                term: step.lead.term,
-                group: name(),
-                owner: group.owner.clone(),
-                stored,
-                failures: self.attempts.failures,
-            });
+            return;
+        };
+        group.advance(step.shared.now);
+        if group.fence() != self.fence {
+            assert!(group.revision > self.committed, "a new generation is a change that is stored");
+            self.fence = group.fence();
+            self.fence_revision = group.revision;
         }
+        self.store_if_due(step);
+        self.release_answers(step);
+    }
+
+    /// Begins a store if the group has changes, none is in flight, and the pace allows it.
+    fn store_if_due(&mut self, step: &mut GroupStep<'_, W>) {
+        let group = self.group.as_ref().expect("the group is loaded");
+        let now = step.shared.now;
+        if group.revision <= self.committed || now + PACE_BURST < self.paced_until {
+            return;
+        }
+        let Some(ticket) = self.attempts.begin(step.shared) else { return };
+        group.check_invariants();
+        self.sent = group.revision;
+        self.sent_fence = self.fence;
+        let stored = group.stored(step.lead.cluster_generation);
+        if group.state == GroupState::Consumer
+            && let Some(members) = &stored.members
+        {
+            let bytes = u32::try_from(members.len()).expect("the size of a group is limited");
+            self.paced_until = self.paced_until.max(now) + PACE_PER_BYTE * bytes;
+        }
+        step.shared.outputs.push_back(CoordinatorOutput::Store {
+            ticket,
+            term: step.lead.term,
+            group: step.name.to_owned(),
+            owner: group.owner.clone(),
+            stored,
+            failures: self.attempts.failures,
+        });
+    }
+
+    /// Holds the answers of this step, and sends all whose revision is committed.
+    fn release_answers(&mut self, step: &mut GroupStep<'_, W>) {
+        let group = self.group.as_mut().expect("the group is loaded");
+        let revision = group.revision;
         assert!(self.committed <= self.sent && self.sent <= revision);
-        let deadline = now + WAIT_MAX;
-        let hold =
-            |(waiter, member, answer)| HeldAnswer { waiter, member, answer, revision, deadline };
-        self.held.extend(group.answers.drain(..).map(hold));
+        let deadline = step.shared.now + WAIT_MAX;
+        for NewAnswer { waiter, member, answer } in group.answers.drain(..) {
+            self.held.push_back(HeldAnswer { waiter, member, answer, revision, deadline });
+        }
         while let Some(held) = self.held.pop_front_if(|held| held.revision <= self.committed) {
             // An answer that has not waited renews nothing: it may refuse a member of an old generation.
             let member = held.member.filter(|_| held.deadline < deadline);
@@ -402,8 +398,8 @@ impl<W> Durable<W> {
 
     /// Tries the deferred calls again.
     fn resume(&mut self, step: &mut GroupStep<'_, W>) {
-        for (waiter, call, deadline) in std::mem::take(&mut self.deferred) {
-            self.call(step, waiter, call, deadline);
+        for waiting in std::mem::take(&mut self.deferred) {
+            self.call(step, waiting);
         }
     }
 
@@ -415,12 +411,69 @@ impl<W> Durable<W> {
         member: Option<&str>,
         answer: GroupAnswer,
     ) {
-        if let Some(member) =
-            self.group.as_mut().zip(member).and_then(|(it, id)| it.members.get_mut(id))
+        if let Some(group) = &mut self.group
+            && let Some(id) = member
+            && let Some(member) = group.members.get_mut(id)
         {
             member.renew(step.shared.now);
         }
         step.shared.outputs.push_back(CoordinatorOutput::Respond(waiter, answer));
+    }
+}
+
+impl<W> LiveGroup<W> {
+    /// Gives a call to the rules of the group's protocol. They may change the group.
+    fn decide<'a>(&mut self, call: &'a GroupCall, shared: &mut CommonState<W>) -> Decision<'a> {
+        let GroupCall { ref rights, in_log, ref ask, .. } = *call;
+        if let Some(refusal) = self.refuse_kind(ask, in_log) {
+            return Decision::Answer(refusal);
+        }
+        let now = shared.now;
+        let is_consumer = self.state == GroupState::Consumer;
+        let write = |allowed: Allowed| allowed.map_or_else(Decision::Answer, Decision::Write);
+        let answer = match ask {
+            Ask::Commit(of, partitions) | Ask::CommitPending(of, partitions) => {
+                let is_pending = matches!(ask, Ask::CommitPending(..));
+                return write(self.allow_commit(now, rights, in_log, of, is_pending, partitions));
+            }
+            Ask::DeleteOffsets(topics) => {
+                return write(self.allow_offset_deletion(rights, in_log, topics));
+            }
+            Ask::Delete => return write(self.allow_deletion(rights, in_log)),
+            Ask::Join(joiner) => match Applicant::new(joiner.clone(), rights.clone()) {
+                Ok(applicant) => return Decision::Join(Box::new(applicant)),
+                Err(refusal) => refusal,
+            },
+            Ask::Sync(request) if is_consumer => match self.translate_sync(now, request) {
+                Ok(response) => GroupAnswer::Synced(response),
+                Err(code) => GroupAnswer::Refused(code),
+            },
+            Ask::Sync(request) => return Decision::Sync(request),
+            Ask::Heartbeat(of) if is_consumer => match self.translate_heartbeat(of, shared) {
+                Ok(()) => GroupAnswer::Alive,
+                Err(code) => GroupAnswer::Refused(code),
+            },
+            Ask::Heartbeat(of) => self.heartbeat(now, of),
+            Ask::ConsumerHeartbeat(from) => {
+                match self.consumer_heartbeat(from, rights, in_log, shared) {
+                    Ok(assigned) => GroupAnswer::Assigned(assigned),
+                    Err(refusal) => refusal,
+                }
+            }
+            Ask::ShareHeartbeat(from) => match self.share_heartbeat(from, rights, in_log, shared) {
+                Ok(assigned) => GroupAnswer::Assigned(assigned),
+                Err(refusal) => refusal,
+            },
+            Ask::Leave(members) => self.leave(now, members, self.is_open_to(rights, in_log)),
+            Ask::Describe => self.describe(rights, in_log),
+            Ask::DescribeConsumers => {
+                self.describe_consumers(rights, in_log, GroupKind::Consumer, shared.topics.as_ref())
+            }
+            Ask::DescribeShare => {
+                self.describe_consumers(rights, in_log, GroupKind::Share, shared.topics.as_ref())
+            }
+        };
+        Decision::Answer(answer)
     }
 }
 

@@ -66,17 +66,40 @@ pub(super) struct LiveGroup<W> {
     pub(super) members: BTreeMap<String, GroupMember<W>>,
     pub(super) totals: Totals,
     pub(super) next_rank: u64,
-    /// How many members have left without a new revision, and when that is due.
-    pub(super) departures: Option<(usize, Duration)>,
-    /// The ids that were given to clients which have not joined with them yet, and when they expire. They are
+    pub(super) departures: Option<Departures>,
+    /// The ids that were given to clients which have not joined with them yet. They are
     /// not stored: such a client just asks the next leader for another.
-    pub(super) pending: BTreeMap<String, (Duration, MemoryCharge)>,
+    pub(super) pending: BTreeMap<String, PendingId>,
     /// The memory of the assignments.
     pub(super) assignments: Option<MemoryCharge>,
     /// It grows with each change that must be stored.
     pub(super) revision: u64,
-    /// The answers of the current step, each with the member that it is for.
-    pub(super) answers: Vec<(W, Option<String>, GroupAnswer)>,
+    /// The answers of the current step.
+    pub(super) answers: Vec<NewAnswer<W>>,
+}
+
+/// The members that have left without a new revision.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Departures {
+    count: usize,
+    /// When the revision is due.
+    due: Duration,
+}
+
+/// An id with which a client is to join.
+#[derive(Debug)]
+pub(super) struct PendingId {
+    pub(super) expires: Duration,
+    pub(super) _charge: MemoryCharge,
+}
+
+/// An answer that may yet have to wait for a store.
+#[derive(Debug)]
+pub(super) struct NewAnswer<W> {
+    pub(super) waiter: W,
+    /// The id of the member that it is for.
+    pub(super) member: Option<String>,
+    pub(super) answer: GroupAnswer,
 }
 
 #[derive(Debug)]
@@ -183,12 +206,14 @@ impl<W> LiveGroup<W> {
         if self.kind != GroupKind::Share {
             self.kind = if is_consumer { GroupKind::Consumer } else { GroupKind::Classic };
         }
-        (self.assignment, self.target.is_outdated) =
-            (assignment.unwrap_or_default(), phase == GroupPhase::Assigning);
-        (self.protocol, self.leader) = (protocol, leader);
+        self.assignment = assignment.unwrap_or_default();
+        self.target.is_outdated = phase == GroupPhase::Assigning;
+        self.protocol = protocol;
+        self.leader = leader;
         let assigned = members.iter().map(|(.., assignment)| assignment.len()).sum::<usize>()
             + self.assignment.bytes();
-        let timeout = members.iter().map(|it| it.1.rebalance_timeout).max().unwrap_or_default();
+        let timeouts = members.iter().map(|(_, profile, _)| profile.rebalance_timeout);
+        let timeout = timeouts.max().unwrap_or_default();
         for (rank, (id, profile, assignment)) in (0..).zip(members) {
             if id == self.leader || is_consumer && rank == 0 {
                 self.assignments = Some(memory.take_anyway(&profile.rights.name, assigned));
@@ -219,33 +244,39 @@ impl<W> LiveGroup<W> {
 
     /// Returns what to store.
     pub(super) fn stored(&self, cluster_generation: u64) -> StoredGroup {
-        let mut members: Vec<_> = self.members.iter().filter(|(_, it)| !it.is_newcomer).collect();
-        members.sort_by_key(|(_, member)| member.rank);
-        let members = (!members.is_empty()).then(|| {
-            let epochs =
-                members.iter().filter_map(|(id, it)| Some(((*id).clone(), it.epochs?))).collect();
-            let assignment = (self.state == GroupState::Consumer).then(|| self.assignment.clone());
-            let members = (members.into_iter())
-                .map(|(id, it)| (id.clone(), it.profile.clone(), it.assignment.clone()))
-                .collect();
-            let (protocol, leader) = (self.protocol.clone(), self.leader.clone());
-            Snapshot {
-                cluster_generation,
-                phase: self.phase(),
-                protocol,
-                leader,
-                members,
-                epochs,
-                assignment,
-            }
-            .encode()
-        });
         StoredGroup {
             generation: self.generation,
             kind: self.kind,
             protocol_type: self.protocol_type.clone(),
-            members,
+            members: self.snapshot(cluster_generation).map(|snapshot| snapshot.encode()),
         }
+    }
+
+    /// Returns `None` if the group has no members but newcomers.
+    fn snapshot(&self, cluster_generation: u64) -> Option<Snapshot> {
+        let mut ranked: Vec<_> =
+            self.members.iter().filter(|(_, member)| !member.is_newcomer).collect();
+        if ranked.is_empty() {
+            return None;
+        }
+        ranked.sort_by_key(|(_, member)| member.rank);
+        let mut members = Vec::with_capacity(ranked.len());
+        let mut epochs = BTreeMap::new();
+        for (id, member) in ranked {
+            members.push((id.clone(), member.profile.clone(), member.assignment.clone()));
+            if let Some(own) = member.epochs {
+                epochs.insert(id.clone(), own);
+            }
+        }
+        Some(Snapshot {
+            cluster_generation,
+            phase: self.phase(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            members,
+            epochs,
+            assignment: (self.state == GroupState::Consumer).then(|| self.assignment.clone()),
+        })
     }
 
     /// Returns the generation with which the log accepts commits once this group is stored.
@@ -256,16 +287,16 @@ impl<W> LiveGroup<W> {
     pub(super) fn check_invariants(&self) {
         assert_eq!(self.state == GroupState::Empty, self.members.is_empty());
         let mut totals = Totals::default();
-        self.members.iter().for_each(|(id, member)| totals.add(id, member));
+        for (id, member) in &self.members {
+            totals.add(id, member);
+        }
         assert_eq!(totals, self.totals);
         if matches!(self.state, GroupState::Completing | GroupState::Stable) {
             assert!(self.members.contains_key(&self.leader), "generation {}", self.generation);
             let may_wait = self.state == GroupState::Completing;
-            assert!(
-                self.members
-                    .values()
-                    .all(|it| !it.is_newcomer && (may_wait || it.waiter.is_none()))
-            );
+            for member in self.members.values() {
+                assert!(!member.is_newcomer && (may_wait || member.waiter.is_none()));
+            }
         }
     }
 
@@ -308,7 +339,8 @@ impl<W> LiveGroup<W> {
 
     /// Checks that these are the names of a member.
     pub(super) fn check_member(&self, MemberId { id, instance }: &MemberId) -> Result<(), Code> {
-        let is_named = |it: &GroupMember<W>| instance.is_none() || it.profile.instance == *instance;
+        let is_named =
+            |member: &GroupMember<W>| instance.is_none() || member.profile.instance == *instance;
         if self.members.get(id).is_some_and(is_named) {
             Ok(())
         } else if self.id_of_instance(instance.as_ref()).is_some() {
@@ -353,9 +385,10 @@ impl<W> LiveGroup<W> {
         waiter: W,
         memory: &mut GroupMemory,
     ) {
-        let (id, was_stable) = (request.of.member.id.clone(), self.state == GroupState::Stable);
-        if let Err(refusal) = self.accept_sync(now, request, memory) {
-            return self.answers.push((waiter, Some(id), refusal));
+        let id = request.of.member.id.clone();
+        let was_stable = self.state == GroupState::Stable;
+        if let Err(answer) = self.accept_sync(now, request, memory) {
+            return self.answers.push(NewAnswer { waiter, member: Some(id), answer });
         }
         self.answer(now, &id, GroupAnswer::Refused(Code::RebalanceInProgress));
         self.wait(&id, waiter);
@@ -384,8 +417,8 @@ impl<W> LiveGroup<W> {
         let name = self.hear(now, &of).map_err(GroupAnswer::Refused)?.profile.rights.name.clone();
         // In a consumer group it has joined with its own protocol.
         let was_translated = self.members[&of.member.id].epochs.is_some();
-        if protocol_type.is_some_and(|it| it != self.protocol_type)
-            || !was_translated && protocol.is_some_and(|it| it != self.protocol)
+        if protocol_type.is_some_and(|named| named != self.protocol_type)
+            || !was_translated && protocol.is_some_and(|named| named != self.protocol)
         {
             return Err(GroupAnswer::Refused(Code::InconsistentGroupProtocol));
         }
@@ -425,33 +458,38 @@ impl<W> LiveGroup<W> {
         if !is_open && leavers.iter().any(|leaver| leaver.id.is_empty()) {
             return not_authorized();
         }
-        let leave = |leaver: &MemberId| {
-            let id = if leaver.id.is_empty() {
-                self.id_of_instance(leaver.instance.as_ref()).ok_or(Code::UnknownMemberId)?.clone()
-            } else if self.pending.remove(&leaver.id).is_some() {
-                return Ok(());
-            } else {
-                self.check_member(leaver).map(|()| leaver.id.clone())?
-            };
-            self.depart(now, &id);
-            Ok(())
-        };
-        GroupAnswer::Left(
-            leavers.iter().map(leave).map(|left| left.err().unwrap_or(Code::None)).collect(),
-        )
+        let mut codes = Vec::new();
+        for leaver in leavers {
+            let left = self.leave_one(now, leaver);
+            codes.push(left.err().unwrap_or(Code::None));
+        }
+        GroupAnswer::Left(codes)
+    }
+
+    /// Removes a member, or forgets a pending id. A static member may be named by its instance alone.
+    fn leave_one(&mut self, now: Duration, leaver: &MemberId) -> Result<(), Code> {
+        if leaver.id.is_empty() {
+            let id = self.id_of_instance(leaver.instance.as_ref()).ok_or(Code::UnknownMemberId)?;
+            self.depart(now, &id.clone());
+        } else if self.pending.remove(&leaver.id).is_none() {
+            self.check_member(leaver)?;
+            self.depart(now, &leaver.id);
+        }
+        Ok(())
     }
 
     /// Removes a member that leaves. Each store has all members, so one for each departure would take quadratic
     /// work. During a rebalance it is safe to put it off: a new leader would only wait for the member's session
     /// to end, and no partition moves before the next generation is stored.
     fn depart(&mut self, now: Duration, id: &str) {
-        let (count, due) = self.departures.unwrap_or((0, now + DEPARTURE_DELAY));
+        let Departures { count, due } =
+            self.departures.unwrap_or(Departures { count: 0, due: now + DEPARTURE_DELAY });
         let stored = self.members.len() - self.totals.newcomers;
         if self.members[id].is_newcomer {
             self.remove(now, id);
         } else if self.is_preparing() && (count + 1) * DEPARTURE_SHARE < stored {
             self.take_out(now, id, Code::UnknownMemberId);
-            self.departures = Some((count + 1, due));
+            self.departures = Some(Departures { count: count + 1, due });
         } else {
             self.remove(now, id);
             self.departures = None;
@@ -503,8 +541,11 @@ impl<W> LiveGroup<W> {
         is_gone: &impl Fn(&W) -> bool,
         is_held: impl Fn(&str) -> bool,
     ) {
-        self.pending.retain(|_, (expires, _)| now < *expires);
-        self.revision += u64::from(self.departures.take_if(|(_, due)| now >= *due).is_some());
+        self.pending.retain(|_, pending| now < pending.expires);
+        if self.departures.is_some_and(|departures| now >= departures.due) {
+            self.departures = None;
+            self.revision += 1;
+        }
         let mut expired = Vec::new();
         for (id, member) in &mut self.members {
             if member.waiter.take_if(|waiter| is_gone(waiter)).is_some() {
@@ -540,7 +581,8 @@ impl<W> LiveGroup<W> {
         }
         self.answer_all(now, |_, _, _| GroupAnswer::Refused(Code::RebalanceInProgress));
         for member in self.members.values_mut() {
-            (member.assignment, member.sync_deadline) = (Bytes::new(), None);
+            member.assignment = Bytes::new();
+            member.sync_deadline = None;
         }
         self.state =
             GroupState::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
@@ -551,7 +593,8 @@ impl<W> LiveGroup<W> {
     pub(super) fn insert(&mut self, id: String, member: GroupMember<W>) {
         self.totals.add(&id, &member);
         self.next_rank = self.next_rank.max(member.rank + 1);
-        assert!(self.members.insert(id, member).is_none(), "the ids of members are unique");
+        let replaced = self.members.insert(id, member);
+        assert!(replaced.is_none(), "the ids of members are unique");
     }
 
     /// Takes a member out of the table. If it waits, it gets this code.
@@ -565,15 +608,20 @@ impl<W> LiveGroup<W> {
     /// Lets a member wait for an answer.
     pub(super) fn wait(&mut self, id: &str, waiter: W) {
         let member = self.members.get_mut(id).expect("only members wait");
-        assert!(member.waiter.replace(waiter).is_none(), "its last request was answered");
+        assert!(member.waiter.is_none(), "its last request was answered");
+        member.waiter = Some(waiter);
         self.totals.waiting += 1;
         member.sync_deadline = None;
     }
 
     pub(super) fn remove(&mut self, now: Duration, id: &str) {
         let member = self.take_out(now, id, Code::UnknownMemberId);
-        self.revision += u64::from(!member.is_newcomer);
-        member.epochs.into_iter().for_each(|epochs| self.assignment.remove(epochs.number));
+        if !member.is_newcomer {
+            self.revision += 1;
+        }
+        if let Some(epochs) = member.epochs {
+            self.assignment.remove(epochs.number);
+        }
         self.outdate_target();
         self.rebalance(now);
     }
@@ -584,7 +632,7 @@ impl<W> LiveGroup<W> {
         if let Some(waiter) = member.waiter.take() {
             self.totals.waiting -= 1;
             member.renew(now);
-            self.answers.push((waiter, Some(id.to_owned()), answer));
+            self.answers.push(NewAnswer { waiter, member: Some(id.to_owned()), answer });
         }
     }
 
@@ -594,7 +642,8 @@ impl<W> LiveGroup<W> {
         answer: impl Fn(&Self, &str, &GroupMember<W>) -> GroupAnswer,
     ) {
         let waiting = self.members.iter().filter(|(_, member)| member.waiter.is_some());
-        let answers: Vec<_> = waiting.map(|(id, it)| (id.clone(), answer(self, id, it))).collect();
+        let answers: Vec<_> =
+            waiting.map(|(id, member)| (id.clone(), answer(self, id, member))).collect();
         for (id, answer) in answers {
             self.answer(now, &id, answer);
         }

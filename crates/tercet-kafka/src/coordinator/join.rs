@@ -8,9 +8,11 @@ use std::time::Duration;
 use tercet_streams::GroupKind;
 
 use super::durable::CommonState;
-use super::group::{GroupMember, GroupState, LiveGroup, not_authorized, out_of_memory};
+use super::group::{
+    GroupMember, GroupState, LiveGroup, NewAnswer, PendingId, not_authorized, out_of_memory,
+};
 use super::io::{GroupAnswer, InLog, Joiner, Rights};
-use super::memory::GroupMemory;
+use super::memory::MemoryCharge;
 use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, MemberProfile, Options, PROTOCOLS_MAX};
 use crate::code::Code;
 use crate::groups::{Join, Joined, MemberId, SESSION_TIMEOUTS};
@@ -83,35 +85,38 @@ impl Applicant {
             may_skip_assignment,
         })
     }
+
+    /// Returns whether its request has an id.
+    const fn knows_id(&self) -> bool {
+        !self.named.id.is_empty()
+    }
 }
 
 impl<W> LiveGroup<W> {
     pub(super) fn join(
         &mut self,
-        (applicant, in_log): (Applicant, InLog),
+        applicant: Applicant,
+        in_log: InLog,
         waiter: W,
         shared: &mut CommonState<W>,
     ) {
         let id = applicant.id.clone();
-        match self.admit(shared.now, applicant, in_log, (&mut shared.memory, shared.initial_delay))
-        {
-            Ok(()) if self.state == GroupState::Consumer => {
-                let answer = self.translate_join(&id, shared);
-                self.answers.push((waiter, Some(id), answer));
-            }
-            Ok(()) => self.wait(&id, waiter),
-            Err(answer) => self.answers.push((waiter, Some(id), answer)),
-        }
+        let answer = match self.admit(applicant, in_log, shared) {
+            Ok(()) if self.state == GroupState::Consumer => self.translate_join(&id, shared),
+            Ok(()) => return self.wait(&id, waiter),
+            Err(answer) => answer,
+        };
+        self.answers.push(NewAnswer { waiter, member: Some(id), answer });
     }
 
     /// Makes a client a member that waits for the next generation, or returns the answer that it gets instead.
     fn admit(
         &mut self,
-        now: Duration,
         mut applicant: Applicant,
         in_log: InLog,
-        (memory, initial_delay): (&mut GroupMemory, Duration),
+        shared: &mut CommonState<W>,
     ) -> Result<(), GroupAnswer> {
+        let now = shared.now;
         let old_id = self.check_applicant(&applicant, in_log)?;
         self.check_topics(now, &applicant)?;
         let old = old_id.as_ref().map(|id| &self.members[id]);
@@ -119,60 +124,66 @@ impl<W> LiveGroup<W> {
             // Older versions of the request have no room for the instance.
             applicant.profile.instance.clone_from(&old.profile.instance);
         }
-        let Applicant {
-            named,
-            id,
-            protocol_type,
-            profile,
-            group_bytes,
-            requires_known_id,
-            may_skip_assignment,
-        } = applicant;
-        let is_known = !named.id.is_empty();
-        let is_unchanged = |old: &GroupMember<W>| {
-            old.profile.protocols == profile.protocols
-                && old.profile.reads_like(&profile)
-                && protocol_type == self.protocol_type
-        };
-        // A stable group's leader joins again when the partitions have changed. Others have missed an answer.
-        let has_missed = self.state == GroupState::Completing
-            || self.state == GroupState::Stable && id != self.leader;
-        if is_known && has_missed && old.is_some_and(is_unchanged) {
+        let Applicant { named, id, profile, group_bytes, .. } = &applicant;
+        if old.is_some_and(|old| self.has_missed_answer(&applicant, old)) {
             self.members.entry(id.clone()).and_modify(|member| member.renew(now));
-            return Err(GroupAnswer::Joined(self.joined(&id).into()));
+            return Err(GroupAnswer::Joined(self.joined(id).into()));
         }
-        self.check_size((&id, &profile), old_id.as_ref())?;
+        self.check_size(id, profile, old_id.as_ref())?;
+
+        let client = &profile.rights.name;
         let no_memory = || out_of_memory(Code::CoordinatorLoadInProgress);
-        if !is_known && named.instance.is_none() && requires_known_id {
+        if !applicant.knows_id() && named.instance.is_none() && applicant.requires_known_id {
             let bytes = group_bytes + 4 * ELEMENT_BYTES + id.len();
-            let charge = memory.take(&profile.rights.name, bytes, None).ok_or_else(no_memory)?;
-            self.pending.insert(id.clone(), (now + profile.session_timeout, charge));
-            return Err(GroupAnswer::MemberIdRequired(id));
+            let charge = shared.memory.take(client, bytes, None).ok_or_else(no_memory)?;
+            let expires = now + profile.session_timeout;
+            self.pending.insert(id.clone(), PendingId { expires, _charge: charge });
+            return Err(GroupAnswer::MemberIdRequired(applicant.id));
         }
-        let bytes = group_bytes + profile.bytes(&id);
-        let charge = memory.take(&profile.rights.name, bytes, old.map(|old| &old.charge));
+        let bytes = group_bytes + profile.bytes(id);
+        let charge = shared.memory.take(client, bytes, old.map(|old| &old.charge));
         let charge = charge.ok_or_else(no_memory)?;
-        let is_same_type = self.protocol_type == protocol_type;
-        (self.protocol_type, self.owner) = (protocol_type, profile.rights.name.clone());
-        let Some(old_id) = old_id else {
-            let member = GroupMember::new(profile, charge, self.next_rank, now);
-            let member = match self.state == GroupState::Consumer {
-                true => GroupMember { epochs: Some(self.new_epochs()), ..member },
-                false => {
-                    GroupMember { is_newcomer: true, expires: now + NEWCOMER_TIMEOUT, ..member }
-                }
-            };
-            self.add(now, id, member, initial_delay);
-            return Ok(());
-        };
-        let code = if is_known { Code::RebalanceInProgress } else { Code::FencedInstanceId };
-        let old = self.take_out(now, &old_id, code);
-        let keeps_topics = is_same_type && old.profile.reads_like(&profile);
+
+        self.owner.clone_from(client);
+        if let Some(old_id) = old_id {
+            return self.replace(now, &old_id, applicant, charge);
+        }
+        self.add(now, applicant, charge, shared.initial_delay);
+        Ok(())
+    }
+
+    /// Returns whether a member joins again only because it has missed the answer. The leader of a stable group has another reason: the partitions have changed.
+    fn has_missed_answer(&self, applicant: &Applicant, old: &GroupMember<W>) -> bool {
+        let may_have_missed = self.state == GroupState::Completing
+            || self.state == GroupState::Stable && applicant.id != self.leader;
+        applicant.knows_id()
+            && may_have_missed
+            && old.profile.protocols == applicant.profile.protocols
+            && old.profile.reads_like(&applicant.profile)
+            && applicant.protocol_type == self.protocol_type
+    }
+
+    /// Puts an applicant in the place of a member: its own, or that of the static member which it succeeds. Returns the answer instead if it need not wait for a generation.
+    fn replace(
+        &mut self,
+        now: Duration,
+        old_id: &str,
+        applicant: Applicant,
+        charge: MemoryCharge,
+    ) -> Result<(), GroupAnswer> {
+        let knows_id = applicant.knows_id();
+        let Applicant { id, protocol_type, profile, may_skip_assignment, .. } = applicant;
+        let code = if knows_id { Code::RebalanceInProgress } else { Code::FencedInstanceId };
+        let old = self.take_out(now, old_id, code);
+        let keeps_topics = self.protocol_type == protocol_type && old.profile.reads_like(&profile);
+        self.protocol_type = protocol_type;
         let mut member = GroupMember { profile, charge, sync_deadline: None, ..old };
         member.renew(now);
         // The stored member is good enough until the next generation, unless its id or its topics have changed.
-        let has_changed = !is_known || !keeps_topics || self.state == GroupState::Consumer;
-        self.revision += u64::from(has_changed && !member.is_newcomer);
+        let has_changed = !knows_id || !keeps_topics || self.state == GroupState::Consumer;
+        if has_changed && !member.is_newcomer {
+            self.revision += 1;
+        }
         self.insert(id.clone(), member);
         if !keeps_topics {
             self.outdate_target();
@@ -181,14 +192,10 @@ impl<W> LiveGroup<W> {
         if old_leader == old_id {
             self.leader.clone_from(&id);
         }
-        if !is_known
-            && keeps_topics
-            && self.state == GroupState::Stable
-            && self.vote() == self.protocol
-        {
-            return Err(GroupAnswer::Joined(
-                self.resumed(&id, old_leader, may_skip_assignment).into(),
-            ));
+        let is_restart = !knows_id && keeps_topics;
+        if is_restart && self.state == GroupState::Stable && self.vote() == self.protocol {
+            let joined = self.resumed(&id, old_leader, may_skip_assignment);
+            return Err(GroupAnswer::Joined(joined.into()));
         }
         self.rebalance(now);
         Ok(())
@@ -197,7 +204,8 @@ impl<W> LiveGroup<W> {
     /// Checks that the group has room for a member, which may replace another.
     pub(super) fn check_size(
         &self,
-        (id, profile): (&str, &MemberProfile),
+        id: &str,
+        profile: &MemberProfile,
         old_id: Option<&String>,
     ) -> Result<(), GroupAnswer> {
         let replaced = old_id.map_or(0, |id| self.members[id].profile.bytes(id));
@@ -237,10 +245,12 @@ impl<W> LiveGroup<W> {
             let own = usize::from(old.is_some_and(|old| old.subscription(name).is_some()));
             self.totals.protocols.get(name).map_or(0, |count| count - own) == others
         };
-        let agrees = (*protocol_type == self.protocol_type
-            || others == 0 && self.state != GroupState::Consumer)
-            && profile.protocols.iter().any(|(name, _)| is_common(name));
-        agrees.then(|| old_id.cloned()).ok_or(GroupAnswer::Refused(Code::InconsistentGroupProtocol))
+        let may_change_type = others == 0 && self.state != GroupState::Consumer;
+        let has_right_type = *protocol_type == self.protocol_type || may_change_type;
+        if !has_right_type || !profile.protocols.iter().any(|(name, _)| is_common(name)) {
+            return Err(GroupAnswer::Refused(Code::InconsistentGroupProtocol));
+        }
+        Ok(old_id.cloned())
     }
 
     /// Removes a member that joins again after its topic was created again. A cooperative member would keep its
@@ -260,7 +270,22 @@ impl<W> LiveGroup<W> {
     }
 
     /// Adds a newcomer. In a group that was empty each one prolongs the wait, up to the rebalance timeout.
-    fn add(&mut self, now: Duration, id: String, member: GroupMember<W>, initial_delay: Duration) {
+    fn add(
+        &mut self,
+        now: Duration,
+        applicant: Applicant,
+        charge: MemoryCharge,
+        initial_delay: Duration,
+    ) {
+        let Applicant { id, protocol_type, profile, .. } = applicant;
+        self.protocol_type = protocol_type;
+        let mut member = GroupMember::new(profile, charge, self.next_rank, now);
+        if self.state == GroupState::Consumer {
+            member.epochs = Some(self.new_epochs());
+        } else {
+            member.is_newcomer = true;
+            member.expires = now + NEWCOMER_TIMEOUT;
+        }
         let timeout = member.profile.rebalance_timeout.max(initial_delay);
         self.pending.remove(&id);
         self.insert(id, member);
@@ -287,8 +312,9 @@ impl<W> LiveGroup<W> {
             && earliest.map_or(self.pending.is_empty(), |earliest| now >= earliest);
         if now >= deadline {
             // A static member keeps its partitions until its session ends.
-            let is_late =
-                |it: &GroupMember<W>| it.waiter.is_none() && it.profile.instance.is_none();
+            let is_late = |member: &GroupMember<W>| {
+                member.waiter.is_none() && member.profile.instance.is_none()
+            };
             let late = self.members.iter().filter(|(_, member)| is_late(member));
             for id in late.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
                 self.remove(now, &id);
@@ -297,8 +323,9 @@ impl<W> LiveGroup<W> {
             return;
         }
         if self.members.is_empty() {
-            (self.state, self.leader, self.protocol) =
-                (GroupState::Empty, String::new(), String::new());
+            self.state = GroupState::Empty;
+            self.leader = String::new();
+            self.protocol = String::new();
             return self.raise_generation();
         }
         let timeout = self.rebalance_timeout();
@@ -307,11 +334,13 @@ impl<W> LiveGroup<W> {
             return;
         };
         self.leader = leader;
-        (self.state, self.protocol) = (GroupState::Completing, self.vote());
+        self.state = GroupState::Completing;
+        self.protocol = self.vote();
         self.raise_generation();
         self.totals.newcomers = 0;
         for member in self.members.values_mut() {
-            (member.is_newcomer, member.epochs) = (false, None);
+            member.is_newcomer = false;
+            member.epochs = None;
             member.sync_deadline = member.waiter.is_some().then_some(now + timeout);
         }
         self.answer_all(now, |group, id, _| GroupAnswer::Joined(group.joined(id).into()));
@@ -327,11 +356,12 @@ impl<W> LiveGroup<W> {
     /// subscriptions and assigns all partitions, so it must be allowed to read them.
     fn elect(&self) -> Option<String> {
         let mut joined: Vec<_> =
-            self.members.iter().filter(|(_, it)| it.waiter.is_some()).collect();
+            self.members.iter().filter(|(_, member)| member.waiter.is_some()).collect();
         joined.sort_by_key(|(id, member)| (**id != self.leader, member.rank));
         let mut tried = BTreeSet::new();
         joined.retain(|&(_, member)| tried.insert(&member.profile.rights.prefixes));
-        let found = joined.into_iter().find(|(_, it)| self.is_readable_by(&it.profile.rights));
+        let found =
+            joined.into_iter().find(|(_, member)| self.is_readable_by(&member.profile.rights));
         found.map(|(id, _)| id.clone())
     }
 
@@ -339,11 +369,14 @@ impl<W> LiveGroup<W> {
     fn vote(&self) -> String {
         let profiles = || self.members.values().map(|member| &member.profile);
         let offered = self.members[&self.leader].profile.protocols.iter().map(|(name, _)| name);
-        let common: Vec<_> =
-            offered.filter(|name| profiles().all(|it| it.subscription(name).is_some())).collect();
-        let votes: Vec<_> = profiles()
-            .filter_map(|it| it.protocols.iter().map(|it| &it.0).find(|name| common.contains(name)))
-            .collect();
+        let is_common =
+            |name: &&String| profiles().all(|profile| profile.subscription(name).is_some());
+        let common: Vec<_> = offered.filter(is_common).collect();
+        let mut votes: Vec<&String> = Vec::new();
+        for profile in profiles() {
+            let mut names = profile.protocols.iter().map(|(name, _)| name);
+            votes.extend(names.find(|name| common.contains(name)));
+        }
         let count = |name: &String| votes.iter().filter(|vote| **vote == name).count();
         let winner = common.iter().min_by_key(|name| Reverse(count(name)));
         (*winner.expect("each member agreed when it joined")).clone()

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use tercet_streams::{Catalog, GroupKind};
 
-use self::durable::{Attempts, CommonState, Durable, GroupStep};
+use self::durable::{Attempts, CommonState, Durable, GroupStep, WaitingCall};
 use self::group::GroupState;
 use crate::code::{Code, Refusal};
 use crate::groups::ListedGroup;
@@ -76,9 +76,14 @@ impl<W> Coordinator<W> {
     /// Returns the coordinator of a node that does not lead. A group that was empty waits `initial_delay` for
     /// each further member, because a later one costs a generation and a heartbeat interval.
     pub fn new(initial_delay: Duration) -> Self {
-        let (now, memory, outputs) = (Duration::ZERO, GroupMemory::default(), VecDeque::new());
-        let shared =
-            CommonState { now, initial_delay, memory, topics: None, outputs, last_ticket: 0 };
+        let shared = CommonState {
+            now: Duration::ZERO,
+            initial_delay,
+            memory: GroupMemory::default(),
+            topics: None,
+            outputs: VecDeque::new(),
+            last_ticket: 0,
+        };
         Self { term: None, shared, last_input: Duration::ZERO }
     }
 
@@ -90,12 +95,13 @@ impl<W> Coordinator<W> {
     /// Says whether this node leads. Call it when that changes, or before each other input.
     pub fn lead(&mut self, now: Duration, lead: Option<Leadership>) {
         self.pass_time(now);
-        let ended = self.term.take_if(|term| Some(term.lead) != lead);
-        self.shared.topics.take_if(|_| ended.is_some());
-        let groups = ended.into_iter().flat_map(|term| term.groups.into_values());
-        let refuse =
-            |waiter| CoordinatorOutput::Respond(waiter, GroupAnswer::Refused(Code::NotCoordinator));
-        self.shared.outputs.extend(groups.flat_map(Durable::into_waiters).map(refuse));
+        if let Some(ended) = self.term.take_if(|term| Some(term.lead) != lead) {
+            self.shared.topics = None;
+            for waiter in ended.groups.into_values().flat_map(Durable::into_waiters) {
+                let answer = GroupAnswer::Refused(Code::NotCoordinator);
+                self.shared.outputs.push_back(CoordinatorOutput::Respond(waiter, answer));
+            }
+        }
         let Some(lead) = lead else { return };
         let term = self.term.get_or_insert_with(|| LeadingTerm {
             lead,
@@ -129,7 +135,8 @@ impl<W> Coordinator<W> {
             let answer = GroupAnswer::Refused(Code::NotCoordinator);
             return self.shared.outputs.push_back(CoordinatorOutput::Respond(waiter, answer));
         };
-        let (name, deadline) = (call.group.clone(), self.shared.now + WAIT_MAX);
+        let name = call.group.clone();
+        let deadline = self.shared.now + WAIT_MAX;
         let step = &mut GroupStep { name: &name, lead: term.lead, shared: &mut self.shared };
         let durable = term.groups.entry(name.clone()).or_default();
         // A tool may wait for exactly one session timeout, so its answer must not lag by a tick.
@@ -143,25 +150,24 @@ impl<W> Coordinator<W> {
         ) {
             durable.expire(step, &|_| false);
         }
-        durable.call(step, waiter, call, deadline);
+        durable.call(step, WaitingCall { waiter, call, deadline });
     }
 
     /// Takes the result of an [`CoordinatorOutput::Discover`]: the groups with members, or `None` if the barrier failed.
     pub fn discovered(&mut self, now: Duration, ticket: OutputTicket, names: Option<Vec<String>>) {
         self.pass_time(now);
-        let (Some(term), now) = (&mut self.term, self.shared.now) else { return };
-        let is_current =
-            term.discovery.as_mut().is_some_and(|it| it.end(now, ticket, names.is_some()));
+        let Some(term) = &mut self.term else { return };
+        let Some(discovery) = &mut term.discovery else { return };
+        let is_current = discovery.end(self.shared.now, ticket, names.is_some());
         let Some(names) = names.filter(|_| is_current) else { return };
         term.discovery = None;
         for name in names {
+            let step = &mut GroupStep { name: &name, lead: term.lead, shared: &mut self.shared };
             let durable = term.groups.entry(name.clone()).or_default();
-            durable.settle(&mut GroupStep {
-                name: &name,
-                lead: term.lead,
-                shared: &mut self.shared,
-            });
-            term.unloaded.extend(durable.group.is_none().then_some(name));
+            durable.settle(step);
+            if durable.group.is_none() {
+                term.unloaded.insert(name);
+            }
         }
     }
 
@@ -170,11 +176,8 @@ impl<W> Coordinator<W> {
         self.pass_time(now);
         let Some(term) = &mut self.term else { return };
         let Some(durable) = term.groups.get_mut(name) else { return };
-        durable.loaded(
-            &mut GroupStep { name, lead: term.lead, shared: &mut self.shared },
-            ticket,
-            loaded,
-        );
+        let step = &mut GroupStep { name, lead: term.lead, shared: &mut self.shared };
+        durable.loaded(step, ticket, loaded);
         if durable.group.is_some() {
             term.unloaded.remove(name);
         }
@@ -194,17 +197,19 @@ impl<W> Coordinator<W> {
     pub fn refused(&mut self, ticket: OutputTicket, name: &str, why: &Refusal) {
         let Some(term) = &mut self.term else { return };
         if term.groups.get(name).is_some_and(|durable| durable.awaits(ticket)) {
-            let waiters = term.groups.remove(name).into_iter().flat_map(Durable::into_waiters);
-            let refuse =
-                |waiter| CoordinatorOutput::Respond(waiter, GroupAnswer::Denied(why.clone()));
-            self.shared.outputs.extend(waiters.map(refuse));
+            let durable = term.groups.remove(name).expect("it was found");
+            for waiter in durable.into_waiters() {
+                let answer = GroupAnswer::Denied(why.clone());
+                self.shared.outputs.push_back(CoordinatorOutput::Respond(waiter, answer));
+            }
         }
     }
 
     /// Ends what has timed out, and repeats what has failed. `is_gone` says whether a client has stopped waiting.
     pub fn tick(&mut self, now: Duration, is_gone: impl Fn(&W) -> bool) {
         self.pass_time(now);
-        let (Some(term), shared) = (&mut self.term, &mut self.shared) else { return };
+        let Some(term) = &mut self.term else { return };
+        let shared = &mut self.shared;
         term.discover(shared);
         let lead = term.lead;
         term.groups
@@ -226,27 +231,31 @@ impl<W> Coordinator<W> {
         if term.discovery.is_some() || !term.unloaded.is_empty() {
             return Err(Code::CoordinatorLoadInProgress);
         }
-        let listed = |name: &String| {
-            let stored = in_log.get(name);
-            let group = term.groups.get(name).and_then(|durable| durable.group.as_ref());
-            let (protocol_type, kind, state) = match group
-                .filter(|group| group.state != GroupState::Empty)
-            {
-                Some(group) => (group.is_open_to(rights, stored.map_or(InLog::Missing, |it| it.0)))
-                    .then(|| (&group.protocol_type, group.kind, group.state_name()))?,
-                None => {
-                    stored.filter(|it| it.0 == InLog::Visible).map(|it| (&it.1, it.2, "Empty"))?
-                }
-            };
-            Some(ListedGroup {
-                group: name.clone(),
-                protocol_type: protocol_type.clone(),
-                kind,
-                state,
-            })
-        };
         let names: BTreeSet<_> = in_log.keys().chain(term.groups.keys()).collect();
-        Ok(names.into_iter().filter_map(listed).collect())
+        let mut listed = Vec::new();
+        for name in names {
+            let stored = in_log.get(name);
+            let live = term.groups.get(name).and_then(|durable| durable.group.as_ref());
+            if let Some(group) = live.filter(|group| group.state != GroupState::Empty) {
+                let in_log = stored.map_or(InLog::Missing, |(in_log, ..)| *in_log);
+                if group.is_open_to(rights, in_log) {
+                    listed.push(ListedGroup {
+                        group: name.clone(),
+                        protocol_type: group.protocol_type.clone(),
+                        kind: group.kind,
+                        state: group.state_name(),
+                    });
+                }
+            } else if let Some((InLog::Visible, protocol_type, kind)) = stored {
+                listed.push(ListedGroup {
+                    group: name.clone(),
+                    protocol_type: protocol_type.clone(),
+                    kind: *kind,
+                    state: "Empty",
+                });
+            }
+        }
+        Ok(listed)
     }
 
     /// Returns the number of the groups in memory, and the bytes that their members are charged.
@@ -266,7 +275,7 @@ impl<W> Coordinator<W> {
                 + group.assignment.bytes()
                 + named.sum::<usize>()
                 + group.shared_bytes(self.shared.topics.as_ref())
-                + group.members.values().map(|it| it.assignment.len()).sum::<usize>()
+                + group.members.values().map(|member| member.assignment.len()).sum::<usize>()
         })
     }
 
@@ -278,7 +287,10 @@ impl<W> Coordinator<W> {
 
 impl<W> LeadingTerm<W> {
     fn discover(&mut self, shared: &mut CommonState<W>) {
-        let ticket = self.discovery.as_mut().and_then(|attempts| attempts.begin(shared));
-        shared.outputs.extend(ticket.map(CoordinatorOutput::Discover));
+        if let Some(attempts) = &mut self.discovery
+            && let Some(ticket) = attempts.begin(shared)
+        {
+            shared.outputs.push_back(CoordinatorOutput::Discover(ticket));
+        }
     }
 }

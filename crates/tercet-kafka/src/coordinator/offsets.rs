@@ -8,7 +8,8 @@ use super::io::{Committing, GroupAnswer, InLog, Rights};
 use crate::code::Code;
 use crate::groups::{CONSUMER, Membership};
 
-type Allowed = Result<BTreeMap<String, Code>, GroupAnswer>;
+/// The topics to leave out, each with its code, or the refusal of the whole change.
+pub(super) type Allowed = Result<BTreeMap<String, Code>, GroupAnswer>;
 
 impl<W> LiveGroup<W> {
     /// A member may commit until its partitions can have gone to another. Others may commit to an empty group.
@@ -17,8 +18,10 @@ impl<W> LiveGroup<W> {
     pub(super) fn allow_commit(
         &mut self,
         now: Duration,
-        (rights, in_log): (&Rights, InLog),
-        (of, is_pending): (&Membership, bool),
+        rights: &Rights,
+        in_log: InLog,
+        of: &Membership,
+        is_pending: bool,
         Committing { topic_ids, streams }: &Committing,
     ) -> Allowed {
         if of.generation < 0 && !self.is_open_to(rights, in_log) {
@@ -73,9 +76,10 @@ impl<W> LiveGroup<W> {
 
     pub(super) fn allow_deletion(&self, rights: &Rights, in_log: InLog) -> Allowed {
         self.check_exists(rights, in_log)?;
-        (self.state == GroupState::Empty)
-            .then(BTreeMap::new)
-            .ok_or(GroupAnswer::Refused(Code::NonEmptyGroup))
+        if self.state != GroupState::Empty {
+            return Err(GroupAnswer::Refused(Code::NonEmptyGroup));
+        }
+        Ok(BTreeMap::new())
     }
 
     fn check_exists(&self, rights: &Rights, in_log: InLog) -> Result<(), GroupAnswer> {

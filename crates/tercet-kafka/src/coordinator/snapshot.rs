@@ -117,6 +117,14 @@ pub struct Options {
     pub rack: Option<String>,
 }
 
+/// All that the matches of a member's pattern depend on.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct PatternKey {
+    pub(super) pattern: String,
+    /// They have no name, so that clients with the same prefixes share their matches.
+    pub(super) rights: Rights,
+}
+
 impl MemberProfile {
     /// Returns whether the member speaks the classic protocol.
     pub const fn is_classic(&self) -> bool {
@@ -130,12 +138,11 @@ impl MemberProfile {
             && self.options == other.options
     }
 
-    /// Returns all that the matches of its pattern depend on.
-    pub(super) fn pattern_key(&self) -> Option<(String, Rights)> {
-        Some((
-            self.options.pattern.clone()?,
-            Rights { name: String::new(), prefixes: self.rights.prefixes.clone() },
-        ))
+    pub(super) fn pattern_key(&self) -> Option<PatternKey> {
+        Some(PatternKey {
+            pattern: self.options.pattern.clone()?,
+            rights: Rights { name: String::new(), prefixes: self.rights.prefixes.clone() },
+        })
     }
 
     /// Returns whether the member has joined with an earlier topic of this name. Ids only grow.
@@ -151,14 +158,10 @@ impl MemberProfile {
     pub(super) fn bytes(&self, id: &str) -> usize {
         let instance = self.instance.as_deref().unwrap_or_default();
         let texts = [id, instance, &self.client_id, &self.host, &self.rights.name];
-        let elements = (self.protocols.iter().map(|(name, bytes)| name.len() + bytes.len())).chain(
-            self.topics
-                .keys()
-                .chain(&self.rights.prefixes)
-                .chain(&self.options.pattern)
-                .chain(&self.options.rack)
-                .map(String::len),
-        );
+        let protocols = self.protocols.iter().map(|(name, bytes)| name.len() + bytes.len());
+        let options = self.options.pattern.iter().chain(&self.options.rack);
+        let names = self.topics.keys().chain(&self.rights.prefixes).chain(options);
+        let elements = protocols.chain(names.map(String::len));
         MEMBER_BYTES
             + texts.map(str::len).iter().sum::<usize>()
             + elements.map(|bytes| ELEMENT_BYTES + bytes).sum::<usize>()
@@ -179,8 +182,7 @@ impl MemberProfile {
         });
         put_list(out, self.topics.iter(), |out, (name, id)| {
             put_bytes(out, name);
-            out.put_u8(id.is_some().into());
-            out.extend(id.iter().flat_map(|id| id.to_le_bytes()));
+            put_option(out, *id, Vec::put_u64_le);
         });
     }
 
@@ -273,53 +275,17 @@ impl Snapshot {
     }
 
     fn decode_consumers(&mut self, rest: &mut &[u8]) -> Option<()> {
-        let number = |rest: &mut &[u8]| rest.try_get_u16_le().ok();
-        let epoch = |rest: &mut &[u8]| rest.try_get_i32_le().ok();
         for (id, profile, _) in &mut self.members {
             profile.options = Options {
                 pattern: get_option(rest, get_text)?,
-                assignor: get_option(rest, |rest| {
-                    Assignor::ALL.get(usize::from(rest.try_get_u8().ok()?)).copied()
-                })?,
+                assignor: get_option(rest, get_assignor)?,
                 rack: get_option(rest, get_text)?,
             };
-            self.epochs.extend(get_option(rest, |rest| {
-                let (number, current, previous, flags) =
-                    (number(rest)?, epoch(rest)?, epoch(rest)?, rest.try_get_u8().ok()?);
-                Some((
-                    id.clone(),
-                    Epochs {
-                        number,
-                        current,
-                        previous,
-                        is_waiting: flags & 1 != 0,
-                        has_left: flags & 2 != 0,
-                    },
-                ))
-            })?);
+            if let Some(epochs) = get_option(rest, get_epochs)? {
+                self.epochs.insert(id.clone(), epochs);
+            }
         }
-        let owner = |rest: &mut &[u8]| {
-            Some(Owner {
-                member: number(rest)?,
-                since: epoch(rest)?,
-                is_revoking: rest.try_get_u8().ok()? != 0,
-            })
-        };
-        let slot = |rest: &mut &[u8]| {
-            Some(PartitionSlot {
-                target: get_option(rest, number)?,
-                owner: get_option(rest, owner)?,
-            })
-        };
-        let topic = |rest: &mut &[u8]| {
-            Some((
-                rest.try_get_u64_le().ok()?,
-                (get_text(rest)?.parse().ok()?, get_list(rest, slot)?),
-            ))
-        };
-        self.assignment = get_option(rest, |rest| {
-            Some(Assignment { epoch: epoch(rest)?, topics: get_list(rest, topic)? })
-        })?;
+        self.assignment = get_option(rest, get_assignment)?;
         let patterns: BTreeSet<_> =
             self.members.iter().flat_map(|(_, profile, _)| &profile.options.pattern).collect();
         (!self.epochs.is_empty() && patterns.into_iter().all(|text| Pattern::new(text).is_ok()))
@@ -330,7 +296,8 @@ impl Snapshot {
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let rest = &mut bytes;
         let version = rest.try_get_u8().ok().filter(|version| (1..=2).contains(version))?;
-        let (cluster_generation, phase) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
+        let cluster_generation = rest.try_get_u64_le().ok()?;
+        let phase = rest.try_get_u8().ok()?;
         let phases = [
             GroupPhase::Preparing,
             GroupPhase::Completing,
@@ -343,7 +310,7 @@ impl Snapshot {
         };
         let mut snapshot = Self {
             cluster_generation,
-            phase: phases.into_iter().find(|it| *it as u8 == phase)?,
+            phase: phases.into_iter().find(|known| *known as u8 == phase)?,
             protocol: get_text(rest)?,
             leader: get_text(rest)?,
             members: get_list(rest, member)?,
@@ -359,28 +326,36 @@ impl Snapshot {
     /// Returns whether the group keeps the invariants that the coordinator relies on.
     fn is_sound(&self) -> bool {
         let profiles = || self.members.iter().map(|(_, profile, _)| profile);
-        let (mut ids, mut instances) = (BTreeSet::new(), BTreeSet::new());
-        let classic = || profiles().filter(|it| it.is_classic());
-        let is_common = |name: &str| classic().all(|it| it.subscription(name).is_some());
-        let is_classic = classic().count() == self.members.len();
-        !self.members.is_empty()
-            && classic()
-                .next()
-                .is_none_or(|first| first.protocols.iter().any(|(name, _)| is_common(name)))
-            && self.members.iter().all(|(id, ..)| !id.is_empty() && ids.insert(id))
-            && profiles().flat_map(|it| &it.instance).all(|instance| instances.insert(instance))
-            && profiles().all(|it| it.protocols.len() <= PROTOCOLS_MAX)
-            && match (self.phase, &self.assignment) {
-                (GroupPhase::Preparing, None) => is_classic,
-                (GroupPhase::Completing | GroupPhase::Stable, None) => {
-                    is_classic && ids.contains(&self.leader) && is_common(&self.protocol)
-                }
-                (
-                    GroupPhase::Assigning | GroupPhase::Reconciling | GroupPhase::Stable,
-                    Some(assignment),
-                ) => !is_classic && self.fits(assignment),
-                _ => false,
+        let mut ids = BTreeSet::new();
+        let mut instances = BTreeSet::new();
+        for (id, profile, _) in &self.members {
+            let has_own_id = !id.is_empty() && ids.insert(id);
+            let has_own_instance =
+                profile.instance.as_ref().is_none_or(|name| instances.insert(name));
+            if !has_own_id || !has_own_instance || profile.protocols.len() > PROTOCOLS_MAX {
+                return false;
             }
+        }
+        let classic = || profiles().filter(|profile| profile.is_classic());
+        let is_common = |name: &str| classic().all(|profile| profile.subscription(name).is_some());
+        let has_common_protocol = classic()
+            .next()
+            .is_none_or(|first| first.protocols.iter().any(|(name, _)| is_common(name)));
+        if self.members.is_empty() || !has_common_protocol {
+            return false;
+        }
+        let is_classic = classic().count() == self.members.len();
+        match (self.phase, &self.assignment) {
+            (GroupPhase::Preparing, None) => is_classic,
+            (GroupPhase::Completing | GroupPhase::Stable, None) => {
+                is_classic && ids.contains(&self.leader) && is_common(&self.protocol)
+            }
+            (
+                GroupPhase::Assigning | GroupPhase::Reconciling | GroupPhase::Stable,
+                Some(assignment),
+            ) => !is_classic && self.fits(assignment),
+            _ => false,
+        }
     }
 
     /// Returns whether each member has a number of its own, and each partition names only members.
@@ -396,7 +371,9 @@ impl Snapshot {
 
 fn put_option<T>(out: &mut Vec<u8>, value: Option<T>, put: impl Fn(&mut Vec<u8>, T)) {
     out.put_u8(value.is_some().into());
-    value.into_iter().for_each(|value| put(out, value));
+    if let Some(value) = value {
+        put(out, value);
+    }
 }
 
 fn put_length(out: &mut Vec<u8>, length: usize) {
@@ -414,7 +391,44 @@ fn put_list<T>(
     put: impl Fn(&mut Vec<u8>, T),
 ) {
     put_length(out, elements.len());
-    elements.for_each(|element| put(out, element));
+    for element in elements {
+        put(out, element);
+    }
+}
+
+fn get_assignor(rest: &mut &[u8]) -> Option<Assignor> {
+    Assignor::ALL.get(usize::from(rest.try_get_u8().ok()?)).copied()
+}
+
+fn get_epochs(rest: &mut &[u8]) -> Option<Epochs> {
+    let number = rest.try_get_u16_le().ok()?;
+    let current = rest.try_get_i32_le().ok()?;
+    let previous = rest.try_get_i32_le().ok()?;
+    let flags = rest.try_get_u8().ok()?;
+    Some(Epochs { number, current, previous, is_waiting: flags & 1 != 0, has_left: flags & 2 != 0 })
+}
+
+fn get_assignment(rest: &mut &[u8]) -> Option<Assignment> {
+    let epoch = rest.try_get_i32_le().ok()?;
+    let topics = get_list(rest, |rest| {
+        let id = rest.try_get_u64_le().ok()?;
+        let name = get_text(rest)?.parse().ok()?;
+        let slots = get_list(rest, get_slot)?;
+        Some((id, (name, slots)))
+    })?;
+    Some(Assignment { epoch, topics })
+}
+
+fn get_slot(rest: &mut &[u8]) -> Option<PartitionSlot> {
+    let target = get_option(rest, |rest| rest.try_get_u16_le().ok())?;
+    let owner = get_option(rest, |rest| {
+        Some(Owner {
+            member: rest.try_get_u16_le().ok()?,
+            since: rest.try_get_i32_le().ok()?,
+            is_revoking: rest.try_get_u8().ok()? != 0,
+        })
+    })?;
+    Some(PartitionSlot { target, owner })
 }
 
 fn get_slice<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {

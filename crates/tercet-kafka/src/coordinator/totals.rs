@@ -23,7 +23,9 @@ pub(super) struct Totals {
 
 impl Totals {
     pub(super) fn add<W>(&mut self, id: &str, member: &GroupMember<W>) {
-        self.instances.extend(member.profile.instance.clone().map(|it| (it, id.to_owned())));
+        if let Some(instance) = &member.profile.instance {
+            self.instances.insert(instance.clone(), id.to_owned());
+        }
         self.change(id, member, |total, part| total + part);
     }
 
@@ -41,7 +43,10 @@ impl Totals {
         self.waiting = apply(self.waiting, member.waiter.is_some().into());
         let count = |counts: &mut BTreeMap<String, usize>, name: &String| {
             let (name, before) = counts.remove_entry(name).unwrap_or_else(|| (name.clone(), 0));
-            counts.extend(Some((name, apply(before, 1))).filter(|(_, count)| *count > 0));
+            let after = apply(before, 1);
+            if after > 0 {
+                counts.insert(name, after);
+            }
         };
         // A member may offer a protocol twice.
         for name in BTreeSet::from_iter(member.profile.protocols.iter().map(|(name, _)| name)) {

@@ -139,12 +139,9 @@ impl<N: HostNode> Host<N> {
     ) -> GroupAnswer {
         let in_log = match self.look_for_member(client, &joiner.request.group, true, false).await {
             Ok(catalog) => {
-                let ids = joiner
-                    .request
-                    .topics()
-                    .into_iter()
-                    .filter_map(|topic| catalog.id_of(&topic).map(|id| (topic, id)));
-                joiner.topic_ids = ids.collect();
+                let with_id = |topic: String| catalog.id_of(&topic).map(|id| (topic, id));
+                joiner.topic_ids =
+                    joiner.request.topics().into_iter().filter_map(with_id).collect();
                 in_log(catalog.consumer(&joiner.request.group), &client.rights())
             }
             Err(code) => return GroupAnswer::Refused(code),
@@ -189,35 +186,35 @@ impl<N: HostNode> Host<N> {
             Err(code) => return GroupAnswer::Refused(code),
         };
         let stored = catalog.consumer(&of.group);
-        let settings = stored.and_then(|it| it.group()).map(|it| it.settings).unwrap_or_default();
-        let (ask, timeout, interval): (fn(_) -> _, _, _) = match kind == GroupKind::Share {
-            true => (Ask::ShareHeartbeat, SHARE_SESSION_TIMEOUT, SHARE_HEARTBEAT_INTERVAL),
-            false => (Ask::ConsumerHeartbeat, SESSION_TIMEOUT.0, HEARTBEAT_INTERVAL.0),
-        };
+        let group = stored.and_then(|consumer| consumer.group());
+        let settings = group.map(|group| group.settings).unwrap_or_default();
+        let is_share = kind == GroupKind::Share;
         let reach = SettingsReach::of(&settings);
-        if kind == GroupKind::Share
-            && let Some(topic) = topics.iter().flatten().find(|topic| !reach.has(topic))
-        {
+        if is_share && let Some(topic) = topics.iter().flatten().find(|topic| !reach.has(topic)) {
             return GroupAnswer::Denied(out_of_reach(topic));
         }
         // The times that a neighbour has stored under this name are not for this member.
-        let applies = reach.meets(&client.rights().prefixes);
-        let time = |name| {
-            let text = settings.get(name).filter(|_| applies)?;
-            text.parse().ok().map(Duration::from_millis)
-        };
-        from.session_timeout = time(timeout).unwrap_or(from.session_timeout);
-        from.interval = time(interval).unwrap_or(from.interval).min(from.session_timeout / 3);
+        if reach.meets(&client.rights().prefixes) {
+            let time = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
+            let timeout = time(if is_share { SHARE_SESSION_TIMEOUT } else { SESSION_TIMEOUT.0 });
+            let interval =
+                time(if is_share { SHARE_HEARTBEAT_INTERVAL } else { HEARTBEAT_INTERVAL.0 });
+            from.session_timeout = timeout.unwrap_or(from.session_timeout);
+            from.interval = interval.unwrap_or(from.interval);
+        }
+        from.interval = from.interval.min(from.session_timeout / 3);
         let in_log = in_log(stored, &client.rights());
         // The queue's other workers expect no jobs of another topic.
         if let Some(own) = settings.get(QueueSettings::TOPIC)
-            && (kind, in_log) == (GroupKind::Share, InLog::Visible)
+            && is_share
+            && in_log == InLog::Visible
             && topics.iter().flatten().any(|topic| topic != own)
         {
             let why = format!("this queue is for the topic {own} alone: choose another group.id");
             return GroupAnswer::Denied(Code::InvalidRequest.because(why));
         }
         drop(catalog);
+        let ask = if is_share { Ask::ShareHeartbeat } else { Ask::ConsumerHeartbeat };
         self.repeat(client, &of.group, in_log, || ask(from.clone())).await
     }
 
@@ -275,10 +272,8 @@ impl<N: HostNode> Host<N> {
         let leads = self.settles_as_leader().await;
         let look = move |catalog: &Catalog, rights: &Rights| {
             let entry = |consumer: ConsumerInfo<'_>| {
-                (
-                    consumer.name.to_string(),
-                    (in_log(Some(consumer), rights), protocol_type(consumer), kind(consumer)),
-                )
+                let in_log = in_log(Some(consumer), rights);
+                (consumer.name.to_string(), (in_log, protocol_type(consumer), kind(consumer)))
             };
             leads.then(|| BTreeMap::from_iter(catalog.consumers().map(entry)))
         };
@@ -286,7 +281,8 @@ impl<N: HostNode> Host<N> {
         let found = self.node.scan(move |catalog| look(catalog, &rights)).await;
         let found = found.ok().filter(|_| client.is_served()).ok_or(Code::CoordinatorNotAvailable);
         let Some(stored) = found? else { return Ok(Vec::new()) };
-        let (rights, deadline) = (client.rights(), self.node.now() + WAIT_MAX);
+        let rights = client.rights();
+        let deadline = self.node.now() + WAIT_MAX;
         loop {
             let listed = self.step(|state, _| state.coordinator.list(&rights, &stored));
             if listed.is_ok() || self.node.now() >= deadline {

@@ -48,8 +48,9 @@ pub struct Host<N> {
 struct HostState {
     coordinator: Coordinator<CallWaiter>,
     calls: u64,
-    /// The groups that wait to be read, and the number of those that are being read.
+    /// The groups that wait to be read.
     loads: VecDeque<Load>,
+    /// The number of groups that are being read.
     loading: usize,
 }
 
@@ -105,7 +106,10 @@ impl<N: HostNode> Host<N> {
         let id = Arc::clone(&request.id);
         let request = Request { client: owner, ..Request::new(Command::Transaction(request)) };
         let outcome = self.node.submit(request, self.deadline()).await;
-        outcome.inspect_err(|failure| log_transaction(client, &id, failure))
+        if let Err(failure) = &outcome {
+            log_transaction(client, &id, failure);
+        }
+        outcome
     }
 
     fn lock(&self) -> MutexGuard<'_, HostState> {
@@ -217,8 +221,8 @@ impl<N: HostNode> Host<N> {
             Command::Group(GroupChange::Store { group, generation, kind, protocol_type, members });
         // The log takes nothing from a revoked name, but the other members must go on.
         let owner = ClientName::new(owner).filter(|name| !self.node.is_revoked(name));
-        let (client, order) =
-            (owner.unwrap_or(ClientName::ANONYMOUS), Order { term: Some(term), place: None });
+        let client = owner.unwrap_or(ClientName::ANONYMOUS);
+        let order = Order { term: Some(term), place: None };
         self.node.submit(Request { client, order, ..Request::new(command) }, self.deadline())
     }
 

@@ -68,8 +68,9 @@ pub struct OffsetChange {
 /// The facts from the catalog that a change depends on.
 struct CatalogFacts {
     in_log: InLog,
-    /// The ids of the streams that exist, and of their topics.
+    /// The ids of the streams that exist.
     stream_ids: BTreeMap<Name, u64>,
+    /// The ids of their topics.
     topic_ids: BTreeMap<String, u64>,
     /// For the deletion of the group: the streams of its offsets, if they must be deleted one by one.
     own_streams: Option<Vec<Name>>,
@@ -114,14 +115,32 @@ impl OffsetChange {
     }
 
     fn fail(&mut self, code_of: impl Fn(&Name) -> Option<Code>) {
-        self.failed
-            .extend(self.left.keys().filter_map(|stream| Some((stream.clone(), code_of(stream)?))));
+        for stream in self.left.keys() {
+            if let Some(code) = code_of(stream) {
+                self.failed.insert(stream.clone(), code);
+            }
+        }
         self.left.retain(|stream, _| !self.failed.contains_key(stream));
+    }
+
+    /// Leaves out the streams that do not exist. For the deletion of a group, it takes those that the
+    /// group still has instead.
+    fn choose_streams(&mut self, facts: &CatalogFacts) {
+        if let OffsetPurpose::DeleteGroup = self.purpose {
+            let streams = facts.own_streams.iter().flatten();
+            let untried = streams.filter(|stream| !self.failed.contains_key(*stream));
+            self.left =
+                untried.map(|stream| (stream.clone(), CommittedOffset::default())).collect();
+        } else {
+            let is_missing = |stream: &Name| !facts.stream_ids.contains_key(stream);
+            self.fail(|stream| is_missing(stream).then_some(Code::UnknownTopicOrPartition));
+        }
     }
 
     /// Returns the function that finds the facts for the rest of it.
     fn look(&self) -> impl Fn(&Catalog, &Rights) -> CatalogFacts + use<> {
-        let (group, streams) = (self.group.clone(), Vec::from_iter(self.left.keys().cloned()));
+        let group = self.group.clone();
+        let streams = Vec::from_iter(self.left.keys().cloned());
         let deletes = matches!(self.purpose, OffsetPurpose::DeleteGroup);
         move |catalog, rights| {
             let consumer = catalog.consumer(group.as_str());
@@ -180,44 +199,54 @@ impl OffsetChange {
 impl OffsetWrite {
     /// Submits what a permit allows, in as few entries as possible.
     pub(super) fn submit(self, node: &impl HostNode, permit: &Permit) -> Vec<SubmittedRequest> {
-        let Self { group, rights, offsets, stream_ids, transaction, deletes_group, deadline } =
-            self;
-        let (order, generation) =
-            (Order { term: Some(permit.term), place: None }, permit.generation);
-        let submit = |command| {
-            let client = client_name(&rights.name);
-            node.submit(Request { client, order, ..Request::new(command) }, deadline)
-        };
-        if deletes_group {
-            return vec![submit(Command::Group(GroupChange::Delete(group, rights.prefixes)))];
+        let client = client_name(&self.rights.name);
+        let order = Order { term: Some(permit.term), place: None };
+        let deadline = self.deadline;
+        let mut requests = Vec::new();
+        for command in self.into_commands(permit) {
+            let request = Request { client: client.clone(), order, ..Request::new(command) };
+            requests.push(node.submit(request, deadline));
         }
-        let allowed = offsets
-            .into_iter()
-            .filter(|(stream, _)| !permit.refused.contains_key(stream.split().0));
-        if let Some(InTransaction { id, by, over, opens }) = transaction {
-            let offsets =
-                allowed.filter_map(|(stream, CommittedOffset { offset, leader_epoch, note })| {
-                    let (stream_id, next_seq) =
-                        (stream_ids.get(&stream).copied(), seq_of_offset(offset?));
-                    Some(PendingOffset { stream, stream_id, next_seq, note, leader_epoch })
-                });
-            let offsets = PendingOffsets { group, generation, offsets: offsets.collect(), opens };
-            let step = TransactionStep::Offsets(by, over, offsets);
-            return vec![submit(Command::Transaction(TransactionRequest { id, step }))];
+        requests
+    }
+
+    /// Returns the command of each entry.
+    fn into_commands(mut self, permit: &Permit) -> Vec<Command> {
+        if self.deletes_group {
+            return vec![Command::Group(GroupChange::Delete(self.group, self.rights.prefixes))];
         }
-        let operations = allowed.map(|(stream, CommittedOffset { offset, leader_epoch, note })| {
-            let (group, next_seq) = (group.clone(), offset.map(seq_of_offset));
+        self.offsets.retain(|stream, _| !permit.refused.contains_key(stream.split().0));
+        match self.transaction.take() {
+            Some(transaction) => vec![self.into_pending(transaction, permit.generation)],
+            None => self.into_commits(permit.generation),
+        }
+    }
+
+    /// Returns the command that adds the offsets to a transaction.
+    fn into_pending(self, transaction: InTransaction, generation: Option<i32>) -> Command {
+        let InTransaction { id, by, over, opens } = transaction;
+        let mut offsets = Vec::new();
+        for (stream, CommittedOffset { offset, leader_epoch, note }) in self.offsets {
+            let Some(next_seq) = offset.map(seq_of_offset) else { continue };
+            let stream_id = self.stream_ids.get(&stream).copied();
+            offsets.push(PendingOffset { stream, stream_id, next_seq, note, leader_epoch });
+        }
+        let pending = PendingOffsets { group: self.group, generation, offsets, opens };
+        let step = TransactionStep::Offsets(by, over, pending);
+        Command::Transaction(TransactionRequest { id, step })
+    }
+
+    /// Returns the commands that store or delete the offsets, in the order of their streams.
+    fn into_commits(self, generation: Option<i32>) -> Vec<Command> {
+        let mut operations = Vec::new();
+        for (stream, CommittedOffset { offset, leader_epoch, note }) in self.offsets {
+            let group = self.group.clone();
+            let next_seq = offset.map(seq_of_offset);
             let action = Action::Commit { group, generation, next_seq, note, leader_epoch };
-            Operation {
-                stream_id: stream_ids.get(&stream).copied(),
-                ..Operation::new(stream, action)
-            }
-        });
-        let operations = Vec::from_iter(operations);
-        operations
-            .chunks(OPERATIONS_MAX)
-            .map(|chunk| submit(Command::Operations(chunk.into())))
-            .collect()
+            let stream_id = self.stream_ids.get(&stream).copied();
+            operations.push(Operation { stream_id, ..Operation::new(stream, action) });
+        }
+        operations.chunks(OPERATIONS_MAX).map(|chunk| Command::Operations(chunk.into())).collect()
     }
 }
 
@@ -255,22 +284,12 @@ impl<N: HostNode> Host<N> {
         let mut is_linearizable = !change.membership().is_some_and(is_checked);
         loop {
             let facts = self.find(client, is_linearizable, change.look()).await?;
-            if facts.stream_ids.len() < change.left.len()
-                && !std::mem::replace(&mut is_linearizable, true)
-            {
+            // A catalog that lags may lack a new stream.
+            if facts.stream_ids.len() < change.left.len() && !is_linearizable {
+                is_linearizable = true;
                 continue;
             }
-            if let OffsetPurpose::DeleteGroup = change.purpose {
-                let streams = facts.own_streams.iter().flatten();
-                let untried = streams.filter(|stream| !change.failed.contains_key(*stream));
-                change.left =
-                    untried.map(|stream| (stream.clone(), CommittedOffset::default())).collect();
-            } else {
-                change.fail(|stream| {
-                    (!facts.stream_ids.contains_key(stream))
-                        .then_some(Code::UnknownTopicOrPartition)
-                });
-            }
+            change.choose_streams(&facts);
             if change.membership().is_some() && change.left.is_empty() {
                 return Ok(());
             }
@@ -355,7 +374,11 @@ impl<N: HostNode> Host<N> {
         for request in requests {
             let entry = entries.next().unwrap_or_default();
             match request.await {
-                Ok(_) => entry.iter().for_each(|stream| drop(change.left.remove(stream))),
+                Ok(_) => {
+                    for stream in entry {
+                        change.left.remove(stream);
+                    }
+                }
                 Err(failure) => failures.push((entry, failure)),
             }
         }

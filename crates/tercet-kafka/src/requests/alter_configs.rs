@@ -36,7 +36,8 @@ pub(super) fn decode_alterations(
     is_incremental: bool,
 ) -> Option<Changes<Alteration>> {
     let each = r.structs(|r| {
-        let (resource, edits) = (Resource::decode(r)?, decode_edits(r, is_incremental)?);
+        let resource = Resource::decode(r)?;
+        let edits = decode_edits(r, is_incremental)?;
         Some(Alteration { resource, edits, is_incremental })
     })?;
     Some(Changes { each, validate_only: r.bool()? })

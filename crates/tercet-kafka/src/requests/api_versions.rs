@@ -30,7 +30,8 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
         return Some(Request::ApiVersions { software: String::new(), cluster: None });
     }
     // Earlier releases did not read these fields, so they need not be valid.
-    let (software, _its_version) = (r.string().unwrap_or_default(), r.string());
+    let software = r.string().unwrap_or_default();
+    let _its_version = r.string();
     Some(Request::ApiVersions { software, cluster: r.since(5, Reader::nullable_string)? })
 }
 

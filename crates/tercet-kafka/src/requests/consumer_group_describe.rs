@@ -102,11 +102,13 @@ pub(super) fn encode<'w>(
     ids: &TopicIds,
     groups: &DescribedConsumerGroups,
 ) -> &'w mut Writer {
-    put_groups(w, groups, |w, it| {
-        it.member.encode(w, 0).nullable_string(it.rack.as_deref()).i32(it.epoch);
-        w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));
-        w.string(it.pattern.as_deref().unwrap_or_default());
-        put_partitions(w, ids, &it.owned);
-        put_partitions(w, ids, &it.target).since(1, |w| w.bool(!it.is_classic))
+    put_groups(w, groups, |w, consumer| {
+        consumer.member.encode(w, 0).nullable_string(consumer.rack.as_deref()).i32(consumer.epoch);
+        w.string(&consumer.client_id)
+            .string(&consumer.host)
+            .array(&consumer.topics, |w, name| w.string(name));
+        w.string(consumer.pattern.as_deref().unwrap_or_default());
+        put_partitions(w, ids, &consumer.owned);
+        put_partitions(w, ids, &consumer.target).since(1, |w| w.bool(!consumer.is_classic))
     })
 }

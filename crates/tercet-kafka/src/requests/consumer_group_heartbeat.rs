@@ -110,8 +110,10 @@ impl ConsumerHeartbeat {
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    let (group, id, generation, instance) =
-        (r.string()?, r.string()?, r.i32()?, r.nullable_string()?);
+    let group = r.string()?;
+    let id = r.string()?;
+    let generation = r.i32()?;
+    let instance = r.nullable_string()?;
     // The first half of a topic's id is the generation of the cluster, and no member outlives that.
     let topic =
         |r: &mut Reader| Some((r.i64().and(r.i64())?.cast_unsigned(), r.array(Reader::i32)?));

@@ -78,6 +78,8 @@ pub(super) fn encode<'w>(
             .since(7, |w| w.topic_id(*id))
             .code_of(result)
             .since(1, |w| w.message_of(result))
-            .since(5, |w| w.i32(*partitions).i16(*replicas).structs(settings, |w, it| it.encode(w)))
+            .since(5, |w| {
+                w.i32(*partitions).i16(*replicas).structs(settings, |w, setting| setting.encode(w))
+            })
     })
 }

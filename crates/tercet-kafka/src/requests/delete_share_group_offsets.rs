@@ -14,7 +14,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Deleted, Refusal>) -> &'w mut Writer {
     let topics = result.as_deref().unwrap_or_default();
-    w.throttle(0).refusal(result.as_ref().err()).structs(topics, |w, (name, it)| {
-        w.string(name).topic_id(*it.as_ref().unwrap_or(&TopicId::NONE)).refusal(it.as_ref().err())
+    w.throttle(0).refusal(result.as_ref().err()).structs(topics, |w, (name, deleted)| {
+        w.string(name)
+            .topic_id(*deleted.as_ref().unwrap_or(&TopicId::NONE))
+            .refusal(deleted.as_ref().err())
     })
 }

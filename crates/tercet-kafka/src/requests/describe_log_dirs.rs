@@ -27,12 +27,12 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<LogDir, Code>) -> &'w mut Writer {
     let w = w.throttle(0).since(3, |w| w.code(code_of(result)));
-    w.structs(result.as_ref().ok().as_slice(), |w, it| {
+    w.structs(result.as_ref().ok().as_slice(), |w, directory| {
         // No partition lags behind another copy on this node, or is being moved.
         w.code(Code::None)
-            .string(&it.path)
-            .topics(&it.sizes, |w, size| w.number(Some(*size)).i64(0).bool(false))
-            .since(4, |w| w.number(it.total_bytes).number(it.usable_bytes))
+            .string(&directory.path)
+            .topics(&directory.sizes, |w, size| w.number(Some(*size)).i64(0).bool(false))
+            .since(4, |w| w.number(directory.total_bytes).number(directory.usable_bytes))
             .since(5, |w| w.bool(false))
     })
 }

@@ -58,11 +58,11 @@ pub(super) fn encode<'w>(
             .i32(*term)
             .number(Some(*commit));
         [voters, observers].into_iter().fold(w, |w, replicas| {
-            w.structs(replicas, |w, it| {
-                w.i32(it.id)
+            w.structs(replicas, |w, replica| {
+                w.i32(replica.id)
                     .since(2, |w| w.topic_id(TopicId::NONE))
-                    .number(it.last)
-                    .since(1, |w| w.number(it.heard_ms).number(it.caught_up_ms))
+                    .number(replica.last)
+                    .since(1, |w| w.number(replica.heard_ms).number(replica.caught_up_ms))
             })
         })
     });

@@ -26,7 +26,8 @@ pub struct PartitionPage {
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    let (names, limit) = (r.structs(Reader::string)?, r.i32()?.clamp(1, PAGE_MAX));
+    let names = r.structs(Reader::string)?;
+    let limit = r.i32()?.clamp(1, PAGE_MAX);
     let from = if r.i8()? < 0 { Default::default() } else { (r.string()?, r.i32()?.max(0)) };
     Some(Request::DescribeTopicPartitions(names, PartitionPage { from, limit }))
 }
@@ -36,15 +37,20 @@ pub(super) fn encode<'w>(
     metadata: &Metadata,
     PartitionPage { from, limit }: &PartitionPage,
 ) -> &'w mut Writer {
+    let (first_topic, first_partition) = from;
     let named = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?, topic)));
-    let mut topics = Vec::from_iter(named.filter(|(name, _)| **name >= from.0));
+    let mut topics = Vec::from_iter(named.filter(|(name, _)| *name >= first_topic));
     topics.sort_unstable_by_key(|(name, _)| *name);
-    let (mut page, mut left, mut next) = (Vec::new(), *limit, None);
+    let mut page = Vec::new();
+    let mut left = *limit;
+    let mut next = None;
     for (name, topic) in topics {
         let count = topic.partitions.unwrap_or(0).cast_signed();
-        let first = if *name == from.0 { from.1.min(count) } else { 0 };
+        let first = if name == first_topic { count.min(*first_partition) } else { 0 };
         let end = count.min(first + left);
-        page.extend((left > 0).then(|| (name, topic, Vec::from_iter(first..end))));
+        if left > 0 {
+            page.push((name, topic, Vec::from_iter(first..end)));
+        }
         if left == 0 || end < count {
             next = Some((name, end));
             break;

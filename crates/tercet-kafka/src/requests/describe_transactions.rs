@@ -39,11 +39,11 @@ pub(super) fn encode<'w>(
     w.throttle(0).structs(results, |w, (id, result)| {
         let found = result.as_ref().ok();
         let timeout_ms =
-            found.map_or(0, |it| it.timeout.as_millis().try_into().unwrap_or(i32::MAX));
-        w.code(code_of(result)).string(id).string(found.map_or("", |it| it.state));
-        w.i32(timeout_ms).number(found.and_then(|it| it.begun_ms));
-        put_instance(w, found.map(|it| it.holder)).structs(
-            found.map_or(&[][..], |it| &it.topics),
+            found.map_or(0, |found| found.timeout.as_millis().try_into().unwrap_or(i32::MAX));
+        w.code(code_of(result)).string(id).string(found.map_or("", |found| found.state));
+        w.i32(timeout_ms).number(found.and_then(|found| found.begun_ms));
+        put_instance(w, found.map(|found| found.holder)).structs(
+            found.map_or(&[][..], |found| &found.topics),
             |w, (name, partitions)| {
                 w.string(name).array(partitions, |w, (number, ())| w.i32(*number))
             },

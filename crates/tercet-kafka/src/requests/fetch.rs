@@ -56,23 +56,27 @@ impl Fetch {
         if r.version < 15 {
             let _replica = r.i32()?;
         }
-        let (wait, bytes_min, bytes_max) = (millis(r.i32()?), size(r)?, size(r)?);
+        let wait = millis(r.i32()?);
+        let bytes_min = size(r)?;
+        let bytes_max = size(r)?;
         let isolation = decode_isolation(r, 4)?;
-        let (session_id, session_epoch) =
-            if r.version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
+        let session_id = r.since(7, Reader::i32)?;
+        let session_epoch = if r.version >= 7 { r.i32()? } else { -1 };
         let from = r.structs(|r| {
             let topic = r.topic(13)?;
             let partitions = r.partitions(|r| {
-                let (_leader_epoch, offset) = (r.since(9, Reader::i32)?, r.i64()?);
-                let (_last_epoch, _first_offset) =
-                    (r.since(12, Reader::i32)?, r.since(5, Reader::i64)?);
+                let _leader_epoch = r.since(9, Reader::i32)?;
+                let offset = r.i64()?;
+                let _last_epoch = r.since(12, Reader::i32)?;
+                let _first_offset = r.since(5, Reader::i64)?;
                 Some((offset, size(r)?))
             })?;
             Some((topic, partitions))
         })?;
-        let forgotten = match session_id != 0 && session_epoch > 0 {
-            true => r.structs(|r| Some((r.topic(13)?, r.array(|r| Some((r.i32()?, ())))?)))?,
-            false => Vec::new(),
+        let forgotten = if session_id != 0 && session_epoch > 0 {
+            r.structs(|r| Some((r.topic(13)?, r.array(|r| Some((r.i32()?, ())))?)))?
+        } else {
+            Vec::new()
         };
         Some(Self {
             wait,

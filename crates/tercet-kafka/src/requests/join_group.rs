@@ -49,7 +49,8 @@ pub struct Join {
 
 impl Join {
     fn decode(r: &mut Reader) -> Option<Self> {
-        let (group, session_timeout) = (r.string()?, millis(r.i32()?));
+        let group = r.string()?;
+        let session_timeout = millis(r.i32()?);
         Some(Self {
             group,
             session_timeout,
@@ -121,13 +122,13 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Joined, NotJoined>) 
     let joined = result.as_ref().ok();
     w.throttle(2)
         .code(code)
-        .i32(joined.map_or(-1, |it| it.generation))
-        .since(7, |w| w.nullable_string(joined.map(|it| it.protocol_type.as_str())))
-        .nullable_since(7, joined.map(|it| it.protocol.as_str()))
-        .string(joined.map_or("", |it| &it.leader))
-        .since(9, |w| w.bool(joined.is_some_and(|it| it.skips_assignment)))
+        .i32(joined.map_or(-1, |joined| joined.generation))
+        .since(7, |w| w.nullable_string(joined.map(|joined| joined.protocol_type.as_str())))
+        .nullable_since(7, joined.map(|joined| joined.protocol.as_str()))
+        .string(joined.map_or("", |joined| &joined.leader))
+        .since(9, |w| w.bool(joined.is_some_and(|joined| joined.skips_assignment)))
         .string(id)
-        .structs(joined.map_or(&[][..], |it| &it.members), |w, (member, subscription)| {
+        .structs(joined.map_or(&[][..], |joined| &joined.members), |w, (member, subscription)| {
             member.encode(w, 5).bytes(subscription)
         })
 }

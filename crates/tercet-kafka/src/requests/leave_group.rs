@@ -18,7 +18,8 @@ pub(super) const CODES: &[Code] = &[
 
 fn decode_leavers(r: &mut Reader) -> Option<Vec<MemberId>> {
     let member = |r: &mut Reader| {
-        let (member, _reason) = (MemberId::decode(r, 3)?, r.since(5, Reader::nullable_string)?);
+        let member = MemberId::decode(r, 3)?;
+        let _reason = r.since(5, Reader::nullable_string)?;
         Some(member)
     };
     if r.version >= 3 { r.structs(member) } else { Some(vec![member(r)?]) }

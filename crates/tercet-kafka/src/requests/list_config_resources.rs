@@ -24,7 +24,8 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     result: &Result<Vec<Resource>, Code>,
 ) -> &'w mut Writer {
-    w.throttle(0).code(code_of(result)).structs(result.as_deref().unwrap_or_default(), |w, it| {
-        w.string(&it.name).since(1, |w| w.i8(it.kind))
+    let resources = result.as_deref().unwrap_or_default();
+    w.throttle(0).code(code_of(result)).structs(resources, |w, resource| {
+        w.string(&resource.name).since(1, |w| w.i8(resource.kind))
     })
 }

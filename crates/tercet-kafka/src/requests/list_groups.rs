@@ -31,7 +31,7 @@ impl GroupFilter {
     /// Returns whether a group in this state is wanted.
     pub fn allows(&self, kind: GroupKind, state: &str) -> bool {
         let has = |words: &[String], word| {
-            words.is_empty() || words.iter().any(|it| it.trim().eq_ignore_ascii_case(word))
+            words.is_empty() || words.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(word))
         };
         has(&self.states, state) && has(&self.types, kind.name())
     }
@@ -58,10 +58,11 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     result: &Result<Vec<ListedGroup>, Code>,
 ) -> &'w mut Writer {
-    w.throttle(1).code(code_of(result)).structs(result.as_deref().unwrap_or_default(), |w, it| {
-        w.string(&it.group)
-            .string(&it.protocol_type)
-            .since(4, |w| w.string(it.state))
-            .since(5, |w| w.string(it.kind.name()))
+    let groups = result.as_deref().unwrap_or_default();
+    w.throttle(1).code(code_of(result)).structs(groups, |w, listed| {
+        w.string(&listed.group)
+            .string(&listed.protocol_type)
+            .since(4, |w| w.string(listed.state))
+            .since(5, |w| w.string(listed.kind.name()))
     })
 }

@@ -36,7 +36,8 @@ pub enum Seek {
 
 fn decode_seeks(r: &mut Reader) -> Option<ByPartition<Seek>> {
     r.topics(|r| {
-        let (_leader_epoch, time_ms) = (r.since(4, Reader::i32)?, r.i64()?);
+        let _leader_epoch = r.since(4, Reader::i32)?;
+        let time_ms = r.i64()?;
         if r.version == 0 {
             let _offsets_max = r.i32()?;
         }
@@ -60,7 +61,8 @@ pub struct FoundOffset {
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    let (_replica, isolation) = (r.i32()?, decode_isolation(r, 2)?);
+    let _replica = r.i32()?;
+    let isolation = decode_isolation(r, 2)?;
     Some(Request::ListOffsets(isolation, decode_seeks(r)?))
 }
 
@@ -71,7 +73,7 @@ pub(super) fn encode<'w>(
     w.throttle(2).topics(topics, |w, result| {
         let FoundOffset { offset, time_ms } = result.as_ref().copied().unwrap_or_default();
         if w.version == 0 {
-            return w.code_of(result).array(offset.as_slice(), |w, it| w.number(Some(*it)));
+            return w.code_of(result).array(offset.as_slice(), |w, offset| w.number(Some(*offset)));
         }
         w.code_of(result).number(time_ms).number(offset).since(4, |w| w.i32(-1))
     })

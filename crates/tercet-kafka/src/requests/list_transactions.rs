@@ -28,7 +28,8 @@ pub struct TransactionFilter {
 
 impl TransactionFilter {
     fn decode(r: &mut Reader) -> Option<Self> {
-        let (states, producers) = (r.array(Reader::string)?, r.array(Reader::i64)?);
+        let states = r.array(Reader::string)?;
+        let producers = r.array(Reader::i64)?;
         let older_than =
             r.since(1, |r| Some(r.i64()?.try_into().ok().map(Duration::from_millis)))?;
         Some(Self { states, producers, older_than, pattern: r.since(2, Reader::string)? })

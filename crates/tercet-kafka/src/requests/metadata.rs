@@ -31,7 +31,8 @@ pub struct MetadataRequest {
 impl MetadataRequest {
     fn decode(r: &mut Reader) -> Option<Self> {
         let topics = r.nullable_structs(|r| {
-            let (id, name) = (r.since(10, Reader::topic_id)?, r.string()?);
+            let id = r.since(10, Reader::topic_id)?;
+            let name = r.string()?;
             Some(if id == TopicId::NONE { TopicRef::Name(name) } else { TopicRef::Id(id) })
         })?;
         Some(Self {
@@ -115,8 +116,9 @@ impl Metadata {
         let assigned = topic.assignments.get(number.cast_unsigned() as usize);
         let ordered = assigned.map(|assigned| {
             let mut replicas = self.replicas.clone();
-            replicas
-                .sort_by_key(|id| assigned.iter().position(|it| it == id).unwrap_or(usize::MAX));
+            replicas.sort_by_key(|id| {
+                assigned.iter().position(|replica| replica == id).unwrap_or(usize::MAX)
+            });
             replicas
         });
         w.code(if self.leader.is_some() { Code::None } else { Code::LeaderNotAvailable })

@@ -27,11 +27,10 @@ fn decode_offset_fetch(r: &mut Reader) -> Option<WantedOffsets> {
     let group = |r: &mut Reader| {
         let name = r.string()?;
         // Only members of the new group protocol (KIP-848) name themselves. The answer is true for any epoch.
-        let (_member, _epoch) = (r.since(9, Reader::nullable_string)?, r.since(9, Reader::i32)?);
-        Some((
-            name,
-            r.nullable_structs(|r| Some((r.topic(10)?, r.array(|r| Some((r.i32()?, ())))?)))?,
-        ))
+        let _member = r.since(9, Reader::nullable_string)?;
+        let _epoch = r.since(9, Reader::i32)?;
+        let topic = |r: &mut Reader| Some((r.topic(10)?, r.array(|r| Some((r.i32()?, ())))?));
+        Some((name, r.nullable_structs(topic)?))
     };
     if r.version >= 8 { r.structs(group) } else { Some(vec![group(r)?]) }
 }
@@ -69,7 +68,9 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 
 pub(super) fn encode<'w>(w: &'w mut Writer, groups: &[Offsets]) -> &'w mut Writer {
     if w.version >= 8 {
-        return w.throttle(3).structs(groups, |w, it| it.encode(w.string(&it.group)));
+        return w
+            .throttle(3)
+            .structs(groups, |w, offsets| offsets.encode(w.string(&offsets.group)));
     }
     groups.first().expect("such a request names one group").encode(w.throttle(3))
 }

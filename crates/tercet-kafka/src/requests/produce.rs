@@ -88,9 +88,9 @@ pub(super) fn encode<'w>(
         let produced = result.as_ref().ok();
         let records = result.as_ref().err().map_or(&[][..], |refusal| &refusal.records);
         w.code_of(result)
-            .number(produced.map(|it| it.offset))
-            .since(2, |w| w.number(produced.and_then(|it| it.time_ms)))
-            .since(5, |w| w.number(produced.and_then(|it| it.first_offset)))
+            .number(produced.map(|produced| produced.offset))
+            .since(2, |w| w.number(produced.and_then(|produced| produced.time_ms)))
+            .since(5, |w| w.number(produced.and_then(|produced| produced.first_offset)))
             .since(8, |w| {
                 w.structs(records, |w, at| w.i32(*at).nullable_string(None)).message_of(result)
             })

@@ -98,14 +98,16 @@ impl ShareRequest {
     /// Takes the flag for renewals, and the partitions.
     pub(super) fn decode_partitions(&mut self, r: &mut Reader) -> Option<()> {
         let may_renew = r.since(2, Reader::bool)?;
-        let batch = |r: &mut Reader| Some((r.i64()?, r.i64()?, r.bytes()?));
+        let batch = |r: &mut Reader| {
+            Some(AcknowledgementBatch { first: r.i64()?, last: r.i64()?, types: r.bytes()? })
+        };
         let partition = |r: &mut Reader| Some((r.i32()?, r.structs(batch)?));
         for (topic, partitions) in r.structs(|r| Some((r.topic_id()?, r.structs(partition)?)))? {
             for (number, batches) in partitions {
                 let verdicts = self.partitions.entry((topic, number)).or_insert(Ok(Vec::new()));
                 for batch in batches {
                     let Ok(all) = verdicts else { break };
-                    r.count(batch.2.chunk_by(u8::eq).count())?;
+                    r.count(batch.types.chunk_by(u8::eq).count())?;
                     if let Err(why) = add_batch(all, batch, may_renew) {
                         *verdicts = Err(why);
                     }
@@ -121,14 +123,22 @@ impl ShareRequest {
     }
 }
 
-/// A batch has one type for all of its offsets, or one for each.
+/// The acknowledgements of the offsets `first..=last`.
+struct AcknowledgementBatch {
+    first: i64,
+    last: i64,
+    /// One type for all of the offsets, or one for each.
+    types: Bytes,
+}
+
+/// Appends the verdicts of a batch, or says why it is malformed.
 fn add_batch(
     all: &mut Vec<(Range<u64>, Verdict)>,
-    (first, last, types): (i64, i64, Bytes),
+    AcknowledgementBatch { first, last, types }: AcknowledgementBatch,
     may_renew: bool,
 ) -> Result<(), &'static str> {
-    let (mut seq, end) =
-        (first.cast_unsigned().wrapping_add(1), last.cast_unsigned().wrapping_add(2));
+    let mut seq = first.cast_unsigned().wrapping_add(1);
+    let end = last.cast_unsigned().wrapping_add(2);
     if first < 0 || last < first || all.last().is_some_and(|(seqs, _)| seq < seqs.end) {
         return Err("the offsets of the acknowledgements are out of order");
     } else if types.len() != 1 && types.len() as u64 != end - seq {
@@ -144,7 +154,8 @@ fn add_batch(
             _ => return Err("an acknowledgement has an unknown type"),
         };
         let next = if types.len() == 1 { end } else { seq + run.len() as u64 };
-        all.push((std::mem::replace(&mut seq, next)..next, verdict));
+        all.push((seq..next, verdict));
+        seq = next;
     }
     Ok(())
 }
@@ -152,8 +163,12 @@ fn add_batch(
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let count = |r: &mut Reader| r.i32().map(|count| count.try_into().unwrap_or(0));
     let mut request = ShareRequest::decode_head(r)?;
-    let (wait, _bytes_min, bytes_max) = (millis(r.i32()?), r.i32()?, count(r)?);
-    let (records_max, _batch_size, _mode) = (count(r)?, r.i32()?, r.since(2, Reader::i8)?);
+    let wait = millis(r.i32()?);
+    let _bytes_min = r.i32()?;
+    let bytes_max = count(r)?;
+    let records_max = count(r)?;
+    let _batch_size = r.i32()?;
+    let _mode = r.since(2, Reader::i8)?;
     request.decode_partitions(r)?;
     let forgotten = r.structs(|r| {
         let topic = r.topic_id()?;
@@ -175,9 +190,10 @@ pub(super) fn put_shared<'w>(
     w.throttle(0).code_of(result).message_of(result);
     w.since(lease_since, |w| w.i32(lease.as_millis().try_into().unwrap_or(i32::MAX)));
     let partitions = Vec::from_iter(partitions);
-    let topics = Vec::from_iter(partitions.chunk_by(|a, b| a.0.0 == b.0.0));
+    let topics = Vec::from_iter(partitions.chunk_by(|((a, _), _), ((b, _), _)| a == b));
     w.structs(&topics, |w, topic| {
-        w.topic_id(topic[0].0.0).structs(topic, |w, ((_, number), it)| put(w.i32(*number), it))
+        let ((id, _), _) = topic[0];
+        w.topic_id(*id).structs(topic, |w, ((_, number), partition)| put(w.i32(*number), partition))
     })
     .empty_array()
 }
@@ -191,10 +207,10 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     result: &Result<ShareResponse, Refusal>,
 ) -> &'w mut Writer {
-    put_shared(w, result, 1, |w, it| {
-        put_outcome(w.refusal(it.refusal.as_ref()), it)
-            .joined(std::slice::from_ref(&it.records))
-            .structs(&it.acquired, |w, (seqs, deliveries)| {
+    put_shared(w, result, 1, |w, partition| {
+        put_outcome(w.refusal(partition.refusal.as_ref()), partition)
+            .joined(std::slice::from_ref(&partition.records))
+            .structs(&partition.acquired, |w, (seqs, deliveries)| {
                 w.i64(signed(seqs.start - 1))
                     .i64(signed(seqs.end - 2))
                     .i16((*deliveries).try_into().unwrap_or(i16::MAX))

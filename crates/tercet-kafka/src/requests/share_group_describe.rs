@@ -18,9 +18,11 @@ pub(super) fn encode<'w>(
     ids: &TopicIds,
     groups: &DescribedConsumerGroups,
 ) -> &'w mut Writer {
-    put_groups(w, groups, |w, it| {
-        w.string(&it.member.id).nullable_string(it.rack.as_deref()).i32(it.epoch);
-        w.string(&it.client_id).string(&it.host).array(&it.topics, |w, name| w.string(name));
-        put_partitions(w, ids, &it.owned)
+    put_groups(w, groups, |w, consumer| {
+        w.string(&consumer.member.id).nullable_string(consumer.rack.as_deref()).i32(consumer.epoch);
+        w.string(&consumer.client_id)
+            .string(&consumer.host)
+            .array(&consumer.topics, |w, name| w.string(name));
+        put_partitions(w, ids, &consumer.owned)
     })
 }

@@ -9,7 +9,9 @@ use crate::groups::{ConsumerHeartbeat, MemberId, Membership};
 use crate::wire::Reader;
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    let (group, id, generation) = (r.string()?, r.string()?, r.i32()?);
+    let group = r.string()?;
+    let id = r.string()?;
+    let generation = r.i32()?;
     let of = Membership { group, generation, member: MemberId { id, instance: None } };
     Some(Request::ShareGroupHeartbeat(ConsumerHeartbeat {
         rack: r.nullable_string()?,

@@ -64,8 +64,8 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<SyncResponse, Code>)
     w.throttle(1)
         .code(code_of(result))
         .since(5, |w| {
-            w.nullable_string(synced.map(|it| it.protocol_type.as_str()))
-                .nullable_string(synced.map(|it| it.protocol.as_str()))
+            w.nullable_string(synced.map(|synced| synced.protocol_type.as_str()))
+                .nullable_string(synced.map(|synced| synced.protocol.as_str()))
         })
-        .bytes(synced.map_or(&[][..], |it| &it.assignment))
+        .bytes(synced.map_or(&[][..], |synced| &synced.assignment))
 }

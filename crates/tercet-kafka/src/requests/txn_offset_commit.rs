@@ -31,7 +31,9 @@ pub(super) const CODES: &[Code] = &[
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     // Before version 3 it names no member.
-    let (id, group, instance) = (r.string()?, r.string()?, instance(r)?);
+    let id = r.string()?;
+    let group = r.string()?;
+    let instance = instance(r)?;
     let generation = if r.version >= 3 { r.i32()? } else { -1 };
     let member = r.since(3, |r| MemberId::decode(r, 3))?;
     let offsets = r.topics_or_ids(6, |r| {

@@ -106,10 +106,11 @@ impl ShareFetch {
             let stream = locate(node, queue, rights, *at);
             if let Ok(SharedStream { name, id, .. }) = &stream
                 && session.contains(at)
-                && scope.insert(*id)
-                && queue.is_some_and(|queue| !queue.has_cursor(*id))
             {
-                unbegun.extend(node.catalog.list(name.as_str()).next());
+                let is_new = scope.insert(*id);
+                if is_new && queue.is_some_and(|queue| !queue.has_cursor(*id)) {
+                    unbegun.extend(node.catalog.list(name.as_str()).next());
+                }
             }
             streams.insert(*at, stream);
         }
@@ -249,8 +250,9 @@ fn locate(
     node: ShareNode<'_>,
     queue: Option<QueueInfo<'_>>,
     rights: &Rights,
-    (topic_id, number): SharePartition,
+    at: SharePartition,
 ) -> Result<SharedStream, Refusal> {
+    let (topic_id, number) = at;
     let catalog = node.catalog;
     if !node.leads {
         return Err(Code::NotLeaderOrFollower.because(""));

@@ -19,10 +19,17 @@ const PARTITION_BYTES: usize = 64;
 /// The sessions of one node. They have as much memory as the members of groups, with the same share for a client.
 #[derive(Default, Debug)]
 pub struct ShareSessions {
-    /// By the names of the client, the group and the member.
-    all: BTreeMap<[String; 3], ShareSession>,
+    all: BTreeMap<SessionKey, ShareSession>,
     memory: GroupMemory,
     swept_at: Duration,
+}
+
+/// The names that identify a session.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct SessionKey {
+    client: String,
+    group: String,
+    member: String,
 }
 
 #[derive(Debug)]
@@ -44,12 +51,12 @@ impl ShareSessions {
         (client, lease): (&str, Duration),
         request: &ShareRequest,
     ) -> Result<Arc<BTreeSet<SharePartition>>, Refusal> {
-        if now >= self.swept_at + SWEEP_INTERVAL {
-            self.all.retain(|_, session| now < session.expires);
-            self.memory.forget_idle_names();
-            self.swept_at = now;
-        }
-        let key = [client, &request.group, &request.member].map(str::to_owned);
+        self.sweep(now);
+        let key = SessionKey {
+            client: client.to_owned(),
+            group: request.group.clone(),
+            member: request.member.clone(),
+        };
         let wrong_epoch = || Code::InvalidShareSessionEpoch.because("open another session");
         let old = self.all.get(&key);
         let mut partitions = match (request.epoch, old) {
@@ -66,28 +73,43 @@ impl ShareSessions {
             (epoch, Some(old)) if epoch == old.next_epoch => Arc::clone(&old.partitions),
             (_, Some(_)) => return Err(wrong_epoch()),
         };
-        if let Some(Demand { forgotten, .. }) = &request.demand
-            && !(forgotten.is_empty()
-                && request.partitions.keys().all(|it| partitions.contains(it)))
-        {
-            let changed = Arc::make_mut(&mut partitions);
-            changed.extend(request.partitions.keys());
-            forgotten.iter().for_each(|partition| _ = changed.remove(partition));
-        }
-        let names: usize = key.iter().map(String::len).sum();
+        update(&mut partitions, request);
+        let names = key.client.len() + key.group.len() + key.member.len();
         let bytes = SESSION_BYTES + names + partitions.len() * PARTITION_BYTES;
-        let charge =
-            self.memory.take(client, bytes, old.map(|old| &old.charge)).ok_or_else(|| {
-                let why =
-                    "the sessions of share groups fill their memory, or this client's share of it";
-                Code::ShareSessionLimitReached.because(why)
-            })?;
-        let (next_epoch, expires) =
-            (request.epoch.checked_add(1).unwrap_or(1), now + lease + IDLE_MAX);
-        self.all.insert(
-            key,
-            ShareSession { next_epoch, partitions: Arc::clone(&partitions), expires, charge },
-        );
+        let Some(charge) = self.memory.take(client, bytes, old.map(|old| &old.charge)) else {
+            let why =
+                "the sessions of share groups fill their memory, or this client's share of it";
+            return Err(Code::ShareSessionLimitReached.because(why));
+        };
+        let session = ShareSession {
+            next_epoch: request.epoch.checked_add(1).unwrap_or(1),
+            partitions: Arc::clone(&partitions),
+            expires: now + lease + IDLE_MAX,
+            charge,
+        };
+        self.all.insert(key, session);
         Ok(partitions)
+    }
+
+    /// Forgets the sessions that have expired, if it is time to look for them.
+    fn sweep(&mut self, now: Duration) {
+        if now >= self.swept_at + SWEEP_INTERVAL {
+            self.all.retain(|_, session| now < session.expires);
+            self.memory.forget_idle_names();
+            self.swept_at = now;
+        }
+    }
+}
+
+/// Adds the partitions that a fetch names, and removes those that it forgets. A fetch that changes nothing does not copy the set.
+fn update(partitions: &mut Arc<BTreeSet<SharePartition>>, request: &ShareRequest) {
+    let Some(Demand { forgotten, .. }) = &request.demand else { return };
+    if forgotten.is_empty() && request.partitions.keys().all(|named| partitions.contains(named)) {
+        return;
+    }
+    let changed = Arc::make_mut(partitions);
+    changed.extend(request.partitions.keys());
+    for partition in forgotten {
+        changed.remove(partition);
     }
 }

@@ -54,12 +54,15 @@ impl<W> LiveGroup<W> {
     pub(super) fn admit_consumer(
         &mut self,
         from: &Heartbeater,
-        (rights, in_log): (&Rights, InLog),
+        rights: &Rights,
+        in_log: InLog,
         kind: GroupKind,
         shared: &mut CommonState<W>,
     ) -> Result<(), GroupAnswer> {
-        let (now, of) = (shared.now, &from.request.of);
-        let (id, joins) = (&of.member.id, of.generation == ConsumerHeartbeat::JOINS);
+        let now = shared.now;
+        let of = &from.request.of;
+        let id = &of.member.id;
+        let joins = of.generation == ConsumerHeartbeat::JOINS;
         let old_id = self.id_of_instance(of.member.instance.as_ref()).unwrap_or(id).clone();
         let old = self.members.get(&old_id);
         // A member stays when one with more rights has joined after it.
@@ -73,13 +76,10 @@ impl<W> LiveGroup<W> {
         if before == Some(&profile) {
             return Ok(());
         }
-        self.check_size((id, &profile), old.map(|_| &old_id))?;
+        self.check_size(id, &profile, old.map(|_| &old_id))?;
         self.check_patterns(&profile, &old_id)?;
-        let charge = shared.memory.take(
-            &rights.name,
-            of.group.len() + profile.bytes(id),
-            old.map(|old| &old.charge),
-        );
+        let bytes = of.group.len() + profile.bytes(id);
+        let charge = shared.memory.take(&rights.name, bytes, old.map(|old| &old.charge));
         let charge = charge.ok_or_else(|| out_of_memory(Code::CoordinatorLoadInProgress))?;
         let keeps_target = self.state == GroupState::Consumer
             && old.is_some_and(|old| old.profile.reads_like(&profile));
@@ -120,7 +120,9 @@ impl<W> LiveGroup<W> {
         } else if self.members.contains_key(&named.id) {
             Err(GroupAnswer::Refused(Code::FencedInstanceId))
         } else if self.is_consumer(old_id) && !self.members[old_id].epochs().has_left {
-            Err(GroupAnswer::Denied(Code::UnreleasedInstanceId.because("another member has this group.instance.id: close that one, or wait for its session to end")))
+            let why = "another member has this group.instance.id: close that one, or wait for its \
+                       session to end";
+            Err(GroupAnswer::Denied(Code::UnreleasedInstanceId.because(why)))
         } else {
             Ok(())
         }
@@ -129,9 +131,9 @@ impl<W> LiveGroup<W> {
     fn check_patterns(&self, new: &MemberProfile, old_id: &str) -> Result<(), GroupAnswer> {
         let others =
             self.members.iter().filter(|(id, _)| *id != old_id).map(|(_, member)| &member.profile);
-        if BTreeSet::from_iter(others.chain([new]).filter_map(MemberProfile::pattern_key)).len()
-            > PATTERNS_MAX
-        {
+        let patterns =
+            BTreeSet::from_iter(others.chain([new]).filter_map(MemberProfile::pattern_key));
+        if patterns.len() > PATTERNS_MAX {
             let why =
                 format!("its members may have {PATTERNS_MAX} different patterns: divide the group");
             return Err(GroupAnswer::Denied(Code::GroupMaxSizeReached.because(why)));

@@ -109,9 +109,8 @@ impl Assignment {
     ) -> BTreeMap<u16, Partitions> {
         let mut all = BTreeMap::<u16, Partitions>::new();
         for (id, (_, slots)) in &self.topics {
-            for (number, member) in
-                (0..).zip(slots).filter_map(|(number, slot)| Some((number, member_of(slot)?)))
-            {
+            for (number, slot) in (0..).zip(slots) {
+                let Some(member) = member_of(slot) else { continue };
                 let own = all.entry(member).or_default();
                 match own.last_mut() {
                     Some((last, numbers)) if last == id => numbers.push(number),
@@ -130,8 +129,9 @@ impl Assignment {
         self.by_member(member_of).remove(&member).unwrap_or_default()
     }
 
-    pub(super) fn slot(&self, (topic, number): (u64, i32)) -> Option<&PartitionSlot> {
-        self.topics.get(&topic)?.1.get(usize::try_from(number).ok()?)
+    pub(super) fn slot(&self, topic: u64, number: i32) -> Option<&PartitionSlot> {
+        let (_, slots) = self.topics.get(&topic)?;
+        slots.get(usize::try_from(number).ok()?)
     }
 
     /// Marks the partitions of a member that are not in its target. Returns whether any is new.
@@ -141,7 +141,8 @@ impl Assignment {
             others.filter_map(|slot| slot.owner.as_mut()).filter(|owner| owner.member == member);
         let mut has_new = false;
         for owner in own {
-            has_new |= !std::mem::replace(&mut owner.is_revoking, true);
+            has_new |= !owner.is_revoking;
+            owner.is_revoking = true;
         }
         has_new
     }
@@ -156,7 +157,8 @@ impl Assignment {
 
     /// Gives a member the free partitions of its target. Returns whether it has got any.
     pub(super) fn acquire(&mut self, epochs: &mut Epochs) -> bool {
-        let (member, mut has_new) = (epochs.number, false);
+        let member = epochs.number;
+        let mut has_new = false;
         epochs.is_waiting = false;
         for slot in self.slots_mut().filter(|slot| slot.target == Some(member)) {
             if slot.owner.is_none() {

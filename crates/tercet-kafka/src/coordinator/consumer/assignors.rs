@@ -23,6 +23,23 @@ pub(super) struct Division {
     pub(super) targets: Vec<Option<u16>>,
 }
 
+/// The partitions that a member has in a topic, by the member and the index of the topic. No list is empty.
+type Shares = BTreeMap<(u16, usize), Vec<usize>>;
+
+/// The number of a member's partitions. The least loaded member comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Load {
+    partitions: usize,
+    member: u16,
+}
+
+/// One member gives another a partition of the topic with this index.
+struct Move {
+    from: Load,
+    to: Load,
+    topic: usize,
+}
+
 impl Assignor {
     pub(crate) const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
@@ -46,7 +63,8 @@ impl Assignor {
 }
 
 fn cut(Division { subscribers, targets }: &mut Division) {
-    let (each, extra) = (targets.len() / subscribers.len(), targets.len() % subscribers.len());
+    let each = targets.len() / subscribers.len();
+    let extra = targets.len() % subscribers.len();
     let range = |(at, member): (usize, &u16)| {
         std::iter::repeat_n(Some(*member), each + usize::from(at < extra))
     };
@@ -58,10 +76,14 @@ fn place(topics: &mut [Division]) -> BTreeMap<u16, usize> {
     let mut loads = BTreeMap::new();
     for Division { subscribers, targets } in topics.iter_mut() {
         subscribers.sort_unstable();
-        subscribers.iter().for_each(|member| _ = loads.entry(*member).or_insert(0));
+        for member in subscribers.iter() {
+            loads.entry(*member).or_insert(0);
+        }
         for target in targets {
             target.take_if(|member| subscribers.binary_search(member).is_err());
-            target.iter().for_each(|member| *loads.entry(*member).or_default() += 1);
+            if let Some(member) = *target {
+                *loads.entry(member).or_default() += 1;
+            }
         }
     }
     let mut incomplete =
@@ -84,38 +106,52 @@ fn place(topics: &mut [Division]) -> BTreeMap<u16, usize> {
 /// Moves a partition while another subscriber has at least two fewer. The most loaded member gives first, or a
 /// member could give one partition and then get another.
 fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
-    // The partitions of each member in each topic.
-    let mut shares = BTreeMap::<(u16, usize), Vec<usize>>::new();
+    let mut shares = Shares::new();
     for (topic, division) in topics.iter().enumerate() {
         for (partition, member) in division.targets.iter().flatten().enumerate() {
             shares.entry((*member, topic)).or_default().push(partition);
         }
     }
-    let (mut by_load, mut steps) =
-        (BTreeSet::from_iter(loads.into_iter().map(|(member, load)| (load, member))), 0);
-    loop {
-        let candidates = by_load.iter().rev().flat_map(|&from| {
-            by_load.range(..(from.0.saturating_sub(1), 0)).map(move |&to| (from, to))
-        });
-        let found = candidates
-            .flat_map(|(from, to)| {
-                shares
-                    .range((from.1, 0)..=(from.1, usize::MAX))
-                    .map(move |(&(_, topic), _)| (from, to, topic))
-            })
-            .take(STEPS_MAX - steps)
-            .inspect(|_| steps += 1)
-            .find(|(_, to, topic)| topics[*topic].subscribers.binary_search(&to.1).is_ok());
-        let Some(((from_load, from), (to_load, to), topic)) = found else { return };
-        let mut rest = shares.remove(&(from, topic)).expect("it was found");
-        let partition = rest.pop().expect("no share is empty");
-        shares.extend((!rest.is_empty()).then_some(((from, topic), rest)));
-        shares.entry((to, topic)).or_default().push(partition);
-        topics[topic].targets[partition] = Some(to);
-        by_load.remove(&(from_load, from));
-        by_load.remove(&(to_load, to));
-        by_load.extend([(from_load - 1, from), (to_load + 1, to)]);
+    let mut by_load = BTreeSet::from_iter(
+        loads.into_iter().map(|(member, partitions)| Load { partitions, member }),
+    );
+    let mut steps_left = STEPS_MAX;
+    // `by_load` has each member once, with the number of its partitions in `shares`. Each move lowers the sum of the squares of these numbers, so the loop ends.
+    while let Some(Move { from, to, topic }) = find_move(topics, &shares, &by_load, &mut steps_left)
+    {
+        let share = shares.get_mut(&(from.member, topic)).expect("it was found");
+        let partition = share.pop().expect("no share is empty");
+        if share.is_empty() {
+            shares.remove(&(from.member, topic));
+        }
+        shares.entry((to.member, topic)).or_default().push(partition);
+        topics[topic].targets[partition] = Some(to.member);
+        by_load.remove(&from);
+        by_load.remove(&to);
+        by_load.insert(Load { partitions: from.partitions - 1, ..from });
+        by_load.insert(Load { partitions: to.partitions + 1, ..to });
     }
+}
+
+/// Returns the first move to a subscriber with at least two partitions fewer. It tries the givers from the most loaded one down, and the takers from the least loaded one up. Each try takes a step.
+fn find_move(
+    topics: &[Division],
+    shares: &Shares,
+    by_load: &BTreeSet<Load>,
+    steps_left: &mut usize,
+) -> Option<Move> {
+    for &from in by_load.iter().rev() {
+        let too_loaded = Load { partitions: from.partitions.saturating_sub(1), member: 0 };
+        for &to in by_load.range(..too_loaded) {
+            for (&(_, topic), _) in shares.range((from.member, 0)..=(from.member, usize::MAX)) {
+                *steps_left = steps_left.checked_sub(1)?;
+                if topics[topic].subscribers.binary_search(&to.member).is_ok() {
+                    return Some(Move { from, to, topic });
+                }
+            }
+        }
+    }
+    None
 }
 
 #[cfg(test)]

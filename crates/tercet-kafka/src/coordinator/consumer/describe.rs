@@ -13,7 +13,8 @@ use crate::groups::{ConsumerDescription, ConsumerGroupDescription, Partitions};
 impl<W> LiveGroup<W> {
     pub(in crate::coordinator) fn describe_consumers(
         &self,
-        (rights, in_log): (&Rights, InLog),
+        rights: &Rights,
+        in_log: InLog,
         kind: GroupKind,
         topics: Option<&KnownTopics>,
     ) -> GroupAnswer {
@@ -34,7 +35,8 @@ impl<W> LiveGroup<W> {
                 .collect()
         };
         let members = self.members.iter().map(|(id, member)| {
-            let (profile, epochs) = (&member.profile, member.epochs());
+            let profile = &member.profile;
+            let epochs = member.epochs();
             let described = ConsumerDescription {
                 member: member.named(id),
                 rack: profile.options.rack.clone(),
@@ -49,16 +51,21 @@ impl<W> LiveGroup<W> {
             };
             match topics.filter(|_| kind == GroupKind::Share) {
                 Some(topics) => {
-                    let (epoch, owned) = (self.generation, member.shared_topics(topics));
+                    let epoch = self.generation;
+                    let owned = member.shared_topics(topics);
                     ConsumerDescription { epoch, owned, ..described }
                 }
                 None => described,
             }
         });
-        let (epoch, assignor) = match self.state == GroupState::Consumer {
-            true => (self.assignment.epoch, self.protocol.as_str()),
-            false if kind == GroupKind::Share => (self.generation, share::ASSIGNOR),
-            false => (self.generation, Assignor::Uniform.name()),
+        let is_consumer = self.state == GroupState::Consumer;
+        let epoch = if is_consumer { self.assignment.epoch } else { self.generation };
+        let assignor = if is_consumer {
+            self.protocol.as_str()
+        } else if kind == GroupKind::Share {
+            share::ASSIGNOR
+        } else {
+            Assignor::Uniform.name()
         };
         GroupAnswer::ConsumersDescribed(ConsumerGroupDescription {
             state: self.state_name(),
@@ -75,13 +82,8 @@ impl<W> LiveGroup<W> {
         let mut owned = self.assignment.by_member(|slot| Some(slot.owner?.member));
         self.members.values().map(move |member| {
             let partitions = owned.remove(&member.epochs().number).unwrap_or_default();
-            (
-                encode_subscription(
-                    &Vec::from_iter(member.profile.topics.keys().map(String::as_str)),
-                    &[],
-                ),
-                self.assignment.to_classic(partitions),
-            )
+            let topics = Vec::from_iter(member.profile.topics.keys().map(String::as_str));
+            (encode_subscription(&topics, &[]), self.assignment.to_classic(partitions))
         })
     }
 }

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use tercet_streams::GroupKind;
 
 use super::assignment::claim_of;
-use super::{Assignment, Assignor, Epochs, KnownTopics, Owner, PartitionSlot};
+use super::topics::KnownTopic;
+use super::{Assignment, Assignor, Epochs, KnownTopics, Owner, PartitionSlot, TargetWork};
 use crate::code::Code;
 use crate::coordinator::GroupAnswer;
 use crate::coordinator::durable::CommonState;
@@ -34,13 +35,13 @@ impl Assignment {
     }
 
     /// Gives an owner those of these partitions that exist and are free.
-    fn adopt(&mut self, topics: &KnownTopics, (name, numbers): (String, Vec<i32>), owner: Owner) {
-        let Some(id) = topics.ids.get(name.as_str()) else { return };
-        let (name, count) = &topics.by_id[id];
+    fn adopt(&mut self, topics: &KnownTopics, topic: &str, numbers: Vec<i32>, owner: Owner) {
+        let Some(id) = topics.ids.get(topic) else { return };
+        let KnownTopic { name, partitions } = &topics.by_id[id];
         let (_, slots) = self
             .topics
             .entry(*id)
-            .or_insert_with(|| (name.clone(), vec![PartitionSlot::default(); *count]));
+            .or_insert_with(|| (name.clone(), vec![PartitionSlot::default(); *partitions]));
         for number in numbers.into_iter().filter_map(|number| usize::try_from(number).ok()) {
             if let Some(slot) = slots.get_mut(number).filter(|slot| slot.owner.is_none()) {
                 *slot = PartitionSlot {
@@ -63,42 +64,45 @@ impl<W> LiveGroup<W> {
         let needs_user_data = !CONVERTIBLE.contains(&self.protocol.as_str())
             && self.members.values().any(|member| has_user_data(member.assignment.clone()));
         if self.state != GroupState::Empty && (self.protocol_type != CONSUMER || needs_user_data) {
-            return Err(GroupAnswer::Denied(Code::GroupIdNotFound.because("its classic members need their own assignor: set group.protocol=classic, or stop them first")));
+            let why = "its classic members need their own assignor: set group.protocol=classic, or \
+                       stop them first";
+            return Err(GroupAnswer::Denied(Code::GroupIdNotFound.because(why)));
         }
         // During a classic rebalance nobody knows who has which partition. The client tries again.
-        let topics = shared
-            .topics
-            .as_ref()
-            .filter(|_| matches!(self.state, GroupState::Empty | GroupState::Stable));
+        let is_calm = matches!(self.state, GroupState::Empty | GroupState::Stable);
+        let topics = shared.topics.as_ref().filter(|_| is_calm);
         let topics = topics.ok_or(GroupAnswer::Refused(Code::CoordinatorLoadInProgress))?;
+        self.adopt_classic_partitions(topics);
+        self.assignments = Some(shared.memory.take_anyway(&self.owner, self.assignment.bytes()));
+        self.state = GroupState::Consumer;
+        self.kind = GroupKind::Consumer;
+        self.leader = String::new();
+        self.protocol_type = CONSUMER.to_owned();
+        self.protocol = Assignor::Uniform.name().to_owned();
+        Ok(())
+    }
+
+    /// Gives each classic member its epochs, and makes it the owner of the partitions that it has.
+    fn adopt_classic_partitions(&mut self, topics: &KnownTopics) {
         let since = self.generation;
         // A cooperative member may still be giving up what it had before, and nobody has been assigned.
         for is_revoking in [false, true] {
             for (number, member) in (0..).zip(self.members.values_mut()) {
-                let mut partitions = match is_revoking {
-                    false => assigned(std::mem::take(&mut member.assignment)),
-                    true => owned(
-                        member.profile.subscription(&self.protocol).cloned().unwrap_or_default(),
-                    ),
+                let partitions = if is_revoking {
+                    owned(member.profile.subscription(&self.protocol).cloned().unwrap_or_default())
+                } else {
+                    assigned(std::mem::take(&mut member.assignment))
                 };
-                partitions.retain(|(topic, _)| member.profile.topics.contains_key(topic));
-                for topic in partitions {
-                    self.assignment.adopt(
-                        topics,
-                        topic,
-                        Owner { member: number, since, is_revoking },
-                    );
+                let owner = Owner { member: number, since, is_revoking };
+                for (topic, numbers) in partitions {
+                    if member.profile.topics.contains_key(&topic) {
+                        self.assignment.adopt(topics, &topic, numbers, owner);
+                    }
                 }
                 member.epochs =
                     Some(Epochs { number, current: since, previous: since, ..Epochs::default() });
             }
         }
-        self.assignments = Some(shared.memory.take_anyway(&self.owner, self.assignment.bytes()));
-        (self.state, self.kind, self.leader) =
-            (GroupState::Consumer, GroupKind::Consumer, String::new());
-        (self.protocol_type, self.protocol) =
-            (CONSUMER.to_owned(), Assignor::Uniform.name().to_owned());
-        Ok(())
     }
 
     /// Ends the consumer protocol if no member speaks it. The classic members keep their epochs until the next
@@ -107,8 +111,12 @@ impl<W> LiveGroup<W> {
         if self.state != GroupState::Consumer || self.totals.classic < self.members.len() {
             return;
         }
-        (self.assignment, self.target, self.assignments) = Default::default();
-        self.members.values_mut().for_each(|member| member.sync_deadline = None);
+        self.assignment = Assignment::default();
+        self.target = TargetWork::default();
+        self.assignments = None;
+        for member in self.members.values_mut() {
+            member.sync_deadline = None;
+        }
         if !self.members.is_empty() {
             self.kind = GroupKind::Classic;
         }
@@ -151,7 +159,9 @@ impl<W> LiveGroup<W> {
     ) -> Result<SyncResponse, Code> {
         let member = self.hear(now, &request.of)?;
         let protocol = request.protocol.as_ref().unwrap_or(&member.profile.protocols[0].0).clone();
-        member.profile.subscription(&protocol).ok_or(Code::InconsistentGroupProtocol)?;
+        if member.profile.subscription(&protocol).is_none() {
+            return Err(Code::InconsistentGroupProtocol);
+        }
         member.sync_deadline = None;
         let number = member.epochs().number;
         let assignment = self.assignment.to_classic(self.assignment.owned(number, false));
@@ -165,11 +175,8 @@ impl<W> LiveGroup<W> {
     ) -> Result<(), Code> {
         let Epochs { number, current, is_waiting, .. } = self.hear(shared.now, of)?.epochs();
         self.update_target(shared);
-        let can_acquire = is_waiting
-            && self
-                .assignment
-                .slots()
-                .any(|slot| *slot == PartitionSlot { target: Some(number), owner: None });
+        let free = PartitionSlot { target: Some(number), owner: None };
+        let can_acquire = is_waiting && self.assignment.slots().any(|slot| *slot == free);
         if current == self.assignment.epoch && !can_acquire {
             return Ok(());
         }

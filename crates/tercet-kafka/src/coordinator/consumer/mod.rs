@@ -68,11 +68,14 @@ impl<W> LiveGroup<W> {
     pub(super) fn consumer_heartbeat(
         &mut self,
         from: &Heartbeater,
-        client: (&Rights, InLog),
+        rights: &Rights,
+        in_log: InLog,
         shared: &mut CommonState<W>,
     ) -> Result<Assigned, GroupAnswer> {
-        let (now, request @ ConsumerHeartbeat { of, owned, .. }) = (shared.now, &from.request);
-        let (id, claim) = (&of.member.id, owned.as_ref().map(claim_of));
+        let now = shared.now;
+        let request @ ConsumerHeartbeat { of, owned, .. } = &from.request;
+        let id = &of.member.id;
+        let claim = owned.as_ref().map(claim_of);
         request.check().map_err(GroupAnswer::Denied)?;
         if of.generation != ConsumerHeartbeat::JOINS {
             self.check_consumer(of, claim.as_ref()).map_err(GroupAnswer::Refused)?;
@@ -81,7 +84,7 @@ impl<W> LiveGroup<W> {
             self.leave_consumer(now, of);
             return Ok(Assigned { id: id.clone(), epoch: of.generation, ..Assigned::default() });
         }
-        self.admit_consumer(from, client, GroupKind::Consumer, shared)?;
+        self.admit_consumer(from, rights, in_log, GroupKind::Consumer, shared)?;
         self.update_target(shared);
         self.reconcile(now, id, of.generation, claim.as_ref());
 
@@ -100,7 +103,9 @@ impl<W> LiveGroup<W> {
         let mut partitions = (claim.is_some() || !member.has_confirmed)
             .then(|| self.assignment.owned(number, false));
         member.has_confirmed = partitions.as_ref().map(claim_of) == claim;
-        partitions.take_if(|_| member.has_confirmed && !request.is_full());
+        if member.has_confirmed && !request.is_full() {
+            partitions = None;
+        }
         Ok(Assigned { id: id.clone(), epoch, interval, partitions, obstacle: self.target.obstacle })
     }
 
@@ -115,8 +120,10 @@ impl<W> LiveGroup<W> {
         }
         let Epochs { number, current, previous, has_left, .. } =
             self.members[&of.member.id].epochs();
-        let owns = |partition: &(u64, i32)| {
-            self.assignment.slot(*partition).is_some_and(|slot| slot.owned_by(number).is_some())
+        let owns = |&(topic, partition): &(u64, i32)| {
+            self.assignment
+                .slot(topic, partition)
+                .is_some_and(|slot| slot.owned_by(number).is_some())
         };
         let has_missed_answer =
             (previous..current).contains(&of.generation) && claim.into_iter().flatten().all(owns);
@@ -157,7 +164,8 @@ impl<W> LiveGroup<W> {
         claim: Option<&ClaimedPartitions>,
     ) {
         let old = self.members[id].epochs();
-        let (mut new, mut has_changed) = (old, false);
+        let mut new = old;
+        let mut has_changed = false;
         if old.current != self.assignment.epoch {
             has_changed = self.assignment.revoke(old.number);
             let revoking = claim_of(&self.assignment.owned(old.number, true));
@@ -180,9 +188,14 @@ impl<W> LiveGroup<W> {
             .sync_deadline
             .filter(|_| !has_changed)
             .unwrap_or(now + member.profile.rebalance_timeout);
-        (member.epochs, member.sync_deadline) = (Some(new), is_revoking.then_some(deadline));
-        member.has_confirmed &= !has_changed;
-        self.revision += u64::from(has_changed || new != old);
+        member.epochs = Some(new);
+        member.sync_deadline = is_revoking.then_some(deadline);
+        if has_changed {
+            member.has_confirmed = false;
+        }
+        if has_changed || new != old {
+            self.revision += 1;
+        }
     }
 
     /// A member commits with its epoch. An older one passes for the partitions that it has owned since then, or each
@@ -199,7 +212,7 @@ impl<W> LiveGroup<W> {
             let (topic, partition) = stream.split();
             let slot = topic_ids
                 .get(topic)
-                .and_then(|id| self.assignment.slot((*id, partition.cast_signed())));
+                .and_then(|id| self.assignment.slot(*id, partition.cast_signed()));
             slot.and_then(|slot| slot.owned_by(number))
                 .is_some_and(|owner| (owner.since..current).contains(&of.generation))
         };

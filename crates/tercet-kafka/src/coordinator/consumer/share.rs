@@ -20,7 +20,7 @@ impl<W> GroupMember<W> {
     pub(super) fn shared_topics(&self, topics: &KnownTopics) -> Vec<(u64, Name, Vec<i32>)> {
         let ids = self.profile.topics.keys().filter_map(|name| topics.ids.get(name.as_str()));
         ids.map(|id| (id, &topics.by_id[id]))
-            .map(|(id, (name, count))| (*id, name.clone(), (0..).take(*count).collect()))
+            .map(|(id, topic)| (*id, topic.name.clone(), (0..).take(topic.partitions).collect()))
             .collect()
     }
 }
@@ -62,7 +62,8 @@ impl<W> LiveGroup<W> {
     pub(in crate::coordinator) fn share_heartbeat(
         &mut self,
         from: &Heartbeater,
-        client: (&Rights, InLog),
+        rights: &Rights,
+        in_log: InLog,
         shared: &mut CommonState<W>,
     ) -> Result<Assigned, GroupAnswer> {
         let request @ ConsumerHeartbeat { of, topics, .. } = &from.request;
@@ -82,8 +83,10 @@ impl<W> LiveGroup<W> {
         } else if of.generation > self.generation {
             return Err(GroupAnswer::Refused(Code::FencedMemberEpoch));
         }
-        shared.topics.as_ref().ok_or(GroupAnswer::Refused(Code::CoordinatorLoadInProgress))?;
-        self.admit_consumer(from, client, GroupKind::Share, shared)?;
+        if shared.topics.is_none() {
+            return Err(GroupAnswer::Refused(Code::CoordinatorLoadInProgress));
+        }
+        self.admit_consumer(from, rights, in_log, GroupKind::Share, shared)?;
         let member = self.members.get_mut(&id).expect("it was admitted");
         member.renew(shared.now);
         let topics = shared.topics.iter().flat_map(|topics| member.shared_topics(topics));
@@ -98,13 +101,18 @@ impl<W> LiveGroup<W> {
     }
 
     pub(super) fn convert_to_share(&mut self) {
-        (self.state, self.kind) = (GroupState::Consumer, GroupKind::Share);
-        (self.protocol_type, self.protocol) = (SHARE.to_owned(), ASSIGNOR.to_owned());
+        self.state = GroupState::Consumer;
+        self.kind = GroupKind::Share;
+        self.protocol_type = SHARE.to_owned();
+        self.protocol = ASSIGNOR.to_owned();
     }
 
     /// Returns the size of its members' partitions in a description, if it is a share group.
     pub(in crate::coordinator) fn shared_bytes(&self, topics: Option<&KnownTopics>) -> usize {
-        let partitions = |name: &str| topics.and_then(|it| Some(it.by_id[it.ids.get(name)?].1));
+        let partitions = |name: &str| {
+            let topics = topics?;
+            Some(topics.by_id[topics.ids.get(name)?].partitions)
+        };
         let read = self.totals.topics.iter().filter(|_| self.kind == GroupKind::Share);
         read.map(|(name, members)| members * (96 + name.len() + 4 * partitions(name).unwrap_or(1)))
             .sum()

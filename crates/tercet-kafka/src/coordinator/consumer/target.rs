@@ -8,12 +8,12 @@ use tercet_streams::GroupKind;
 
 use super::assignment::{PartitionSlot, topic_bytes};
 use super::assignors::{Assignor, Division};
-use super::topics::{KnownTopics, Matches};
+use super::topics::{KnownTopic, KnownTopics, Matches};
 use crate::Pattern;
 use crate::coordinator::durable::CommonState;
 use crate::coordinator::group::{GroupState, LiveGroup, OUT_OF_MEMORY};
 use crate::coordinator::memory::GroupMemory;
-use crate::coordinator::{GROUP_BYTES_MAX, Rights};
+use crate::coordinator::snapshot::{GROUP_BYTES_MAX, PatternKey};
 
 /// The most pairs of a member and a topic that it reads.
 const SUBSCRIPTIONS_MAX: usize = 1 << 19;
@@ -36,7 +36,7 @@ pub(in crate::coordinator) struct TargetWork {
     /// The version of the topics for which it is right.
     version: Option<u64>,
     not_before: Duration,
-    matches: BTreeMap<(String, Rights), Matches>,
+    matches: BTreeMap<PatternKey, Matches>,
 }
 
 impl<W> LiveGroup<W> {
@@ -64,25 +64,23 @@ impl<W> LiveGroup<W> {
         &mut self,
         CommonState { now, memory, topics, .. }: &mut CommonState<W>,
     ) {
-        let is_due = |topics: &&KnownTopics| {
-            self.target.is_outdated || self.target.version != Some(topics.version)
-        };
-        let Some(topics) =
-            topics.as_ref().filter(is_due).filter(|_| *now >= self.target.not_before)
-        else {
+        let Some(topics) = topics else { return };
+        let is_due = self.target.is_outdated || self.target.version != Some(topics.version);
+        if !is_due || *now < self.target.not_before {
             return;
-        };
+        }
         let result = self.try_to_update(topics, memory);
         self.target.obstacle = result.err();
-        self.target.not_before = *now
-            + match result {
-                Ok(..=UNPACED_MAX) => Duration::ZERO,
-                Ok(work) => Duration::from_micros(work as u64),
-                Err(_) => {
-                    (self.target.matches, self.target.is_matching) = Default::default();
-                    BACKOFF
-                }
-            };
+        if result.is_err() {
+            self.target.matches.clear();
+            self.target.is_matching = false;
+        }
+        let pause = match result {
+            Ok(..=UNPACED_MAX) => Duration::ZERO,
+            Ok(work) => Duration::from_micros(work as u64),
+            Err(_) => BACKOFF,
+        };
+        self.target.not_before = *now + pause;
     }
 
     /// Returns the number of subscriptions and partitions that it has gone through.
@@ -96,21 +94,19 @@ impl<W> LiveGroup<W> {
             return Ok(0);
         }
         let subscribers = self.subscribers(topics)?;
-        let wanted = subscribers.keys().map(|id| (id, topics.by_id[id].1));
-        let work =
-            subscribers.values().map(Vec::len).chain(wanted.clone().map(|(_, count)| count)).sum();
-        let assigned = self
-            .assignment
-            .topics
-            .iter()
-            .filter(|(_, (_, slots))| slots.iter().any(|slot| slot.target.is_some()));
-        if self.target.is_outdated || !assigned.map(|(id, (_, slots))| (id, slots.len())).eq(wanted)
-        {
+        let wanted = subscribers.keys().map(|id| (id, topics.by_id[id].partitions));
+        let subscriptions: usize = subscribers.values().map(Vec::len).sum();
+        let partitions: usize = wanted.clone().map(|(_, count)| count).sum();
+        let assigned = self.assignment.topics.iter().filter_map(|(id, (_, slots))| {
+            slots.iter().any(|slot| slot.target.is_some()).then_some((id, slots.len()))
+        });
+        if self.target.is_outdated || !assigned.eq(wanted) {
             self.reserve(&subscribers, topics, memory)?;
             self.assign(subscribers, topics);
         }
-        (self.target.is_outdated, self.target.version) = (false, Some(topics.version));
-        Ok(work)
+        self.target.is_outdated = false;
+        self.target.version = Some(topics.version);
+        Ok(subscriptions + partitions)
     }
 
     fn match_patterns(
@@ -128,7 +124,8 @@ impl<W> LiveGroup<W> {
         self.target.is_matching = false;
         for (key, client) in keys {
             let matches = self.target.matches.entry(key.clone()).or_default();
-            self.target.is_matching |= !matches.advance(&key, topics, &mut budget);
+            let has_seen_all = matches.advance(&key, topics, &mut budget);
+            self.target.is_matching |= !has_seen_all;
             // The assigned topics are paid for, so a new leader can match them however full the memory is.
             let bytes =
                 size_of::<u64>() * matches.ids.len().saturating_sub(self.assignment.topics.len());
@@ -144,7 +141,8 @@ impl<W> LiveGroup<W> {
         let mut members = Vec::from_iter(self.members.values());
         members
             .sort_by_key(|&member| (member.profile.instance.is_none(), &member.profile.instance));
-        let (mut all, mut count) = (BTreeMap::<u64, Vec<u16>>::new(), 0);
+        let mut all = BTreeMap::<u64, Vec<u16>>::new();
+        let mut count = 0;
         for member in members {
             let named =
                 member.profile.topics.keys().filter_map(|name| topics.ids.get(name.as_str()));
@@ -179,41 +177,48 @@ impl<W> LiveGroup<W> {
         let new: usize = wanted
             .keys()
             .map(|id| &topics.by_id[id])
-            .map(|(name, count)| topic_bytes(name, *count))
+            .map(|topic| topic_bytes(&topic.name, topic.partitions))
             .sum();
         if new > GROUP_BYTES_MAX || old + new > 2 * GROUP_BYTES_MAX {
             return Err(TOO_LARGE);
         }
         let oldest = self.members.values().min_by_key(|member| member.rank).expect("a member asks");
         let name = &oldest.profile.rights.name;
-        self.assignments = Some(match old + new <= self.assignment.bytes() {
-            true => memory.take_anyway(name, old + new),
-            false => {
-                memory.take(name, old + new, self.assignments.as_ref()).ok_or(OUT_OF_MEMORY)?
-            }
-        });
+        let bytes = old + new;
+        let charge = if bytes <= self.assignment.bytes() {
+            memory.take_anyway(name, bytes)
+        } else {
+            memory.take(name, bytes, self.assignments.as_ref()).ok_or(OUT_OF_MEMORY)?
+        };
+        self.assignments = Some(charge);
         Ok(())
     }
 
-    fn assign(&mut self, wanted: BTreeMap<u64, Vec<u16>>, topics: &KnownTopics) {
+    /// Returns the assignor with more votes. `Uniform` wins a tie.
+    fn chosen_assignor(&self) -> Assignor {
         let votes = |assignor| {
-            self.members
-                .values()
-                .filter(|member| member.profile.options.assignor == Some(assignor))
-                .count()
+            let choices = self.members.values().map(|member| member.profile.options.assignor);
+            choices.filter(|choice| *choice == Some(assignor)).count()
         };
-        let assignor = if votes(Assignor::Range) > votes(Assignor::Uniform) {
+        if votes(Assignor::Range) > votes(Assignor::Uniform) {
             Assignor::Range
         } else {
             Assignor::Uniform
-        };
-        let (all, ids) = (&mut self.assignment.topics, Vec::from_iter(wanted.keys().copied()));
-        let mut divisions = Vec::from_iter(wanted.into_iter().map(|(id, subscribers)| {
-            let (name, count) = &topics.by_id[&id];
+        }
+    }
+
+    fn assign(&mut self, wanted: BTreeMap<u64, Vec<u16>>, topics: &KnownTopics) {
+        let assignor = self.chosen_assignor();
+        let all = &mut self.assignment.topics;
+        let ids = Vec::from_iter(wanted.keys().copied());
+        let mut divisions = Vec::new();
+        for (id, subscribers) in wanted {
+            let KnownTopic { name, partitions } = &topics.by_id[&id];
             let (_, slots) = all.entry(id).or_insert_with(|| (name.clone(), Vec::new()));
-            slots.resize(*count, PartitionSlot::default());
-            Division { subscribers, targets: slots.iter().map(|slot| slot.target).collect() }
-        }));
+            slots.resize(*partitions, PartitionSlot::default());
+            let targets = slots.iter().map(|slot| slot.target).collect();
+            divisions.push(Division { subscribers, targets });
+        }
         assignor.assign(&mut divisions);
         for (id, (_, slots)) in all {
             let targets = ids.binary_search(id).ok().map(|at| &divisions[at].targets);

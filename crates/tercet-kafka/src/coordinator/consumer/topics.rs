@@ -6,46 +6,56 @@ use std::collections::BTreeMap;
 use tercet_streams::{Catalog, Name};
 
 use crate::Pattern;
-use crate::coordinator::Rights;
 use crate::coordinator::memory::MemoryCharge;
+use crate::coordinator::snapshot::PatternKey;
 
 #[derive(Default, Debug)]
 pub(in crate::coordinator) struct KnownTopics {
     /// It grows with each change.
     pub(super) version: u64,
     pub(super) ids: BTreeMap<Name, u64>,
-    /// The name of each topic, and the number of its partitions.
-    pub(super) by_id: BTreeMap<u64, (Name, usize)>,
+    pub(super) by_id: BTreeMap<u64, KnownTopic>,
     /// [`Catalog::stream_counts`] of the newest catalog that was seen.
     counts: (u64, u64),
+}
+
+#[derive(Debug)]
+pub(super) struct KnownTopic {
+    pub(super) name: Name,
+    /// The number of its partitions.
+    pub(super) partitions: usize,
 }
 
 impl KnownTopics {
     /// Takes the changes of a catalog, unless it is an older one.
     pub(in crate::coordinator) fn follow(&mut self, catalog: &Catalog) {
-        let ((created, deleted), before) = (self.counts, self.by_id.len());
         if catalog.stream_counts() <= self.counts {
             return;
         }
+        let (created_before, deleted_before) = self.counts;
         self.counts = catalog.stream_counts();
-        if self.counts.1 > deleted {
-            for (_, (name, _)) in
-                self.by_id.extract_if(.., |id, _| catalog.topic_name(*id).is_none())
-            {
-                self.ids.remove(&name);
-            }
-            self.version += u64::from(self.by_id.len() < before);
+        let (_, deleted) = self.counts;
+        if deleted > deleted_before {
+            self.forget_deleted(catalog);
         }
-        for (id, stream) in catalog.streams_from(created) {
+        for (id, stream) in catalog.streams_from(created_before) {
             let (topic, number) = stream.split();
             if number == 0 {
                 self.ids.insert(stream.clone(), id);
-                self.by_id.insert(id, (stream.clone(), 1));
-            } else if let Some((_, count)) =
-                self.ids.get(topic).and_then(|id| self.by_id.get_mut(id))
-            {
-                *count = (*count).max(number as usize + 1);
+                self.by_id.insert(id, KnownTopic { name: stream.clone(), partitions: 1 });
+            } else if let Some(known) = self.ids.get(topic).and_then(|id| self.by_id.get_mut(id)) {
+                known.partitions = known.partitions.max(number as usize + 1);
             }
+            self.version += 1;
+        }
+    }
+
+    fn forget_deleted(&mut self, catalog: &Catalog) {
+        let before = self.by_id.len();
+        for (_, topic) in self.by_id.extract_if(.., |id, _| catalog.topic_name(*id).is_none()) {
+            self.ids.remove(&topic.name);
+        }
+        if self.by_id.len() < before {
             self.version += 1;
         }
     }
@@ -63,19 +73,19 @@ impl Matches {
     /// Looks at further topics until `budget` is spent. Returns whether it has seen all.
     pub(super) fn advance(
         &mut self,
-        (pattern, rights): &(String, Rights),
+        PatternKey { pattern, rights }: &PatternKey,
         topics: &KnownTopics,
         budget: &mut usize,
     ) -> bool {
         let pattern = Pattern::new(pattern).expect("it was checked when it came, or was loaded");
-        for (id, (name, _)) in topics.by_id.range(self.next_id..) {
+        for (id, KnownTopic { name, .. }) in topics.by_id.range(self.next_id..) {
             if *budget == 0 {
                 return false;
             }
             *budget = budget.saturating_sub(pattern.cost(name.as_str()));
-            self.ids.extend(
-                (rights.may_read(name.as_str()) && pattern.matches(name.as_str())).then_some(id),
-            );
+            if rights.may_read(name.as_str()) && pattern.matches(name.as_str()) {
+                self.ids.push(*id);
+            }
             self.next_id = id + 1;
         }
         self.ids.retain(|id| topics.by_id.contains_key(id));
