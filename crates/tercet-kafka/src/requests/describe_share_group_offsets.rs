@@ -20,10 +20,40 @@ pub(super) const CODES: &[Code] = &[
 
 /// The groups, each with some of its partitions or with all.
 pub type WantedShareOffsets = Vec<(String, Option<ByPartition<()>>)>;
-/// A result for each partition, by the name and the id of its topic.
-pub type Results<T> = ByPartition<Result<T, Refusal>, (String, TopicId)>;
-/// For each group and partition: the offset and the number of the jobs that are not done, if it has begun there.
-pub type DescribedShareOffsets = Vec<(String, Result<Results<Option<(u64, u64)>>, Refusal>)>;
+/// The answer for each of these groups.
+pub type DescribedShareOffsets = Vec<DescribedShareGroup>;
+/// The results for the topics of a group.
+pub type Results<T> = Vec<TopicResults<T>>;
+
+/// The offsets of one group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DescribedShareGroup {
+    /// The name of the group.
+    pub name: String,
+    /// Its topics, or the refusal of the whole group. A partition in which the group has not begun
+    /// has `None`.
+    pub topics: Result<Results<Option<ShareOffset>>, Refusal>,
+}
+
+/// The results for the partitions of one topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TopicResults<T> {
+    /// The name of the topic.
+    pub name: String,
+    /// Its id, or [`TopicId::NONE`] if it does not exist or the client may not see it.
+    pub id: TopicId,
+    /// The result for each partition, by its number.
+    pub partitions: Vec<(i32, Result<T, Refusal>)>,
+}
+
+/// How far a group has come in one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShareOffset {
+    /// The offset of the oldest job that is not done, or of the next one if all are done.
+    pub start_offset: u64,
+    /// The number of jobs that wait or are held.
+    pub lag: u64,
+}
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     r.structs(|r| Some((r.string()?, r.selection()?))).map(Request::DescribeShareGroupOffsets)
@@ -35,19 +65,22 @@ pub(super) fn put_results<'w, T>(
     result: &Result<Results<T>, Refusal>,
     put: impl for<'a> Fn(&'a mut Writer, Option<&T>) -> &'a mut Writer,
 ) -> &'w mut Writer {
-    w.structs(result.as_deref().unwrap_or_default(), |w, ((name, id), partitions)| {
-        w.string(name)
-            .topic_id(*id)
-            .partitions(partitions, |w, it| put(w, it.as_ref().ok()).refusal(it.as_ref().err()))
+    w.structs(result.as_deref().unwrap_or_default(), |w, topic| {
+        w.string(&topic.name).topic_id(topic.id).partitions(&topic.partitions, |w, result| {
+            put(w, result.as_ref().ok()).refusal(result.as_ref().err())
+        })
     })
 }
 
 pub(super) fn encode<'w>(w: &'w mut Writer, groups: &DescribedShareOffsets) -> &'w mut Writer {
-    w.throttle(0).structs(groups, |w, (name, result)| {
-        put_results(w.string(name), result, |w, found| {
-            let (offset, lag) = found.copied().flatten().unzip();
-            w.number(offset).i32(0).since(1, |w| w.number(lag))
+    w.throttle(0).structs(groups, |w, DescribedShareGroup { name, topics }| {
+        put_results(w.string(name), topics, |w, found| {
+            let found = found.copied().flatten();
+            let start_offset = found.map(|found| found.start_offset);
+            let lag = found.map(|found| found.lag);
+            let leader_epoch = 0;
+            w.number(start_offset).i32(leader_epoch).since(1, |w| w.number(lag))
         })
-        .refusal(result.as_ref().err())
+        .refusal(topics.as_ref().err())
     })
 }

@@ -4,6 +4,9 @@ use tercet_kafka::TopicIds;
 use tercet_kafka::groups::{
     Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat,
 };
+use tercet_kafka::requests::describe_share_group_offsets::{
+    DescribedShareGroup, ShareOffset, TopicResults,
+};
 use tercet_kafka::shares::{
     Demand, ShareRequest, ShareResponse, ShareSessions, SharedPartition, Verdicts,
 };
@@ -288,9 +291,13 @@ impl Case {
                 topics
             }
         )];
-        let ours = vec![(("t".into(), ID), vec![(3, Ok(Some((70, 5))))])];
+        let partitions = vec![(3, Ok(Some(ShareOffset { start_offset: 70, lag: 5 })))];
+        let topics = Ok(vec![TopicResults { name: "t".into(), id: ID, partitions }]);
         self.writes(
-            Response::DescribeShareGroupOffsets(vec![("g".into(), Ok(ours))]),
+            Response::DescribeShareGroupOffsets(vec![DescribedShareGroup {
+                name: "g".into(),
+                topics,
+            }]),
             make!(DescribeShareGroupOffsetsResponse { groups }),
         );
     }
@@ -324,7 +331,8 @@ impl Case {
                 topic_id: uuid(ID),
                 partitions
             })];
-        let ours = vec![(("t".into(), ID), vec![(3, Err(refusal()))])];
+        let partitions = vec![(3, Err(refusal()))];
+        let ours = vec![TopicResults { name: "t".into(), id: ID, partitions }];
         self.writes(
             Response::AlterShareGroupOffsets(Ok(ours)),
             make!(AlterShareGroupOffsetsResponse { responses }),

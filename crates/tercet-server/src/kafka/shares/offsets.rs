@@ -7,7 +7,8 @@ use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::{in_log, out_of_reach};
 use tercet_kafka::requests::delete_share_group_offsets::Deleted;
 use tercet_kafka::requests::describe_share_group_offsets::{
-    DescribedShareOffsets, Results, WantedShareOffsets,
+    DescribedShareGroup, DescribedShareOffsets, Results, ShareOffset, TopicResults,
+    WantedShareOffsets,
 };
 use tercet_kafka::{ByPartition, Code, Refusal, TopicId};
 use tercet_replica::Request;
@@ -60,11 +61,11 @@ impl Client {
         catalog: &Catalog,
         topics: ByPartition<Result<T, Refusal>>,
     ) -> Results<T> {
-        let named = |name: String| {
+        let named = |(name, partitions): (String, _)| {
             let id = self.id_of_topic(catalog, &name).unwrap_or(TopicId::NONE);
-            (name, id)
+            TopicResults { name, id, partitions }
         };
-        topics.into_iter().map(|(name, partitions)| (named(name), partitions)).collect()
+        topics.into_iter().map(named).collect()
     }
 
     fn id_of_topic(&self, catalog: &Catalog, topic: &str) -> Option<TopicId> {
@@ -82,7 +83,7 @@ impl Client {
                 true => self.share_offsets(&name, topics).await,
                 false => Err(Code::InvalidRequest.because("ask for fewer groups")),
             };
-            described.push((name, result));
+            described.push(DescribedShareGroup { name, topics: result });
         }
         described
     }
@@ -91,7 +92,7 @@ impl Client {
         &self,
         name: &str,
         wanted: Option<ByPartition<()>>,
-    ) -> Result<Results<Option<(u64, u64)>>, Refusal> {
+    ) -> Result<Results<Option<ShareOffset>>, Refusal> {
         let (_, catalog) = self.look_for_queue(name).await?;
         let mut found = BTreeMap::<String, BTreeMap<i32, _>>::new();
         if let Some(queue) = catalog.queue(name) {
@@ -102,8 +103,10 @@ impl Client {
             for it in &info.0.partitions {
                 let has_begun = begins_first
                     || catalog.id_of(&it.stream).is_some_and(|id| queue.has_cursor(id));
-                let offset = has_begun
-                    .then(|| (it.oldest_seq.unwrap_or(it.next_seq) - 1, it.waiting + it.held));
+                let offset = has_begun.then(|| ShareOffset {
+                    start_offset: it.oldest_seq.unwrap_or(it.next_seq) - 1,
+                    lag: it.waiting + it.held,
+                });
                 found
                     .entry(it.topic.clone())
                     .or_default()
