@@ -6,7 +6,8 @@ pub use crate::requests::metadata::{Metadata, MetadataRequest, TopicMetadata};
 pub use crate::requests::sasl_authenticate::Login;
 use crate::wire::Writer;
 
-/// The operations that a client may do with a resource. Each has the bit of its number in Kafka's ACLs.
+/// The operations that a client may do with a resource. Each has the bit of its number in Kafka's
+/// ACLs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Operations(i32);
 

@@ -1,5 +1,5 @@
-//! The subscriptions and assignments that classic consumers embed in their requests. Other members may send any
-//! bytes, which then name no partitions.
+//! The subscriptions and assignments that classic consumers embed in their requests. Other members
+//! may send any bytes, which then name no partitions.
 //!
 //! ```text
 //!  subscription   version | topics | user data | from version 1 on: the partitions that it owns

@@ -1,14 +1,15 @@
 //! The error codes that clients expect in each response.
 //!
-//! Clients handle a fixed list of codes for each request, and Java's consumer ends at any other. So a code
-//! that is not on the list is replaced when the response is encoded, by the closest one that is.
+//! Clients handle a fixed list of codes for each request, and Java's consumer ends at any other. So
+//! a code that is not on the list is replaced when the response is encoded, by the closest one that
+//! is.
 
 use crate::code::Code;
 use crate::requests::Api;
 
-/// The codes after which a client tries again. Each stands in for the others, the earlier ones first.
-/// `RequestTimedOut` is the only one that leaves the outcome open, so each request that writes has it,
-/// unless it can be repeated without harm.
+/// The codes after which a client tries again. Each stands in for the others, the earlier ones
+/// first. `RequestTimedOut` is the only one that leaves the outcome open, so each request that
+/// writes has it, unless it can be repeated without harm.
 const RETRIABLE: [Code; 9] = [
     Code::NotLeaderOrFollower,
     Code::NotController,

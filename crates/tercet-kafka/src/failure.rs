@@ -5,8 +5,8 @@ use tercet_streams::{Name, QueueRefusal, StreamRefusal, TransactionRefusal};
 
 use crate::code::{Code, Refusal};
 
-/// Stands for a request that may be a delayed one. No response has it: the connection ends instead, so that a
-/// client which is still there repeats the request on a new one.
+/// Stands for a request that may be a delayed one. No response has it: the connection ends instead,
+/// so that a client which is still there repeats the request on a new one.
 pub const OLD_CONNECTION: Code = Code::NetworkException;
 
 /// The reason why a request to this node's own log has not succeeded.
@@ -143,7 +143,8 @@ const fn code_of_stream(why: &StreamRefusal) -> Code {
         ) => Code::GroupIdNotFound,
         StreamRefusal::Transaction(why) => match why {
             TransactionRefusal::UnknownId => Code::InvalidProducerIdMapping,
-            // Flink repeats its last commit at a restore. After any other code it would restart for ever.
+            // Flink repeats its last commit at a restore. After any other code it would restart for
+            // ever.
             TransactionRefusal::UnknownOutcome | TransactionRefusal::Fenced(_) => {
                 Code::ProducerFenced
             }

@@ -1,8 +1,8 @@
-//! Fetch sessions (KIP-227): a request names only the partitions whose offsets have changed, and its response has only
-//! those with news.
+//! Fetch sessions (KIP-227): a request names only the partitions whose offsets have changed, and
+//! its response has only those with news.
 //!
-//! A session is a cache of one connection. If it is gone, the client gets `FETCH_SESSION_ID_NOT_FOUND`, and names all
-//! its partitions again.
+//! A session is a cache of one connection. If it is gone, the client gets
+//! `FETCH_SESSION_ID_NOT_FOUND`, and names all its partitions again.
 
 use crate::data::{Answers, Fetch};
 use crate::{ByPartition, Code, ELEMENTS_MAX, TopicRef};
@@ -38,11 +38,12 @@ fn count<T>(topics: &ByPartition<T, TopicRef>) -> usize {
 }
 
 impl FetchSession {
-    /// Returns the session that a request continues or opens, and adds the unchanged partitions to the request. That
-    /// must name no partition twice. `known` is the session of its connection.
+    /// Returns the session that a request continues or opens, and adds the unchanged partitions to
+    /// the request. That must name no partition twice. `known` is the session of its connection.
     ///
     /// # Errors
-    /// Returns the code for the whole response if the request continues another session, or is out of order.
+    /// Returns the code for the whole response if the request continues another session, or is out
+    /// of order.
     pub fn begin(
         known: Option<Self>,
         request: &mut Fetch,
@@ -119,8 +120,9 @@ impl FetchSession {
         }
     }
 
-    /// Removes the answers that the client knows. Returns the id for the response, and the session if it goes on. It
-    /// ends unless the node `has_room`, and at a refusal, so it holds only partitions that exist.
+    /// Removes the answers that the client knows. Returns the id for the response, and the session
+    /// if it goes on. It ends unless the node `has_room`, and at a refusal, so it holds only
+    /// partitions that exist.
     pub fn end(
         mut self,
         request: Fetch,

@@ -1,8 +1,9 @@
-//! The batches in the response to a `Fetch`: those that are stored as their producers sent them, and new ones
-//! for all other records. In a backlog, small stored batches are joined.
+//! The batches in the response to a `Fetch`: those that are stored as their producers sent them,
+//! and new ones for all other records. In a backlog, small stored batches are joined.
 //!
-//! Many clients have hung at empty batches. So a new batch begins and ends with a record, whatever holes
-//! compaction has left around it. Only a marker takes a consumer past numbers that it must not see.
+//! Many clients have hung at empty batches. So a new batch begins and ends with a record, whatever
+//! holes compaction has left around it. Only a marker takes a consumer past numbers that it must
+//! not see.
 
 use tercet_streams::format::kafka::{
     APPEND_TIME, BatchHead, BatchWriter, BorrowedRecord, CONTROL, HEAD_BYTES, TRANSACTIONAL,
@@ -20,8 +21,9 @@ pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
     encode_page(out, records, &[], false);
 }
 
-/// Appends records and the stored batches between them to `out`. Clients give all records of a batch with
-/// `LogAppendTime` one time, so with `has_append_time` a new batch begins where the time changes.
+/// Appends records and the stored batches between them to `out`. Clients give all records of a
+/// batch with `LogAppendTime` one time, so with `has_append_time` a new batch begins where the time
+/// changes.
 pub fn encode_page(
     out: &mut Vec<u8>,
     mut records: &[StreamRecord],
@@ -51,7 +53,8 @@ pub fn encode_page(
     }
 }
 
-/// Appends the marker of an abort with this sequence number. A consumer moves past it, and shows nothing.
+/// Appends the marker of an abort with this sequence number. A consumer moves past it, and shows
+/// nothing.
 pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
     // The key has a version and the kind, and the value a version and the epoch of the coordinator.
     let key: &[u8] = &[0; 4];
@@ -74,9 +77,9 @@ fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
     writer.end(out, records[records.len() - 1].seq + 1, flags);
 }
 
-/// Removes records from the end of batches, until they take at most `bytes_max`. A compressed batch stays or goes
-/// whole. With `keeps_first`, the first record stays whatever its size. Returns the sequence number after those
-/// that are left, if any are.
+/// Removes records from the end of batches, until they take at most `bytes_max`. A compressed batch
+/// stays or goes whole. With `keeps_first`, the first record stays whatever its size. Returns the
+/// sequence number after those that are left, if any are.
 pub fn cut_batches(batches: &mut Vec<u8>, bytes_max: usize, keeps_first: bool) -> Option<u64> {
     let mut start = 0;
     let mut next_seq = None;

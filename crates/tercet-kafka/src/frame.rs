@@ -12,7 +12,8 @@ impl Api {
         Self::ALL.iter().any(|(api, versions)| *api == self && versions.contains(&version))
     }
 
-    /// Returns whether a version has the flexible encoding. An unknown one is treated like version 0.
+    /// Returns whether a version has the flexible encoding. An unknown one is treated like version
+    /// 0.
     fn is_flexible(self, version: i16) -> bool {
         version >= self.first_flexible() && self.has(version)
     }
@@ -84,7 +85,8 @@ impl Response {
         let RequestHeader { api, version, correlation_id, .. } = *to;
         let mut w = Writer::new(api, version, api.is_flexible(version));
         w.i32(0).i32(correlation_id);
-        // A client reads this header before it knows which versions the node has. The body has its own tagged fields.
+        // A client reads this header before it knows which versions the node has. The body has its
+        // own tagged fields.
         if api == Api::ApiVersions {
             self.encode_body(&mut w);
         } else {

@@ -84,7 +84,8 @@ pub type Partitions = Vec<(u64, Vec<i32>)>;
 /// The offset of a group in a partition.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct CommittedOffset {
-    /// The next offset to read, if there is one. A negative one is only stored: kafkajs means "earliest" by -2.
+    /// The next offset to read, if there is one. A negative one is only stored: kafkajs means
+    /// "earliest" by -2.
     pub offset: Option<i64>,
     /// The leader epoch that the client has given. It means nothing here.
     pub leader_epoch: Option<u32>,

@@ -1,5 +1,5 @@
-//! Finds the committed batches in a `Fetch` answer. Kafka sends all batches up to the stable end, and leaves it to
-//! the reader to drop those of aborted transactions:
+//! Finds the committed batches in a `Fetch` answer. Kafka sends all batches up to the stable end,
+//! and leaves it to the reader to drop those of aborted transactions:
 //!
 //! ```text
 //!  offsets   5   6   7    8   9    10 …       the answer lists "B was aborted from 6 on"
@@ -23,7 +23,8 @@ const PREFIX_BYTES: usize = 12;
 /// The committed records in the answer for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommittedRecords {
-    /// The batches that have them, one after the other. The first may begin before the offset that was asked for.
+    /// The batches that have them, one after the other. The first may begin before the offset that
+    /// was asked for.
     pub batches: Bytes,
     /// The offset of the next fetch. Only a batch moves it: an empty answer proves no gap.
     pub next_offset: u64,
@@ -34,8 +35,8 @@ pub struct CommittedRecords {
 }
 
 impl CommittedRecords {
-    /// Filters the records of an answer to a fetch from `offset`. `aborted` has the producer and the first offset of
-    /// each aborted transaction in it.
+    /// Filters the records of an answer to a fetch from `offset`. `aborted` has the producer and
+    /// the first offset of each aborted transaction in it.
     pub fn of(mut records: Bytes, offset: u64, stable_offset: u64, aborted: &[(i64, i64)]) -> Self {
         let mut ahead = Vec::from_iter(aborted.iter().map(|&(producer, first)| (first, producer)));
         ahead.sort_unstable_by(|a, b| b.cmp(a));
@@ -98,8 +99,8 @@ fn length_of(batches: &[u8]) -> Option<usize> {
     Some(PREFIX_BYTES.saturating_add(length as usize))
 }
 
-/// Takes the first batch, or all that is left if that is cut short. Returns the first offset that it claims, the
-/// sequence number after it, and its bytes. Nothing is checked.
+/// Takes the first batch, or all that is left if that is cut short. Returns the first offset that
+/// it claims, the sequence number after it, and its bytes. Nothing is checked.
 pub fn split_batch(batches: &mut Bytes) -> (u64, u64, Bytes) {
     let batch = batches.split_to(length_of(batches).unwrap_or(usize::MAX).min(batches.len()));
     let offset = (&batch[..]).try_get_u64().unwrap_or(0);
@@ -116,7 +117,8 @@ fn check(batch: &[u8]) -> Result<BatchHead, ImportError> {
         .ok_or(ImportError::Corrupt)
 }
 
-/// The key of a marker has a version, and then 0 for an abort. Compaction may have left an empty batch.
+/// The key of a marker has a version, and then 0 for an abort. Compaction may have left an empty
+/// batch.
 fn is_abort(marker: &[u8]) -> bool {
     let key = BorrowedRecord::decode(&mut &marker[HEAD_BYTES..]).and_then(|record| record.key);
     matches!(key, Some([_, _, 0, 0, ..]))

@@ -4,8 +4,8 @@
 //!  frame ─► decode ─► Request ─► (the server, with a Host and a Pipeline) ─► Response ─► encode ─► frame
 //! ```
 //!
-//! Nothing here trusts a length: memory is taken only for bytes that have arrived, and the number of
-//! elements in a request and the size of a decompressed batch are limited.
+//! Nothing here trusts a length: memory is taken only for bytes that have arrived, and the number
+//! of elements in a request and the size of a decompressed batch are limited.
 //!
 //! [`requests`] has the table of all requests, and a file for each.
 //! docs/reference/kafka.md says how Kafka's terms map to streams.

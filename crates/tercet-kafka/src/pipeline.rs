@@ -1,8 +1,9 @@
 //! Keeps the batches of one connection in order, and decides what a producer hears of each.
 //!
-//! A client sends a batch again after a refusal. So no later batch of the connection may be appended, or it
-//! would overtake the first. Only a new connection shows where the repetition begins. A refusal that concerns
-//! one partition alone, such as of a batch that is too large, leaves the connection and its other batches alone.
+//! A client sends a batch again after a refusal. So no later batch of the connection may be
+//! appended, or it would overtake the first. Only a new connection shows where the repetition
+//! begins. A refusal that concerns one partition alone, such as of a batch that is too large,
+//! leaves the connection and its other batches alone.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,8 +45,9 @@ pub struct NotProduced {
     pub is_lasting: bool,
     /// Whether the connection must end after it.
     pub ends_connection: bool,
-    /// Whether it should wait a moment for another leader. During a transfer, this one refuses batches and still
-    /// names itself in `Metadata`, so the client would come back here, and back off a second time.
+    /// Whether it should wait a moment for another leader. During a transfer, this one refuses
+    /// batches and still names itself in `Metadata`, so the client would come back here, and back
+    /// off a second time.
     pub awaits_handover: bool,
 }
 
@@ -59,8 +61,9 @@ struct SubmittedBatch {
 
 /// The latest batches that were out of order, on all connections of a node.
 ///
-/// A librdkafka that hears of a gap raises its epoch, and sends the batches whose outcome it does not know as new
-/// ones. It doubles those that were written. So only a gap that no retry closes is reported.
+/// A librdkafka that hears of a gap raises its epoch, and sends the batches whose outcome it does
+/// not know as new ones. It doubles those that were written. So only a gap that no retry closes is
+/// reported.
 #[derive(Default, Debug)]
 pub struct Gaps(Mutex<VecDeque<SubmittedBatch>>);
 
@@ -83,7 +86,8 @@ impl Pipeline {
         Self { connection, next_number: 0, has_failed: Arc::default() }
     }
 
-    /// Gives the request of a batch the next place. Submit it before the next call. `term` is that of the node.
+    /// Gives the request of a batch the next place. Submit it before the next call. `term` is that
+    /// of the node.
     pub fn place(&mut self, request: &mut Request, term: u64) -> PlacedBatch {
         if self.has_failed.load(Ordering::Relaxed) {
             // No leader admits a batch after a number that is left out.
@@ -147,8 +151,8 @@ impl PlacedBatch {
         if refusal.code == Code::InvalidRecord {
             refusal.records = self.keyless;
         } else if refusal.code == Code::OutOfOrderSequenceNumber {
-            // When the leader changes, librdkafka can send a batch before it has taken back the one before. Its
-            // retry has them in order.
+            // When the leader changes, librdkafka can send a batch before it has taken back the one
+            // before. Its retry has them in order.
             is_lasting = self.attempt.is_none_or(|attempt| gaps.is_repeated(attempt));
             if !is_lasting {
                 let why = "an earlier batch is missing here: send them again";

@@ -1,5 +1,5 @@
-//! The batch of a producer: its limits, its sequence, and the codes with which it is refused. The streams store
-//! such batches, so their format is in [`tercet_streams::format::kafka`].
+//! The batch of a producer: its limits, its sequence, and the codes with which it is refused. The
+//! streams store such batches, so their format is in [`tercet_streams::format::kafka`].
 
 use bytes::Bytes;
 use tercet_streams::format::kafka::{
@@ -10,26 +10,29 @@ use tercet_streams::{RecordBatch, Sequence};
 
 use crate::code::{Code, Refusal};
 
-/// The most bytes of the lengths and numbers in a record. The limits count those of headers as content.
+/// The most bytes of the lengths and numbers in a record. The limits count those of headers as
+/// content.
 const FRAMING_BYTES: usize = 36;
-/// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that clients
-/// send, even if names and values are empty.
+/// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that
+/// clients send, even if names and values are empty.
 const BYTES_PER_HEADER: usize = 16;
-/// The most records of a batch. Each takes over 100 bytes when a reader decodes it. A megabyte holds 150,000.
+/// The most records of a batch. Each takes over 100 bytes when a reader decodes it. A megabyte
+/// holds 150,000.
 const RECORDS_MAX: usize = 200_000;
 
 /// The limits of one batch.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
-    /// The size of its records without compression and framing. It also limits the number of their headers.
+    /// The size of its records without compression and framing. It also limits the number of their
+    /// headers.
     pub bytes_max: usize,
     /// The number of its records.
     pub records_max: usize,
 }
 
 impl BatchLimits {
-    /// Returns the limits for a size. Kafka does not count records, so any number that fits into a client's
-    /// megabyte is allowed.
+    /// Returns the limits for a size. Kafka does not count records, so any number that fits into a
+    /// client's megabyte is allowed.
     pub fn of_bytes(bytes_max: usize) -> Self {
         Self { bytes_max, records_max: (bytes_max / RECORD_BYTES_MIN).min(RECORDS_MAX) }
     }
@@ -126,7 +129,8 @@ impl RawBatch {
         self.limits.bytes_max + self.count * FRAMING_BYTES
     }
 
-    /// Checks the records. `may_stay_compressed` says whether the log can store the batch as it came.
+    /// Checks the records. `may_stay_compressed` says whether the log can store the batch as it
+    /// came.
     ///
     /// # Errors
     /// Returns a refusal if they exceed the limits, or do not match their count or lengths.

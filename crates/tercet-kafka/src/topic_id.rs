@@ -8,8 +8,8 @@ use crate::TopicId;
 pub struct TopicIds(u128);
 
 impl TopicIds {
-    /// Kafka reserves the ids 0 and 1, so one bit is always set. The first bit is always clear, because
-    /// Kafka's tools would take an id whose Base64 begins with `-` for an option.
+    /// Kafka reserves the ids 0 and 1, so one bit is always set. The first bit is always clear,
+    /// because Kafka's tools would take an id whose Base64 begins with `-` for an option.
     pub const fn of_cluster(cluster_id: u128) -> Self {
         Self((cluster_id >> 65 | 1) << 64)
     }
@@ -19,7 +19,8 @@ impl TopicIds {
         TopicId(self.0 | u128::from(stream_id))
     }
 
-    /// Returns the id of the stream of partition 0, or `None` if the topic is not of this generation.
+    /// Returns the id of the stream of partition 0, or `None` if the topic is not of this
+    /// generation.
     pub fn stream_id(self, id: TopicId) -> Option<u64> {
         (id.0 ^ self.0).try_into().ok()
     }

@@ -7,7 +7,8 @@ pub use crate::requests::init_producer_id::Init;
 pub use crate::requests::list_transactions::{ListedTransactions, TransactionFilter};
 use crate::wire::{Reader, Writer};
 
-/// The states of a transactional id that Kafka has. Tercet ends a transaction in one step, so it has only four.
+/// The states of a transactional id that Kafka has. Tercet ends a transaction in one step, so it
+/// has only four.
 pub const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",

@@ -1,5 +1,5 @@
-//! The message for an unsupported request. The protocol has no response for it, so the node's log is the
-//! only place where a person can learn why the connection ended.
+//! The message for an unsupported request. The protocol has no response for it, so the node's log
+//! is the only place where a person can learn why the connection ended.
 
 use crate::requests::{Api, LACKING};
 

@@ -1,7 +1,8 @@
 //! The primitive types: big-endian integers, strings, bytes and arrays.
 //!
-//! From some version on, each message has the flexible encoding (KIP-482). There a length is a varint of the
-//! length plus one, and each structure ends with tagged fields. A reader skips these fields.
+//! From some version on, each message has the flexible encoding (KIP-482). There a length is a
+//! varint of the length plus one, and each structure ends with tagged fields. A reader skips these
+//! fields.
 //!
 //! The public items also serve `tercet-import`, which writes requests and reads responses.
 
@@ -10,7 +11,8 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use crate::code::{Code, Refusal};
 use crate::requests::Api;
 
-/// The most elements in all arrays of a request. An element takes more memory than bytes on the wire.
+/// The most elements in all arrays of a request. An element takes more memory than bytes on the
+/// wire.
 pub const ELEMENTS_MAX: usize = 1 << 16;
 
 /// Something for each partition, by topic and by the number of the partition.
@@ -19,8 +21,8 @@ pub type ByPartition<T, N = String> = Vec<(N, Vec<(i32, T)>)>;
 /// The longest string, in bytes.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// A response has no further error messages after so many bytes of them. Each can be a hundred times as long
-/// as its part of the request.
+/// A response has no further error messages after so many bytes of them. Each can be a hundred
+/// times as long as its part of the request.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 /// From this size on, copying records costs more than a further piece in a vectored write.
@@ -360,7 +362,8 @@ impl Writer {
         self.since(version, |w| w.i32(0))
     }
 
-    /// Appends a code, or its substitute if clients do not expect it here. All codes pass through this.
+    /// Appends a code, or its substitute if clients do not expect it here. All codes pass through
+    /// this.
     pub(crate) fn code(&mut self, code: Code) -> &mut Self {
         self.i16(self.api.expected(self.version, code) as i16)
     }

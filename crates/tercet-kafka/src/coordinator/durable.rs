@@ -1,5 +1,5 @@
-//! Keeps a group and its copy in the log in step: loads it, stores its changes, and holds its answers until
-//! the state that they are based on is committed.
+//! Keeps a group and its copy in the log in step: loads it, stores its changes, and holds its
+//! answers until the state that they are based on is committed.
 //!
 //! ```text
 //!  committed  ≤  the revision of the store in flight  ≤  group.revision
@@ -31,13 +31,14 @@ pub const WAIT_MAX: Duration = Duration::from_secs(5);
 pub const UNREADABLE_MAX: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// How long a group without members stays in memory after a commit, so that the next one needs no load.
+/// How long a group without members stays in memory after a commit, so that the next one needs no
+/// load.
 const LINGER: Duration = Duration::from_secs(2);
 /// The longest name for which it does. That memory is charged to nobody.
 const LINGER_NAME_BYTES: usize = 256;
 
-/// Each step of a member of the consumer protocol stores its whole group. So a group may store 4 MiB a second, and
-/// save up for a quarter of a second.
+/// Each step of a member of the consumer protocol stores its whole group. So a group may store 4
+/// MiB a second, and save up for a quarter of a second.
 const PACE_PER_BYTE: Duration = Duration::from_nanos(238);
 const PACE_BURST: Duration = Duration::from_millis(250);
 
@@ -180,7 +181,8 @@ impl<W> Durable<W> {
         let call = &waiting.call;
         let is_consumer = group.state == GroupState::Consumer;
         let is_commit = matches!(call.ask, Ask::Commit(..) | Ask::CommitPending(..));
-        // The fence of a consumer group may rise all the time. So its commits follow the last store without waiting.
+        // The fence of a consumer group may rise all the time. So its commits follow the last store
+        // without waiting.
         let fence_ahead = self.sent_fence.filter(|_| is_consumer && is_commit);
         match group.decide(call, step.shared) {
             Decision::Answer(answer) => {
@@ -333,7 +335,8 @@ impl<W> Durable<W> {
             .chain(members.filter_map(|member| member.waiter))
     }
 
-    /// Ends a step: begins the load or the store that is due, and sends the answers that need not wait.
+    /// Ends a step: begins the load or the store that is due, and sends the answers that need not
+    /// wait.
     pub(super) fn settle(&mut self, step: &mut GroupStep<'_, W>) {
         let Some(group) = &mut self.group else {
             if let Some(ticket) = self.attempts.begin(step.shared) {
@@ -390,7 +393,8 @@ impl<W> Durable<W> {
             self.held.push_back(HeldAnswer { waiter, member, answer, revision, deadline });
         }
         while let Some(held) = self.held.pop_front_if(|held| held.revision <= self.committed) {
-            // An answer that has not waited renews nothing: it may refuse a member of an old generation.
+            // An answer that has not waited renews nothing: it may refuse a member of an old
+            // generation.
             let member = held.member.filter(|_| held.deadline < deadline);
             self.respond(step, held.waiter, member.as_deref(), held.answer);
         }
@@ -403,7 +407,8 @@ impl<W> Durable<W> {
         }
     }
 
-    /// Sends an answer. The time that a member has waited for it does not count towards its session.
+    /// Sends an answer. The time that a member has waited for it does not count towards its
+    /// session.
     fn respond(
         &mut self,
         step: &mut GroupStep<'_, W>,

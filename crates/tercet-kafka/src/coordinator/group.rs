@@ -8,9 +8,10 @@
 //!    └─ nobody is left ───┘   └──────────────────────────────┴───────────────────────────┘
 //!                               a member joins, changes, leaves or falls silent
 //! ```
-//! The coordinator only gathers the members of each generation. One of them, the group's leader, assigns the
-//! partitions. `join.rs` has the way into a generation, and `offsets.rs` the rules for commits.
-//! That is the classic protocol. In the state `Consumer`, the rules of `consumer/` apply instead.
+//! The coordinator only gathers the members of each generation. One of them, the group's leader,
+//! assigns the partitions. `join.rs` has the way into a generation, and `offsets.rs` the rules for
+//! commits. That is the classic protocol. In the state `Consumer`, the rules of `consumer/` apply
+//! instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,8 @@ use crate::groups::{
     GroupDescription, MemberDescription, MemberId, Membership, SyncRequest, SyncResponse,
 };
 
-/// A group that rebalances is stored when one in so many of its members has left, or after this delay.
+/// A group that rebalances is stored when one in so many of its members has left, or after this
+/// delay.
 const DEPARTURE_SHARE: usize = 32;
 const DEPARTURE_DELAY: Duration = Duration::from_secs(1);
 
@@ -48,8 +50,8 @@ pub(super) enum GroupState {
 
 /// Invariants:
 /// - A group has members unless it is empty, and the classic ones all know one protocol.
-/// - While it completes a rebalance or is stable, it has no newcomer, and its leader is a member that may read
-///   the topics of all members.
+/// - While it completes a rebalance or is stable, it has no newcomer, and its leader is a member
+///   that may read the topics of all members.
 #[derive(Debug)]
 pub(super) struct LiveGroup<W> {
     pub(super) state: GroupState,
@@ -108,15 +110,17 @@ pub(super) struct GroupMember<W> {
     pub(super) charge: MemoryCharge,
     /// Members that came earlier have lower ranks.
     pub(super) rank: u64,
-    /// Whether it has been in no generation yet. A newcomer is not stored. Its client may not know its id, and
-    /// the next leader would wait a whole session for it.
+    /// Whether it has been in no generation yet. A newcomer is not stored. Its client may not know
+    /// its id, and the next leader would wait a whole session for it.
     pub(super) is_newcomer: bool,
     pub(super) assignment: Bytes,
     /// When it is removed. While it waits, that holds only for a newcomer.
     pub(super) expires: Duration,
-    /// When it is removed unless it has asked for its assignment, or has given up the partitions that it must.
+    /// When it is removed unless it has asked for its assignment, or has given up the partitions
+    /// that it must.
     pub(super) sync_deadline: Option<Duration>,
-    /// Its request to join while the group prepares, and that for its assignment while the group completes.
+    /// Its request to join while the group prepares, and that for its assignment while the group
+    /// completes.
     pub(super) waiter: Option<W>,
     /// It has these from the state `Consumer` on, until the next classic generation.
     pub(super) epochs: Option<Epochs>,
@@ -218,7 +222,8 @@ impl<W> LiveGroup<W> {
             if id == self.leader || is_consumer && rank == 0 {
                 self.assignments = Some(memory.take_anyway(&profile.rights.name, assigned));
             }
-            // A static member may have missed the generation, and then stays until its session ends.
+            // A static member may have missed the generation, and then stays until its session
+            // ends.
             let must_sync = phase == GroupPhase::Completing
                 && (profile.instance.is_none() || id == self.leader);
             let charge = memory.take_anyway(&profile.rights.name, texts + profile.bytes(&id));
@@ -448,7 +453,8 @@ impl<W> LiveGroup<W> {
         Ok(())
     }
 
-    /// Removes members. Whoever knows the id of a member may remove it, so a member can always leave.
+    /// Removes members. Whoever knows the id of a member may remove it, so a member can always
+    /// leave.
     pub(super) fn leave(
         &mut self,
         now: Duration,
@@ -466,7 +472,8 @@ impl<W> LiveGroup<W> {
         GroupAnswer::Left(codes)
     }
 
-    /// Removes a member, or forgets a pending id. A static member may be named by its instance alone.
+    /// Removes a member, or forgets a pending id. A static member may be named by its instance
+    /// alone.
     fn leave_one(&mut self, now: Duration, leaver: &MemberId) -> Result<(), Code> {
         if leaver.id.is_empty() {
             let id = self.id_of_instance(leaver.instance.as_ref()).ok_or(Code::UnknownMemberId)?;
@@ -478,9 +485,10 @@ impl<W> LiveGroup<W> {
         Ok(())
     }
 
-    /// Removes a member that leaves. Each store has all members, so one for each departure would take quadratic
-    /// work. During a rebalance it is safe to put it off: a new leader would only wait for the member's session
-    /// to end, and no partition moves before the next generation is stored.
+    /// Removes a member that leaves. Each store has all members, so one for each departure would
+    /// take quadratic work. During a rebalance it is safe to put it off: a new leader would only
+    /// wait for the member's session to end, and no partition moves before the next generation is
+    /// stored.
     fn depart(&mut self, now: Duration, id: &str) {
         let Departures { count, due } =
             self.departures.unwrap_or(Departures { count: 0, due: now + DEPARTURE_DELAY });
@@ -533,8 +541,9 @@ impl<W> LiveGroup<W> {
         })
     }
 
-    /// Removes the members whose time is up. `is_gone` says whether a client has stopped waiting, and `is_held`
-    /// whether the coordinator still owes a member an answer, without which its client sends nothing.
+    /// Removes the members whose time is up. `is_gone` says whether a client has stopped waiting,
+    /// and `is_held` whether the coordinator still owes a member an answer, without which its
+    /// client sends nothing.
     pub(super) fn expire(
         &mut self,
         now: Duration,

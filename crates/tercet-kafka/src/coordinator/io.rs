@@ -12,7 +12,8 @@ use crate::groups::{
     MemberId, Membership, SyncRequest, SyncResponse,
 };
 
-/// The facts under which this node leads. All groups are forgotten when the term or the generation changes.
+/// The facts under which this node leads. All groups are forgotten when the term or the generation
+/// changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leadership {
     /// Raft's term.
@@ -115,14 +116,15 @@ pub enum Ask {
 pub struct Joiner {
     /// The request.
     pub request: Join,
-    /// The id that the member gets if it has none. It must be random: ids of other terms are still in use.
+    /// The id that the member gets if it has none. It must be random: ids of other terms are still
+    /// in use.
     pub new_id: String,
     /// The name that the client has given itself.
     pub client_id: String,
     /// The address of the client.
     pub host: String,
-    /// The ids of the subscribed topics that exist. The member's commits belong to these, and not to later
-    /// topics with the same names.
+    /// The ids of the subscribed topics that exist. The member's commits belong to these, and not
+    /// to later topics with the same names.
     pub topic_ids: BTreeMap<String, u64>,
 }
 
@@ -216,16 +218,17 @@ pub struct Permit {
     pub refused: BTreeMap<String, Code>,
 }
 
-/// Something that the caller must do. `Store` and `Write` must reach the log in the order in which they are
-/// polled. `W` is a client that waits.
+/// Something that the caller must do. `Store` and `Write` must reach the log in the order in which
+/// they are polled. `W` is a client that waits.
 #[derive(Debug)]
 pub enum CoordinatorOutput<W> {
     /// Answer a client.
     Respond(W, GroupAnswer),
-    /// Append the change that the client has asked for, and answer it with the result. If the log refuses it
-    /// for its generation or for a topic's id, the call may be repeated.
+    /// Append the change that the client has asked for, and answer it with the result. If the log
+    /// refuses it for its generation or for a topic's id, the call may be repeated.
     Write(W, Permit),
-    /// Store a group, and report the outcome to [`Coordinator::stored`](super::Coordinator::stored).
+    /// Store a group, and report the outcome to
+    /// [`Coordinator::stored`](super::Coordinator::stored).
     Store {
         /// It goes with the outcome.
         ticket: OutputTicket,
@@ -240,7 +243,8 @@ pub enum CoordinatorOutput<W> {
         /// How many attempts in a row have failed before this one.
         failures: u32,
     },
-    /// Read a group behind a read barrier, and give it to [`Coordinator::loaded`](super::Coordinator::loaded).
+    /// Read a group behind a read barrier, and give it to
+    /// [`Coordinator::loaded`](super::Coordinator::loaded).
     Load {
         /// It goes with the result.
         ticket: OutputTicket,

@@ -1,5 +1,5 @@
-//! How a member gets into a generation: who is admitted, when the others must join again, and when the next
-//! generation begins.
+//! How a member gets into a generation: who is admitted, when the others must join again, and when
+//! the next generation begins.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -28,7 +28,8 @@ pub(super) struct Applicant {
     id: String,
     protocol_type: String,
     profile: MemberProfile,
-    /// The bytes of the group's own texts. Each member is charged for them, because they may be long.
+    /// The bytes of the group's own texts. Each member is charged for them, because they may be
+    /// long.
     group_bytes: usize,
     requires_known_id: bool,
     may_skip_assignment: bool,
@@ -109,7 +110,8 @@ impl<W> LiveGroup<W> {
         self.answers.push(NewAnswer { waiter, member: Some(id), answer });
     }
 
-    /// Makes a client a member that waits for the next generation, or returns the answer that it gets instead.
+    /// Makes a client a member that waits for the next generation, or returns the answer that it
+    /// gets instead.
     fn admit(
         &mut self,
         mut applicant: Applicant,
@@ -152,7 +154,8 @@ impl<W> LiveGroup<W> {
         Ok(())
     }
 
-    /// Returns whether a member joins again only because it has missed the answer. The leader of a stable group has another reason: the partitions have changed.
+    /// Returns whether a member joins again only because it has missed the answer. The leader of a
+    /// stable group has another reason: the partitions have changed.
     fn has_missed_answer(&self, applicant: &Applicant, old: &GroupMember<W>) -> bool {
         let may_have_missed = self.state == GroupState::Completing
             || self.state == GroupState::Stable && applicant.id != self.leader;
@@ -163,7 +166,8 @@ impl<W> LiveGroup<W> {
             && applicant.protocol_type == self.protocol_type
     }
 
-    /// Puts an applicant in the place of a member: its own, or that of the static member which it succeeds. Returns the answer instead if it need not wait for a generation.
+    /// Puts an applicant in the place of a member: its own, or that of the static member which it
+    /// succeeds. Returns the answer instead if it need not wait for a generation.
     fn replace(
         &mut self,
         now: Duration,
@@ -179,7 +183,8 @@ impl<W> LiveGroup<W> {
         self.protocol_type = protocol_type;
         let mut member = GroupMember { profile, charge, sync_deadline: None, ..old };
         member.renew(now);
-        // The stored member is good enough until the next generation, unless its id or its topics have changed.
+        // The stored member is good enough until the next generation, unless its id or its topics
+        // have changed.
         let has_changed = !knows_id || !keeps_topics || self.state == GroupState::Consumer;
         if has_changed && !member.is_newcomer {
             self.revision += 1;
@@ -253,8 +258,9 @@ impl<W> LiveGroup<W> {
         Ok(old_id.cloned())
     }
 
-    /// Removes a member that joins again after its topic was created again. A cooperative member would keep its
-    /// old positions in the next generation, and skip records. As a new member, it drops them.
+    /// Removes a member that joins again after its topic was created again. A cooperative member
+    /// would keep its old positions in the next generation, and skip records. As a new member, it
+    /// drops them.
     fn check_topics(&mut self, now: Duration, applicant: &Applicant) -> Result<(), GroupAnswer> {
         let Some(member) = self.members.get(&applicant.named.id) else { return Ok(()) };
         let is_recreated = |(topic, id): &(&String, &Option<u64>)| {
@@ -269,7 +275,8 @@ impl<W> LiveGroup<W> {
         ))))
     }
 
-    /// Adds a newcomer. In a group that was empty each one prolongs the wait, up to the rebalance timeout.
+    /// Adds a newcomer. In a group that was empty each one prolongs the wait, up to the rebalance
+    /// timeout.
     fn add(
         &mut self,
         now: Duration,
@@ -352,8 +359,8 @@ impl<W> LiveGroup<W> {
         self.revision += 1;
     }
 
-    /// Chooses the leader among the members that have joined: the last one, or else the oldest. It sees all
-    /// subscriptions and assigns all partitions, so it must be allowed to read them.
+    /// Chooses the leader among the members that have joined: the last one, or else the oldest. It
+    /// sees all subscriptions and assigns all partitions, so it must be allowed to read them.
     fn elect(&self) -> Option<String> {
         let mut joined: Vec<_> =
             self.members.iter().filter(|(_, member)| member.waiter.is_some()).collect();
@@ -365,7 +372,8 @@ impl<W> LiveGroup<W> {
         found.map(|(id, _)| id.clone())
     }
 
-    /// Each member votes for its favourite among the protocols that all know. The leader breaks a tie.
+    /// Each member votes for its favourite among the protocols that all know. The leader breaks a
+    /// tie.
     fn vote(&self) -> String {
         let profiles = || self.members.values().map(|member| &member.profile);
         let offered = self.members[&self.leader].profile.protocols.iter().map(|(name, _)| name);
@@ -401,8 +409,9 @@ impl<W> LiveGroup<W> {
         }
     }
 
-    /// Returns the answer for a static member that was restarted. It must not assign, because a stable group
-    /// would ignore that. If the response has no field to say so, it hides that the member leads.
+    /// Returns the answer for a static member that was restarted. It must not assign, because a
+    /// stable group would ignore that. If the response has no field to say so, it hides that the
+    /// member leads.
     fn resumed(&self, id: &str, old_leader: String, may_skip_assignment: bool) -> Joined {
         if may_skip_assignment {
             Joined { skips_assignment: id == self.leader, ..self.joined(id) }

@@ -1,6 +1,8 @@
-//! The limit on the memory of all members. They keep it for long, so it is apart from that for requests.
+//! The limit on the memory of all members. They keep it for long, so it is apart from that for
+//! requests.
 //!
-//! A client with a name must leave as much free as it uses, so it cannot take the room of the others.
+//! A client with a name must leave as much free as it uses, so it cannot take the room of the
+//! others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

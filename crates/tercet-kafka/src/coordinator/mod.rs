@@ -1,6 +1,7 @@
 //! The coordinator of consumer groups. It runs on the leader, and the groups outlive it in the log.
 //!
-//! It has no clock, no socket and no log. Its caller gives it inputs, and then polls its [`CoordinatorOutput`]s:
+//! It has no clock, no socket and no log. Its caller gives it inputs, and then polls its
+//! [`CoordinatorOutput`]s:
 //!
 //! ```text
 //!  lead, tick ─────────────────────►┌─────────────┐─► Respond, Write            to a client
@@ -8,13 +9,14 @@
 //!  discovered, loaded, stored ─────►└─────────────┘                          │
 //!       ▲────────────────────────────────────────────────────────────────────┘
 //! ```
-//! One rule makes a change of the leader harmless: **each answer waits until the state that it is based on is
-//! committed.** So the next leader knows each generation and each assignment that a member has learned. And a
-//! deposed leader that has expired its members cannot tell them so, because it cannot store that.
+//! One rule makes a change of the leader harmless: **each answer waits until the state that it is
+//! based on is committed.** So the next leader knows each generation and each assignment that a
+//! member has learned. And a deposed leader that has expired its members cannot tell them so,
+//! because it cannot store that.
 //!
-//! Heartbeats are not stored. Instead each member gets a whole session timeout when its group is loaded.
-//! The members that leave a large group during a rebalance are stored in batches, after their answers
-//! (`Group::depart`).
+//! Heartbeats are not stored. Instead each member gets a whole session timeout when its group is
+//! loaded. The members that leave a large group during a rebalance are stored in batches, after
+//! their answers (`Group::depart`).
 
 mod consumer;
 mod durable;
@@ -48,10 +50,12 @@ pub use self::snapshot::{GROUP_BYTES_MAX, GroupPhase, MemberProfile, Options, Sn
 
 /// The interval at which [`Coordinator::tick`] should be called.
 pub const TICK: Duration = Duration::from_millis(50);
-/// The most time that counts between two inputs. In a longer gap the process was paused, and received no heartbeats.
+/// The most time that counts between two inputs. In a longer gap the process was paused, and
+/// received no heartbeats.
 pub const GAP_MAX: Duration = Duration::from_millis(250);
 
-/// The groups of one node. `W` is a client that waits for an answer. `now` is the time since any fixed start.
+/// The groups of one node. `W` is a client that waits for an answer. `now` is the time since any
+/// fixed start.
 #[derive(Debug)]
 pub struct Coordinator<W> {
     /// `None` while this node does not lead.
@@ -65,16 +69,17 @@ pub struct Coordinator<W> {
 struct LeadingTerm<W> {
     lead: Leadership,
     groups: BTreeMap<String, Durable<W>>,
-    /// The search for the groups with members, until it has succeeded. Dead members of a group that nobody
-    /// asks for would otherwise stay for ever.
+    /// The search for the groups with members, until it has succeeded. Dead members of a group that
+    /// nobody asks for would otherwise stay for ever.
     discovery: Option<Attempts>,
     /// The groups that it has found, and that are not loaded yet.
     unloaded: BTreeSet<String>,
 }
 
 impl<W> Coordinator<W> {
-    /// Returns the coordinator of a node that does not lead. A group that was empty waits `initial_delay` for
-    /// each further member, because a later one costs a generation and a heartbeat interval.
+    /// Returns the coordinator of a node that does not lead. A group that was empty waits
+    /// `initial_delay` for each further member, because a later one costs a generation and a
+    /// heartbeat interval.
     pub fn new(initial_delay: Duration) -> Self {
         let shared = CommonState {
             now: Duration::ZERO,
@@ -117,8 +122,9 @@ impl<W> Coordinator<W> {
         self.shared.topics.is_some()
     }
 
-    /// Shows it the topics, before a call for a group of the consumer protocol. The first catalog of a term counts only
-    /// with that term as `confirmed_in`: an older one would lack topics that the last leader has assigned.
+    /// Shows it the topics, before a call for a group of the consumer protocol. The first catalog
+    /// of a term counts only with that term as `confirmed_in`: an older one would lack topics that
+    /// the last leader has assigned.
     pub fn see(&mut self, catalog: &Catalog, confirmed_in: Option<u64>) {
         if self.knows_topics()
             || self.term.as_ref().is_some_and(|term| Some(term.lead.term) == confirmed_in)
@@ -127,8 +133,8 @@ impl<W> Coordinator<W> {
         }
     }
 
-    /// Takes a client's request. One [`CoordinatorOutput::Respond`] or [`CoordinatorOutput::Write`] returns the waiter, unless its
-    /// client goes away.
+    /// Takes a client's request. One [`CoordinatorOutput::Respond`] or [`CoordinatorOutput::Write`]
+    /// returns the waiter, unless its client goes away.
     pub fn call(&mut self, now: Duration, call: GroupCall, waiter: W) {
         self.pass_time(now);
         let Some(term) = &mut self.term else {
@@ -153,7 +159,8 @@ impl<W> Coordinator<W> {
         durable.call(step, WaitingCall { waiter, call, deadline });
     }
 
-    /// Takes the result of an [`CoordinatorOutput::Discover`]: the groups with members, or `None` if the barrier failed.
+    /// Takes the result of an [`CoordinatorOutput::Discover`]: the groups with members, or `None`
+    /// if the barrier failed.
     pub fn discovered(&mut self, now: Duration, ticket: OutputTicket, names: Option<Vec<String>>) {
         self.pass_time(now);
         let Some(term) = &mut self.term else { return };
@@ -192,8 +199,9 @@ impl<W> Coordinator<W> {
         durable.stored(step, ticket, is_committed);
     }
 
-    /// Takes the outcome of an [`CoordinatorOutput::Store`] that can never succeed, because the log has another kind of group
-    /// with this name. The group is forgotten, and its clients get the refusal.
+    /// Takes the outcome of an [`CoordinatorOutput::Store`] that can never succeed, because the log
+    /// has another kind of group with this name. The group is forgotten, and its clients get the
+    /// refusal.
     pub fn refused(&mut self, ticket: OutputTicket, name: &str, why: &Refusal) {
         let Some(term) = &mut self.term else { return };
         if term.groups.get(name).is_some_and(|durable| durable.awaits(ticket)) {
@@ -205,7 +213,8 @@ impl<W> Coordinator<W> {
         }
     }
 
-    /// Ends what has timed out, and repeats what has failed. `is_gone` says whether a client has stopped waiting.
+    /// Ends what has timed out, and repeats what has failed. `is_gone` says whether a client has
+    /// stopped waiting.
     pub fn tick(&mut self, now: Duration, is_gone: impl Fn(&W) -> bool) {
         self.pass_time(now);
         let Some(term) = &mut self.term else { return };
@@ -217,8 +226,9 @@ impl<W> Coordinator<W> {
         shared.memory.forget_idle_names();
     }
 
-    /// Lists the groups that a client may see. `in_log` has the groups that the caller has found behind a read
-    /// barrier, each with the type of its protocol. A node that does not lead has none, because clients ask all.
+    /// Lists the groups that a client may see. `in_log` has the groups that the caller has found
+    /// behind a read barrier, each with the type of its protocol. A node that does not lead has
+    /// none, because clients ask all.
     ///
     /// # Errors
     /// `CoordinatorLoadInProgress` until the groups with members are loaded.

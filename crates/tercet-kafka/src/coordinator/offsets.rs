@@ -1,4 +1,5 @@
-//! The rules for changing the offsets of a group. Each function returns the topics that must be left out.
+//! The rules for changing the offsets of a group. Each function returns the topics that must be
+//! left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +13,9 @@ use crate::groups::{CONSUMER, Membership};
 pub(super) type Allowed = Result<BTreeMap<String, Code>, GroupAnswer>;
 
 impl<W> LiveGroup<W> {
-    /// A member may commit until its partitions can have gone to another. Others may commit to an empty group.
-    /// In a transaction a producer that names neither a member nor an instance may commit to any, as in Kafka:
-    /// older ones cannot name them.
+    /// A member may commit until its partitions can have gone to another. Others may commit to an
+    /// empty group. In a transaction a producer that names neither a member nor an instance may
+    /// commit to any, as in Kafka: older ones cannot name them.
     pub(super) fn allow_commit(
         &mut self,
         now: Duration,
@@ -42,8 +43,8 @@ impl<W> LiveGroup<W> {
         let profile = &self.hear(now, of).map_err(GroupAnswer::Refused)?.profile;
         // An id that is too low comes from a catalog that lags, and the log refuses it.
         let is_recreated = |(topic, id): &(&String, &u64)| profile.had_older(topic, **id);
-        // This code makes clients drop their positions and join again. After UNKNOWN_TOPIC_OR_PARTITION,
-        // Java's would repeat the commit for five minutes instead.
+        // This code makes clients drop their positions and join again. After
+        // UNKNOWN_TOPIC_OR_PARTITION, Java's would repeat the commit for five minutes instead.
         let refused: BTreeMap<_, _> = (topic_ids.iter().filter(is_recreated))
             .map(|(topic, _)| (topic.clone(), Code::IllegalGeneration))
             .collect();

@@ -1,4 +1,5 @@
-//! The members of a group as they are stored. The catalog holds the generation and the type of the protocol.
+//! The members of a group as they are stored. The catalog holds the generation and the type of the
+//! protocol.
 //!
 //! ```text
 //!  snapshot   version u8 = 1 | cluster generation u64 | phase u8 | protocol | leader | list of members
@@ -15,8 +16,8 @@
 //!  partition         [target u16] | [owner u16 | since i32 | is revoking u8]
 //! ```
 //! There, a byte that is 0 or 1 comes before each part in brackets.
-//! Numbers are little-endian, and timeouts are in milliseconds. Texts, bytes and lists begin with their
-//! length as a `u32`.
+//! Numbers are little-endian, and timeouts are in milliseconds. Texts, bytes and lists begin with
+//! their length as a `u32`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,8 +32,8 @@ use crate::Pattern;
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 /// The most protocols that a member may offer.
 pub(super) const PROTOCOLS_MAX: usize = 16;
-/// The overhead that is charged for a member, and for each element of its lists. It is their overhead in
-/// memory, which exceeds their framing here.
+/// The overhead that is charged for a member, and for each element of its lists. It is their
+/// overhead in memory, which exceeds their framing here.
 const MEMBER_BYTES: usize = 1024;
 pub(super) const ELEMENT_BYTES: usize = 64;
 
@@ -45,13 +46,17 @@ pub struct Snapshot {
     pub phase: GroupPhase,
     /// The protocol of the latest generation.
     pub protocol: String,
-    /// The id of the member that assigns. While the group prepares a rebalance, that member may have left.
+    /// The id of the member that assigns. While the group prepares a rebalance, that member may
+    /// have left.
     pub leader: String,
-    /// The members in the order in which they came, each with its id and its assignment. There is one at least.
+    /// The members in the order in which they came, each with its id and its assignment. There is
+    /// one at least.
     pub members: Vec<(String, MemberProfile, Bytes)>,
-    /// The epochs of the members by their ids, in a group of the consumer protocol and on its way back.
+    /// The epochs of the members by their ids, in a group of the consumer protocol and on its way
+    /// back.
     pub epochs: BTreeMap<String, Epochs>,
-    /// The partitions, if the group has the consumer protocol. The assignments in `members` are then empty.
+    /// The partitions, if the group has the consumer protocol. The assignments in `members` are
+    /// then empty.
     pub assignment: Option<Assignment>,
 }
 
@@ -154,7 +159,8 @@ impl MemberProfile {
         self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, bytes)| bytes)
     }
 
-    /// Returns the bytes that a member with this id counts, in memory and towards [`GROUP_BYTES_MAX`].
+    /// Returns the bytes that a member with this id counts, in memory and towards
+    /// [`GROUP_BYTES_MAX`].
     pub(super) fn bytes(&self, id: &str) -> usize {
         let instance = self.instance.as_deref().unwrap_or_default();
         let texts = [id, instance, &self.client_id, &self.host, &self.rights.name];
@@ -213,7 +219,8 @@ impl Snapshot {
         named.map(String::as_str).chain(self.assignment.iter().flat_map(Assignment::names))
     }
 
-    /// Gives each member of the consumer protocol its partitions as a classic assignment, for showing them.
+    /// Gives each member of the consumer protocol its partitions as a classic assignment, for
+    /// showing them.
     pub fn with_assignments(mut self) -> Self {
         if let Some(all) = &self.assignment {
             let mut owned = all.by_member(|slot| Some(slot.owner?.member));

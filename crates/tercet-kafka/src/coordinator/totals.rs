@@ -1,4 +1,5 @@
-//! Counts and indexes over the members of a group, so that the request of one need not look at all others.
+//! Counts and indexes over the members of a group, so that the request of one need not look at all
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 

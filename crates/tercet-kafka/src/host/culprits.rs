@@ -1,6 +1,7 @@
 //! Finds all offsets of an entry that share the reason for which the log has refused it.
 //!
-//! The log names only the first. To leave them out one by one, a commit for n partitions would take n attempts.
+//! The log names only the first. To leave them out one by one, a commit for n partitions would take
+//! n attempts.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ pub(super) struct RefusedEntry {
 }
 
 impl RefusedEntry {
-    /// Returns the streams that fail, among them the named one. The others may succeed without them.
+    /// Returns the streams that fail, among them the named one. The others may succeed without
+    /// them.
     pub(super) fn culprits(&self, catalog: &Catalog) -> Vec<Name> {
         let mut culprits = Vec::new();
         for (stream, committed) in &self.offsets {

@@ -1,5 +1,5 @@
-//! The requests about the members of groups. Each becomes a call of the coordinator, with the client's rights
-//! and what the catalog says.
+//! The requests about the members of groups. Each becomes a call of the coordinator, with the
+//! client's rights and what the catalog says.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::groups::{
 };
 use crate::{Code, Refusal};
 
-/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
-/// and let nobody in.
+/// Returns what a client may know of a consumer. The positions of other protocols' readers keep
+/// nobody out, and let nobody in.
 pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     let Some(consumer) = consumer else { return InLog::Missing };
     if let Some(queue) = consumer.queue() {
@@ -38,7 +38,8 @@ pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     }
 }
 
-/// Returns the refusal of a topic for which the settings of a share group do not [hold](SettingsReach).
+/// Returns the refusal of a topic for which the settings of a share group do not
+/// [hold](SettingsReach).
 pub fn out_of_reach(topic: &str) -> Refusal {
     Code::GroupAuthorizationFailed.because(format!(
         "the settings of this group are from a client that may not read the topic {:?}: choose another \
@@ -119,8 +120,8 @@ impl<N: HostNode> Host<N> {
         }
     }
 
-    /// Carries out a sync, a heartbeat or a leave. These need nothing from the catalog: only a member knows its
-    /// id, and the members' topics decide who may remove one.
+    /// Carries out a sync, a heartbeat or a leave. These need nothing from the catalog: only a
+    /// member knows its id, and the members' topics decide who may remove one.
     pub async fn ask(
         self: &Arc<Self>,
         client: &dyn RequestSender,
@@ -130,7 +131,8 @@ impl<N: HostNode> Host<N> {
         self.repeat(client, group, InLog::Visible, || ask.clone()).await
     }
 
-    /// Lets a member join. This fills in [`Joiner::topic_ids`], and for each attempt [`Joiner::new_id`].
+    /// Lets a member join. This fills in [`Joiner::topic_ids`], and for each attempt
+    /// [`Joiner::new_id`].
     pub async fn join(
         self: &Arc<Self>,
         client: &dyn RequestSender,
@@ -150,8 +152,8 @@ impl<N: HostNode> Host<N> {
         self.repeat(client, &joiner.request.group, in_log, ask).await
     }
 
-    /// Returns the catalog for a member's request. The coordinator sees it, too, if the member or its group has the
-    /// consumer protocol.
+    /// Returns the catalog for a member's request. The coordinator sees it, too, if the member or
+    /// its group has the consumer protocol.
     async fn look_for_member(
         self: &Arc<Self>,
         client: &dyn RequestSender,
@@ -171,8 +173,8 @@ impl<N: HostNode> Host<N> {
         Ok(catalog)
     }
 
-    /// Carries out a heartbeat of the consumer protocol or of a share group. The settings of the group replace the
-    /// times in `from`.
+    /// Carries out a heartbeat of the consumer protocol or of a share group. The settings of the
+    /// group replace the times in `from`.
     pub async fn consumer_heartbeat(
         self: &Arc<Self>,
         client: &dyn RequestSender,

@@ -5,7 +5,8 @@
 //!  change_offsets, transact ───►│ Coordinator, retries │◄─ leadership, time ──│ Node │
 //!                               └──────────────────────┘                      └──────┘
 //! ```
-//! A mutex guards the coordinator. Stores and writes are submitted under it, so they reach the log in its order.
+//! A mutex guards the coordinator. Stores and writes are submitted under it, so they reach the log
+//! in its order.
 
 mod culprits;
 mod groups;
@@ -88,8 +89,8 @@ impl<N: HostNode> Host<N> {
         host
     }
 
-    /// Carries out a request about a transactional id of `owner`, which is the client unless an operator fences
-    /// another. The coordinator has no state outside of the log.
+    /// Carries out a request about a transactional id of `owner`, which is the client unless an
+    /// operator fences another. The coordinator has no state outside of the log.
     ///
     /// # Errors
     /// Returns a failure, whose [`Failure::coordinator_code`] the client gets.
@@ -165,8 +166,9 @@ impl<N: HostNode> Host<N> {
         outcome.await.unwrap_or(CallOutcome::Answered(GroupAnswer::Refused(Code::NotCoordinator)))
     }
 
-    /// Returns whether this node leads. It says no only when another leader is confirmed, or none is found: a
-    /// client that is sent away too early is sent back here, and librdkafka repeats a commit only once.
+    /// Returns whether this node leads. It says no only when another leader is confirmed, or none
+    /// is found: a client that is sent away too early is sent back here, and librdkafka repeats a
+    /// commit only once.
     async fn settles_as_leader(&self) -> bool {
         if self.term().is_none() {
             let _ = self.node.inspect(true, |_| ()).await;
@@ -272,7 +274,8 @@ impl<N: HostNode> Host<N> {
         });
     }
 
-    /// Nothing can change between the two reads, because only the coordinator that waits for them stores members.
+    /// Nothing can change between the two reads, because only the coordinator that waits for them
+    /// stores members.
     async fn read_group(&self, name: String) -> Result<Loaded, Unavailable> {
         let found =
             self.node.inspect(true, move |catalog| catalog.consumer(&name)?.group()).await?;

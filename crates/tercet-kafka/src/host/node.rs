@@ -1,4 +1,5 @@
-//! The traits by which a [`Host`](super::Host) reaches its node. The server and the simulator each implement them.
+//! The traits by which a [`Host`](super::Host) reaches its node. The server and the simulator each
+//! implement them.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -37,14 +38,16 @@ pub trait HostNode: Send + Sync + 'static {
     /// Returns whether the log refuses the requests of a client.
     fn is_revoked(&self, client: &ClientName) -> bool;
 
-    /// Returns what `look` finds in the catalog. A linearizable read takes [`BARRIER_TIMEOUT`] at most.
+    /// Returns what `look` finds in the catalog. A linearizable read takes [`BARRIER_TIMEOUT`] at
+    /// most.
     fn inspect<T: Send + 'static>(
         &self,
         is_linearizable: bool,
         look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
     ) -> impl Future<Output = Result<T, Unavailable>> + Send;
 
-    /// Does the same linearizably, for a look at a whole table. It may have to wait for other such looks.
+    /// Does the same linearizably, for a look at a whole table. It may have to wait for other such
+    /// looks.
     fn scan<T: Send + 'static>(
         &self,
         look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
@@ -58,7 +61,8 @@ pub trait HostNode: Send + Sync + 'static {
         stream: Name,
     ) -> impl Future<Output = Result<Option<Bytes>, Unavailable>> + Send;
 
-    /// Hands a request to this node's replica, in the order of the calls, and returns the wait for its outcome.
+    /// Hands a request to this node's replica, in the order of the calls, and returns the wait for
+    /// its outcome.
     fn submit(&self, request: Request, deadline: Duration) -> SubmittedRequest;
 
     /// Logs something that an operator should know.
@@ -77,7 +81,8 @@ pub trait RequestSender: Sync {
     /// Returns its name, and the topics that it may read.
     fn rights(&self) -> Rights;
 
-    /// Returns whether this node may show it anything. One that lacks a part of the log cannot know who is revoked.
+    /// Returns whether this node may show it anything. One that lacks a part of the log cannot know
+    /// who is revoked.
     fn is_served(&self) -> bool;
 
     /// Logs a refusal that a person must act on. Most responses have no room for its message.

@@ -1,8 +1,8 @@
 //! Commits and deletes the offsets of a group.
 //!
-//! A change needs the coordinator's permit. It is repeated while this node leads, also if its outcome is
-//! unknown, because storing an offset twice does no harm. In a transaction it takes the same way, and waits there
-//! for the commit.
+//! A change needs the coordinator's permit. It is repeated while this node leads, also if its
+//! outcome is unknown, because storing an offset twice does no harm. In a transaction it takes the
+//! same way, and waits there for the commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,8 @@ use crate::{Code, Failure};
 
 /// The backoff before a change is repeated.
 const BACKOFF: Duration = Duration::from_millis(10);
-/// The log repeats the name of a group with each offset. This limits what one small request can write that way.
+/// The log repeats the name of a group with each offset. This limits what one small request can
+/// write that way.
 const NAMES_BYTES_MAX: usize = 16 << 20;
 
 /// The reason why offsets are changed.
@@ -72,7 +73,8 @@ struct CatalogFacts {
     stream_ids: BTreeMap<Name, u64>,
     /// The ids of their topics.
     topic_ids: BTreeMap<String, u64>,
-    /// For the deletion of the group: the streams of its offsets, if they must be deleted one by one.
+    /// For the deletion of the group: the streams of its offsets, if they must be deleted one by
+    /// one.
     own_streams: Option<Vec<Name>>,
 }
 
@@ -123,8 +125,8 @@ impl OffsetChange {
         self.left.retain(|stream, _| !self.failed.contains_key(stream));
     }
 
-    /// Leaves out the streams that do not exist. For the deletion of a group, it takes those that the
-    /// group still has instead.
+    /// Leaves out the streams that do not exist. For the deletion of a group, it takes those that
+    /// the group still has instead.
     fn choose_streams(&mut self, facts: &CatalogFacts) {
         if let OffsetPurpose::DeleteGroup = self.purpose {
             let streams = facts.own_streams.iter().flatten();
@@ -165,7 +167,8 @@ impl OffsetChange {
         }
     }
 
-    /// Says how the failure of an entry ends the attempt, and logs it. An error is for all that is left.
+    /// Says how the failure of an entry ends the attempt, and logs it. An error is for all that is
+    /// left.
     fn judge_failure(
         &self,
         client: &dyn RequestSender,
@@ -279,7 +282,8 @@ impl<N: HostNode> Host<N> {
             return Err(Code::InvalidCommitOffsetSize);
         }
         let deadline = self.deadline();
-        // Most commits need no read barrier: the log checks the ids, and the coordinator the rights of a member.
+        // Most commits need no read barrier: the log checks the ids, and the coordinator the rights
+        // of a member.
         let is_checked = |of: &Membership| of.generation >= 0 || client.rights().may_read("");
         let mut is_linearizable = !change.membership().is_some_and(is_checked);
         loop {
@@ -361,7 +365,8 @@ impl<N: HostNode> Host<N> {
         self.collect_outcomes(client, change, requests).await
     }
 
-    /// Waits for all entries of an attempt. One that follows a refused one may be stored, and must not count as failed.
+    /// Waits for all entries of an attempt. One that follows a refused one may be stored, and must
+    /// not count as failed.
     async fn collect_outcomes(
         &self,
         client: &dyn RequestSender,

@@ -1,5 +1,5 @@
-//! Asks for the versions of the requests, and for the features of the cluster. From version 5 on, the request may
-//! name the cluster that the client expects.
+//! Asks for the versions of the requests, and for the features of the cluster. From version 5 on,
+//! the request may name the cluster that the client expects.
 
 use super::{Api, Request};
 use crate::code::Code;

@@ -1,4 +1,5 @@
-//! Asks for the members of groups of the consumer protocol. Version 1 adds the protocol of each member.
+//! Asks for the members of groups of the consumer protocol. Version 1 adds the protocol of each
+//! member.
 
 use tercet_streams::Name;
 
@@ -56,7 +57,8 @@ pub struct ConsumerDescription {
     pub topics: Vec<String>,
     /// The pattern of further ones.
     pub pattern: Option<String>,
-    /// Its partitions with those that it is giving up, by the id and the name of their topic's first stream.
+    /// Its partitions with those that it is giving up, by the id and the name of their topic's
+    /// first stream.
     pub owned: Vec<(u64, Name, Vec<i32>)>,
     /// Those that it is to have.
     pub target: Vec<(u64, Name, Vec<i32>)>,

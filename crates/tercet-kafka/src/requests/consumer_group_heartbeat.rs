@@ -1,5 +1,5 @@
-//! Joins a group of the consumer protocol, stays in it, or leaves it. The response has the member's epoch and
-//! partitions. Version 1 adds patterns, and lets the member choose its id.
+//! Joins a group of the consumer protocol, stays in it, or leaves it. The response has the member's
+//! epoch and partitions. Version 1 adds patterns, and lets the member choose its id.
 
 use std::time::Duration;
 

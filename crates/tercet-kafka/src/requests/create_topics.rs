@@ -5,7 +5,8 @@ use crate::admin::{Changes, Setting, SettingEdit, decode_edits};
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, TopicId, Writer};
 
-/// As in Java's `KafkaAdminClient`. It retries `NotController`, and hands the others to the program.
+/// As in Java's `KafkaAdminClient`. It retries `NotController`, and hands the others to the
+/// program.
 pub(super) const CODES: &[Code] = &[
     Code::NotController,
     Code::RequestTimedOut,

@@ -1,4 +1,5 @@
-//! Asks for the idempotent and transactional producers of partitions. Flink finds by it what to abort.
+//! Asks for the idempotent and transactional producers of partitions. Flink finds by it what to
+//! abort.
 
 pub use tercet_streams::ProducerInfo;
 

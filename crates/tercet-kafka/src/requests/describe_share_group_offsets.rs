@@ -1,4 +1,5 @@
-//! Asks for the oldest job of share groups that is not done, in each partition. Version 1 adds the lag.
+//! Asks for the oldest job of share groups that is not done, in each partition. Version 1 adds the
+//! lag.
 
 use super::Request;
 use crate::code::{Code, Refusal};

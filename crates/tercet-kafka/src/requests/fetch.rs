@@ -38,7 +38,8 @@ pub struct Fetch {
     pub isolation: Isolation,
     /// The fetch session that the client continues or closes, or 0.
     pub session_id: i32,
-    /// With 0 the client wants a new session, and with -1 none. Otherwise it names only the partitions that changed.
+    /// With 0 the client wants a new session, and with -1 none. Otherwise it names only the
+    /// partitions that changed.
     pub session_epoch: i32,
     /// Whether topics are named by their ids, as they are from version 13 on.
     pub has_ids: bool,

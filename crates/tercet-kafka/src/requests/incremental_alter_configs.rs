@@ -1,4 +1,5 @@
-//! Changes some settings, and leaves the others. It has the types and the response of `AlterConfigs`.
+//! Changes some settings, and leaves the others. It has the types and the response of
+//! `AlterConfigs`.
 
 use super::Request;
 pub(super) use super::alter_configs::CODES;

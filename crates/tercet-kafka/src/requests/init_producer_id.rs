@@ -11,8 +11,8 @@ use crate::data::millis;
 use crate::transactions::{instance, put_instance};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `TransactionManager`. It ends the producer at a code that it does not know, and names that
-/// code. So a full table may be a `PolicyViolation`.
+/// As in Java's `TransactionManager`. It ends the producer at a code that it does not know, and
+/// names that code. So a full table may be a `PolicyViolation`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

@@ -39,7 +39,8 @@ pub struct Join {
     pub member: MemberId,
     /// The type of the protocols, such as [`CONSUMER`].
     pub protocol_type: String,
-    /// The ways to assign partitions that the member knows, the best first, each with its subscription.
+    /// The ways to assign partitions that the member knows, the best first, each with its
+    /// subscription.
     pub protocols: Vec<(String, Bytes)>,
     /// Whether a new dynamic member is first refused with its id, and then joins with it (KIP-394).
     pub requires_known_id: bool,

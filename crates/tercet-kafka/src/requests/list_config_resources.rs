@@ -1,5 +1,5 @@
-//! Asks for the things of some kinds that have settings, or of all kinds. Version 0 asks only for the
-//! subscriptions to metrics of clients, of which there are none.
+//! Asks for the things of some kinds that have settings, or of all kinds. Version 0 asks only for
+//! the subscriptions to metrics of clients, of which there are none.
 
 use super::Request;
 use crate::admin::Resource;

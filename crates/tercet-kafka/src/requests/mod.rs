@@ -194,7 +194,8 @@ requests! {
         => [(String, Vec<String>)] -> (result: Result<delete_share_group_offsets::Deleted, Refusal>);
 }
 
-/// The features of Kafka that Tercet lacks: what to do instead, and the keys and names of their requests.
+/// The features of Kafka that Tercet lacks: what to do instead, and the keys and names of their
+/// requests.
 pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
     (
         "no transaction can hang in one partition: see and abort them with tercet transactions",

@@ -26,7 +26,8 @@ pub type WantedOffsets = Vec<(String, Option<ByPartition<(), TopicRef>>)>;
 fn decode_offset_fetch(r: &mut Reader) -> Option<WantedOffsets> {
     let group = |r: &mut Reader| {
         let name = r.string()?;
-        // Only members of the new group protocol (KIP-848) name themselves. The answer is true for any epoch.
+        // Only members of the new group protocol (KIP-848) name themselves. The answer is true for
+        // any epoch.
         let _member = r.since(9, Reader::nullable_string)?;
         let _epoch = r.since(9, Reader::i32)?;
         let topic = |r: &mut Reader| Some((r.topic(10)?, r.array(|r| Some((r.i32()?, ())))?));

@@ -16,7 +16,8 @@ pub(super) const CODES: &[Code] = &[Code::SaslAuthenticationFailed, Code::Illega
 pub struct Login(pub Bytes);
 
 impl Login {
-    /// Returns the password, or `None` if this is no such message. The names before it mean nothing.
+    /// Returns the password, or `None` if this is no such message. The names before it mean
+    /// nothing.
     pub fn password(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()?.splitn(3, '\0').nth(2)
     }

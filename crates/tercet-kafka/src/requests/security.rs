@@ -1,5 +1,6 @@
-//! The requests about ACLs, quotas and SCRAM users. Tercet has none of these, so each response follows from its
-//! request alone: a question finds nothing, and a change is refused with the next step.
+//! The requests about ACLs, quotas and SCRAM users. Tercet has none of these, so each response
+//! follows from its request alone: a question finds nothing, and a change is refused with the next
+//! step.
 
 use super::Request;
 use crate::code::{Code, Refusal};

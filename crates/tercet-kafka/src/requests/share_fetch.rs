@@ -1,5 +1,5 @@
-//! Acknowledges jobs of a share group, and acquires further ones. Version 2 adds renewals, and a strict limit of
-//! records, which holds here for all versions.
+//! Acknowledges jobs of a share group, and acquires further ones. Version 2 adds renewals, and a
+//! strict limit of records, which holds here for all versions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,8 +13,8 @@ use crate::code::{Code, Refusal};
 use crate::data::millis;
 use crate::wire::{Reader, TopicId, Writer, signed};
 
-/// As in Java's `ShareFetchCollector` and `ShareSessionHandler`. The last three are only for acknowledgements, whose
-/// errors go to the program.
+/// As in Java's `ShareFetchCollector` and `ShareSessionHandler`. The last three are only for
+/// acknowledgements, whose errors go to the program.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::KafkaStorageError,
@@ -32,7 +32,8 @@ pub(super) const CODES: &[Code] = &[
 
 /// A partition, by the id of its topic and its number.
 pub type SharePartition = (TopicId, i32);
-/// A member's acknowledgements in one partition, by sequence numbers. The error says why they are malformed.
+/// A member's acknowledgements in one partition, by sequence numbers. The error says why they are
+/// malformed.
 pub type Verdicts = Result<Vec<(Range<u64>, Verdict)>, &'static str>;
 
 /// A `ShareFetch` or a `ShareAcknowledge`.
@@ -44,7 +45,8 @@ pub struct ShareRequest {
     pub member: String,
     /// The number of the request in its session, or one of the constants of this type.
     pub epoch: i32,
-    /// The partitions in the request, with their acknowledgements. A fetch also adds them to the session.
+    /// The partitions in the request, with their acknowledgements. A fetch also adds them to the
+    /// session.
     pub partitions: BTreeMap<SharePartition, Verdicts>,
     /// The fields that only a `ShareFetch` has.
     pub demand: Option<Demand>,

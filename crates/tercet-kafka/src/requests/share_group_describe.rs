@@ -1,4 +1,5 @@
-//! Asks for the members of share groups. The response has a part of the fields of `ConsumerGroupDescribe`.
+//! Asks for the members of share groups. The response has a part of the fields of
+//! `ConsumerGroupDescribe`.
 
 use super::Request;
 pub(super) use super::consumer_group_describe::CODES;

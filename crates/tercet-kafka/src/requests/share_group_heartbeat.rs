@@ -1,5 +1,5 @@
-//! Joins a share group, stays in it, or leaves it. It has a part of the fields of `ConsumerGroupHeartbeat`, and the
-//! same response.
+//! Joins a share group, stays in it, or leaves it. It has a part of the fields of
+//! `ConsumerGroupHeartbeat`, and the same response.
 
 use std::time::Duration;
 

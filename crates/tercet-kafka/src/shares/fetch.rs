@@ -4,8 +4,8 @@
 //!  begin ─┬─► acknowledgements: a request to this node's log for each partition ─┬─► closing ─► response
 //!         └─► unbegun, want: the queue's dispatcher gives jobs of one partition ─┘
 //! ```
-//! A member holds its jobs in one term, because Kafka's clients acknowledge only at the node from which they have
-//! fetched.
+//! A member holds its jobs in one term, because Kafka's clients acknowledge only at the node from
+//! which they have fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::coordinator::{InLog, Rights};
 use crate::host::{in_log, out_of_reach};
 use crate::{Code, Failure, Refusal, TopicIds, encode_page};
 
-/// The most partitions of a response that get the message of their refusal. More copies would make it large.
+/// The most partitions of a response that get the message of their refusal. More copies would make
+/// it large.
 const MESSAGES_MAX: usize = 256;
 
 /// The sender of a request.
@@ -132,7 +133,8 @@ impl ShareFetch {
         &self.queue
     }
 
-    /// Returns the order of all its requests to the log: only the leader of this term may take them.
+    /// Returns the order of all its requests to the log: only the leader of this term may take
+    /// them.
     pub const fn order(&self) -> Order {
         Order { term: Some(self.term), place: None }
     }
@@ -174,8 +176,8 @@ impl ShareFetch {
         }
     }
 
-    /// Returns whether the fetch must wait for the acknowledgements. Released jobs come before new ones, so the
-    /// dispatcher must see them. Otherwise both run at once, and share a sync.
+    /// Returns whether the fetch must wait for the acknowledgements. Released jobs come before new
+    /// ones, so the dispatcher must see them. Otherwise both run at once, and share a sync.
     pub fn acknowledges_first(&self) -> bool {
         let mut verdicts = self.request.partitions.values().flatten().flatten();
         verdicts.any(|(_, verdict)| matches!(verdict, Verdict::Release(_)))
@@ -209,7 +211,8 @@ impl ShareFetch {
         &self.unbegun
     }
 
-    /// Returns the operation that releases the jobs of a member which closes its session, if it holds any.
+    /// Returns the operation that releases the jobs of a member which closes its session, if it
+    /// holds any.
     pub fn closing(&self, catalog: &Catalog) -> Option<Operation> {
         let queue = catalog.queue(self.queue.as_str()).filter(|_| self.closes())?;
         let mut runs = queue.partitions().flat_map(|(_, partition)| partition.runs());

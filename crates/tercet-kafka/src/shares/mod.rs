@@ -1,5 +1,5 @@
-//! Share groups (KIP-932). A share group is the queue with its name, so these rules only translate. They have no
-//! sockets or clocks, and the simulator runs them.
+//! Share groups (KIP-932). A share group is the queue with its name, so these rules only translate.
+//! They have no sockets or clocks, and the simulator runs them.
 
 mod fetch;
 mod sessions;

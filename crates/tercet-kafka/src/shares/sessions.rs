@@ -1,5 +1,6 @@
-//! Share sessions. A session has the partitions that a member fetches from, so that each request names only
-//! the changes. It outlives its connection, and has no part in the leases: those are in the log.
+//! Share sessions. A session has the partitions that a member fetches from, so that each request
+//! names only the changes. It outlives its connection, and has no part in the leases: those are in
+//! the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const SESSION_BYTES: usize = 1024;
 const PARTITION_BYTES: usize = 64;
 
-/// The sessions of one node. They have as much memory as the members of groups, with the same share for a client.
+/// The sessions of one node. They have as much memory as the members of groups, with the same share
+/// for a client.
 #[derive(Default, Debug)]
 pub struct ShareSessions {
     all: BTreeMap<SessionKey, ShareSession>,
@@ -41,7 +43,8 @@ struct ShareSession {
 }
 
 impl ShareSessions {
-    /// Takes the next request of a session, whose jobs have this lease. Returns the session's partitions.
+    /// Takes the next request of a session, whose jobs have this lease. Returns the session's
+    /// partitions.
     ///
     /// # Errors
     /// Returns the refusal of the whole request. The client then opens another session.
@@ -101,7 +104,8 @@ impl ShareSessions {
     }
 }
 
-/// Adds the partitions that a fetch names, and removes those that it forgets. A fetch that changes nothing does not copy the set.
+/// Adds the partitions that a fetch names, and removes those that it forgets. A fetch that changes
+/// nothing does not copy the set.
 fn update(partitions: &mut Arc<BTreeSet<SharePartition>>, request: &ShareRequest) {
     let Some(Demand { forgotten, .. }) = &request.demand else { return };
     if forgotten.is_empty() && request.partitions.keys().all(|named| partitions.contains(named)) {

@@ -50,7 +50,8 @@ fn updated(
 }
 
 impl<W> LiveGroup<W> {
-    /// Makes the sender of a heartbeat a member with the profile that it asks for. A refusal changes nothing.
+    /// Makes the sender of a heartbeat a member with the profile that it asks for. A refusal
+    /// changes nothing.
     pub(super) fn admit_consumer(
         &mut self,
         from: &Heartbeater,
@@ -112,8 +113,8 @@ impl<W> LiveGroup<W> {
         Ok(())
     }
 
-    /// Checks that a client may take the place of the member that has its instance. A classic one cannot say that it
-    /// has left.
+    /// Checks that a client may take the place of the member that has its instance. A classic one
+    /// cannot say that it has left.
     fn check_successor(&self, named: &MemberId, old_id: &str) -> Result<(), GroupAnswer> {
         if named.id == old_id {
             Ok(())

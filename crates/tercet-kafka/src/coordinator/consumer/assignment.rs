@@ -1,5 +1,5 @@
-//! Who has each partition of a group, and who is to get it. A partition has room for one owner, and goes to the
-//! next only when the last one has given it up:
+//! Who has each partition of a group, and who is to get it. A partition has room for one owner, and
+//! goes to the next only when the last one has given it up:
 //!
 //! ```text
 //!  free ── acquire ──► owned ── revoke ──► being given up ── release ──► free
@@ -16,7 +16,8 @@ use crate::groups::{ConsumerHeartbeat, Partitions};
 pub struct Assignment {
     /// The group epoch. A member that has it owns nothing outside of its target.
     pub epoch: i32,
-    /// The name and the partitions of each topic, by its id. One that nobody reads stays until it has no owner.
+    /// The name and the partitions of each topic, by its id. One that nobody reads stays until it
+    /// has no owner.
     pub topics: BTreeMap<u64, (Name, Vec<PartitionSlot>)>,
 }
 
@@ -51,12 +52,14 @@ pub struct Epochs {
     pub previous: i32,
     /// Whether its target has partitions that it has not got yet.
     pub is_waiting: bool,
-    /// Whether it is a static member that has left. The partitions that it was to keep wait for its successor.
+    /// Whether it is a static member that has left. The partitions that it was to keep wait for its
+    /// successor.
     pub has_left: bool,
 }
 
 impl Epochs {
-    /// Returns the member epoch for people and tools. As in Kafka, it is −2 after a static member has left.
+    /// Returns the member epoch for people and tools. As in Kafka, it is −2 after a static member
+    /// has left.
     pub const fn shown(&self) -> i32 {
         if self.has_left { ConsumerHeartbeat::RESTARTS } else { self.current }
     }

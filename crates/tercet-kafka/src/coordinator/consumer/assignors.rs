@@ -1,8 +1,10 @@
-//! The functions that divide partitions among the members of a group. They know members only by their numbers.
+//! The functions that divide partitions among the members of a group. They know members only by
+//! their numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most steps of balancing. Only a huge group with very unequal subscriptions needs more, and stays uneven.
+/// The most steps of balancing. Only a huge group with very unequal subscriptions needs more, and
+/// stays uneven.
 const STEPS_MAX: usize = 1 << 21;
 
 /// A way to divide partitions.
@@ -10,7 +12,8 @@ const STEPS_MAX: usize = 1 << 21;
 pub enum Assignor {
     /// Gives all members about as many partitions, and moves as few as it can.
     Uniform = 0,
-    /// Cuts each topic into consecutive ranges, so that a member gets the same numbers of topics of equal size.
+    /// Cuts each topic into consecutive ranges, so that a member gets the same numbers of topics of
+    /// equal size.
     Range = 1,
 }
 
@@ -23,7 +26,8 @@ pub(super) struct Division {
     pub(super) targets: Vec<Option<u16>>,
 }
 
-/// The partitions that a member has in a topic, by the member and the index of the topic. No list is empty.
+/// The partitions that a member has in a topic, by the member and the index of the topic. No list
+/// is empty.
 type Shares = BTreeMap<(u16, usize), Vec<usize>>;
 
 /// The number of a member's partitions. The least loaded member comes first.
@@ -71,7 +75,8 @@ fn cut(Division { subscribers, targets }: &mut Division) {
     *targets = subscribers.iter().enumerate().flat_map(range).collect();
 }
 
-/// Keeps what can stay, and gives each other partition to its least loaded subscriber. Returns each member's load.
+/// Keeps what can stay, and gives each other partition to its least loaded subscriber. Returns each
+/// member's load.
 fn place(topics: &mut [Division]) -> BTreeMap<u16, usize> {
     let mut loads = BTreeMap::new();
     for Division { subscribers, targets } in topics.iter_mut() {
@@ -103,8 +108,8 @@ fn place(topics: &mut [Division]) -> BTreeMap<u16, usize> {
     loads
 }
 
-/// Moves a partition while another subscriber has at least two fewer. The most loaded member gives first, or a
-/// member could give one partition and then get another.
+/// Moves a partition while another subscriber has at least two fewer. The most loaded member gives
+/// first, or a member could give one partition and then get another.
 fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
     let mut shares = Shares::new();
     for (topic, division) in topics.iter().enumerate() {
@@ -116,7 +121,8 @@ fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
         loads.into_iter().map(|(member, partitions)| Load { partitions, member }),
     );
     let mut steps_left = STEPS_MAX;
-    // `by_load` has each member once, with the number of its partitions in `shares`. Each move lowers the sum of the squares of these numbers, so the loop ends.
+    // `by_load` has each member once, with the number of its partitions in `shares`. Each move
+    // lowers the sum of the squares of these numbers, so the loop ends.
     while let Some(Move { from, to, topic }) = find_move(topics, &shares, &by_load, &mut steps_left)
     {
         let share = shares.get_mut(&(from.member, topic)).expect("it was found");
@@ -133,7 +139,9 @@ fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
     }
 }
 
-/// Returns the first move to a subscriber with at least two partitions fewer. It tries the givers from the most loaded one down, and the takers from the least loaded one up. Each try takes a step.
+/// Returns the first move to a subscriber with at least two partitions fewer. It tries the givers
+/// from the most loaded one down, and the takers from the least loaded one up. Each try takes a
+/// step.
 fn find_move(
     topics: &[Division],
     shares: &Shares,

@@ -77,7 +77,8 @@ impl<W> LiveGroup<W> {
         })
     }
 
-    /// Returns the subscription and the assignment of each member, for tools that know only classic groups.
+    /// Returns the subscription and the assignment of each member, for tools that know only classic
+    /// groups.
     pub(in crate::coordinator) fn as_classic(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
         let mut owned = self.assignment.by_member(|slot| Some(slot.owner?.member));
         self.members.values().map(move |member| {

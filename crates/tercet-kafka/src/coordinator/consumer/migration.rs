@@ -1,5 +1,6 @@
-//! A rolling change between the two protocols. The first new member converts a classic group, and the last one to
-//! leave converts it back. In between the coordinator assigns, and translates for the classic members:
+//! A rolling change between the two protocols. The first new member converts a classic group, and
+//! the last one to leave converts it back. In between the coordinator assigns, and translates for
+//! the classic members:
 //!
 //! | request | means |
 //! | --- | --- |
@@ -85,7 +86,8 @@ impl<W> LiveGroup<W> {
     /// Gives each classic member its epochs, and makes it the owner of the partitions that it has.
     fn adopt_classic_partitions(&mut self, topics: &KnownTopics) {
         let since = self.generation;
-        // A cooperative member may still be giving up what it had before, and nobody has been assigned.
+        // A cooperative member may still be giving up what it had before, and nobody has been
+        // assigned.
         for is_revoking in [false, true] {
             for (number, member) in (0..).zip(self.members.values_mut()) {
                 let partitions = if is_revoking {
@@ -105,8 +107,8 @@ impl<W> LiveGroup<W> {
         }
     }
 
-    /// Ends the consumer protocol if no member speaks it. The classic members keep their epochs until the next
-    /// generation, so that they can commit before they join it.
+    /// Ends the consumer protocol if no member speaks it. The classic members keep their epochs
+    /// until the next generation, so that they can commit before they join it.
     pub(in crate::coordinator) fn convert_to_classic(&mut self, now: Duration) {
         if self.state != GroupState::Consumer || self.totals.classic < self.members.len() {
             return;

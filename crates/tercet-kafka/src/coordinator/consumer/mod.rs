@@ -1,5 +1,5 @@
-//! The consumer protocol (KIP-848). The coordinator computes a target, and each member moves towards it in its own
-//! heartbeats. So only the partitions that move are paused:
+//! The consumer protocol (KIP-848). The coordinator computes a target, and each member moves
+//! towards it in its own heartbeats. So only the partitions that move are paused:
 //!
 //! ```text
 //!  group epoch 1    a has 0 and 1
@@ -154,8 +154,8 @@ impl<W> LiveGroup<W> {
         }
     }
 
-    /// Brings a member as near to its target as it can get. `claimed` is the epoch in its request. Without a claim it
-    /// has given up nothing.
+    /// Brings a member as near to its target as it can get. `claimed` is the epoch in its request.
+    /// Without a claim it has given up nothing.
     fn reconcile(
         &mut self,
         now: Duration,
@@ -169,7 +169,8 @@ impl<W> LiveGroup<W> {
         if old.current != self.assignment.epoch {
             has_changed = self.assignment.revoke(old.number);
             let revoking = claim_of(&self.assignment.owned(old.number, true));
-            // They are released all at once, so that the member has another epoch whenever one has moved.
+            // They are released all at once, so that the member has another epoch whenever one has
+            // moved.
             if claim.map_or(revoking.is_empty(), |claim| claim.is_disjoint(&revoking)) {
                 if !revoking.is_empty() {
                     self.assignment.release(old.number);
@@ -198,8 +199,9 @@ impl<W> LiveGroup<W> {
         }
     }
 
-    /// A member commits with its epoch. An older one passes for the partitions that it has owned since then, or each
-    /// rebalance would abort the transactions of all members (KIP-1251). Returns the topics to leave out.
+    /// A member commits with its epoch. An older one passes for the partitions that it has owned
+    /// since then, or each rebalance would abort the transactions of all members (KIP-1251).
+    /// Returns the topics to leave out.
     pub(super) fn allow_consumer_commit(
         &self,
         of: &Membership,
@@ -219,8 +221,9 @@ impl<W> LiveGroup<W> {
         if has_left || of.generation != current && !streams.iter().all(has_owned) {
             return Err(Code::StaleMemberEpoch);
         }
-        // Until it has given up a deleted topic, its offsets may be from there. Only this code fails the commit at
-        // once in Java's client: at the others, it retries instead of giving the topic up.
+        // Until it has given up a deleted topic, its offsets may be from there. Only this code
+        // fails the commit at once in Java's client: at the others, it retries instead of giving
+        // the topic up.
         let deleted = self.assignment.topics.iter().filter(|(id, (name, slots))| {
             topic_ids.get(name.as_str()).is_some_and(|new| new > id)
                 && slots.iter().any(|slot| slot.owned_by(number).is_some())

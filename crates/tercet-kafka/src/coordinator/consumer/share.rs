@@ -1,6 +1,7 @@
-//! Share groups (KIP-932). Their members join, leave and are stored as those of the consumer protocol. But each gets
-//! all partitions of its topics, so nothing is assigned or given up, and all have the epoch of the group.
-//! The jobs are those of the queue with the group's name, and do not pass through the coordinator.
+//! Share groups (KIP-932). Their members join, leave and are stored as those of the consumer
+//! protocol. But each gets all partitions of its topics, so nothing is assigned or given up, and
+//! all have the epoch of the group. The jobs are those of the queue with the group's name, and do
+//! not pass through the coordinator.
 
 use tercet_streams::{GroupKind, Name};
 
@@ -58,7 +59,8 @@ impl<W> LiveGroup<W> {
         Some(GroupAnswer::Denied(code.because(why)))
     }
 
-    /// Carries out a `ShareGroupHeartbeat`. Each answer has the partitions, so a lost one does no harm.
+    /// Carries out a `ShareGroupHeartbeat`. Each answer has the partitions, so a lost one does no
+    /// harm.
     pub(in crate::coordinator) fn share_heartbeat(
         &mut self,
         from: &Heartbeater,

@@ -1,5 +1,5 @@
-//! Computes the target assignment after the members, their subscriptions or the topics have changed. The requests
-//! of the members drive this, and each does a bounded part.
+//! Computes the target assignment after the members, their subscriptions or the topics have
+//! changed. The requests of the members drive this, and each does a bounded part.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use crate::coordinator::snapshot::{GROUP_BYTES_MAX, PatternKey};
 const SUBSCRIPTIONS_MAX: usize = 1 << 19;
 /// The most different patterns in a group.
 pub(super) const PATTERNS_MAX: usize = 16;
-/// A group with more subscriptions and partitions pauses for a microsecond each before its next target.
+/// A group with more subscriptions and partitions pauses for a microsecond each before its next
+/// target.
 const UNPACED_MAX: usize = 4096;
 const BACKOFF: Duration = Duration::from_secs(1);
 const TOO_LARGE: &str =
@@ -28,7 +29,8 @@ const TOO_LARGE: &str =
 /// The work on the target of a group.
 #[derive(Default, Debug)]
 pub(in crate::coordinator) struct TargetWork {
-    /// Whether the members or their subscriptions have changed since it was computed. Only this is stored.
+    /// Whether the members or their subscriptions have changed since it was computed. Only this is
+    /// stored.
     pub(in crate::coordinator) is_outdated: bool,
     pub(super) is_matching: bool,
     /// The reason why it cannot be computed. The members then keep what they have.
@@ -40,8 +42,8 @@ pub(in crate::coordinator) struct TargetWork {
 }
 
 impl<W> LiveGroup<W> {
-    /// Records a change of the members. The epoch rises at once, so that a member which comes back cannot get the one
-    /// that it had.
+    /// Records a change of the members. The epoch rises at once, so that a member which comes back
+    /// cannot get the one that it had.
     pub(in crate::coordinator) fn outdate_target(&mut self) {
         if self.state == GroupState::Consumer {
             self.target.is_outdated = self.kind != GroupKind::Share;
@@ -54,7 +56,8 @@ impl<W> LiveGroup<W> {
         self.assignment.epoch = self.generation;
     }
 
-    /// Makes the log refuse the commits that were permitted so far, unless they come before this change.
+    /// Makes the log refuse the commits that were permitted so far, unless they come before this
+    /// change.
     pub(super) const fn raise_fence(&mut self) {
         self.generation = self.generation.saturating_add(1);
         self.revision += 1;
@@ -126,7 +129,8 @@ impl<W> LiveGroup<W> {
             let matches = self.target.matches.entry(key.clone()).or_default();
             let has_seen_all = matches.advance(&key, topics, &mut budget);
             self.target.is_matching |= !has_seen_all;
-            // The assigned topics are paid for, so a new leader can match them however full the memory is.
+            // The assigned topics are paid for, so a new leader can match them however full the
+            // memory is.
             let bytes =
                 size_of::<u64>() * matches.ids.len().saturating_sub(self.assignment.topics.len());
             matches.charge =
@@ -135,8 +139,8 @@ impl<W> LiveGroup<W> {
         Ok(())
     }
 
-    /// Returns the subscribers of each topic. Static members come first, by their instances, so that a restart
-    /// moves no range.
+    /// Returns the subscribers of each topic. Static members come first, by their instances, so
+    /// that a restart moves no range.
     fn subscribers(&self, topics: &KnownTopics) -> Result<BTreeMap<u64, Vec<u16>>, &'static str> {
         let mut members = Vec::from_iter(self.members.values());
         members

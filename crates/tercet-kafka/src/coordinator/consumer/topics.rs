@@ -1,5 +1,5 @@
-//! The topics as the coordinator knows them, and those that a pattern matches. A newer topic has a higher id, so
-//! both only look at the ids that they have not seen.
+//! The topics as the coordinator knows them, and those that a pattern matches. A newer topic has a
+//! higher id, so both only look at the ids that they have not seen.
 
 use std::collections::BTreeMap;
 
