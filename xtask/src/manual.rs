@@ -57,7 +57,15 @@ fn each_page_is_in_a_folder_in_the_index_and_in_the_book() {
 #[test]
 fn links_lead_to_files_and_headings() {
     let links = Regex::new(r"\]\(([^()#:\s]*)(?:#([^()\s]+))?\)").unwrap();
-    let others = ["README", "ARCHITECTURE", "CHANGELOG", "CONTRIBUTING", "SECURITY", "web/README"];
+    let others = [
+        "README",
+        "ARCHITECTURE",
+        "CHANGELOG",
+        "CONTRIBUTING",
+        "SECURITY",
+        "crates/README",
+        "web/README",
+    ];
     let others = others.map(|name| Path::new(name).with_extension("md"));
     let mut dead = Vec::new();
     for page in pages(Path::new("docs")).into_iter().chain(others) {
