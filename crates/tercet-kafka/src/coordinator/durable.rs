@@ -190,10 +190,10 @@ impl<W> Durable<W> {
                 group.answers.push(NewAnswer { waiter: waiting.waiter, member, answer });
             }
             Decision::Join(applicant) => {
-                group.join(*applicant, call.in_log, waiting.waiter, step.shared)
+                group.join(*applicant, call.in_log, waiting.waiter, step.shared);
             }
             Decision::Sync(request) => {
-                group.sync(now, request.clone(), waiting.waiter, &mut step.shared.memory)
+                group.sync(now, request.clone(), waiting.waiter, &mut step.shared.memory);
             }
             // The log would refuse the write, because it has another generation.
             Decision::Write(_) if self.committed < self.fence_revision && fence_ahead.is_none() => {

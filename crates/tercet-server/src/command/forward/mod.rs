@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
-use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail, v1};
+use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{Request, RequestId, Submitted, VERSION_MIN};
 use tercet_streams::format::plain;
