@@ -1,36 +1,42 @@
 //! The aborted transactions among the next records of a read.
 //!
-//! A batch does not say how its transaction ended. But each abort has a marker later in the stream, and the
-//! index lists the markers apart from the records. So a read of committed records goes through the markers first:
+//! A batch does not say how its transaction ended. But each abort has a marker later in the stream,
+//! and the index lists the markers apart from the records. So a read of committed records goes
+//! through the markers first:
 //!
 //! ```text
 //!  seq      1    2    3     4    5     6
 //!           A    B    ✗B    A    ✗A    C       ✗B says "2 is aborted; all before 1 have ended"
 //!                                              ✗A says "1 is aborted; all before 6 have ended"
 //! ```
-//! It needs them until one proves that all transactions have ended that began up to its position. After a
-//! stream's last marker it needs none.
+//! It needs them until one proves that all transactions have ended that began up to its position.
+//! After a stream's last marker it needs none.
 //!
-//! If there are too many, it drops the furthest, and searches for them again when it gets there. That search needs
-//! no proof: it looks only as far ahead as the longest of the dropped transactions reaches.
+//! If there are too many, it drops the furthest, and searches for them again when it gets there.
+//! That search needs no proof: it looks only as far ahead as the longest of the dropped
+//! transactions reaches.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::reading::NeededRecords;
 use crate::format::{EncodedBatch, Marker};
 
 /// A search for markers covers at least so many numbers, and then as many as the read has seen.
 const SEARCH_MIN: u64 = 256;
-/// The most aborts that are kept ahead of the read. One long transaction can have millions within it.
+/// The most aborts that are kept ahead of the read. One long transaction can have millions within
+/// it.
 const AHEAD_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct Aborts {
     /// The number of each marker, by the first number of its transaction.
     markers: BTreeMap<u64, u64>,
-    /// How many of these were open at the read's position. They are never dropped, and the catalog limits them.
+    /// How many of these were open at the read's position. They are never dropped, and the catalog
+    /// limits them.
     open_count: usize,
-    /// The numbers whose markers this search has seen or does not need. The start is 0 before it begins.
+    /// The numbers whose markers this search has seen or does not need. The start is 0 before it
+    /// begins.
     seen: Range<u64>,
     /// The number after the last marker that any search has seen.
     furthest_seq: u64,
@@ -58,15 +64,18 @@ impl Aborts {
         }
     }
 
-    /// Prepares for the record `seq`. The stream has no aborted records before `clean_seq`, its markers end
-    /// before `aborted_seq`, and its stable end is `stable_seq`.
-    pub(super) fn follow(&mut self, seq: u64, [clean_seq, aborted_seq, stable_seq]: [u64; 3]) {
+    /// Prepares for the record `seq`. The stream has no aborted records before `clean_seq`, its
+    /// markers end before `aborted_seq`, and its stable end is `stable_seq`.
+    pub(super) fn follow(&mut self, seq: u64, clean_seq: u64, aborted_seq: u64, stable_seq: u64) {
         if seq >= self.dropped_seq {
-            (self.seen, self.dropped_seq) = (0..0, u64::MAX);
+            self.seen = 0..0;
+            self.dropped_seq = u64::MAX;
         }
         let from = seq.max(clean_seq);
-        self.seen =
-            if self.seen.start == 0 { from } else { self.seen.start }..self.seen.end.max(from);
+        if self.seen.start == 0 {
+            self.seen.start = from;
+        }
+        self.seen.end = self.seen.end.max(from);
         let proven_seq = if self.seen.end >= aborted_seq { stable_seq } else { clean_seq };
         self.proven_seq = self.proven_seq.max(proven_seq);
         self.is_searching = seq >= self.known_seq() && seq < stable_seq;
@@ -91,24 +100,27 @@ impl Aborts {
     }
 
     /// Returns the number from which the next marker is needed, and how many numbers to search.
-    pub(super) fn wanted(&self) -> (u64, u64) {
-        (self.seen.end, SEARCH_MIN.max(self.seen.end - self.seen.start))
+    pub(super) fn wanted(&self) -> NeededRecords {
+        NeededRecords { seq: self.seen.end, count: SEARCH_MIN.max(self.seen.end - self.seen.start) }
     }
 
-    /// Takes a batch of the read's stream if it is the next marker. The read is at the record `seq`.
+    /// Takes a batch of the read's stream if it is the next marker. The read is at the record
+    /// `seq`.
     pub(super) fn take(&mut self, batch: &EncodedBatch<'_>, seq: u64) {
-        let is_next =
-            |it: &Marker| (it.after_previous..=batch.span.first_seq).contains(&self.seen.end);
+        let is_next = |marker: &Marker| {
+            (marker.after_previous..=batch.span.first_seq).contains(&self.seen.end)
+        };
         let Some(Marker { part, .. }) = batch.marker().filter(is_next) else { return };
         self.add(part.first_seq, batch.span.seqs(), part.stable_seq, seq);
     }
 
-    /// Notes the abort of the transaction that began at `first_seq`. Its marker has these numbers, and says that
-    /// all transactions before `stable_seq` have ended.
+    /// Notes the abort of the transaction that began at `first_seq`. Its marker has these numbers,
+    /// and says that all transactions before `stable_seq` have ended.
     fn add(&mut self, first_seq: u64, marker: Range<u64>, stable_seq: u64, seq: u64) {
         let is_new = self.markers.insert(first_seq, marker.start).is_none();
         self.open_count += usize::from(is_new && first_seq <= seq);
-        (self.seen.end, self.furthest_seq) = (marker.end, self.furthest_seq.max(marker.end));
+        self.seen.end = marker.end;
+        self.furthest_seq = self.furthest_seq.max(marker.end);
         self.proven_seq = self.proven_seq.max(stable_seq);
         if self.markers.len() > self.open_count + AHEAD_MAX
             && let Some(last) = self.markers.last_entry().filter(|last| *last.key() > seq)
@@ -133,21 +145,25 @@ mod tests {
 
     use super::*;
 
-    /// Reads a stream of aborted transactions, each from its first number to its marker. Checks that each abort
-    /// is known at the first and the last number before its marker, and that no marker is read often.
+    /// Reads a stream of aborted transactions, each from its first number to its marker. Checks
+    /// that each abort is known at the first and the last number before its marker, and that no
+    /// marker is read often.
     fn read(transactions: impl Iterator<Item = Range<u64>>) {
-        let firsts = BTreeMap::from_iter(transactions.map(|it| (it.end, it.start)));
+        let firsts = BTreeMap::from_iter(transactions.map(|seqs| (seqs.end, seqs.start)));
         let begins = BTreeSet::from_iter(firsts.values().copied());
-        let (mut open, end) = (begins.clone(), firsts.last_key_value().unwrap().0 + 1);
+        let mut open = begins.clone();
+        let end = firsts.last_key_value().unwrap().0 + 1;
         let markers = BTreeMap::from_iter(firsts.iter().map(|(&at, &first)| {
             open.remove(&first);
-            (at, (first, open.first().map_or(end, |it| *it).min(at + 1)))
+            (at, (first, open.first().map_or(end, |seq| *seq).min(at + 1)))
         }));
-        let (mut aborts, mut seq, mut taken) = (Aborts::new(), 1, 0);
+        let mut aborts = Aborts::new();
+        let mut seq = 1;
+        let mut taken = 0;
         while seq < end {
-            aborts.follow(seq, [0, end, end]);
+            aborts.follow(seq, 0, end, end);
             if aborts.is_searching {
-                let (from, count) = aborts.wanted();
+                let NeededRecords { seq: from, count } = aborts.wanted();
                 let next = *markers.range(from..).next().unwrap().0;
                 for (&at, &(first, stable)) in markers.range(next..next + count) {
                     aborts.add(first, at..at + 1, stable, seq);

@@ -1,8 +1,9 @@
 //! A cache that lets the next page go on where the last one has ended.
 //!
-//! A read learns more than its page needs: the places of later batches, the aborts ahead, and the rest of a batch that
-//! it has decompressed. It leaves these as a *bookmark*, for whichever read begins at its next record. So a client
-//! needs no session to profit, and a lost bookmark only costs time.
+//! A read learns more than its page needs: the places of later batches, the aborts ahead, and the
+//! rest of a batch that it has decompressed. It leaves these as a *bookmark*, for whichever read
+//! begins at its next record. So a client needs no session to profit, and a lost bookmark only
+//! costs time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,8 +20,14 @@ const BYTES_MAX: usize = 16 << 20;
 /// How long a bookmark waits for its reader.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The id of the stream, the next record, and the kind of the read.
-type BookmarkKey = (u64, u64, Isolation, Undecoded);
+/// The reads that can use a bookmark.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct BookmarkKey {
+    stream_id: u64,
+    next_seq: u64,
+    isolation: Isolation,
+    undecoded: Undecoded,
+}
 
 #[derive(Debug)]
 struct Bookmark {
@@ -37,7 +44,7 @@ impl Bookmark {
         2 * size_of::<(BookmarkKey, Self)>()
             + self.rows.capacity() * size_of::<IndexRow>()
             + self.aborts.memory()
-            + self.remainder.as_ref().map_or(0, |it| it.bytes)
+            + self.remainder.as_ref().map_or(0, |rest| rest.bytes)
     }
 }
 
@@ -51,7 +58,12 @@ pub(crate) struct Bookmarks {
 }
 
 fn key_of(reading: &Reading, seq: u64) -> Option<BookmarkKey> {
-    Some((reading.stream_id?, seq, reading.isolation, reading.undecoded))
+    Some(BookmarkKey {
+        stream_id: reading.stream_id?,
+        next_seq: seq,
+        isolation: reading.isolation,
+        undecoded: reading.undecoded,
+    })
 }
 
 impl Bookmarks {
@@ -68,7 +80,7 @@ impl Bookmarks {
             base: reading.base,
             rows: std::mem::take(&mut reading.rows),
             aborts: std::mem::replace(&mut reading.aborts, Aborts::new()),
-            remainder: reading.remainder.take().filter(|it| it.bytes <= BYTES_MAX / 4 * 3),
+            remainder: reading.remainder.take().filter(|rest| rest.bytes <= BYTES_MAX / 4 * 3),
         };
         self.bytes += bookmark.memory();
         self.by_age.insert(bookmark.number, (key, self.now));
@@ -82,8 +94,9 @@ impl Bookmarks {
             && let Some(found) = key_of(reading, seq).and_then(|key| self.remove(&key))
             && found.base == reading.base
         {
-            (reading.rows, reading.aborts, reading.remainder) =
-                (found.rows, found.aborts, found.remainder);
+            reading.rows = found.rows;
+            reading.aborts = found.aborts;
+            reading.remainder = found.remainder;
         }
     }
 
@@ -99,9 +112,9 @@ impl Bookmarks {
     }
 
     fn remove(&mut self, key: &BookmarkKey) -> Option<Bookmark> {
-        self.all.remove(key).inspect(|bookmark| {
-            self.by_age.remove(&bookmark.number);
-            self.bytes -= bookmark.memory();
-        })
+        let bookmark = self.all.remove(key)?;
+        self.by_age.remove(&bookmark.number);
+        self.bytes -= bookmark.memory();
+        Some(bookmark)
     }
 }

@@ -1,7 +1,9 @@
-//! Finds the start of a read of the last so many records, where aborts or an import have left holes.
+//! Finds the start of a read of the last so many records, where aborts or an import have left
+//! holes.
 //!
-//! Nothing counts the committed records of a tail. So the read counts them itself, in windows that go back from
-//! the end and double in size. In the window that has enough, it skips those that are too many:
+//! Nothing counts the committed records of a tail. So the read counts them itself, in windows that
+//! go back from the end and double in size. In the window that has enough, it skips those that are
+//! too many:
 //!
 //! ```text
 //!  seq    1  2  3  4  5  6  7  8  9       the last 3, and x is aborted
@@ -29,16 +31,13 @@ pub(super) struct CountedRange {
 }
 
 impl Reading {
-    /// Begins to search for the last `count` records before `end`. Returns the first number to read.
-    pub(super) fn begin_last(
-        &mut self,
-        (count, end): (u64, u64),
-        size: u64,
-        held: &Range<u64>,
-    ) -> u64 {
+    /// Begins to search for the last `count` records before `end`, in a window of `size` numbers.
+    /// Returns the first number to read.
+    pub(super) fn begin_last(&mut self, count: u64, end: u64, size: u64, held: &Range<u64>) -> u64 {
         let tail_seq = self.base.map_or(held.start, |base| base.horizon);
         let first_seq = end.saturating_sub(size).max(tail_seq);
-        (self.goal, self.aborts) = (None, Aborts::new());
+        self.goal = None;
+        self.aborts = Aborts::new();
         let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq
             || first_seq < self.gap_seq;
         if has_holes && first_seq < end {
@@ -56,35 +55,42 @@ impl Reading {
         }
     }
 
-    /// Goes on with the search, if the read has reached `seq` and that ends its window. Returns the next number.
+    /// Goes on with the search, if the read has reached `seq` and that ends its window. Returns the
+    /// next number.
     pub(super) fn follow_window(&mut self, mut seq: u64, held: &Range<u64>) -> u64 {
+        // The records after the window are too few by `needed`, and the windows only move back.
         while let Some(Goal::Count(window)) = self.goal
             && seq.max(held.start) >= window.next_seq
         {
             let CountedRange { first_seq, next_seq, needed, counted } = window;
             let Some(extra) = counted.checked_sub(needed) else {
                 let size = (next_seq - first_seq).saturating_mul(2).max(needed - counted);
-                seq = self.begin_last((needed - counted, first_seq), size, held);
+                seq = self.begin_last(needed - counted, first_seq, size, held);
                 continue;
             };
-            (self.goal, self.aborts) = ((extra > 0).then_some(Goal::Skip(extra)), Aborts::new());
+            self.goal = (extra > 0).then_some(Goal::Skip(extra));
+            self.aborts = Aborts::new();
             return first_seq;
         }
         seq
     }
 
-    /// Counts the records of a committed batch without decoding them, if the read counts. Returns whether it has.
+    /// Counts the records of a committed batch without decoding them, if the read counts. Returns
+    /// whether it has.
     pub(super) fn count(&mut self, batch: &EncodedBatch<'_>) -> bool {
-        let (Some(Goal::Count(window)), Some(seq)) = (&mut self.goal, self.next_seq) else {
+        let Some(Goal::Count(window)) = &mut self.goal else { return false };
+        let Some(seq) = self.next_seq else { return false };
+        if !self.queue.is_empty() {
             return false;
-        };
-        let (imported, seqs) = (batch.imported(), batch.span.seqs());
-        let (from, to) =
-            (imported.map_or(seq, |it| seq.max(it.first_seq())), seqs.end.min(window.next_seq));
+        }
+        let imported = batch.imported();
+        let seqs = batch.span.seqs();
+        let from = imported.map_or(seq, |head| seq.max(head.first_seq()));
+        let to = seqs.end.min(window.next_seq);
         window.counted += match imported.filter(|head| !head.is_dense()) {
-            _ if !self.queue.is_empty() => return false,
             None => to.saturating_sub(from),
-            Some(head) if (from, to) == (head.first_seq(), seqs.end) => batch.new_records().into(),
+            Some(head) if from == head.first_seq() && to == seqs.end => batch.new_records().into(),
+            // Only its records show how many are in a part of a batch with holes.
             Some(_) => return false,
         };
         self.next_seq = Some(seqs.end);

@@ -1,15 +1,16 @@
 //! Reads of committed records, for every stream and every protocol.
 //!
-//! The thread that owns [`Streams`] must not wait for the disk. So a read goes back and forth between
-//! [`Streams::find`], which only looks, and [`PendingRecords::read`], which any thread may call:
+//! The thread that owns [`Streams`] must not wait for the disk. So a read goes back and forth
+//! between [`Streams::find`], which only looks, and [`PendingRecords::read`], which any thread may
+//! call:
 //!
 //! ```text
 //!  find("orders from 17")  ─►  OnDisk: search the index   ─►  read: 17–19 is in entry 812
 //!  find                    ─►  OnDisk: read entry 812     ─►  read: three records
 //!  find                    ─►  All: the page
 //! ```
-//! Recent entries and rows are in memory, so a reader at the end of its stream needs one call. Each call
-//! looks at the catalog again, so it notices a trim, a compaction or a deletion in between.
+//! Recent entries and rows are in memory, so a reader at the end of its stream needs one call. Each
+//! call looks at the catalog again, so it notices a trim, a compaction or a deletion in between.
 //!
 //! A [`ReadPlan`] does this for many reads at once.
 
@@ -32,6 +33,7 @@ pub use self::page::{
     AppendTime, EncodedRecords, RecordEncoder, RecordPage, Start, StoredBatch, Undecoded,
 };
 pub use self::plan::{Needs, ReadPlan};
+use self::reading::NeededRecords;
 pub use self::reading::Reading;
 use self::scan::LogScan;
 use crate::index::{Lookup, LookupBounds};
@@ -39,7 +41,8 @@ use crate::{Name, RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
-/// The owner of the streams takes up to so many bytes from the page cache itself. Waking a thread would take longer.
+/// The owner of the streams takes up to so many bytes from the page cache itself. Waking a thread
+/// would take longer.
 const CACHED_BYTES_MAX: u64 = 16 << 10;
 
 /// The reason why records cannot be read.
@@ -65,7 +68,8 @@ pub enum ReadError {
     /// The stream is missing, is another one, or has trimmed the record.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// This node lacks copies of old records or a part of its index, and is getting them. Retry later.
+    /// This node lacks copies of old records or a part of its index, and is getting them. Retry
+    /// later.
     #[error("this node is catching up or indexing its streams: try again, or ask another node")]
     Repairing,
     /// The body of an entry does not match its header.
@@ -119,6 +123,14 @@ pub struct PendingRecords<F> {
     source: ReadPlace<F>,
 }
 
+/// What the catalog lets a read see.
+#[derive(Debug)]
+struct HeldRecords {
+    seqs: Range<u64>,
+    /// Whether its page may go on. See [`Reading::follow_base`].
+    may_go_on: bool,
+}
+
 /// The place from which a read goes on.
 #[derive(Debug)]
 enum ReadPlace<F> {
@@ -145,7 +157,7 @@ impl<F: DiskFile> PendingRecords<F> {
             ReadPlace::Sealed(..) => self
                 .reading
                 .bytes_left()
-                .min(self.reading.wanted().1.saturating_mul(1024))
+                .min(self.reading.wanted().count.saturating_mul(1024))
                 .min(READ_BYTES),
             ReadPlace::Rows(_) => self.reading.places().map(|(_, bytes)| bytes).sum(),
         }
@@ -164,21 +176,24 @@ impl<F: DiskFile> PendingRecords<F> {
     fn cached_entries(&self) -> Option<Vec<Entry>> {
         let Self { reading, source } = self;
         let read = |range: &EntryRange<F>| {
-            (range.bytes() <= CACHED_BYTES_MAX).then(|| range.read_cached())?
+            if range.bytes() <= CACHED_BYTES_MAX { range.read_cached() } else { None }
         };
         match source {
             ReadPlace::Range(range) => read(range),
             ReadPlace::Sealed(files, indexes) => {
-                let (seq, count) = reading.wanted();
+                let NeededRecords { seq, count } = reading.wanted();
                 let bytes_max = reading.bytes_left().max(1);
                 read(&files.find_cached_record(seq, indexes, count, bytes_max)?)
             }
             ReadPlace::Rows(files) => {
                 let places = || reading.places().map(|(place, _)| place);
                 let mut extent = files.extent(places().next()?);
-                let is_small = places()
-                    .all(|it| extent.extend(it) && extent.bytes() as u64 <= CACHED_BYTES_MAX);
-                let loaded = is_small.then(|| extent.read_cached())??;
+                for place in places() {
+                    if !extent.extend(place) || extent.bytes() as u64 > CACHED_BYTES_MAX {
+                        return None;
+                    }
+                }
+                let loaded = extent.read_cached()?;
                 let mut places = Vec::from_iter(places());
                 places.dedup();
                 places.into_iter().map(|place| loaded.entry(place)).collect()
@@ -192,11 +207,12 @@ impl<F: DiskFile> ReadPlace<F> {
     fn read(self, reading: &mut Reading) {
         match self {
             Self::Range(range) => {
-                let taken = range.read().map_err(ReadError::from).and_then(|it| reading.take(&it));
+                let entries = range.read().map_err(ReadError::from);
+                let taken = entries.and_then(|entries| reading.take(&entries));
                 reading.failed = taken.and_then(|()| reading.take_queued()).err();
             }
             Self::Sealed(files, indexes) => {
-                let (seq, count) = reading.wanted();
+                let NeededRecords { seq, count } = reading.wanted();
                 match files.find_record(seq, &indexes, count, reading.bytes_left().max(1)) {
                     Some(range) => Self::Range(range).read(reading),
                     None => reading.misplaced = Some(*indexes.start()),
@@ -214,11 +230,13 @@ impl<F: DiskFile> ReadPlace<F> {
             Self::Index(lookup) => {
                 // A corrupt file has no rows, and is made again.
                 reading.rows = lookup.run().unwrap_or_default().into();
-                reading.looked_up = Some(reading.wanted().0);
+                reading.looked_up = Some(reading.wanted().seq);
             }
             Self::MoreRows(lookup) => {
-                let (rows, last) = (lookup.run().unwrap_or_default(), reading.rows.back());
-                if rows.first().map(|it| it.span.first_seq) == last.map(|it| it.span.next_seq()) {
+                let rows = lookup.run().unwrap_or_default();
+                let last = reading.rows.back();
+                if rows.first().map(|row| row.span.first_seq) == last.map(|row| row.span.next_seq())
+                {
                     reading.rows.reserve_exact(rows.len());
                     reading.rows.extend(rows);
                 }
@@ -232,7 +250,8 @@ impl<F: DiskFile> ReadPlace<F> {
 }
 
 impl<F: DiskFile> Streams<F> {
-    /// Starts or continues a read. It finds records in memory until the read is complete, or needs the disk.
+    /// Starts or continues a read. It finds records in memory until the read is complete, or needs
+    /// the disk.
     ///
     /// # Errors
     /// Returns an error if the wanted records are gone, or cannot be read on this node.
@@ -241,24 +260,10 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         mut reading: Reading,
     ) -> Result<FoundRecords<F>, ReadError> {
-        let mut known = None;
+        let mut is_cut_short = reading.take_failure()?;
+        let HeldRecords { seqs: held, may_go_on } = self.held_records(&mut reading)?;
         loop {
-            let is_cut_short = match reading.failed.take() {
-                Some(error) if !reading.ends_before(&error) => return Err(error),
-                failed => failed.is_some(),
-            };
-            let (held, may_go_on) =
-                known.take().map_or_else(|| self.held_records(&mut reading), Ok)?;
-            known = Some((held.clone(), may_go_on));
-            if reading.next_seq.is_none() {
-                self.bookmarks.borrow_mut().resume(&mut reading);
-                reading.has_append_time = reading.undecoded.is_for_kafka()
-                    && self.catalog.has_append_time(reading.stream());
-            }
-            reading.resolve(&held);
-            self.skip_zones(&mut reading);
-            let next_seq = reading.resolve(&held);
-            reading.follow_aborts();
+            let next_seq = self.find_next_seq(&mut reading, &held);
             if next_seq < held.start && !reading.reads_trimmed {
                 return Err(ReadError::trimmed(reading.stream(), held.start));
             }
@@ -279,7 +284,22 @@ impl<F: DiskFile> Streams<F> {
                 Ok(None) => {}
                 Err(error) => reading.failed = Some(error),
             }
+            is_cut_short = reading.take_failure()?;
         }
+    }
+
+    /// Moves a read as far as it gets without entries, and returns its next record.
+    fn find_next_seq(&self, reading: &mut Reading, held: &Range<u64>) -> u64 {
+        if reading.next_seq.is_none() {
+            self.bookmarks.borrow_mut().resume(reading);
+            reading.has_append_time =
+                reading.undecoded.is_for_kafka() && self.catalog.has_append_time(reading.stream());
+        }
+        reading.resolve(held);
+        self.skip_zones(reading);
+        let next_seq = reading.resolve(held);
+        reading.follow_aborts();
+        next_seq
     }
 
     /// Carries out a read on the calling thread.
@@ -302,17 +322,19 @@ impl<F: DiskFile> Streams<F> {
     /// Remembers what a search by time has scanned, and lets it skip what is known to be too old.
     fn skip_zones(&self, reading: &mut Reading) {
         let passed = std::mem::take(&mut reading.passed);
-        let Some(id) = reading.stream_id.filter(|_| self.has_catalog()) else { return };
+        let Some(id) = reading.stream_id else { return };
+        if !self.has_catalog() {
+            return;
+        }
         let mut zones = self.zones.borrow_mut();
-        for (seqs, latest_ms, bytes) in passed.into_iter().filter(|(seqs, ..)| !seqs.is_empty()) {
-            zones.note(id, seqs, latest_ms, bytes);
+        for batch in passed.into_iter().filter(|batch| !batch.seqs.is_empty()) {
+            zones.note(id, batch.seqs, batch.latest_ms, batch.bytes);
         }
         reading.skip_older(|seq, since_ms| zones.skip(id, seq, since_ms));
     }
 
-    /// Returns the numbers that a read may see, and ties the read to its stream's id and base. Also returns
-    /// whether its page may go on.
-    fn held_records(&self, reading: &mut Reading) -> Result<(Range<u64>, bool), ReadError> {
+    /// Returns the numbers that a read may see, and ties the read to its stream's id and base.
+    fn held_records(&self, reading: &mut Reading) -> Result<HeldRecords, ReadError> {
         let refuse = |why| StreamError { stream: reading.stream().clone(), why };
         let found = self.ends_of(reading.stream().as_str())?;
         let (id, ends) = found.ok_or_else(|| refuse(StreamRefusal::NotFound))?;
@@ -322,11 +344,12 @@ impl<F: DiskFile> Streams<F> {
         reading.stream_id = Some(id);
         let stream = self.catalog.get(id).expect("the stream was looked up");
         let may_go_on = reading.follow_base(stream.base(), stream.compacted().outcome.purged_seq);
-        (reading.aborted_seq, reading.gap_seq) = (stream.aborted_seq, stream.gap_seq());
+        reading.aborted_seq = stream.aborted_seq;
+        reading.gap_seq = stream.gap_seq();
         reading.ends = Some(ends);
         let end_seq = ends.visible(reading.isolation).end;
         // A head may have trimmed more of `default` than this node has applied.
-        Ok((self.catalog.seqs_of(stream).start..end_seq, may_go_on))
+        Ok(HeldRecords { seqs: self.catalog.seqs_of(stream).start..end_seq, may_go_on })
     }
 
     /// Returns where the batch is that a read needs next, or `None` if the read has taken it.
@@ -341,13 +364,15 @@ impl<F: DiskFile> Streams<F> {
         if !reading.queue.is_empty() {
             return Ok(Some(ReadPlace::Queue));
         }
-        let (seq, count) = reading.wanted();
-        let (stream, rows_max) = (reading.id_at(seq), reading.rows_max);
+        let NeededRecords { seq, count } = reading.wanted();
+        let stream = reading.id_at(seq);
+        let rows_max = reading.rows_max;
         let lookup = |seq| {
             let bounds = LookupBounds { stream, seq, ..LookupBounds::default() };
             self.index.lookup_many(bounds, count, rows_max)
         };
-        let (looked_up, misplaced) = (reading.looked_up.take(), reading.misplaced.take());
+        let looked_up = reading.looked_up.take();
+        let misplaced = reading.misplaced.take();
         if self.has_catalog() {
             match next_row_entry(reading, stream, seq) {
                 Some(index) if index >= wal.first_index() => {
@@ -371,7 +396,8 @@ impl<F: DiskFile> Streams<F> {
                 Some(_) | None => {}
             }
         }
-        // The headers of the entries count the records of `default`, so its originals need no index.
+        // The headers of the entries count the records of `default`, so its originals need no
+        // index.
         if !reading.stream().is_default() || seq < self.first_seq {
             return Err(ReadError::Repairing);
         }
@@ -385,7 +411,8 @@ impl<F: DiskFile> Streams<F> {
     }
 }
 
-/// Drops the rows of a read before the record `seq`. Returns the index of its entry, if the next row names it.
+/// Drops the rows of a read before the record `seq`. Returns the index of its entry, if the next
+/// row names it.
 fn next_row_entry(reading: &mut Reading, stream: u64, seq: u64) -> Option<u64> {
     let passed = reading.rows.partition_point(|row| row.span.next_seq() <= seq);
     reading.rows.drain(..passed);
@@ -397,14 +424,21 @@ fn next_row_entry(reading: &mut Reading, stream: u64, seq: u64) -> Option<u64> {
 /// Gives a read the entries of its next rows, as far as they are in memory.
 fn take_cached_rows<D: Disk>(wal: &Wal<D>, reading: &mut Reading) -> Result<(), ReadError> {
     let mut left = READ_BYTES;
-    let mut entries = Vec::from_iter(reading.places().map_while(|(place, bytes)| {
-        wal.cached(place.index).filter(|_| left > 0).inspect(|_| left = left.saturating_sub(bytes))
-    }));
+    let mut entries = Vec::new();
+    for (place, bytes) in reading.places() {
+        let Some(entry) = wal.cached(place.index) else { break };
+        if left == 0 {
+            break;
+        }
+        left = left.saturating_sub(bytes);
+        entries.push(entry);
+    }
     entries.dedup_by_key(|entry| entry.header.index);
     reading.take(entries)
 }
 
-/// Gives a read the beginning of these entries if that is in memory, and otherwise returns its place.
+/// Gives a read the beginning of these entries if that is in memory, and otherwise returns its
+/// place.
 fn entries_for<D: Disk>(
     wal: &Wal<D>,
     reading: &mut Reading,

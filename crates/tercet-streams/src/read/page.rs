@@ -34,7 +34,8 @@ pub enum Start {
 pub enum Undecoded {
     /// None: all records are decoded.
     Nothing,
-    /// The batches that a Kafka client has sent without compression, if all their records are wanted.
+    /// The batches that a Kafka client has sent without compression, if all their records are
+    /// wanted.
     Uncompressed,
     /// The compressed ones, too.
     Sent,
@@ -49,8 +50,8 @@ impl Undecoded {
     }
 }
 
-/// Encodes records and the batches between them for a protocol. The flag is [`RecordPage::has_append_time`]. It returns
-/// `None` if the batches are better sent as they are.
+/// Encodes records and the batches between them for a protocol. The flag is
+/// [`RecordPage::has_append_time`]. It returns `None` if the batches are better sent as they are.
 pub type RecordEncoder = fn(&[StreamRecord], &[StoredBatch], bool) -> Option<Vec<u8>>;
 
 /// The beginning of a page, after its [`RecordEncoder`].
@@ -86,23 +87,25 @@ pub struct RecordPage {
     pub appended_seq: u64,
     /// Only numbers before this one belong to aborted transactions, or to the gaps of an import.
     pub aborted_seq: u64,
-    /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start was.
+    /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start
+    /// was.
     pub resume_seq: u64,
     /// The records before `records` and `batches`, if the read has an [`RecordEncoder`].
     pub encoded: EncodedRecords,
-    /// Records in order. Compaction and aborts leave holes between their numbers. Among very many aborted
-    /// records, a page may have none although the stream goes on.
+    /// Records in order. Compaction and aborts leave holes between their numbers. Among very many
+    /// aborted records, a page may have none although the stream goes on.
     pub records: Vec<StreamRecord>,
     /// The batches that are [not decoded](Undecoded), in order. They lie between the records.
     pub batches: Vec<StoredBatch>,
-    /// The number of records from `resume_seq` on. Among holes, it takes a record of the page to know that. Aborted
-    /// ones count, too.
+    /// The number of records from `resume_seq` on. Among holes, it takes a record of the page to
+    /// know that. Aborted ones count, too.
     pub records_left: Option<u64>,
-    /// See [`CompactionInfo::compacted_seq`](crate::CompactionInfo::compacted_seq). A reader that wants the
-    /// latest record of every key must go on to this number, even if the stream was shorter when it began.
+    /// See [`CompactionInfo::compacted_seq`](crate::CompactionInfo::compacted_seq). A reader that
+    /// wants the latest record of every key must go on to this number, even if the stream was
+    /// shorter when it began.
     pub compacted_seq: u64,
-    /// See [`CompactionInfo::purged_seq`](crate::CompactionInfo::purged_seq). If it has risen beyond a reader's
-    /// position since its last page, that reader may have missed a tombstone.
+    /// See [`CompactionInfo::purged_seq`](crate::CompactionInfo::purged_seq). If it has risen
+    /// beyond a reader's position since its last page, that reader may have missed a tombstone.
     pub purged_seq: u64,
     /// When the first of `records` was appended. Compaction may make it an eighth younger.
     pub first_appended: Option<AppendTime>,
@@ -117,7 +120,8 @@ pub struct RecordPage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredBatch {
     pub(crate) bytes: Bytes,
-    /// Whether it is a marker or a gap, or has records that were aborted. Only compaction gets such batches.
+    /// Whether it is a marker or a gap, or has records that were aborted. Only compaction gets such
+    /// batches.
     pub(crate) is_aborted: bool,
     seqs: Range<u64>,
     /// The length of [`Self::sent`], with which `bytes` end.
@@ -140,7 +144,8 @@ impl StoredBatch {
         self.seqs.clone()
     }
 
-    /// Returns the record batch of Kafka, as a consumer gets it. It is empty if the records are a list.
+    /// Returns the record batch of Kafka, as a consumer gets it. It is empty if the records are a
+    /// list.
     #[inline]
     pub fn sent(&self) -> &[u8] {
         &self.bytes[self.bytes.len() - self.sent_bytes..]

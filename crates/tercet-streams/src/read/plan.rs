@@ -1,22 +1,32 @@
-//! Reads of several streams that share one limit and one pass over the log, as the partitions of a `Fetch` do.
-//! A single read is a plan of one.
+//! Reads of several streams that share one limit and one pass over the log, as the partitions of a
+//! `Fetch` do. A single read is a plan of one.
 //!
 //! The owner of the streams calls [`ReadPlan::advance`], which never waits. Any thread then calls
-//! [`ReadPlan::step`] until the plan needs the owner again. A step is one search in the index or one system call, so
-//! plans can take turns on a thread.
+//! [`ReadPlan::step`] until the plan needs the owner again. A step is one search in the index or
+//! one system call, so plans can take turns on a thread.
+//!
+//! ```text
+//!  advance ──► step for each read that needs its own ──► advance ──► steps of one scan ──► advance
+//!              (index, range of entries, decompression)              (`scan.rs`)
+//! ```
+//! Between two calls, each read is either open or has its result. The single steps and the scan
+//! are never both pending, because a step may find rows that the scan should include.
 
 use std::sync::Arc;
 
 use tercet_wal::{DiskFile, SegmentFiles};
 
 use super::scan::LogScan;
-use super::{FoundRecords, READ_BYTES, ReadError, ReadPlace, Reading, RecordPage};
+use super::{FoundRecords, PendingRecords, READ_BYTES, ReadError, ReadPlace, Reading, RecordPage};
 
-/// The rows that the reads of a plan share, and the fewest for each.
-const ROWS: (usize, usize) = (1 << 15, 64);
+/// The rows that the reads of a plan share.
+const SHARED_ROWS: usize = 1 << 15;
+/// The fewest rows for each of them.
+const ROWS_MIN: usize = 64;
 /// The memory at which several reads end. Small records take ten times their size.
 const MEMORY_MAX: usize = 8 << 20;
-/// One call of [`ReadPlan::advance`] begins no further read when it has taken so much from entries in memory.
+/// One call of [`ReadPlan::advance`] begins no further read when it has taken so much from entries
+/// in memory.
 const ADVANCE_BYTES: usize = 1 << 20;
 
 /// The work that a plan needs next.
@@ -30,18 +40,45 @@ pub enum Needs {
     Disk,
 }
 
-/// Reads that are in progress together. The first always makes progress; the others may end with empty pages.
+/// The size of some records.
+#[derive(Clone, Copy, Default, Debug)]
+struct PlanSize {
+    /// As the limit of a page counts it.
+    bytes: usize,
+    /// The memory that they take.
+    memory: usize,
+}
+
+impl PlanSize {
+    const fn of(reading: &Reading) -> Self {
+        Self { bytes: reading.bytes, memory: reading.memory() }
+    }
+
+    const fn plus(self, other: Self) -> Self {
+        Self { bytes: self.bytes + other.bytes, memory: self.memory + other.memory }
+    }
+
+    const fn minus(self, other: Self) -> Self {
+        Self { bytes: self.bytes - other.bytes, memory: self.memory - other.memory }
+    }
+}
+
+/// Reads that are in progress together. The first always makes progress; the others may end with
+/// empty pages.
 #[derive(Debug)]
 pub struct ReadPlan<F> {
-    /// The reads that go on, and the position of each in `pages`.
+    /// The open reads.
     readings: Vec<Reading>,
+    /// The position of each open read in `pages`.
     positions: Vec<usize>,
+    /// The results, in the caller's order.
     pages: Vec<Option<Result<RecordPage, ReadError>>>,
-    /// The size and the memory of the complete pages.
-    complete: (usize, usize),
+    /// The size of the complete pages.
+    complete: PlanSize,
     bytes_max: usize,
-    /// The steps that single reads need, the next one last. They all run before the scan.
+    /// The steps that single reads need, by their places in `readings`. The next one is last.
     steps: Vec<(usize, ReadPlace<F>)>,
+    /// The files of the log, while a scan is pending.
     files: Option<Arc<SegmentFiles<F>>>,
     scan: Option<LogScan<F>>,
     /// About the memory that the pages have after these steps.
@@ -52,13 +89,15 @@ pub struct ReadPlan<F> {
 impl<F: DiskFile> ReadPlan<F> {
     /// Begins reads whose pages take about `bytes_max` together. Earlier reads are preferred.
     pub fn new(mut readings: Vec<Reading>, bytes_max: usize) -> Self {
-        let rows_max = (ROWS.0 / readings.len().max(1)).max(ROWS.1);
-        readings.iter_mut().for_each(|it| it.rows_max = it.rows_max.min(rows_max));
+        let rows_max = (SHARED_ROWS / readings.len().max(1)).max(ROWS_MIN);
+        for reading in &mut readings {
+            reading.rows_max = reading.rows_max.min(rows_max);
+        }
         Self {
             positions: (0..readings.len()).collect(),
             pages: readings.iter().map(|_| None).collect(),
             readings,
-            complete: (0, 0),
+            complete: PlanSize::default(),
             bytes_max,
             steps: Vec::new(),
             files: None,
@@ -75,26 +114,26 @@ impl<F: DiskFile> ReadPlan<F> {
 
     /// Returns the memory that the next steps need, with the records so far.
     pub fn memory(&self) -> usize {
-        self.expected.max(self.size().1)
+        self.expected.max(self.size().memory)
     }
 
-    /// Returns the size and the memory of the records so far.
-    fn size(&self) -> (usize, usize) {
-        self.readings.iter().fold(self.complete, |sum, it| (sum.0 + it.bytes, sum.1 + it.memory()))
+    /// Returns the size of the records so far.
+    fn size(&self) -> PlanSize {
+        self.readings.iter().map(PlanSize::of).fold(self.complete, PlanSize::plus)
     }
 
     /// Returns how many more bytes the pages may take if they have this size.
-    const fn room(&self, (bytes, memory): (usize, usize)) -> usize {
-        let has_ended =
-            self.is_hurried && bytes > 0 || memory >= MEMORY_MAX && self.pages.len() > 1;
-        if has_ended { 0 } else { self.bytes_max.saturating_sub(bytes) }
+    const fn room(&self, size: PlanSize) -> usize {
+        let ends_early = self.is_hurried && size.bytes > 0;
+        let is_too_large = size.memory >= MEMORY_MAX && self.pages.len() > 1;
+        if ends_early || is_too_large { 0 } else { self.bytes_max.saturating_sub(size.bytes) }
     }
 
     fn needs(&self) -> Needs {
         if self.readings.is_empty() {
             Needs::Nothing
         } else if self.files.is_none()
-            && self.steps.iter().all(|(_, it)| matches!(it, ReadPlace::Queue))
+            && self.steps.iter().all(|(_, place)| matches!(place, ReadPlace::Queue))
         {
             Needs::Processor
         } else {
@@ -102,7 +141,8 @@ impl<F: DiskFile> ReadPlan<F> {
         }
     }
 
-    /// Continues each read with `find`, which is [`Streams::find`](crate::Streams::find), unless steps are left.
+    /// Continues each read with `find`, which is [`Streams::find`](crate::Streams::find), unless
+    /// steps are left.
     pub fn advance(
         &mut self,
         find: impl Fn(Reading) -> Result<FoundRecords<F>, ReadError>,
@@ -110,65 +150,85 @@ impl<F: DiskFile> ReadPlan<F> {
         if self.files.is_some() || !self.steps.is_empty() {
             return self.needs();
         }
-        let (mut size, mut expected, mut may_scan) = (self.size(), 0, true);
+        let mut size = self.size();
+        let has_scanned = self.scan.take().is_some();
         // A second scan would read few batches, and perhaps the same blocks.
-        self.is_hurried |= self.scan.take().is_some() && size.0 >= self.bytes_max / 2;
-        let memory_max = size.1 + ADVANCE_BYTES;
+        self.is_hurried |= has_scanned && size.bytes >= self.bytes_max / 2;
+
+        let memory_max = size.memory + ADVANCE_BYTES;
+        let mut entry_bytes = 0;
+        let mut has_postponed = false;
         let readings = std::mem::take(&mut self.readings);
-        for (mut reading, position) in readings.into_iter().zip(std::mem::take(&mut self.positions))
-        {
-            let (room, before) = (self.room(size), (reading.bytes, reading.memory()));
+        let positions = std::mem::take(&mut self.positions);
+        for (mut reading, position) in readings.into_iter().zip(positions) {
+            let room = self.room(size);
+            let before = PlanSize::of(&reading);
             limit(&mut reading, position, room);
-            if size.1 >= memory_max && !reading.is_closed {
-                may_scan = false;
-            } else {
-                let mut found = find(reading);
-                // Several reads share their system calls in a scan instead.
-                if self.pages.len() == 1 {
-                    found = found.and_then(|found| continue_from_cache(found, &find));
-                }
-                let pending = match found {
-                    Ok(FoundRecords::OnDisk(pending)) => pending,
-                    Ok(FoundRecords::All(page)) => {
-                        let (bytes, memory) = (page.bytes, page.memory);
-                        size = (size.0 + bytes - before.0, size.1 + memory - before.1);
-                        self.complete = (self.complete.0 + bytes, self.complete.1 + memory);
-                        self.pages[position] = Some(Ok(page));
-                        continue;
-                    }
-                    Err(error) => {
-                        self.pages[position] = Some(Err(error));
-                        continue;
-                    }
-                };
-                if expected < room {
-                    expected +=
-                        usize::try_from(pending.entry_bytes()).expect("it fits into memory");
-                }
-                match pending.source {
-                    ReadPlace::Rows(files) => self.files = Some(files),
-                    step @ (ReadPlace::Range(_)
-                    | ReadPlace::Sealed(..)
-                    | ReadPlace::Index(_)
-                    | ReadPlace::MoreRows(_)
-                    | ReadPlace::Queue) => {
-                        self.steps.push((self.readings.len(), step));
-                    }
-                }
-                reading = *pending.reading;
-                size = (size.0 + reading.bytes - before.0, size.1 + reading.memory() - before.1);
+            if size.memory >= memory_max && !reading.is_closed {
+                has_postponed = true;
+                self.keep_open(reading, position);
+                continue;
             }
-            self.readings.push(reading);
-            self.positions.push(position);
+            match self.continue_read(reading, &find) {
+                Ok(FoundRecords::All(page)) => {
+                    let after = PlanSize { bytes: page.bytes, memory: page.memory };
+                    size = size.plus(after).minus(before);
+                    self.complete = self.complete.plus(after);
+                    self.pages[position] = Some(Ok(page));
+                }
+                Ok(FoundRecords::OnDisk(pending)) => {
+                    if entry_bytes < room {
+                        entry_bytes +=
+                            usize::try_from(pending.entry_bytes()).expect("it fits into memory");
+                    }
+                    size = size.plus(PlanSize::of(&pending.reading)).minus(before);
+                    self.schedule(pending, position);
+                }
+                Err(error) => self.pages[position] = Some(Err(error)),
+            }
         }
-        self.files.take_if(|_| !may_scan || !self.steps.is_empty());
+
+        // The scan waits until all reads know their rows.
+        if has_postponed || !self.steps.is_empty() {
+            self.files = None;
+        }
         self.steps.reverse();
-        self.expected = size.1 + expected.min(2 * MEMORY_MAX);
+        self.expected = size.memory + entry_bytes.min(2 * MEMORY_MAX);
         self.needs()
+    }
+
+    /// Takes one read as far as it gets without waiting.
+    fn continue_read(
+        &self,
+        reading: Reading,
+        find: impl Fn(Reading) -> Result<FoundRecords<F>, ReadError>,
+    ) -> Result<FoundRecords<F>, ReadError> {
+        let found = find(reading)?;
+        // Several reads share their system calls in a scan instead.
+        if self.pages.len() == 1 { continue_from_cache(found, find) } else { Ok(found) }
+    }
+
+    /// Leaves a read to the scan, or to a step of its own.
+    fn schedule(&mut self, pending: PendingRecords<F>, position: usize) {
+        match pending.source {
+            ReadPlace::Rows(files) => self.files = Some(files),
+            step @ (ReadPlace::Range(_)
+            | ReadPlace::Sealed(..)
+            | ReadPlace::Index(_)
+            | ReadPlace::MoreRows(_)
+            | ReadPlace::Queue) => self.steps.push((self.readings.len(), step)),
+        }
+        self.keep_open(*pending.reading, position);
+    }
+
+    fn keep_open(&mut self, reading: Reading, position: usize) {
+        self.readings.push(reading);
+        self.positions.push(position);
     }
 
     /// Makes the next step. Returns whether another may follow before [`Self::advance`].
     pub fn step(&mut self) -> bool {
+        assert!(self.steps.is_empty() || self.files.is_none(), "a scan waits for the single steps");
         let room = self.room(self.size());
         if let Some((at, source)) = self.steps.pop() {
             limit(&mut self.readings[at], self.positions[at], room);
@@ -177,6 +237,11 @@ impl<F: DiskFile> ReadPlan<F> {
             }
             return !self.steps.is_empty();
         }
+        self.step_scan(room)
+    }
+
+    /// Reads the next extent of the scan, if one is pending. Returns whether the scan goes on.
+    fn step_scan(&mut self, room: usize) -> bool {
         let Some(files) = &self.files else { return false };
         // The first read may have to pass many aborted batches, whatever the others have taken.
         let is_last = self.positions == [0] && self.readings[0].found() == 0;
@@ -184,7 +249,9 @@ impl<F: DiskFile> ReadPlan<F> {
         let bytes_max = if self.pages.len() > 1 { room.min(MEMORY_MAX) as u64 } else { READ_BYTES };
         let may_go_on = room > 0 || self.scan.is_none();
         let scan = self.scan.get_or_insert_with(|| LogScan::new(files, &self.readings, bytes_max));
-        if !(may_go_on && scan.step(&mut self.readings, 2 * room.clamp(1, MEMORY_MAX / 2))) {
+        let memory_max = 2 * room.clamp(1, MEMORY_MAX / 2);
+        let goes_on = may_go_on && scan.step(&mut self.readings, memory_max);
+        if !goes_on {
             self.files = None;
         }
         self.files.is_some()

@@ -1,9 +1,9 @@
-//! A page of records while it is being filled. A [`Reading`] knows which record it needs next. `take.rs` gives
-//! it the entries that are found for that.
+//! A page of records while it is being filled. A [`Reading`] knows which record it needs next.
+//! `take.rs` gives it the entries that are found for that.
 //!
-//! Some reads first have to find their start. Each batch states the greatest time in its stream so far, and each
-//! batch of a base the number of records before it. So the read bisects: with the records 1..1000, it asks for
-//! the batch with record 500, then for 250 or 750, and so on.
+//! Some reads first have to find their start. Each batch states the greatest time in its stream so
+//! far, and each batch of a base the number of records before it. So the read bisects: with the
+//! records 1..1000, it asks for the batch with record 500, then for 250 or 750, and so on.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use tercet_wal::EntryPlace;
 use super::aborts::Aborts;
 use super::last::CountedRange;
 use super::page::AppendTime;
-use super::take::Remainder;
+use super::take::{QueuedBatch, Remainder};
 use super::{
     EncodedRecords, READ_BYTES, ReadError, RecordEncoder, RecordPage, Start, StoredBatch, Undecoded,
 };
@@ -21,13 +21,15 @@ use crate::catalog::Base;
 use crate::format::{BATCH_BYTES_MIN, Marker, OVERHEAD_BYTES};
 use crate::index::IndexRow;
 use crate::model::DEFAULT_NAME;
-use crate::{DEFAULT_ID, Ends, Header, Isolation, Name, RecordsError, StreamRecord};
+use crate::{DEFAULT_ID, Ends, Header, Isolation, Name, StreamRecord};
 
 /// The most rows that a read takes from the index at a time.
 const ROWS_MAX: usize = 4096;
-/// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
+/// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts
+/// for.
 const HEADERS_MAX: usize = 1 << 16;
-/// A page ends when it has skipped aborted batches of this size. Otherwise its reader could time out again and again.
+/// A page ends when it has skipped aborted batches of this size. Otherwise its reader could time
+/// out again and again.
 const SKIPPED_BYTES_MAX: usize = 32 << 20;
 
 /// The first record of a read that has to search for it.
@@ -41,6 +43,24 @@ pub(super) enum Goal {
     Count(CountedRange),
     /// It comes after so many more records.
     Skip(u64),
+}
+
+/// What a read needs next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct NeededRecords {
+    /// The record whose batch is needed.
+    pub(super) seq: u64,
+    /// The number of records that are wanted from there.
+    pub(super) count: u64,
+}
+
+/// A batch that a search by time has read in vain.
+#[derive(Debug)]
+pub(super) struct PassedBatch {
+    pub(super) seqs: Range<u64>,
+    /// The latest time of these records.
+    pub(super) latest_ms: u64,
+    pub(super) bytes: usize,
 }
 
 /// A read of committed records that is in progress: the records found so far, and the limits.
@@ -70,13 +90,15 @@ pub struct Reading {
     pub(super) skipped_bytes: usize,
     /// The start, until a record has reached it.
     pub(super) goal: Option<Goal>,
-    /// While the read bisects: the records among which the first batch that reaches the goal begins.
+    /// While the read bisects: the records among which the first batch that reaches the goal
+    /// begins.
     pub(super) candidates: Range<u64>,
-    /// The batches that a search by time has read in vain: their records, latest time and size.
-    pub(super) passed: Vec<(Range<u64>, u64, usize)>,
+    /// What the zone map has not been told yet.
+    pub(super) passed: Vec<PassedBatch>,
     limit: usize,
     pub(super) bytes_max: usize,
-    /// Whether the page ends before its limits: the next record would exceed one, or other reads need the room.
+    /// Whether the page ends before its limits: the next record would exceed one, or other reads
+    /// need the room.
     pub(super) is_closed: bool,
     pub(super) encoder: Option<RecordEncoder>,
     pub(super) encoded: EncodedRecords,
@@ -89,13 +111,14 @@ pub struct Reading {
     pub(super) undecoded: Undecoded,
     pub(super) batches: Vec<StoredBatch>,
     /// How many of `records` and `batches` [`Self::release`] has seen.
-    pub(super) released: (usize, usize),
+    pub(super) released_records: usize,
+    pub(super) released_batches: usize,
     /// The size of `records` and `batches`, in bytes.
     pub(super) bytes: usize,
     /// The number of headers in `records`.
     pub(super) headers: usize,
-    /// The next batches, which wait for a thread that may decompress the first, and the error of each.
-    pub(super) queue: Vec<(StoredBatch, RecordsError)>,
+    /// The next batches, which wait for a thread that may decompress the first.
+    pub(super) queue: Vec<QueuedBatch>,
     /// Their size without compression.
     pub(super) queued_bytes: usize,
     /// The large batch in which this page has ended, or the one before it.
@@ -123,16 +146,16 @@ const fn memory(bytes: usize, records: usize, headers: usize) -> usize {
 }
 
 impl Reading {
-    /// Starts a read of the records of `default` from `from_seq` on. It ends after `limit` records or about
-    /// `bytes_max` bytes. As far as there are records, it finds at least one, and at least half of
-    /// `bytes_max` unless they have very many headers.
+    /// Starts a read of the records of `default` from `from_seq` on. It ends after `limit` records
+    /// or about `bytes_max` bytes. As far as there are records, it finds at least one, and at least
+    /// half of `bytes_max` unless they have very many headers.
     #[must_use]
     pub const fn new(from_seq: u64, limit: usize, bytes_max: usize) -> Self {
         Self::begin(None, None, Start::Seq(from_seq), limit, bytes_max)
     }
 
-    /// Starts a read of any stream, as [`Self::new`] does. It fails if the stream has another id than
-    /// `stream_id`. With a limit of 0 it only finds its start.
+    /// Starts a read of any stream, as [`Self::new`] does. It fails if the stream has another id
+    /// than `stream_id`. With a limit of 0 it only finds its start.
     #[must_use]
     pub const fn of(
         stream: Name,
@@ -176,7 +199,8 @@ impl Reading {
             encoded: EncodedRecords::NONE,
             encoded_bytes: 0,
             has_append_time: false,
-            released: (0, 0),
+            released_records: 0,
+            released_batches: 0,
             records: Vec::new(),
             first_appended: AppendTime { log_ms: 0, time_of_day_ms: 0 },
             undecoded: Undecoded::Nothing,
@@ -197,8 +221,8 @@ impl Reading {
         }
     }
 
-    /// Lets the read end before a corrupt or missing entry, if it has found records. This is for a reader that
-    /// goes on to the end of its stream: it gets the error with its next page.
+    /// Lets the read end before a corrupt or missing entry, if it has found records. This is for a
+    /// reader that goes on to the end of its stream: it gets the error with its next page.
     #[must_use]
     pub fn up_to_damage(self) -> Self {
         Self { may_end_early: true, ..self }
@@ -210,7 +234,8 @@ impl Reading {
         Self { undecoded, ..self }
     }
 
-    /// Lets the thread that reads records encode them, too, while they are in the processor's cache.
+    /// Lets the thread that reads records encode them, too, while they are in the processor's
+    /// cache.
     #[must_use]
     pub fn with_encoder(self, encoder: Option<RecordEncoder>) -> Self {
         Self { encoder, ..self }
@@ -243,8 +268,8 @@ impl Reading {
         self.bytes_max.div_ceil(2)
     }
 
-    /// Starts a read of the beginning of these records for `values.log`, which keeps trimmed records until
-    /// cleaning removes them.
+    /// Starts a read of the beginning of these records for `values.log`, which keeps trimmed
+    /// records until cleaning removes them.
     pub fn for_values(seqs: &Range<u64>) -> Self {
         let limit = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX).min(1 << 15);
         Self { reads_trimmed: true, ..Self::new(seqs.start, limit, 2 << 20) }
@@ -260,16 +285,22 @@ impl Reading {
         self.encoded.count + self.records.len() + self.batches.len()
     }
 
-    /// Goes on with the present base of the stream. Returns whether it can: if tombstones have gone since the
-    /// page began, the page must end, or its reader could not notice that.
+    /// Goes on with the present base of the stream. Returns whether it can: if tombstones have gone
+    /// since the page began, the page must end, or its reader could not notice that.
     pub(super) fn follow_base(&mut self, base: Option<Base>, purged_seq: u64) -> bool {
         if std::mem::replace(&mut self.base, base) != base {
-            (self.rank, self.looked_up, self.queued_bytes) = (None, None, 0);
+            self.rank = None;
+            self.looked_up = None;
+            self.queued_bytes = 0;
             self.rows.clear();
             self.queue.clear();
             self.remainder = None;
-            if self.goal.take_if(|goal| !matches!(goal, Goal::Time(_))).is_some() {
-                (self.next_seq, self.candidates, self.aborts) = (None, 0..0, Aborts::new());
+            // A count or a rank holds only for one base, so such a search begins again.
+            if self.goal.is_some_and(|goal| !matches!(goal, Goal::Time(_))) {
+                self.goal = None;
+                self.next_seq = None;
+                self.candidates = 0..0;
+                self.aborts = Aborts::new();
             }
         }
         if self.found() == 0 {
@@ -283,8 +314,9 @@ impl Reading {
         if self.isolation == Isolation::Uncommitted || !self.candidates.is_empty() {
             return;
         }
-        let (seq, horizon) = (self.next_seq.unwrap_or(1), self.base.map_or(0, |base| base.horizon));
-        self.aborts.follow(seq, [horizon, self.aborted_seq, self.end_seq]);
+        let seq = self.next_seq.unwrap_or(1);
+        let horizon = self.base.map_or(0, |base| base.horizon);
+        self.aborts.follow(seq, horizon, self.aborted_seq, self.end_seq);
     }
 
     /// Returns the number before which the read knows what to do with each batch.
@@ -300,27 +332,32 @@ impl Reading {
 
     /// Returns the id under which the index has what the read needs for this number.
     pub(super) fn id_at(&self, seq: u64) -> u64 {
-        if let Some(id) = self.stream_id.filter(|_| self.wants_markers()) {
+        if self.wants_markers()
+            && let Some(id) = self.stream_id
+        {
             return Marker::id_of(id);
         }
         let base = self.base.filter(|base| seq < base.horizon);
         base.map(|base| base.id).or(self.stream_id).unwrap_or(DEFAULT_ID)
     }
 
-    /// Resolves the start in a stream that holds these records, and returns the next record to find.
+    /// Resolves the start in a stream that holds these records, and returns the next record to
+    /// find.
     pub(super) fn resolve(&mut self, held: &Range<u64>) -> u64 {
         self.end_seq = held.end;
         let next_seq = match (self.next_seq, self.start) {
             (Some(seq), _) | (None, Start::Seq(seq)) => seq,
             (None, Start::First) => held.start,
-            (None, Start::Last(count)) => self.begin_last((count, held.end), count, held),
+            (None, Start::Last(count)) => self.begin_last(count, held.end, count, held),
             (None, Start::Since(time_ms)) => {
-                (self.goal, self.candidates) = (Some(Goal::Time(time_ms)), held.clone());
+                self.goal = Some(Goal::Time(time_ms));
+                self.candidates = held.clone();
                 held.start
             }
         };
         let next_seq = self.follow_window(next_seq, held);
-        // A trim has removed some of the records that were to be skipped, so they are counted again.
+        // A trim has removed some of the records that were to be skipped, so they are counted
+        // again.
         if matches!(self.goal, Some(Goal::Skip(_))) && next_seq < held.start {
             self.next_seq = None;
             return self.resolve(held);
@@ -331,7 +368,8 @@ impl Reading {
         *self.next_seq.insert(if is_free { next_seq.max(held.start) } else { next_seq })
     }
 
-    /// Lets a scan for a time go on at the record that `skip` returns for its next record and that time.
+    /// Lets a scan for a time go on at the record that `skip` returns for its next record and that
+    /// time.
     pub(super) fn skip_older(&mut self, skip: impl FnOnce(u64, u64) -> u64) {
         if let (Some(seq), Some(Goal::Time(since_ms))) = (self.next_seq, self.goal)
             && self.candidates.is_empty()
@@ -344,8 +382,10 @@ impl Reading {
     pub fn into_page(mut self, held: &Range<u64>) -> RecordPage {
         let resume_seq = self.resolve(held);
         let records_left = match self.base.filter(|base| resume_seq < base.horizon) {
-            Some(Base { horizon, records, .. }) => (self.rank.filter(|_| self.found() > 0))
-                .map(|rank| records.saturating_sub(rank) + (held.end - horizon)),
+            Some(_) if self.found() == 0 => None,
+            Some(Base { horizon, records, .. }) => {
+                self.rank.map(|rank| records.saturating_sub(rank) + (held.end - horizon))
+            }
             None => Some(held.end.saturating_sub(resume_seq)),
         };
         let ends = self.ends.unwrap_or_else(|| Ends::new(held.clone(), None));
@@ -371,20 +411,22 @@ impl Reading {
         }
     }
 
-    /// Returns the record whose batch is needed next, and the number of records that are wanted from there.
+    /// Returns what the read needs next: markers, the middle of a bisection, or its next records.
     #[inline]
-    pub(super) fn wanted(&self) -> (u64, u64) {
-        match &self.candidates {
-            _ if self.wants_markers() => self.aborts.wanted(),
-            candidates if candidates.is_empty() => {
-                let seq = self.next_seq.unwrap_or(1);
-                let left = if self.goal.is_some() { 1024 } else { self.limit - self.found() };
-                // Aborted batches do not count for the limit, so the search must go further after some.
-                let left = left.max(self.skipped_bytes / 64) as u64;
-                (seq, left.min(self.known_seq().saturating_sub(seq).max(1)))
-            }
-            Range { start, end } => (start + (end - start) / 2, 1),
+    pub(super) fn wanted(&self) -> NeededRecords {
+        if self.wants_markers() {
+            return self.aborts.wanted();
         }
+        if !self.candidates.is_empty() {
+            let Range { start, end } = self.candidates;
+            return NeededRecords { seq: start + (end - start) / 2, count: 1 };
+        }
+        let seq = self.next_seq.unwrap_or(1);
+        let left = if self.goal.is_some() { 1024 } else { self.limit - self.found() };
+        // Aborted batches do not count for the limit, so the search must go further after some.
+        let left = left.max(self.skipped_bytes / 64) as u64;
+        let known = self.known_seq().saturating_sub(seq).max(1);
+        NeededRecords { seq, count: left.min(known) }
     }
 
     pub(super) const fn bytes_left(&self) -> u64 {
@@ -396,8 +438,17 @@ impl Reading {
         self.is_full() || self.found() > 0 && self.bytes >= self.bytes_min()
     }
 
+    /// Returns the error of the last step, or else whether an error has cut the page short.
+    pub(super) fn take_failure(&mut self) -> Result<bool, ReadError> {
+        match self.failed.take() {
+            None => Ok(false),
+            Some(error) if self.ends_before(&error) => Ok(true),
+            Some(error) => Err(error),
+        }
+    }
+
     /// Returns whether the records so far are the result despite this error.
-    pub(super) const fn ends_before(&self, error: &ReadError) -> bool {
+    const fn ends_before(&self, error: &ReadError) -> bool {
         self.may_end_early
             && self.found() > 0
             && matches!(error, ReadError::Damaged { .. } | ReadError::Repairing)
@@ -414,17 +465,21 @@ impl Reading {
                 || self.bytes >= self.bytes_max && self.found() > 0)
     }
 
-    /// Returns whether the next batches go into the page. Otherwise their size does not show how many are needed.
+    /// Returns whether the next batches go into the page. Otherwise their size does not show how
+    /// many are needed.
     pub(super) const fn is_filling(&self) -> bool {
         self.goal.is_none() && !self.wants_markers() && self.skipped_bytes == 0
     }
 
-    /// Returns the places of the batches that the page probably needs, each with about the size of its records.
+    /// Returns the places of the batches that the page probably needs, each with about the size of
+    /// its records.
     pub(super) fn places(&self) -> impl Iterator<Item = (EntryPlace, u64)> {
-        let ((seq, count), is_filling) = (self.wanted(), self.is_filling());
+        let NeededRecords { seq, count } = self.wanted();
+        let is_filling = self.is_filling();
         let mut left = if is_filling { self.bytes_left() } else { READ_BYTES };
         self.rows.iter().enumerate().map_while(move |(at, IndexRow { span, place })| {
-            let next = self.rows.get(at + 1).filter(|_| is_filling);
+            // The next row shows the size of this batch. Without it, the whole entry counts.
+            let next = if is_filling { self.rows.get(at + 1) } else { None };
             let size = next.and_then(|next| next.span.bytes_before.checked_sub(span.bytes_before));
             let bytes = size.unwrap_or(u64::MAX).saturating_sub(OVERHEAD_BYTES + BATCH_BYTES_MIN);
             let bytes = bytes.min(place.bytes.into()).max(1);
@@ -435,11 +490,12 @@ impl Reading {
         })
     }
 
-    /// Returns the record after the rows, if they are few and end before the page does. Without more, the read would
-    /// fall behind those of its plan, and their entries would be read twice.
+    /// Returns the record after the rows, if they are few and end before the page does. Without
+    /// more, the read would fall behind those of its plan, and their entries would be read twice.
     pub(super) fn lacks_rows_from(&self) -> Option<u64> {
-        let ((seq, count), first, last) =
-            (self.wanted(), self.rows.front()?.span, self.rows.back()?.span);
+        let NeededRecords { seq, count } = self.wanted();
+        let first = self.rows.front()?.span;
+        let last = self.rows.back()?.span;
         let bytes = last.bytes_before.saturating_sub(first.bytes_before);
         let lacks = self.is_filling()
             && !self.has_extended_rows

@@ -4,9 +4,10 @@
 //!  log       a1 b1 a2 c1 b2 · · · · · · a3 c2 · · · · · d1
 //!  extents   └────────────┘             └───┘           └┘
 //! ```
-//! The batches are chosen in the order of the log, so neighbours share a system call, and the reads stay side by side
-//! for their next pages. That alone would let `d` wait until the others have caught up with it. So a quarter of the
-//! bytes is for the reads that get nothing otherwise, in the caller's order.
+//! The batches are chosen in the order of the log, so neighbours share a system call, and the reads
+//! stay side by side for their next pages. That alone would let `d` wait until the others have
+//! caught up with it. So a quarter of the bytes is for the reads that get nothing otherwise, in the
+//! caller's order.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -20,8 +21,8 @@ use super::take::is_sparse;
 
 /// The most batches of a scan.
 const BATCHES_MAX: u64 = 1 << 15;
-/// The disk is asked for no further extent while so many, or so many bytes, are in flight. The writes of the log wait
-/// in the same queue.
+/// The disk is asked for no further extent while so many, or so many bytes, are in flight. The
+/// writes of the log wait in the same queue.
 const IN_FLIGHT_MAX: usize = 32;
 const IN_FLIGHT_BYTES: usize = 512 << 10;
 
@@ -32,9 +33,17 @@ struct Pick {
     place: EntryPlace,
 }
 
+/// Neighbouring entries that one system call reads.
+#[derive(Debug)]
+struct ScanExtent<F> {
+    span: EntrySpan<F>,
+    picks: Vec<Pick>,
+}
+
 #[derive(Debug)]
 pub(super) struct LogScan<F> {
-    extents: VecDeque<(EntrySpan<F>, Vec<Pick>)>,
+    /// The extents that are still to be read.
+    extents: VecDeque<ScanExtent<F>>,
     /// How many of them the disk was asked for.
     prefetched: usize,
     /// Whether each read has got an entry.
@@ -47,15 +56,22 @@ fn merge<I: Iterator<Item = (EntryPlace, u64)>>(
     bytes_max: u64,
     picks: &mut Vec<Pick>,
 ) -> u64 {
-    let first = |(at, list): (_, &mut Peekable<I>)| Some(Reverse((list.peek()?.0.index, at)));
-    let (mut heap, mut bytes) =
-        (BinaryHeap::from_iter(lists.iter_mut().enumerate().filter_map(first)), 0);
-    while let Some(mut least) = heap.peek_mut().filter(|_| bytes < bytes_max) {
+    let key_of = |reading: usize, list: &mut Peekable<I>| {
+        let (place, _) = list.peek()?;
+        Some(Reverse((place.index, reading)))
+    };
+    // The heap has the next batch of each list that has one.
+    let keys = lists.iter_mut().enumerate().filter_map(|(reading, list)| key_of(reading, list));
+    let mut heap = BinaryHeap::from_iter(keys);
+    let mut bytes = 0;
+    while bytes < bytes_max
+        && let Some(mut least) = heap.peek_mut()
+    {
         let Reverse((_, reading)) = *least;
         let (place, size) = lists[reading].next().expect("it is in the heap");
         picks.push(Pick { reading, place });
         bytes += size;
-        match first((reading, &mut lists[reading])) {
+        match key_of(reading, &mut lists[reading]) {
             Some(next) => *least = next,
             None => drop(PeekMut::pop(least)),
         }
@@ -66,11 +82,15 @@ fn merge<I: Iterator<Item = (EntryPlace, u64)>>(
 /// Chooses batches of about `bytes_max`, and at least one for the first read.
 fn choose(readings: &[Reading], bytes_max: u64) -> Vec<Pick> {
     let weigh = |(place, bytes): (_, u64)| (place, bytes.max(bytes_max / BATCHES_MAX));
-    let mut lists = Vec::from_iter(readings.iter().map(|it| it.places().map(weigh).peekable()));
-    let (mut in_order, mut picks) = (Vec::new(), Vec::new());
+    let mut lists =
+        Vec::from_iter(readings.iter().map(|reading| reading.places().map(weigh).peekable()));
+    let mut in_order = Vec::new();
+    let mut picks = Vec::new();
     let mut bytes = merge(&mut lists, bytes_max / 4 * 3, &mut in_order);
     let mut is_served = vec![false; readings.len()];
-    in_order.iter().for_each(|pick| is_served[pick.reading] = true);
+    for pick in &in_order {
+        is_served[pick.reading] = true;
+    }
     for (reading, list) in lists.iter_mut().enumerate().filter(|(at, _)| !is_served[*at]) {
         while let Some((place, size)) =
             list.next_if(|_| bytes < bytes_max || reading == 0 && picks.is_empty())
@@ -88,66 +108,102 @@ fn choose(readings: &[Reading], bytes_max: u64) -> Vec<Pick> {
 
 impl<F: DiskFile> LogScan<F> {
     pub(super) fn new(files: &SegmentFiles<F>, readings: &[Reading], bytes_max: u64) -> Self {
-        let mut extents: Vec<(EntrySpan<F>, Vec<Pick>)> = Vec::new();
+        let mut extents: Vec<ScanExtent<F>> = Vec::new();
         for pick in choose(readings, bytes_max) {
-            match extents
-                .last_mut()
-                .and_then(|(extent, picks)| extent.extend(pick.place).then_some(picks))
+            if let Some(last) = extents.last_mut()
+                && last.span.extend(pick.place)
             {
-                Some(picks) => picks.push(pick),
-                None => extents.push((files.extent(pick.place), vec![pick])),
+                last.picks.push(pick);
+            } else {
+                extents.push(ScanExtent { span: files.extent(pick.place), picks: vec![pick] });
             }
         }
         Self { extents: extents.into(), prefetched: 0, has_begun: vec![false; readings.len()] }
     }
 
-    /// Reads the next extent, until the pages have grown by `memory_max`. Returns whether the scan goes on.
+    /// Reads the next extent, until the pages have grown by `memory_max`. Returns whether the scan
+    /// goes on.
     pub(super) fn step(&mut self, readings: &mut [Reading], memory_max: usize) -> bool {
-        let is_open = |it: &Reading| !it.is_full() && it.failed.is_none() && it.misplaced.is_none();
-        let is_needed = |picks: &[Pick]| picks.iter().any(|pick| is_open(&readings[pick.reading]));
         if self.extents.len() > 1 {
-            let mut bytes = 0;
-            let window = self.extents.iter().take(IN_FLIGHT_MAX).take_while(|(extent, _)| {
-                bytes += extent.bytes();
-                bytes - extent.bytes() < IN_FLIGHT_BYTES
-            });
-            for (extent, picks) in window.skip(self.prefetched) {
-                self.prefetched += 1;
-                if is_needed(picks) {
-                    extent.prefetch();
-                }
-            }
-            self.prefetched -= 1;
+            self.prefetch(readings);
         }
-        let Some((extent, picks)) = self.extents.pop_front() else { return false };
-        if !is_needed(&picks) {
+        let Some(extent) = self.extents.pop_front() else { return false };
+        if !extent.is_needed(readings) {
             return true;
         }
-        let (loaded, mut entry, mut shared, mut added) = (extent.read(), None::<Entry>, 0, 0);
-        for &Pick { reading: at, place } in &picks {
+        let added = self.read_extent(&extent, readings, memory_max);
+        added < memory_max && !self.extents.is_empty()
+    }
+
+    /// Asks the disk for the next extents, before the first of them is read.
+    fn prefetch(&mut self, readings: &[Reading]) {
+        let mut in_flight = 0;
+        for (at, extent) in self.extents.iter().take(IN_FLIGHT_MAX).enumerate() {
+            if in_flight >= IN_FLIGHT_BYTES {
+                break;
+            }
+            in_flight += extent.span.bytes();
+            if at >= self.prefetched {
+                self.prefetched += 1;
+                if extent.is_needed(readings) {
+                    extent.span.prefetch();
+                }
+            }
+        }
+        // The first is about to leave the queue.
+        self.prefetched -= 1;
+    }
+
+    /// Gives each read its entries of an extent. Returns by how much their memory has grown.
+    fn read_extent(
+        &mut self,
+        extent: &ScanExtent<F>,
+        readings: &mut [Reading],
+        memory_max: usize,
+    ) -> usize {
+        let loaded = extent.span.read();
+        // Several picks may name one entry, which is verified only once.
+        let mut entry = None::<Entry>;
+        // The memory of the new records that point into the buffer of the extent.
+        let mut shared = 0;
+        let mut added = 0;
+        for &Pick { reading: at, place } in &extent.picks {
             let reading = &mut readings[at];
             if added >= memory_max || !is_open(reading) {
                 continue;
             }
-            entry =
-                entry.filter(|it| it.header.index == place.index).or_else(|| loaded.entry(place));
+            if entry.as_ref().is_none_or(|last| last.header.index != place.index) {
+                entry = loaded.entry(place);
+            }
             let Some(entry) = &entry else {
                 reading.misplaced = Some(place.index);
                 continue;
             };
-            let (held, has_begun) =
-                (reading.memory(), std::mem::replace(&mut self.has_begun[at], true));
+            let held = reading.memory();
+            let has_begun = std::mem::replace(&mut self.has_begun[at], true);
             let taken =
                 if has_begun { reading.take_entry(entry) } else { reading.take_first(entry) };
             shared += reading.memory() - held;
             reading.failed = taken.and_then(|()| reading.take_queued()).err();
             added += reading.memory() - held;
         }
-        let shared =
-            shared.saturating_sub(picks.iter().map(|pick| readings[pick.reading].encode()).sum());
-        picks
-            .iter()
-            .for_each(|pick| readings[pick.reading].release(is_sparse(extent.bytes(), shared)));
-        added < memory_max && !self.extents.is_empty()
+        for pick in &extent.picks {
+            shared = shared.saturating_sub(readings[pick.reading].encode());
+        }
+        for pick in &extent.picks {
+            readings[pick.reading].release(is_sparse(extent.span.bytes(), shared));
+        }
+        added
     }
+}
+
+impl<F> ScanExtent<F> {
+    fn is_needed(&self, readings: &[Reading]) -> bool {
+        self.picks.iter().any(|pick| is_open(&readings[pick.reading]))
+    }
+}
+
+/// Returns whether a read takes further entries of the scan.
+const fn is_open(reading: &Reading) -> bool {
+    !reading.is_full() && reading.failed.is_none() && reading.misplaced.is_none()
 }

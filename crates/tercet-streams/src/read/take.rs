@@ -1,7 +1,8 @@
 //! Moves the wanted records from entries into a page.
 //!
-//! The thread that owns the streams does that for entries in memory, so [`Reading::take`] never decompresses.
-//! A compressed batch waits in a queue instead, for [`Reading::take_queued`] on another thread.
+//! The thread that owns the streams does that for entries in memory, so [`Reading::take`] never
+//! decompresses. A compressed batch waits in a queue instead, for [`Reading::take_queued`] on
+//! another thread.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use tercet_wal::{Entry, KIND_RECORDS};
 
 use super::page::AppendTime;
-use super::reading::Goal;
+use super::reading::{Goal, NeededRecords, PassedBatch};
 use super::{ReadError, Reading, StoredBatch, Undecoded};
 use crate::format::kafka::BatchHead;
 use crate::format::plain::Plain;
@@ -26,6 +27,14 @@ const ENCODED_BYTES_MIN: usize = 8 << 10;
 /// Kafka's encoding seldom adds more to a record.
 const FRAMING_BYTES: usize = 16;
 
+/// A batch in the queue of a read.
+#[derive(Debug)]
+pub(super) struct QueuedBatch {
+    stored: StoredBatch,
+    /// The error of the read if its records turn out to be malformed.
+    error: RecordsError,
+}
+
 /// The end of a batch, without compression. It may begin before the next record of its read.
 #[derive(Debug)]
 pub(super) struct Remainder {
@@ -38,13 +47,15 @@ pub(super) struct Remainder {
     pub(super) bytes: usize,
 }
 
-/// Returns whether so little of a buffer is used that it must not be kept. Only that part counts in the budget of memory.
+/// Returns whether so little of a buffer is used that it must not be kept. Only that part counts in
+/// the budget of memory.
 pub(super) const fn is_sparse(buffer_bytes: usize, used_bytes: usize) -> bool {
     buffer_bytes > 3 * used_bytes
 }
 
 impl StreamRecord {
-    /// Copies its bytes out of the entry that it was read from, so that it does not keep that in memory.
+    /// Copies its bytes out of the entry that it was read from, so that it does not keep that in
+    /// memory.
     pub fn detach(&mut self) {
         let of_headers = self.headers.iter_mut().map(|header| &mut header.value);
         for bytes in [&mut self.value, &mut self.key].into_iter().chain(of_headers).flatten() {
@@ -54,23 +65,30 @@ impl StreamRecord {
 }
 
 impl Reading {
-    /// Adds the wanted records of these entries. The first entry must have the batch that is needed next.
+    /// Adds the wanted records of these entries. The first entry must have the batch that is needed
+    /// next.
     pub(super) fn take<'a>(
         &mut self,
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), ReadError> {
-        let (held, mut shared) = (self.memory(), 0);
-        let result = entries.into_iter().enumerate().try_for_each(|(at, entry)| {
+        let held = self.memory();
+        let mut shared = 0;
+        let mut result = Ok(());
+        for (at, entry) in entries.into_iter().enumerate() {
             shared += entry.frame.len();
-            if at == 0 { self.take_first(entry) } else { self.take_entry(entry) }
-        });
+            result = if at == 0 { self.take_first(entry) } else { self.take_entry(entry) };
+            if result.is_err() {
+                break;
+            }
+        }
         self.release(is_sparse(shared, self.memory() - held));
         result
     }
 
     /// Takes an entry that must have the next batch. If it has not, it would come again and again.
     pub(super) fn take_first(&mut self, entry: &Entry) -> Result<(), ReadError> {
-        let progress = |it: &Self| (it.wanted(), it.goal, it.candidates.clone(), it.queue.len());
+        let progress =
+            |read: &Self| (read.wanted(), read.goal, read.candidates.clone(), read.queue.len());
         let before = progress(self);
         self.take_entry(entry)?;
         if before == progress(self) && !self.is_full() { Err(ReadError::Repairing) } else { Ok(()) }
@@ -82,12 +100,12 @@ impl Reading {
             return Ok(());
         }
         self.queued_bytes = 0;
-        for (stored, error) in std::mem::take(&mut self.queue) {
+        for QueuedBatch { stored, error } in std::mem::take(&mut self.queue) {
             let batch = stored.batch();
             if self.needs(&batch) {
                 self.release(true);
-                let (held, shared) =
-                    (self.memory(), batch.decompressed_bytes().unwrap_or(usize::MAX));
+                let held = self.memory();
+                let shared = batch.decompressed_bytes().unwrap_or(usize::MAX);
                 self.take_batch(&batch, stored.bytes.clone(), stored.is_aborted, error)?;
                 self.release(is_sparse(shared, self.memory() - held));
             }
@@ -98,51 +116,60 @@ impl Reading {
     /// Goes on within the batch in which the page before has ended.
     pub(super) fn take_remainder(&mut self) -> Result<(), ReadError> {
         let Some(mut rest) = self.remainder.take() else { return Ok(()) };
-        let (held, mut records) = (self.memory(), rest.records.records());
+        let held = self.memory();
+        let mut records = rest.records.records();
         self.note_time(rest.appended);
         let is_through =
             self.take_from(&mut records, &mut rest.rank, &rest.records.bytes).ok_or(rest.error)?;
         self.release(is_sparse(rest.bytes, self.memory() - held));
         rest.records = records.into_owned(&rest.records.bytes);
-        self.remainder = (!is_through && self.is_full()).then_some(rest);
+        if !is_through && self.is_full() {
+            self.remainder = Some(rest);
+        }
         Ok(())
     }
 
     /// Passes the records so far to the encoder, if there is one. Returns the memory that they had.
     pub(super) fn encode(&mut self) -> usize {
-        let (held, bytes) = (self.memory(), self.bytes - self.encoded_bytes);
-        let encoder = self.encoder.filter(|_| bytes >= ENCODED_BYTES_MIN);
-        let Some(piece) =
-            encoder.and_then(|encode| encode(&self.records, &self.batches, self.has_append_time))
-        else {
+        let held = self.memory();
+        let bytes = self.bytes - self.encoded_bytes;
+        let Some(encode) = self.encoder else { return 0 };
+        if bytes < ENCODED_BYTES_MIN {
+            return 0;
+        }
+        let Some(piece) = encode(&self.records, &self.batches, self.has_append_time) else {
             return 0;
         };
-        let last_seq = self
-            .records
-            .last()
-            .map(|it| it.seq)
-            .max(self.batches.last().map(|it| it.seqs().end - 1));
-        self.encoded.last_seq = last_seq.expect("they have bytes");
-        self.encoded.count += self.records.drain(..).len() + self.batches.drain(..).len();
+        let last_of_records = self.records.last().map(|record| record.seq);
+        let last_of_batches = self.batches.last().map(|batch| batch.seqs().end - 1);
+        self.encoded.last_seq = last_of_records.max(last_of_batches).expect("they have bytes");
+        self.encoded.count += self.records.len() + self.batches.len();
+        self.records.clear();
+        self.batches.clear();
         let freed = held - self.memory() + bytes;
         // The encoding may be shorter than its estimate, but a page that was full must stay so.
         self.is_closed |= self.is_full();
         self.bytes = self.encoded_bytes + piece.len();
-        (self.encoded_bytes, self.released) = (self.bytes, (0, 0));
+        self.encoded_bytes = self.bytes;
+        self.released_records = 0;
+        self.released_batches = 0;
         self.encoded.pieces.push(piece.into());
         freed
     }
 
-    /// Ends the use of a buffer. If it [is sparse](is_sparse), copies the records that were taken since the last call.
+    /// Ends the use of a buffer. If it [is sparse](is_sparse), copies the records that were taken
+    /// since the last call.
     pub(super) fn release(&mut self, is_sparse: bool) {
-        let (records, batches) =
-            std::mem::replace(&mut self.released, (self.records.len(), self.batches.len()));
         if is_sparse {
-            self.records[records..].iter_mut().for_each(StreamRecord::detach);
-            self.batches[batches..]
-                .iter_mut()
-                .for_each(|it| it.bytes = Bytes::copy_from_slice(&it.bytes));
+            for record in &mut self.records[self.released_records..] {
+                record.detach();
+            }
+            for batch in &mut self.batches[self.released_batches..] {
+                batch.bytes = Bytes::copy_from_slice(&batch.bytes);
+            }
         }
+        self.released_records = self.records.len();
+        self.released_batches = self.batches.len();
     }
 
     /// Adds the wanted records of an entry. They share its buffer until [`Self::release`].
@@ -154,41 +181,54 @@ impl Reading {
             if self.wants_markers() && Some(batch.span.stream) == self.stream_id {
                 self.aborts.take(&batch, self.next_seq.unwrap_or(1));
             }
-            if !self.needs(&batch) {
-                continue;
-            }
-            if !self.candidates.is_empty() {
-                let records = batch.embedded().and_then(|it| {
-                    Some(it.records_before? + u64::from(it.head.count.cast_unsigned()))
-                });
-                self.bisect(batch.span.seqs(), batch.greatest_ms, records);
-                continue;
-            }
-            let is_aborted =
-                self.aborts.hides(&batch) || batch.imported().is_some_and(|it| it.count == 0);
-            if is_aborted && self.queue.is_empty() && !self.leaves_all() {
-                self.skip(&batch);
-                continue;
-            }
-            if self.count(&batch) {
-                continue;
-            }
-            let (bytes, error) = (entry.frame.slice_ref(batch.bytes), RecordsError::of(entry));
-            let plain_bytes = batch.decompressed_bytes().filter(|_| !self.leaves(&batch));
-            if plain_bytes.is_none() && self.queue.is_empty() {
-                self.take_batch(&batch, bytes, is_aborted, error)?;
-            } else {
-                self.queued_bytes += plain_bytes.unwrap_or(batch.bytes.len());
-                let is_sparse = is_sparse(entry.frame.len(), bytes.len());
-                let bytes = if is_sparse { Bytes::copy_from_slice(&bytes) } else { bytes };
-                self.queue.push((StoredBatch::new(&batch, bytes, is_aborted), error));
+            if self.needs(&batch) {
+                self.use_batch(entry, &batch)?;
             }
         }
         Ok(())
     }
 
+    /// Uses the next batch for what the read is doing: to bisect, to count, or to fill its page.
+    fn use_batch(&mut self, entry: &Entry, batch: &EncodedBatch<'_>) -> Result<(), RecordsError> {
+        if !self.candidates.is_empty() {
+            let records = batch.embedded().and_then(|embedded| {
+                Some(embedded.records_before? + u64::from(embedded.head.count.cast_unsigned()))
+            });
+            self.bisect(batch.span.seqs(), batch.greatest_ms, records);
+            return Ok(());
+        }
+        let is_aborted =
+            self.aborts.hides(batch) || batch.imported().is_some_and(|head| head.count == 0);
+        if is_aborted && self.queue.is_empty() && !self.leaves_all() {
+            self.skip(batch);
+            return Ok(());
+        }
+        if self.count(batch) {
+            return Ok(());
+        }
+
+        let bytes = entry.frame.slice_ref(batch.bytes);
+        let error = RecordsError::of(entry);
+        let plain_bytes = batch.decompressed_bytes();
+        let must_decompress = plain_bytes.is_some() && !self.leaves(batch);
+        if !must_decompress && self.queue.is_empty() {
+            return self.take_batch(batch, bytes, is_aborted, error);
+        }
+        // All batches after a queued one wait, too, so that the page stays in order.
+        self.queued_bytes += match plain_bytes {
+            Some(plain_bytes) if must_decompress => plain_bytes,
+            Some(_) | None => batch.bytes.len(),
+        };
+        let is_sparse = is_sparse(entry.frame.len(), bytes.len());
+        let bytes = if is_sparse { Bytes::copy_from_slice(&bytes) } else { bytes };
+        self.queue.push(QueuedBatch { stored: StoredBatch::new(batch, bytes, is_aborted), error });
+        Ok(())
+    }
+
+    /// Adds the wanted values of a plain entry.
     fn take_plain(&mut self, entry: &Entry) -> Result<(), ReadError> {
-        let (wanted, seqs) = (self.wanted().0, entry.header.first_seq..entry.header.next_seq());
+        let wanted = self.wanted().seq;
+        let seqs = entry.header.first_seq..entry.header.next_seq();
         let is_wanted = self.id_at(wanted) == DEFAULT_ID && seqs.contains(&wanted);
         if !is_wanted || entry.header.kind != KIND_RECORDS {
             return Ok(());
@@ -210,9 +250,10 @@ impl Reading {
 
     /// Returns whether a batch is the next one, and there is room for it.
     fn needs(&self, batch: &EncodedBatch<'_>) -> bool {
-        let (wanted, count) = self.wanted();
-        let next = self.queue.last().map_or(wanted, |(last, _)| last.seqs().end);
-        // Among the gaps of an import, numbers do not count the records. But a batch has one at least.
+        let NeededRecords { seq: wanted, count } = self.wanted();
+        let next = self.queue.last().map_or(wanted, |last| last.stored.seqs().end);
+        // Among the gaps of an import, numbers do not count the records. But a batch has one at
+        // least.
         let queued = if wanted < self.gap_seq { self.queue.len() as u64 } else { next - wanted };
         let has_room = self.queue.is_empty()
             || queued < count
@@ -224,7 +265,11 @@ impl Reading {
             && !self.is_full()
     }
 
-    /// Halves the candidates by a batch in their middle. `records` are those of its base up to its end.
+    /// Halves the candidates by a batch in their middle. `records` are those of its base up to its
+    /// end.
+    ///
+    /// No batch before the candidates reaches the goal, and the batch after them does, if there is
+    /// one.
     fn bisect(&mut self, seqs: Range<u64>, greatest_ms: u64, records: Option<u64>) {
         let is_before = match self.goal {
             Some(Goal::Time(time_ms)) => greatest_ms < time_ms,
@@ -234,7 +279,8 @@ impl Reading {
             }
         };
         if is_before {
-            (self.candidates.start, self.next_seq) = (seqs.end, Some(seqs.end));
+            self.candidates.start = seqs.end;
+            self.next_seq = Some(seqs.end);
         } else {
             self.candidates.end = seqs.start;
         }
@@ -243,7 +289,9 @@ impl Reading {
     /// Moves past an aborted batch, a marker or a gap.
     fn skip(&mut self, batch: &EncodedBatch<'_>) {
         self.next_seq = Some(batch.span.next_seq());
-        self.skipped_bytes += if self.goal.is_none() { batch.bytes.len() } else { 0 };
+        if self.goal.is_none() {
+            self.skipped_bytes += batch.bytes.len();
+        }
     }
 
     fn leaves_all(&self) -> bool {
@@ -255,27 +303,33 @@ impl Reading {
         if !self.undecoded.is_for_kafka() {
             return self.leaves_all();
         }
-        // The wanted part of a batch is decoded, so that no trimmed record leaves the node. So is one with holes.
+        // The wanted part of a batch is decoded, so that no trimmed record leaves the node. So is
+        // one with holes.
         let is_whole = |head: &BatchHead| {
             self.goal.is_none()
                 && head.is_dense()
-                && head.first_seq() >= self.wanted().0
+                && head.first_seq() >= self.wanted().seq
                 && batch.span.next_seq() <= self.end_seq
         };
-        let sent = batch.embedded().filter(|it| it.records_before.is_none() && is_whole(&it.head));
-        sent.is_some_and(|it| self.undecoded == Undecoded::Sent || !it.head.is_compressed())
+        let Some(sent) = batch.embedded() else { return false };
+        sent.records_before.is_none()
+            && is_whole(&sent.head)
+            && (self.undecoded == Undecoded::Sent || !sent.head.is_compressed())
     }
 
-    /// Counts a record or a batch, and returns whether it fits. Only the first may exceed the limit of a consumer of
-    /// Kafka: any other would be cut off, and read again.
+    /// Counts a record or a batch, and returns whether it fits. Only the first may exceed the limit
+    /// of a consumer of Kafka: any other would be cut off, and read again.
     const fn admit(&mut self, bytes: usize) -> bool {
         self.is_closed |=
             self.undecoded.is_for_kafka() && self.found() > 0 && bytes as u64 > self.bytes_left();
-        self.bytes += if self.is_closed { 0 } else { bytes };
+        if !self.is_closed {
+            self.bytes += bytes;
+        }
         !self.is_closed
     }
 
-    /// Takes the batch that is needed next, which has these bytes. Returns `error` if its records are malformed.
+    /// Takes the batch that is needed next, which has these bytes. Returns `error` if its records
+    /// are malformed.
     fn take_batch(
         &mut self,
         batch: &EncodedBatch<'_>,
@@ -297,9 +351,19 @@ impl Reading {
             }
             return Ok(());
         }
-        let unpacked = batch.unpack(&bytes).ok_or(error)?;
-        let (mut records, mut rank) =
-            (batch.records(&unpacked), batch.embedded().and_then(|it| it.records_before));
+        self.decode_batch(batch, &bytes, error)
+    }
+
+    /// Takes the wanted records of a batch. If the page ends within a large one, keeps the rest.
+    fn decode_batch(
+        &mut self,
+        batch: &EncodedBatch<'_>,
+        bytes: &Bytes,
+        error: RecordsError,
+    ) -> Result<(), RecordsError> {
+        let unpacked = batch.unpack(bytes).ok_or(error)?;
+        let mut records = batch.records(&unpacked);
+        let mut rank = batch.embedded().and_then(|embedded| embedded.records_before);
         let appended =
             AppendTime { log_ms: batch.span.log_ms, time_of_day_ms: batch.time_of_day_ms };
         self.note_time(appended);
@@ -324,15 +388,15 @@ impl Reading {
         }
     }
 
-    /// Moves `records` and their `rank` to the wanted record, and takes them from there. Returns whether it has seen
-    /// them all, or `None` if they are malformed.
+    /// Moves `records` and their `rank` to the wanted record, and takes them from there. Returns
+    /// whether it has seen them all, or `None` if they are malformed.
     fn take_from(
         &mut self,
         records: &mut BatchRecords<'_>,
         rank: &mut Option<u64>,
         owner: &Bytes,
     ) -> Option<bool> {
-        let skipped = records.skip_to(self.wanted().0);
+        let skipped = records.skip_to(self.wanted().seq);
         *rank = rank.map(|rank| rank + skipped);
         self.rank = *rank;
         let mut records = records.clone();
@@ -340,32 +404,22 @@ impl Reading {
         (!is_through || records.is_complete()).then_some(is_through)
     }
 
-    /// Takes the records of a batch that ends before `next_seq`, from the wanted one on. Returns whether it has
-    /// seen them all.
+    /// Takes the records of a batch that ends before `next_seq`, from the wanted one on. Returns
+    /// whether it has seen them all.
     fn take_records<'a>(
         &mut self,
         next_seq: u64,
         records: impl Iterator<Item = RecordRef<'a>>,
         owner: &Bytes,
     ) -> bool {
-        let (wanted, mut latest_ms) = (self.wanted().0, 0);
+        let wanted = self.wanted().seq;
+        let mut latest_ms = 0;
         let framing = if self.undecoded.is_for_kafka() { FRAMING_BYTES } else { 0 };
         for record in records {
             if record.seq >= self.end_seq {
                 return false;
             }
-            self.goal.take_if(|goal| match *goal {
-                Goal::Time(time_ms) => record.time_ms >= time_ms,
-                Goal::Rank(rank) => self.rank.is_none_or(|own| own >= rank),
-                Goal::Count(ref mut window) => {
-                    window.count(record.seq);
-                    false
-                }
-                Goal::Skip(count) => {
-                    *goal = Goal::Skip(count.saturating_sub(1));
-                    count == 0
-                }
-            });
+            self.approach_goal(&record);
             if self.is_full() {
                 return false;
             }
@@ -380,14 +434,39 @@ impl Reading {
                 self.headers += record.headers.len();
                 self.records.push(record);
             }
-            (self.next_seq, self.rank) = (Some(seq + 1), self.rank.map(|rank| rank + 1));
+            self.next_seq = Some(seq + 1);
+            self.rank = self.rank.map(|rank| rank + 1);
         }
         if !self.is_full() {
             self.next_seq = Some(next_seq.min(self.end_seq).max(wanted));
         }
         if matches!(self.goal, Some(Goal::Time(_))) {
-            self.passed.push((wanted..next_seq.min(self.end_seq), latest_ms, owner.len()));
+            let seqs = wanted..next_seq.min(self.end_seq);
+            self.passed.push(PassedBatch { seqs, latest_ms, bytes: owner.len() });
         }
         true
+    }
+
+    /// Shows the next record to the search for the start, which ends if this is the first wanted
+    /// one.
+    #[inline]
+    fn approach_goal(&mut self, record: &RecordRef<'_>) {
+        let is_reached = match &mut self.goal {
+            None => return,
+            Some(Goal::Time(time_ms)) => record.time_ms >= *time_ms,
+            Some(Goal::Rank(rank)) => self.rank.is_none_or(|own| own >= *rank),
+            Some(Goal::Count(window)) => {
+                window.count(record.seq);
+                false
+            }
+            Some(Goal::Skip(0)) => true,
+            Some(Goal::Skip(count)) => {
+                *count -= 1;
+                false
+            }
+        };
+        if is_reached {
+            self.goal = None;
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! A zone map of the times of records, for streams in which one time was far ahead.
 //!
-//! A search by time bisects by the greatest time so far, which each batch states. After a record of the
-//! year 2100 all batches state that, and once it is trimmed the search has to scan. The map lets it skip
-//! the zones whose records are all too old. It is a cache in memory, which new batches and scans fill.
+//! A search by time bisects by the greatest time so far, which each batch states. After a record of
+//! the year 2100 all batches state that, and once it is trimmed the search has to scan. The map
+//! lets it skip the zones whose records are all too old. It is a cache in memory, which new batches
+//! and scans fill.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,7 +33,8 @@ struct Zone {
 impl Zones {
     /// Adds the batches of an applied entry whose greatest time is wrong.
     pub(crate) fn note_entry(&mut self, entry: &Entry) {
-        for batch in EntryBody::of(entry).into_iter().flat_map(EntryBody::batches) {
+        let Some(body) = EntryBody::of(entry) else { return };
+        for batch in body.batches() {
             if batch.greatest_ms.saturating_sub(batch.time_of_day_ms) > AHEAD_MS {
                 self.note(
                     batch.span.stream,
@@ -91,15 +93,18 @@ mod tests {
     fn no_record_of_the_wanted_time_is_skipped() {
         let mut skipped = 0;
         for seed in 0..200 {
-            let (mut random, mut zones) = (Random::new(seed), Zones::default());
+            let mut random = Random::new(seed);
+            let mut zones = Zones::default();
             let time =
                 |stream: u64, seq: u64| Random::new(seed * 999 + stream * 99 + seq).below(100);
             for _ in 0..60 {
-                let (stream, first) = (random.below(2), random.below(50));
+                let stream = random.below(2);
+                let first = random.below(50);
                 let seqs = first..first + 1 + random.below(5);
                 let latest_ms = seqs.clone().map(|seq| time(stream, seq)).max().unwrap();
                 zones.note(stream, seqs, latest_ms, ZONE_BYTES / 2);
-                let (from, since_ms) = (random.below(50), random.below(110));
+                let from = random.below(50);
+                let since_ms = random.below(110);
                 let to = zones.skip(stream, from, since_ms);
                 assert!((from..to).all(|seq| time(stream, seq) < since_ms), "seed {seed}");
                 skipped += to - from;
