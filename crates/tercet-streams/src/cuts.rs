@@ -1,5 +1,6 @@
-//! Finds where a trim cuts a stream. Clients and retention name a number, an age or a size, such as "keep the
-//! last hour". Each becomes [`LookupBounds`], and the cut is at the first batch that reaches them.
+//! Finds where a trim cuts a stream. Clients and retention name a number, an age or a size, such as
+//! "keep the last hour". Each becomes [`LookupBounds`], and the cut is at the first batch that
+//! reaches them.
 //!
 //! ```text
 //!  entries   ├─ plain ─┼──── applied ────┼─ not applied yet ─┤
@@ -8,7 +9,7 @@
 
 use tercet_wal::{Disk, DiskFile, EntryHeader, Wal};
 
-use crate::catalog::{Catalog, Cut, Extent};
+use crate::catalog::{Base, Catalog, Cut, Extent, Stream};
 use crate::format::{EntryBody, Span, millis};
 use crate::index::{LookupBounds, StreamIndex};
 use crate::{DEFAULT_ID, Isolation, Reading, Start, Streams, TrimTo};
@@ -65,18 +66,27 @@ pub(crate) fn find_plain(
     log: &dyn LogHeaders,
     bounds: LookupBounds,
 ) -> FoundBatch {
+    if bounds.stream != DEFAULT_ID {
+        return Ok(None);
+    }
     let last = catalog.index().min(catalog.since.unwrap_or(u64::MAX));
-    let (mut low, mut high, mut found) = (log.first_index(), last + 1, None);
-    while bounds.stream == DEFAULT_ID && low < high {
+    // No entry before `low` reaches the bounds. Once a span is found, it is that of entry `high`.
+    let mut low = log.first_index();
+    let mut high = last + 1;
+    let mut found = None;
+    while low < high {
         let middle = low + (high - low) / 2;
-        let (log_ms, header) = log.latest_time_of(middle).zip(log.header(middle)).ok_or(Unknown)?;
+        let log_ms = log.latest_time_of(middle).ok_or(Unknown)?;
+        let header = log.header(middle).ok_or(Unknown)?;
         let span = Span { log_ms, ..Span::plain(&header, catalog.plain_bytes) };
         if bounds.are_reached(&span) {
-            (high, found) = (middle, Some(span));
+            high = middle;
+            found = Some(span);
         } else {
             low = middle + 1;
         }
     }
+    assert!(found.is_none() || low == high, "the search has ended at entry {high}");
     match found {
         // The time of a corrupt entry is unknown.
         Some(_) if log.is_corrupt(high) && bounds.log_ms > 0 => Err(Unknown),
@@ -85,6 +95,7 @@ pub(crate) fn find_plain(
     }
 }
 
+/// Returns the batch that comes first in its stream.
 pub(crate) fn earliest(a: Option<Span>, b: Option<Span>) -> Option<Span> {
     a.into_iter().chain(b).min_by_key(|span| span.first_seq)
 }
@@ -113,23 +124,27 @@ pub(crate) struct Batches<'a, F> {
 impl<F: DiskFile> Batches<'_, F> {
     /// Searches the batches that the catalog has seen.
     pub(crate) fn find_applied(&self, log: &dyn LogHeaders, bounds: LookupBounds) -> FoundBatch {
-        let (index, plain) = (self.index.ok_or(Unknown)?, find_plain(self.catalog, log, bounds)?);
+        let index = self.index.ok_or(Unknown)?;
+        let plain = find_plain(self.catalog, log, bounds)?;
         if self.catalog.is_plain() {
             return Ok(plain);
         }
         let rows = index.lookup(bounds).run().map_err(|_| Unknown)?;
         let found = earliest(plain, rows.first().map(|row| row.span));
-        // An entry without rows may hold an earlier batch, unless this one has the first wanted record.
-        let is_first = index.is_complete() || found.is_some_and(|it| it.first_seq <= bounds.seq);
-        is_first.then_some(found).ok_or(Unknown)
+        // An entry without rows may hold an earlier batch, unless this one has the first wanted
+        // record.
+        let is_first =
+            index.is_complete() || found.is_some_and(|span| span.first_seq <= bounds.seq);
+        if is_first { Ok(found) } else { Err(Unknown) }
     }
 
-    /// Returns where a trim at this log time cuts the batches of one id, which have this extent at the end of
-    /// the log.
+    /// Returns where a trim at this log time cuts the batches of one id, which have this extent at
+    /// the end of the log.
     fn find_cut<D: Disk>(
         &self,
         wal: &Wal<D>,
-        (stream, extent): (u64, &Extent),
+        stream: u64,
+        extent: &Extent,
         to: TrimTo,
         log_ms: u64,
     ) -> Result<Cut, Unknown> {
@@ -146,58 +161,77 @@ impl<F: DiskFile> Batches<'_, F> {
         }
         let bounds =
             LookupBounds { stream, seq: seq.max(extent.cut.first_seq), log_ms, bytes_before: 0 };
-        let mut span = self.find_applied(wal, bounds)?;
-        if span.is_none() {
-            let next = self.catalog.index() + 1;
-            let entries = wal.in_memory(next, wal.last_index(), u64::MAX);
-            if next + entries.len() as u64 <= wal.last_index() {
-                return Err(Unknown);
-            }
-            let batches = entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
-            span = batches.map(|batch| batch.span).find(|span| bounds.are_reached(span));
-        }
+        let span = match self.find_applied(wal, bounds)? {
+            Some(span) => Some(span),
+            None => self.find_unapplied(wal, bounds)?,
+        };
         Ok(cut_at(span, bounds, extent))
+    }
+
+    /// Searches the entries after the catalog, if they are all in memory.
+    fn find_unapplied<D: Disk>(&self, wal: &Wal<D>, bounds: LookupBounds) -> FoundBatch {
+        let next = self.catalog.index() + 1;
+        let entries = wal.in_memory(next, wal.last_index(), u64::MAX);
+        if next + entries.len() as u64 <= wal.last_index() {
+            return Err(Unknown);
+        }
+        let batches = entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
+        Ok(batches.map(|batch| batch.span).find(|span| bounds.are_reached(span)))
     }
 }
 
 impl<F: DiskFile> Streams<F> {
-    /// Returns where a trim at this log time cuts a stream of the tip: in its base, or else in its tail.
+    /// Returns where a trim at this log time cuts a stream of the tip: in its base, or else in its
+    /// tail.
     pub(crate) fn find_cut<D: Disk<File = F>>(
         &self,
         wal: &Wal<D>,
-        (tip, id): (&Catalog, u64),
+        tip: &Catalog,
+        id: u64,
         mut to: TrimTo,
         log_ms: u64,
     ) -> Result<Cut, Unknown> {
-        // Until the catalog has seen its beginning, it does not know what the plain records count for.
+        // Until the catalog has seen its beginning, it does not know what the plain records count
+        // for.
         let is_current = !self.catalog.is_plain() && self.applied >= self.catalog.index;
         let batches = Batches { catalog: &self.catalog, index: is_current.then_some(&self.index) };
         let stream = tip.get(id).expect("the stream was looked up");
         if let Some(base) = stream.base() {
-            let next_seq = stream.extent.next_seq;
-            to = match to {
-                TrimTo::Keep(count) if count <= next_seq - base.horizon => {
-                    TrimTo::Before(next_seq - count)
-                }
-                TrimTo::Keep(count) if count - (next_seq - base.horizon) >= base.records => {
-                    TrimTo::Before(0)
-                }
-                TrimTo::Keep(count) => {
-                    // Only the records can say where the holes are. This reads a few small batches.
-                    let applied = self.catalog.get(id).filter(|it| it.base() == Some(base));
-                    let count = count - (next_seq - applied.ok_or(Unknown)?.extent.next_seq);
-                    let reading =
-                        Reading::of(stream.name.clone(), Some(id), Start::Last(count), 0, 0)
-                            .with_isolation(Isolation::Uncommitted);
-                    TrimTo::Before(self.read_here(wal, reading).map_err(|_| Unknown)?.resume_seq)
-                }
-                TrimTo::Before(_) | TrimTo::OlderThan(_) => to,
-            };
-            let cut = batches.find_cut(wal, (base.id, &tip.extent(base.id)), to, log_ms)?;
+            if let TrimTo::Keep(count) = to {
+                to = TrimTo::Before(self.first_of_last(wal, id, stream, base, count)?);
+            }
+            let cut = batches.find_cut(wal, base.id, &tip.extent(base.id), to, log_ms)?;
             if cut.first_seq < base.horizon {
                 return Ok(cut);
             }
         }
-        batches.find_cut(wal, (id, &stream.extent), to, log_ms)
+        batches.find_cut(wal, id, &stream.extent, to, log_ms)
+    }
+
+    /// Returns where the last `count` records begin in a stream of the tip that has a base.
+    fn first_of_last<D: Disk<File = F>>(
+        &self,
+        wal: &Wal<D>,
+        id: u64,
+        stream: &Stream,
+        base: Base,
+        count: u64,
+    ) -> Result<u64, Unknown> {
+        let next_seq = stream.extent.next_seq;
+        let in_tail = next_seq - base.horizon;
+        if count <= in_tail {
+            return Ok(next_seq - count);
+        }
+        if count - in_tail >= base.records {
+            return Ok(0);
+        }
+        // Only the records can say where the holes are. This reads a few small batches.
+        let applied = self.catalog.get(id).filter(|applied| applied.base() == Some(base));
+        let unapplied_count = next_seq - applied.ok_or(Unknown)?.extent.next_seq;
+        let start = Start::Last(count - unapplied_count);
+        let reading = Reading::of(stream.name.clone(), Some(id), start, 0, 0)
+            .with_isolation(Isolation::Uncommitted);
+        let page = self.read_here(wal, reading).map_err(|_| Unknown)?;
+        Ok(page.resume_seq)
     }
 }

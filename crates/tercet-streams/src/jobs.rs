@@ -1,13 +1,13 @@
 //! Background jobs: all that the streams do with the disk, apart from reads for clients.
 //!
-//! The thread that owns [`Streams`] must never wait for the disk, or heartbeats would be late. So it plans a
-//! job, any thread runs it, and the owner takes the result:
+//! The thread that owns [`Streams`] must never wait for the disk, or heartbeats would be late. So
+//! it plans a job, any thread runs it, and the owner takes the result:
 //!
 //! ```text
 //!  begin_job ──► Job::run (reads entries 500 to 900) ──► end_job (the catalog applies them)
 //! ```
-//! One job runs at a time, and each is short. The kinds take turns, so that a long cleaning cannot keep the
-//! index from being written.
+//! One job runs at a time, and each is short. The kinds take turns, so that a long cleaning cannot
+//! keep the index from being written.
 
 use std::time::Duration;
 
@@ -22,15 +22,19 @@ use crate::leader::counts::CountJob;
 use crate::leader::expiry::ExpiryJob;
 use crate::{Lead, MachineFailure, Proposal, Streams};
 
-/// The most bytes and entries that one job reads. The driver handles them in one piece.
-pub(crate) const SLICE: (u64, u64) = (2 << 20, 8192);
+/// The most bytes that one job reads. The driver handles them in one piece.
+pub(crate) const SLICE_BYTES: u64 = 2 << 20;
+/// About the most entries that one job reads.
+const SLICE_ENTRIES: u64 = 8192;
 /// The pause after a file of the index could not be written.
 const BACKOFF: Duration = Duration::from_secs(1);
-/// The time between two checks for deletions, and the least between two checkpoints that they cause.
-const DELETION_INTERVALS: (Duration, Duration) =
-    (Duration::from_millis(500), Duration::from_mins(1));
+/// The time between two checks for deletions.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two checkpoints that deletions cause.
+const EARLY_CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The kinds of jobs, in the order of their turns. The catalog has several, because all readers wait for it.
+/// The kinds of jobs, in the order of their turns. The catalog has several, because all readers
+/// wait for it.
 const TURNS: [JobTurn; 11] = [
     JobTurn::Load(LoadPurpose::Catalog),
     JobTurn::Load(LoadPurpose::Catalog),
@@ -68,9 +72,16 @@ enum LoadPurpose {
 pub(crate) struct Schedule {
     /// The place in [`TURNS`] of the kind that is considered first.
     turn: usize,
-    /// Why the last job on the index failed, and when the next one may begin.
-    pub(crate) failure: Option<(String, Duration)>,
+    pub(crate) failure: Option<IndexJobFailure>,
     early: EarlyCheckpoint,
+}
+
+/// The last job on the index has failed.
+#[derive(Debug)]
+pub(crate) struct IndexJobFailure {
+    pub(crate) why: String,
+    /// When the next job on the index may begin.
+    retry_at: Duration,
 }
 
 impl Schedule {
@@ -142,14 +153,17 @@ fn load<F: DiskFile>(
     Ok(entries)
 }
 
-/// Returns the places of consecutive entries. There are none if a head has replaced them since they were read.
+/// Returns the places of consecutive entries. There are none if a head has replaced them since they
+/// were read.
 pub(crate) fn places_of<D: Disk>(
     wal: &Wal<D>,
     entries: &[Entry],
 ) -> Result<Vec<EntryPlace>, WalError> {
-    match entries.first().map(|entry| entry.header.index).filter(|it| *it >= wal.first_index()) {
-        Some(first) => wal.places_of(first, first + entries.len() as u64 - 1),
-        None => Ok(Vec::new()),
+    match entries.first().map(|entry| entry.header.index) {
+        Some(first) if first >= wal.first_index() => {
+            wal.places_of(first, first + entries.len() as u64 - 1)
+        }
+        Some(_) | None => Ok(Vec::new()),
     }
 }
 
@@ -162,52 +176,76 @@ impl<F: DiskFile> Streams<F> {
         lead: Option<Lead>,
     ) -> Option<StreamsJob<F>> {
         self.keep_leader(lead.map(|lead| lead.term));
-        let turns = (self.schedule.turn..).map(|turn| turn % TURNS.len());
-        turns.take(if self.has_catalog() { TURNS.len() } else { 0 }).find_map(|turn| {
-            let work = match TURNS[turn] {
-                JobTurn::Load(purpose) => self.plan_load(wal, purpose)?,
-                JobTurn::Index if self.schedule.failure.as_ref().is_some_and(|it| now < it.1) => {
-                    return None;
-                }
-                JobTurn::Index => {
-                    let job = self.index.begin_job(wal.spare_bytes());
-                    // A checkpoint that failed is not written again, so no success may follow.
-                    self.schedule.failure.take_if(|_| job.is_none());
-                    JobWork::Index(job?)
-                }
-                JobTurn::Expiry => JobWork::Expiry(self.leader.as_mut()?.expiry.take_job()?),
-                JobTurn::Count => JobWork::Count(self.begin_count_job(wal, now)?),
-                JobTurn::Census => JobWork::Census(self.leader.as_mut()?.census.take_job()?),
-                JobTurn::Compaction => JobWork::Compaction(self.begin_compaction_job(wal, now)?),
-            };
-            self.schedule.turn = turn + 1;
-            Some(StreamsJob(work))
-        })
+        if !self.has_catalog() {
+            return None;
+        }
+        for offset in 0..TURNS.len() {
+            let turn = (self.schedule.turn + offset) % TURNS.len();
+            if let Some(work) = self.begin_work(wal, now, TURNS[turn]) {
+                self.schedule.turn = turn + 1;
+                return Some(StreamsJob(work));
+            }
+        }
+        None
     }
 
-    /// Plans to read the next applied entries for a purpose, unless the first one waits for its repair.
+    /// Returns the work of one kind, if it has any.
+    fn begin_work<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+        now: Duration,
+        turn: JobTurn,
+    ) -> Option<JobWork<F>> {
+        match turn {
+            JobTurn::Load(purpose) => self.plan_load(wal, purpose),
+            JobTurn::Index => self.begin_index_job(wal, now).map(JobWork::Index),
+            JobTurn::Expiry => self.leader.as_mut()?.expiry.take_job().map(JobWork::Expiry),
+            JobTurn::Count => self.begin_count_job(wal, now).map(JobWork::Count),
+            JobTurn::Census => self.leader.as_mut()?.census.take_job().map(JobWork::Census),
+            JobTurn::Compaction => self.begin_compaction_job(wal, now).map(JobWork::Compaction),
+        }
+    }
+
+    fn begin_index_job<D: Disk>(&mut self, wal: &Wal<D>, now: Duration) -> Option<IndexJob<F>> {
+        if self.schedule.failure.as_ref().is_some_and(|failure| now < failure.retry_at) {
+            return None;
+        }
+        let job = self.index.begin_job(wal.spare_bytes());
+        if job.is_none() {
+            // A checkpoint that failed is not written again, so no success may follow.
+            self.schedule.failure = None;
+        }
+        job
+    }
+
+    /// Plans to read the next applied entries for a purpose, unless the first one waits for its
+    /// repair.
     fn plan_load<D: Disk<File = F>>(
         &self,
         wal: &Wal<D>,
         purpose: LoadPurpose,
     ) -> Option<JobWork<F>> {
-        let (first, last) = match purpose {
-            LoadPurpose::Catalog => (self.catalog.index + 1, self.applied),
+        let wanted = match purpose {
+            LoadPurpose::Catalog => self.catalog.index + 1..=self.applied,
             LoadPurpose::Gap if self.index.is_congested() => return None,
-            LoadPurpose::Gap => self.index.gap().map(|gap| (gap.start, gap.end - 1))?,
+            LoadPurpose::Gap => self.index.gap().map(|gap| gap.start..=gap.end - 1)?,
             LoadPurpose::Cleaning => {
                 self.leader.as_ref()?.cleaner.next_slice(&self.catalog, wal.first_index())?
             }
         };
-        let last = last.min(self.applied).min(first + SLICE.1);
+        let first = *wanted.start();
+        let last = self.applied.min(*wanted.end()).min(first + SLICE_ENTRIES);
         if first > last || first < wal.first_index() || wal.is_faulty(first) {
             return None;
         }
-        let (mut next, mut left, mut parts) = (first, SLICE.0, Vec::new());
+        let mut next = first;
+        let mut left = SLICE_BYTES;
+        let mut parts = Vec::new();
         while next <= last && left > 0 {
             let part = wal.find(next, last, left);
             let (count, bytes) = part.as_ref().map_or((0, left), StoredEntries::size);
-            (next, left) = (next + count, left.saturating_sub(bytes));
+            next += count;
+            left = left.saturating_sub(bytes);
             parts.push(part);
         }
         Some(JobWork::Load { purpose, parts, read: Ok(Vec::new()) })
@@ -230,10 +268,13 @@ impl<F: DiskFile> Streams<F> {
             JobWork::Load { purpose, read, .. } => return self.end_load(wal, purpose, &read?),
             JobWork::Index(job) => {
                 let failure = self.index.end_job(job).err();
-                self.schedule.failure = failure.map(|error| (error.to_string(), now + BACKOFF));
+                self.schedule.failure = failure.map(|error| IndexJobFailure {
+                    why: error.to_string(),
+                    retry_at: now + BACKOFF,
+                });
             }
             JobWork::Expiry(job) => {
-                return Ok(Vec::from_iter(lead.and_then(|it| self.expire(wal, &it, job))));
+                return Ok(Vec::from_iter(lead.and_then(|lead| self.expire(wal, &lead, job))));
             }
             JobWork::Count(job) => {
                 if let Some(leader) = &mut self.leader {
@@ -253,7 +294,8 @@ impl<F: DiskFile> Streams<F> {
         Ok(Vec::new())
     }
 
-    /// Gives the entries that a job has read to their user. Returns what the cleaner proposes because of them.
+    /// Gives the entries that a job has read to their user. Returns what the cleaner proposes
+    /// because of them.
     fn end_load<D: Disk<File = F>>(
         &mut self,
         wal: &Wal<D>,
@@ -261,10 +303,12 @@ impl<F: DiskFile> Streams<F> {
         entries: &[Entry],
     ) -> Result<Vec<Proposal>, MachineFailure> {
         entries.iter().try_for_each(check_kind)?;
-        let bytes = entries.iter().map(|it| it.frame.len() as u64).sum();
+        let bytes = entries.iter().map(|entry| entry.frame.len() as u64).sum();
         match (purpose, &mut self.leader) {
             (LoadPurpose::Catalog, leader) => {
-                leader.iter_mut().for_each(|it| it.throttle.note_catalog(bytes));
+                if let Some(leader) = leader {
+                    leader.throttle.note_catalog(bytes);
+                }
                 self.take(wal, entries)?;
             }
             (LoadPurpose::Gap, _) => {
@@ -281,9 +325,9 @@ impl<F: DiskFile> Streams<F> {
         Ok(Vec::new())
     }
 
-    /// Requests a checkpoint after a deletion, when an entry is corrupt, and before a stop. Returns whether it
-    /// has. A start must read the entries after the checkpoint, so a corrupt one among them would stop it
-    /// though its records are deleted.
+    /// Requests a checkpoint after a deletion, when an entry is corrupt, and before a stop. Returns
+    /// whether it has. A start must read the entries after the checkpoint, so a corrupt one among
+    /// them would stop it though its records are deleted.
     pub fn checkpoint_early<D: Disk>(
         &mut self,
         wal: &Wal<D>,
@@ -291,7 +335,8 @@ impl<F: DiskFile> Streams<F> {
         is_full: bool,
         is_stopping: bool,
     ) -> bool {
-        let (catalog, early) = (&self.catalog, &mut self.schedule.early);
+        let catalog = &self.catalog;
+        let early = &mut self.schedule.early;
         if catalog.is_plain() || catalog.index > self.applied || self.index.is_congested() {
             return false;
         }
@@ -301,8 +346,8 @@ impl<F: DiskFile> Streams<F> {
         if !is_urgent && now < early.check_at {
             return false;
         }
-        early.check_at = now + DELETION_INTERVALS.0;
-        let next = EarlyCheckpoint::of(catalog, now + DELETION_INTERVALS.1);
+        early.check_at = now + DELETION_CHECK_INTERVAL;
+        let next = EarlyCheckpoint::of(catalog, now + EARLY_CHECKPOINT_INTERVAL);
         let is_due = (is_urgent || next.deletions != early.deletions) && !is_full;
         if is_due {
             *early = next;
@@ -312,10 +357,12 @@ impl<F: DiskFile> Streams<F> {
         is_due
     }
 
-    /// Reads a log that is all committed, and stores the index and the checkpoint, on the calling thread.
+    /// Reads a log that is all committed, and stores the index and the checkpoint, on the calling
+    /// thread.
     ///
     /// # Errors
-    /// Returns a [`MachineFailure`] if an entry cannot be used. A file that cannot be written is made by the first start.
+    /// Returns a [`MachineFailure`] if an entry cannot be used. A file that cannot be written is
+    /// made by the first start.
     pub fn index_all<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
@@ -326,14 +373,20 @@ impl<F: DiskFile> Streams<F> {
             return Ok(());
         }
         self.apply(wal, wal.last_index(), next_seq)?;
-        for is_read in [false, true] {
-            if is_read {
-                self.index.request_checkpoint(&self.catalog);
-            }
-            while let Some(mut job) = self.begin_job(wal, Duration::ZERO, None) {
-                job.run(disk);
-                self.end_job(wal, Duration::ZERO, None, job)?;
-            }
+        self.run_jobs(disk, wal)?;
+        self.index.request_checkpoint(&self.catalog);
+        self.run_jobs(disk, wal)
+    }
+
+    /// Runs jobs on the calling thread until none is left.
+    fn run_jobs<D: Disk<File = F>>(
+        &mut self,
+        disk: &mut D,
+        wal: &Wal<D>,
+    ) -> Result<(), MachineFailure> {
+        while let Some(mut job) = self.begin_job(wal, Duration::ZERO, None) {
+            job.run(disk);
+            self.end_job(wal, Duration::ZERO, None, job)?;
         }
         Ok(())
     }

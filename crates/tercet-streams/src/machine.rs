@@ -1,17 +1,19 @@
 //! [`Streams`]: keeps the catalog and the index in step with the log.
 //!
-//! The catalog follows the applied entries. It takes them from memory as they are applied, and otherwise a job
-//! reads them. So it may be behind. It may also be ahead, because a head or a checkpoint brings it:
+//! The catalog follows the applied entries. It takes them from memory as they are applied, and
+//! otherwise a job reads them. So it may be behind. It may also be ahead, because a head or a
+//! checkpoint brings it:
 //!
 //! ```text
-//!  base ≤ catalog index ≤ applied     the usual case; readers see the streams as of the catalog index
+//!  base ≤ catalog index ≤ applied     the usual case; readers see the streams as of the catalog
 //!  base ≤ applied < catalog index     incomplete: copies of old records may still be missing
 //! ```
-//! For example, a new member gets a head that trims up to entry 500, with the catalog as of entry 900. That
-//! catalog names a record whose copy is in entry 880. So the member serves no named stream before it has
-//! applied entry 900.
+//! For example, a new member gets a head that trims up to entry 500, with the catalog as of entry
+//! 900. That catalog names a record whose copy is in entry 880. So the member serves no named
+//! stream before it has applied entry 900.
 //!
-//! This file has what changes the streams, above all [`Streams::apply`]. `queries.rs` has what only asks them.
+//! This file has what changes the streams, above all [`Streams::apply`]. `queries.rs` has what only
+//! asks them.
 
 mod queries;
 
@@ -23,7 +25,7 @@ use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 use crate::catalog::{Catalog, Touched};
 use crate::format::KIND_CATALOG;
 use crate::index::{StreamIndex, checkpoint};
-use crate::jobs::{SLICE, Schedule};
+use crate::jobs::{SLICE_BYTES, Schedule};
 use crate::leader::Leading;
 use crate::leader::account::Account;
 use crate::leader::view::MemberWait;
@@ -40,7 +42,8 @@ pub struct Streams<F> {
     pub(crate) applied: u64,
     /// The first record of `default` whose own entry is not trimmed.
     pub(crate) first_seq: u64,
-    /// The record of `default` after the applied entries. Their headers say so, even if the catalog is behind.
+    /// The record of `default` after the applied entries. Their headers say so, even if the catalog
+    /// is behind.
     pub(crate) next_seq: u64,
     pub(crate) leader: Option<Leading<F>>,
     /// These two outlive a term, so that elections neither repeat a check nor prolong a wait.
@@ -49,8 +52,10 @@ pub struct Streams<F> {
     pub(crate) schedule: Schedule,
     pub(crate) account: Account,
     pub(crate) relocated_bytes: u64,
-    /// The passes that this node has completed since its start, and the size of their survivors.
-    pub(crate) compacted: (u64, u64),
+    /// The passes of compaction that this node has completed since its start.
+    pub(crate) passes: u64,
+    /// The size of the survivors that it has appended.
+    pub(crate) compacted_bytes: u64,
     /// Reads fill it, too.
     pub(crate) zones: RefCell<Zones>,
     pub(crate) bookmarks: RefCell<Bookmarks>,
@@ -61,7 +66,8 @@ pub struct Streams<F> {
 /// The reason why the streams cannot follow the log.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineFailure {
-    /// The log cannot be read. After [`WalError::Faulty`], the caller repairs the entry and goes on.
+    /// The log cannot be read. After [`WalError::Faulty`], the caller repairs the entry and goes
+    /// on.
     #[error(transparent)]
     Wal(#[from] WalError),
     /// Only a newer program understands an entry.
@@ -84,8 +90,8 @@ pub struct Ticked {
 }
 
 impl<F: DiskFile> Streams<F> {
-    /// Returns the streams of a plain log that begins after the entry `base`, with the record `first_seq`.
-    /// `incarnation` names the directory, so that no other one can use its index.
+    /// Returns the streams of a plain log that begins after the entry `base`, with the record
+    /// `first_seq`. `incarnation` names the directory, so that no other one can use its index.
     pub fn new(incarnation: u128, base: u64, first_seq: u64) -> Self {
         let catalog = Catalog::plain(base, first_seq);
         Self {
@@ -100,7 +106,8 @@ impl<F: DiskFile> Streams<F> {
             plain_check_at: Duration::ZERO,
             account: Account::default(),
             relocated_bytes: 0,
-            compacted: (0, 0),
+            passes: 0,
+            compacted_bytes: 0,
             zones: RefCell::default(),
             bookmarks: RefCell::default(),
             touched: Touched::All,
@@ -108,8 +115,9 @@ impl<F: DiskFile> Streams<F> {
         }
     }
 
-    /// Takes the newest catalog that a directory has, and its index. `marks` are those of the log, and
-    /// `holds(term, index)` says whether it has an entry. `restored` stands for the incarnation in the files of a restore.
+    /// Takes the newest catalog that a directory has, and its index. `marks` are those of the log,
+    /// and `holds(term, index)` says whether it has an entry. `restored` stands for the incarnation
+    /// in the files of a restore.
     pub fn open<D: Disk<File = F>>(
         &mut self,
         (disk, wal): (&mut D, &Wal<D>),
@@ -118,7 +126,8 @@ impl<F: DiskFile> Streams<F> {
         restored: Option<u128>,
         holds: impl Fn(u64, u64) -> bool,
     ) {
-        self.catalog.since = marks.iter().find(|(_, kind)| *kind == KIND_CATALOG).map(|it| it.0);
+        let beginning = marks.iter().find(|(_, kind)| *kind == KIND_CATALOG);
+        self.catalog.since = beginning.map(|(index, _)| *index);
         let oldest = of_head.unwrap_or_else(|| self.catalog.clone());
         if oldest.since.is_none() {
             return;
@@ -135,12 +144,16 @@ impl<F: DiskFile> Streams<F> {
     fn restart(&mut self, catalog: Catalog) {
         let last_plain = catalog.since.map_or(0, |since| since - 1);
         self.index = StreamIndex::new(self.incarnation, catalog.index.max(last_plain));
-        (self.schedule, self.leader, self.catalog) = (Schedule::new(&catalog), None, catalog);
+        self.schedule = Schedule::new(&catalog);
+        self.leader = None;
+        self.catalog = catalog;
     }
 
-    /// Asserts that the catalog has seen all trimmed entries, and that the index is in step with it.
+    /// Asserts that the catalog has seen all trimmed entries, and that the index is in step with
+    /// it.
     fn check<D: Disk>(&self, wal: &Wal<D>) {
-        let (base, index) = (wal.first_index() - 1, self.catalog.index);
+        let base = wal.first_index() - 1;
+        let index = self.catalog.index;
         assert!(base <= index, "the catalog at {index} has seen the entries up to {base}");
         assert!(
             self.catalog.is_plain() || self.index.last_index() == index,
@@ -148,7 +161,8 @@ impl<F: DiskFile> Streams<F> {
         );
     }
 
-    /// Returns whether the log has the entry that begins the catalog, so that new entries are not plain.
+    /// Returns whether the log has the entry that begins the catalog, so that new entries are not
+    /// plain.
     pub fn has_catalog(&self) -> bool {
         self.catalog.since.is_some()
     }
@@ -174,15 +188,17 @@ impl<F: DiskFile> Streams<F> {
         }
     }
 
-    /// Records that the log is truncated from this index on. A catalog has seen committed entries only.
+    /// Records that the log is truncated from this index on. A catalog has seen committed entries
+    /// only.
     pub fn truncate(&mut self, from: u64) {
         if self.catalog.is_plain() && self.catalog.since.is_some_and(|since| since >= from) {
-            (self.catalog.since, self.leader) = (None, None);
+            self.catalog.since = None;
+            self.leader = None;
         }
     }
 
-    /// Records that the log now begins after the entry `base`, with the record `first_seq`. It takes the
-    /// catalog of the head, if that is newer.
+    /// Records that the log now begins after the entry `base`, with the record `first_seq`. It
+    /// takes the catalog of the head, if that is newer.
     pub fn trim<D: Disk>(
         &mut self,
         wal: &Wal<D>,
@@ -195,7 +211,9 @@ impl<F: DiskFile> Streams<F> {
             Some(newer) if self.catalog.is_plain() => self.restart(newer),
             Some(newer) => {
                 self.index.skip_to(newer.index);
-                (self.catalog, self.leader, self.touched) = (newer, None, Touched::All);
+                self.catalog = newer;
+                self.leader = None;
+                self.touched = Touched::All;
             }
             None if self.catalog.is_plain() => {
                 let next_seq = self.catalog.default_seqs().end.max(first_seq);
@@ -213,7 +231,8 @@ impl<F: DiskFile> Streams<F> {
             .refresh(first_index.max(since + 1), wal.faulty().map(|(index, _)| index).collect())
     }
 
-    /// Records that the entries up to `last` are committed and durable, and that `next_seq` follows them.
+    /// Records that the entries up to `last` are committed and durable, and that `next_seq` follows
+    /// them.
     ///
     /// # Errors
     /// Returns a [`MachineFailure`] after which the node must stop.
@@ -224,18 +243,20 @@ impl<F: DiskFile> Streams<F> {
         next_seq: u64,
     ) -> Result<(), MachineFailure> {
         assert!(last > self.applied, "entry {last} is applied once");
-        (self.applied, self.next_seq) = (last, next_seq);
+        self.applied = last;
+        self.next_seq = next_seq;
         if self.catalog.is_plain() && self.catalog.index < last {
             self.pass_plain_entries();
         }
         if self.has_catalog() {
-            self.take(wal, &wal.in_memory(self.catalog.index + 1, last, 2 * SLICE.0))?;
+            self.take(wal, &wal.in_memory(self.catalog.index + 1, last, 2 * SLICE_BYTES))?;
         }
         self.check(wal);
         Ok(())
     }
 
-    /// Moves a plain catalog past the applied entries, but not past the one that begins the catalog.
+    /// Moves a plain catalog past the applied entries, but not past the one that begins the
+    /// catalog.
     fn pass_plain_entries(&mut self) {
         let (index, seqs) = match self.catalog.since {
             // That entry states where `default` goes on.

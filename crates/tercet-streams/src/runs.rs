@@ -1,5 +1,5 @@
-//! Which records of each stream some entries hold, in whatever order they come. Batches that touch are
-//! joined into a *run*: 7–9, 1–3 and 4–5 make the runs 1–5 and 7–9, so record 6 is missing.
+//! Which records of each stream some entries hold, in whatever order they come. Batches that touch
+//! are joined into a *run*: 7–9, 1–3 and 4–5 make the runs 1–5 and 7–9, so record 6 is missing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +16,7 @@ pub(crate) struct Run {
     pub(crate) bytes_after: u64,
 }
 
-/// The runs of each stream, by their first record.
+/// The runs of each stream, by their first record. No two runs of a stream touch.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Runs(BTreeMap<u64, BTreeMap<u64, Run>>);
 
@@ -28,17 +28,20 @@ impl Runs {
         plain_bytes: u64,
         is_wanted: impl Fn(&Span) -> bool,
     ) {
-        let body = EntryBody::of(entry);
-        let plain = Some(Span::plain(&entry.header, plain_bytes))
-            .filter(|span| body.is_none() && span.count > 0);
-        let plain = plain.map(|span| (span, span.next_seq().saturating_mul(plain_bytes)));
-        let batches = body
-            .into_iter()
-            .flat_map(EntryBody::batches)
-            .map(|batch| (batch.span, batch.span.bytes_before.saturating_add(batch.size())));
-        for (first, bytes_after) in batches.chain(plain).filter(|(span, _)| is_wanted(span)) {
-            self.add(Run { first, next_seq: first.next_seq(), bytes_after });
+        let Some(body) = EntryBody::of(entry) else {
+            let span = Span::plain(&entry.header, plain_bytes);
+            if span.count > 0 && is_wanted(&span) {
+                self.add_batch(span, span.next_seq().saturating_mul(plain_bytes));
+            }
+            return;
+        };
+        for batch in body.batches().filter(|batch| is_wanted(&batch.span)) {
+            self.add_batch(batch.span, batch.span.bytes_before.saturating_add(batch.size()));
         }
+    }
+
+    fn add_batch(&mut self, span: Span, bytes_after: u64) {
+        self.add(Run { first: span, next_seq: span.next_seq(), bytes_after });
     }
 
     /// Adds records of which only the numbers matter.
@@ -58,7 +61,8 @@ impl Runs {
         {
             runs.remove(&first);
             if other.next_seq > run.next_seq {
-                (run.next_seq, run.bytes_after) = (other.next_seq, other.bytes_after);
+                run.next_seq = other.next_seq;
+                run.bytes_after = other.bytes_after;
             }
             if first < run.first.first_seq {
                 run.first = other.first;

@@ -1,4 +1,5 @@
-//! The account of the disk: who may use which part of its free space. Clients must not take what frees it.
+//! The account of the disk: who may use which part of its free space. Clients must not take what
+//! frees it.
 //!
 //! ```text
 //!  much free space ─────────────────────────────────────────────────────────────────► none
@@ -9,7 +10,8 @@
 //!  ├─ deletions and cleaning ──────────────────────────────────────────────────────────┤
 //!                                    ├── next base, cleaning reserve ──┼─ disk_reserve ─┤
 //! ```
-//! When space is *short*, the cleaner copies early. When it is *tight*, heavy writers and new passes wait for that.
+//! When space is *short*, the cleaner copies early. When it is *tight*, heavy writers and new
+//! passes wait for that.
 
 use std::time::Duration;
 
@@ -26,9 +28,12 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const UNUSED_BYTES: u64 = 320 << 10;
 /// The most that counts as in flight: the requests of four Kafka connections.
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
-/// The sizes from which an entry is large, and up to which the reserve grows with it.
-const LARGE_BYTES: (u64, u64) = (1 << 20, 16 << 20);
-/// An entry in flight counts for this many times its size. Large ones leave half of a segment unused.
+/// The size from which an entry is large.
+const LARGE_BYTES_MIN: u64 = 1 << 20;
+/// The size of an entry up to which the reserve grows with it.
+const LARGE_BYTES_MAX: u64 = 16 << 20;
+/// An entry in flight counts for this many times its size. Large ones leave half of a segment
+/// unused.
 const SPACE_PER_BYTE: u64 = 2;
 
 /// The sizes of a log, in bytes.
@@ -45,7 +50,8 @@ pub(crate) struct Sizes {
     pub(crate) oversize: u64,
     /// The free space above the reserve of the configuration.
     pub(crate) spare: u64,
-    /// By how much the log may grow. It includes the rest of the newest segment, and counts full peers.
+    /// By how much the log may grow. It includes the rest of the newest segment, and counts full
+    /// peers.
     pub(crate) room: u64,
     /// How much less space the followers have that commits need.
     pub(crate) shortfall: u64,
@@ -62,8 +68,8 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
-    /// Returns the free space that cleaning needs: for the copies of one step, for the heads of one round,
-    /// and for the segments that it cannot fill.
+    /// Returns the free space that cleaning needs: for the copies of one step, for the heads of one
+    /// round, and for the segments that it cannot fill.
     pub(crate) const fn reserve(&self) -> u64 {
         self.files / PART + PART * self.head + 4 * self.segment + self.oversize
     }
@@ -103,8 +109,8 @@ impl Sizes {
         self.usable(self.spare) < self.reserved()
     }
 
-    /// Returns whether more records of a compacted stream would soon take the space for its pass. A transaction that
-    /// `has_begun` may go further, because the pass waits for its end.
+    /// Returns whether more records of a compacted stream would soon take the space for its pass. A
+    /// transaction that `has_begun` may go further, because the pass waits for its end.
     pub(crate) fn is_overgrown(&self, catalog: &Catalog, stream: &Stream, has_begun: bool) -> bool {
         let needed = self.space_for_pass(needed_by(catalog, stream)).max(self.pass);
         let margin = if has_begun {
@@ -115,8 +121,8 @@ impl Sizes {
         self.spare.saturating_sub(self.shortfall) < needed + self.reserve() + margin
     }
 
-    /// Returns the space to keep for so many bytes of survivors. A pass waits for the cleaner, so what that is going
-    /// to free counts for its room.
+    /// Returns the space to keep for so many bytes of survivors. A pass waits for the cleaner, so
+    /// what that is going to free counts for its room.
     fn space_for_pass(&self, bytes: u64) -> u64 {
         let unused = bytes / self.segment.max(UNUSED_BYTES) * UNUSED_BYTES;
         (bytes + unused).saturating_sub(self.freeable)
@@ -131,7 +137,8 @@ impl Sizes {
         }
     }
 
-    /// Returns by how much records can grow until the disks are nearly full, if the cleaner keeps up.
+    /// Returns by how much records can grow until the disks are nearly full, if the cleaner keeps
+    /// up.
     pub(crate) const fn room_for_records(&self) -> u64 {
         self.usable(self.spare).saturating_add(self.freeable).saturating_sub(self.reserved())
     }
@@ -161,7 +168,8 @@ pub(crate) struct Account {
     pub(super) refuses_records: bool,
     pub(super) followers: Followers,
     shortfall: u64,
-    /// The bytes that requests may add before the next tick. A burst is faster than any report of a full disk.
+    /// The bytes that requests may add before the next tick. A burst is faster than any report of a
+    /// full disk.
     allowance: Option<u64>,
 }
 
@@ -182,26 +190,30 @@ pub enum Followers {
     Full,
 }
 
-/// Returns the most that the latest records take of a stream which has filled a disk of the planned size.
+/// Returns the most that the latest records take of a stream which has filled a disk of the planned
+/// size.
 const fn latest_max(stream_bytes: u64) -> u64 {
     stream_bytes / 5 * 2
 }
 
-/// Returns the space to keep for a stream's pass. A pass frees about as much as the tail has, so a short one
-/// earns little.
+/// Returns the space to keep for a stream's pass. A pass frees about as much as the tail has, so a
+/// short one earns little.
 fn needed_by(catalog: &Catalog, stream: &Stream) -> u64 {
-    let (bytes, tail) = (catalog.bytes_of(stream), stream.extent.live_bytes());
+    let bytes = catalog.bytes_of(stream);
+    let tail = stream.extent.live_bytes();
     let written = stream.compacted().next.map_or(0, |id| catalog.extent(id).live_bytes());
     (bytes - tail).max(latest_max(bytes)).min(tail).saturating_sub(written)
 }
 
-/// Returns what small reserves lack for three large entries: the last one of a client, and two copies before a trim.
+/// Returns what small reserves lack for three large entries: the last one of a client, and two
+/// copies before a trim.
 fn oversize<D: Disk>(wal: &Wal<D>) -> u64 {
-    let usual = 4 * wal.segment_bytes().max(LARGE_BYTES.0) + wal.reserve_bytes() / 4 * 3;
-    (3 * wal.largest_segment_bytes().min(LARGE_BYTES.1)).saturating_sub(usual)
+    let usual = 4 * wal.segment_bytes().max(LARGE_BYTES_MIN) + wal.reserve_bytes() / 4 * 3;
+    (3 * wal.largest_segment_bytes().min(LARGE_BYTES_MAX)).saturating_sub(usual)
 }
 
 impl Account {
+    /// Searches for the largest base and the neediest pass, if that is due.
     pub(crate) fn refresh(&mut self, catalog: &Catalog, now: Duration) {
         if now < self.search_at {
             return;
@@ -209,18 +221,22 @@ impl Account {
         // An open transaction can let a stream grow large before its first pass.
         let held = catalog.transactions.open_streams().chain(self.neediest.take());
         let held = held.filter_map(|id| Some((id, catalog.get(id)?)));
-        (self.search_at, self.base_bytes) = (now + INTERVAL, 0);
-        let mut most = (0, 0);
-        for (id, stream) in catalog.configured().filter(|(_, it)| it.base().is_some()).chain(held) {
-            let (needed, bytes) =
-                (needed_by(catalog, stream), catalog.bytes_of(stream) - stream.extent.live_bytes());
-            if ((needed, bytes) > most || bytes > self.base_bytes)
-                && catalog.compaction_of(stream).is_some()
-            {
-                self.base_bytes = self.base_bytes.max(bytes);
-                if (needed, bytes) > most {
-                    (most, self.neediest) = ((needed, bytes), Some(id));
-                }
+        self.search_at = now + INTERVAL;
+        self.base_bytes = 0;
+        // Streams rank by what their pass needs, and then by the size of their base.
+        let mut highest_rank = (0, 0);
+        let with_base = catalog.configured().filter(|(_, stream)| stream.base().is_some());
+        for (id, stream) in with_base.chain(held) {
+            let base_bytes = catalog.bytes_of(stream) - stream.extent.live_bytes();
+            let rank = (needed_by(catalog, stream), base_bytes);
+            let matters = rank > highest_rank || base_bytes > self.base_bytes;
+            if !matters || catalog.compaction_of(stream).is_none() {
+                continue;
+            }
+            self.base_bytes = self.base_bytes.max(base_bytes);
+            if rank > highest_rank {
+                highest_rank = rank;
+                self.neediest = Some(id);
             }
         }
     }
@@ -231,8 +247,9 @@ impl Account {
         }
     }
 
-    /// Returns by how much the log may grow on this node and on the followers, if it takes half of each disk's reserve.
-    /// That half is for a burst of records that has passed their limit. At most `kept_max` stays free.
+    /// Returns by how much the log may grow on this node and on the followers, if it takes half of
+    /// each disk's reserve. That half is for a burst of records that has passed their limit. At
+    /// most `kept_max` stays free.
     fn room_in_reserve<D: Disk>(&self, wal: &Wal<D>, kept_max: u64) -> u64 {
         let room = |free: FreeSpace, backlog: u64| {
             free.total().saturating_sub(SPACE_PER_BYTE * backlog + kept_max.min(free.reserve / 2))
@@ -296,7 +313,7 @@ impl<F: DiskFile> Streams<F> {
     /// Counts the entry of a request.
     pub fn note_proposed(&mut self, bytes: u64) {
         self.account.allowance =
-            self.account.allowance.map(|it| it.saturating_sub(SPACE_PER_BYTE * bytes));
+            self.account.allowance.map(|left| left.saturating_sub(SPACE_PER_BYTE * bytes));
     }
 
     /// Returns whether the entries in flight are going to fill the disks.
@@ -304,8 +321,8 @@ impl<F: DiskFile> Streams<F> {
         self.account.allowance == Some(0)
     }
 
-    /// Returns whether a majority can store an entry with so many bytes of copies. Otherwise it would block the
-    /// deletions after it. `is_full` is about this node's disk.
+    /// Returns whether a majority can store an entry with so many bytes of copies. Otherwise it
+    /// would block the deletions after it. `is_full` is about this node's disk.
     pub fn has_space_for_copies<D: Disk>(&self, wal: &Wal<D>, is_full: bool, bytes: usize) -> bool {
         let fits_on_followers = match self.account.followers {
             Followers::Fullest { free, backlog } => wal.has_space_on(free, backlog, bytes),
@@ -314,15 +331,16 @@ impl<F: DiskFile> Streams<F> {
         fits_on_followers && (!is_full || wal.has_space_for(1, bytes, true))
     }
 
-    /// Returns whether one entry with records would leave no space for copies. Only small reserves allow that.
+    /// Returns whether one entry with records would leave no space for copies. Only small reserves
+    /// allow that.
     pub fn exceeds_reserves<D: Disk>(&self, wal: &Wal<D>, bytes: usize) -> bool {
-        bytes as u64 > LARGE_BYTES.0.max(wal.reserve_bytes() / 4)
+        bytes as u64 > LARGE_BYTES_MIN.max(wal.reserve_bytes() / 4)
             && self.catalog.has_had_named_streams()
             && !self.has_space_for_copies(wal, true, bytes + bytes / 2)
     }
 
-    /// Returns whether a leader that refuses records still takes so many bytes of dead letters. No trim can pass their
-    /// jobs before that.
+    /// Returns whether a leader that refuses records still takes so many bytes of dead letters. No
+    /// trim can pass their jobs before that.
     pub fn takes_dead_letters<D: Disk>(
         &self,
         wal: &Wal<D>,
@@ -335,7 +353,8 @@ impl<F: DiskFile> Streams<F> {
             && self.has_space_for_copies(wal, true, letter_bytes)
     }
 
-    /// Returns whether a leader that refuses records still takes requests that neither have any nor free space.
+    /// Returns whether a leader that refuses records still takes requests that neither have any nor
+    /// free space.
     pub fn takes_small_entries<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> bool {
         let mut sizes = self.sizes(wal, request_bytes);
         sizes.room = self.account.room_in_reserve(wal, sizes.reserve());

@@ -1,15 +1,17 @@
-//! Holds back the writers of a topic whose retention or compaction waits for a queue, before that topic fills the
-//! disks for all.
+//! Holds back the writers of a topic whose retention or compaction waits for a queue, before that
+//! topic fills the disks for all.
 //!
-//! *Room* is the space that records can still take. Such a topic may grow until it is as large as that.
-//! Requests that finish jobs may then take half of the rest. Without them, workers that write their results to
-//! such a topic could never finish the jobs for which it, or the next topic of a chain, is waiting.
+//! *Room* is the space that records can still take. Such a topic may grow until it is as large as
+//! that. Requests that finish jobs may then take half of the rest. Without them, workers that write
+//! their results to such a topic could never finish the jobs for which it, or the next topic of a
+//! chain, is waiting.
 //!
-//! A limit of a week may not be due before the disks are full. So the unfinished jobs of a topic that is still within
-//! its limits count in the same way.
+//! A limit of a week may not be due before the disks are full. So the unfinished jobs of a topic
+//! that is still within its limits count in the same way.
 //!
 //! ```text
-//!  size of the topic   ── limit ── all writers ── room ── results and dead letters ── half of the room left ── none
+//!  size of the topic   ── limit ───────── room ─────────────────── half of the room left ──
+//!  who may write             all writers       results and dead letters                   none
 //! ```
 
 use std::collections::BTreeMap;
@@ -40,7 +42,8 @@ pub struct Backlog {
 struct BackloggedTopic {
     stream_id: u64,
     queue: ConsumerName,
-    /// Its size at the end of the log; while it is within its limits, only that of its unfinished jobs.
+    /// Its size at the end of the log; while it is within its limits, only that of its unfinished
+    /// jobs.
     bytes: u64,
     /// Its size when the hold began.
     held_at: Option<u64>,
@@ -58,7 +61,8 @@ pub(crate) struct Backlogs {
 }
 
 impl Backlogs {
-    /// Takes the situation of a tick. `waiting` has the ids of the streams that wait, each with its queue.
+    /// Takes the situation of a tick. `waiting` has the ids of the streams that wait, each with its
+    /// queue.
     pub(crate) fn plan<'a>(
         &mut self,
         node: &NodeView,
@@ -151,8 +155,8 @@ impl Backlogs {
     }
 }
 
-/// Returns the topics that have a limit, and at least `bytes_min` in unfinished jobs, by the id of each one's
-/// partition 0.
+/// Returns the topics that have a limit, and at least `bytes_min` in unfinished jobs, by the id of
+/// each one's partition 0.
 fn unfinished_within_limits(
     tip: &Catalog,
     node: &NodeView,
@@ -168,15 +172,17 @@ fn unfinished_within_limits(
         let partitions = tip.partitions(&first.name).into_iter();
         let backlogs = Vec::from_iter(partitions.filter_map(|id| backlog_in(tip, &waiters, id)));
         let bytes = backlogs.iter().map(|backlog| backlog.bytes).sum();
-        if bytes >= bytes_min {
-            let largest = backlogs.into_iter().max_by_key(|backlog| backlog.bytes);
-            found.extend(largest.map(|largest| (topic_id, BackloggedTopic { bytes, ..largest })));
+        if bytes >= bytes_min
+            && let Some(largest) = backlogs.into_iter().max_by_key(|backlog| backlog.bytes)
+        {
+            found.push((topic_id, BackloggedTopic { bytes, ..largest }));
         }
     }
     found
 }
 
-/// Estimates the size of a partition from its first unfinished job on, as if all records were equally large.
+/// Estimates the size of a partition from its first unfinished job on, as if all records were
+/// equally large.
 fn backlog_in(
     tip: &Catalog,
     waiters: &WaitingQueues<'_>,

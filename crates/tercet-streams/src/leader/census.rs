@@ -1,9 +1,10 @@
 //! A census: a pass over the whole index, which answers two questions that the catalog cannot.
 //!
-//! 1. *How much is really live?* A stream's size counts 256 bytes for each batch that a copy does not take.
-//!    With a million tiny batches, that hides 256 MB of dead bytes, which a nearly full disk needs.
-//! 2. *What did a corrupt entry hold?* If no node can repair it, but all live records are found in other
-//!    entries, the cleaner can trim it and nothing is lost.
+//! 1. *How much is really live?* A stream's size counts 256 bytes for each batch that a copy does
+//!    not take. With a million tiny batches, that hides 256 MB of dead bytes, which a nearly full
+//!    disk needs.
+//! 2. *What did a corrupt entry hold?* If no node can repair it, but all live records are found in
+//!    other entries, the cleaner can trim it and nothing is lost.
 //!
 //! A leader takes one only while it is short of space, or has such an entry.
 
@@ -58,9 +59,16 @@ impl Tally {
 pub(crate) struct Census<F> {
     /// The result of the last one.
     pub(crate) tally: Tally,
-    /// The catalog index and the corrupt entries with which the last one began.
-    basis: Option<(u64, BTreeSet<u64>)>,
+    /// What the last one began with.
+    basis: Option<CensusBasis>,
     stage: CensusStage<F>,
+}
+
+/// A census with the same basis as the last one would find nothing new.
+#[derive(PartialEq, Eq, Debug)]
+struct CensusBasis {
+    catalog_index: u64,
+    corrupt: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -85,8 +93,9 @@ impl<F: DiskFile> Census<F> {
         }
         let is_lost = |index: &u64| view.node.has_lost_entry && *index <= view.catalog.index();
         let corrupt: BTreeSet<u64> = view.corrupt.iter().copied().filter(is_lost).collect();
-        let basis = (view.catalog.index(), corrupt.clone());
-        if self.basis.replace(basis) != self.basis {
+        let basis = CensusBasis { catalog_index: view.catalog.index(), corrupt: corrupt.clone() };
+        if self.basis.as_ref() != Some(&basis) {
+            self.basis = Some(basis);
             self.stage =
                 CensusStage::Counting(Some(Box::new(CensusJob::new(view, index, corrupt))));
         }
@@ -100,12 +109,15 @@ impl<F: DiskFile> Census<F> {
         // Otherwise it was begun in an earlier term.
         let CensusStage::Counting(next @ None) = &mut self.stage else { return };
         match job.is_done {
-            Ok(false) => return *next = Some(job),
+            Ok(false) => {
+                *next = Some(job);
+                return;
+            }
             Ok(true) => self.tally = job.finish(),
             Err(Corrupt) => self.basis = None,
         }
-        self.stage =
-            CensusStage::Idle(now + PAUSE_MIN.max(now.saturating_sub(job.begun_at) * PAUSE_TIMES));
+        let took = now.saturating_sub(job.begun_at);
+        self.stage = CensusStage::Idle(now + PAUSE_MIN.max(took * PAUSE_TIMES));
     }
 }
 
@@ -134,7 +146,8 @@ pub(crate) struct CensusJob<F> {
 
 impl<F: DiskFile> CensusJob<F> {
     fn new(view: &LeaderView<'_>, index: &StreamIndex<F>, corrupt: BTreeSet<u64>) -> Self {
-        let (catalog, (in_memory, files)) = (view.catalog, index.rows());
+        let catalog = view.catalog;
+        let (in_memory, files) = index.rows();
         let mut census = Self {
             begun_at: view.node.now,
             is_done: Ok(false),
@@ -150,13 +163,16 @@ impl<F: DiskFile> CensusJob<F> {
             block: 0,
         };
         census.count_plain(view);
-        in_memory.for_each(|row| census.count(row));
+        for row in in_memory {
+            census.count(row);
+        }
         census
     }
 
     /// Counts the plain entries, which have no rows, by their headers.
     fn count_plain(&mut self, view: &LeaderView<'_>) {
-        let (catalog, plain) = (view.catalog, self.from..view.catalog.since.unwrap_or(0));
+        let catalog = view.catalog;
+        let plain = self.from..view.catalog.since.unwrap_or(0);
         if plain.is_empty() {
             return;
         }
@@ -172,8 +188,10 @@ impl<F: DiskFile> CensusJob<F> {
             self.tally.plain_counted = count * catalog.plain_bytes;
             self.tally.plain_stored = view.sizes.files - last.map_or(0, |last| last.bytes_after);
         }
+        // The records between the corrupt entries are intact.
+        let corrupt = view.corrupt.iter().copied().filter(|index| plain.contains(index));
         let mut first = plain.start;
-        for end in view.corrupt.iter().copied().filter(|it| plain.contains(it)).chain([plain.end]) {
+        for end in corrupt.chain([plain.end]) {
             self.intact.note_numbers(DEFAULT_ID, seqs_of(first, end).unwrap_or_default());
             first = end + 1;
         }
@@ -184,11 +202,14 @@ impl<F: DiskFile> CensusJob<F> {
         self.is_done = self.advance();
     }
 
+    /// Returns whether all files are read.
     fn advance(&mut self) -> Result<bool, Corrupt> {
         for _ in 0..SLICE_BLOCKS {
             let Some(file) = self.files.last() else { return Ok(true) };
             if self.block < file.block_count() {
-                file.block(self.block)?.iter().for_each(|row| self.count(row));
+                for row in file.block(self.block)?.iter() {
+                    self.count(row);
+                }
                 self.block += 1;
             } else {
                 self.files.pop();
@@ -211,6 +232,7 @@ impl<F: DiskFile> CensusJob<F> {
         tally
     }
 
+    /// Adds the batch of a row to the tally, if it is live and has no later copy.
     fn count(&mut self, IndexRow { span, place }: &IndexRow) {
         let is_live = self.live.get(&span.stream).is_some_and(|live| span.next_seq() > live.start);
         if !is_live || place.index < self.from {

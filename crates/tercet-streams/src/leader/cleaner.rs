@@ -5,8 +5,8 @@
 //!  relocate   [a1 x x x][x x a2 x][x x b7 b8][a1 a2]
 //!  trim                           [x x b7 b8][a1 a2 Trim]
 //! ```
-//! The cleaner scans the log from its beginning, and trims the segments that it has passed. Copying costs a
-//! write on every node, so it is the last resort:
+//! The cleaner scans the log from its beginning, and trims the segments that it has passed. Copying
+//! costs a write on every node, so it is the last resort:
 //!
 //! ```text
 //!             a live batch               enough of the log is dead
@@ -26,11 +26,12 @@
 //! 5. Each node keeps a reserve, from which cleaning goes on when records are refused.
 //! 6. Only entries before the last request are copied, so cleaning ends when requests do.
 //!
-//! A corrupt entry that no node can repair would stop the scan, backups and new members. If it holds
-//! nothing live (`census.rs`), the leader copies all that is live before it, and trims it. It does the same
-//! for an entry that `tercet clean` names, but then waits for the members.
+//! A corrupt entry that no node can repair would stop the scan, backups and new members. If it
+//! holds nothing live (`census.rs`), the leader copies all that is live before it, and trims it. It
+//! does the same for an entry that `tercet clean` names, but then waits for the members.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tercet_wal::Entry;
@@ -45,7 +46,8 @@ use crate::format::{EntryBody, Span};
 
 /// The most bytes of copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
-/// The most bytes of copies that are sorted together. A write of a client may have to wait for them all.
+/// The most bytes of copies that are sorted together. A write of a client may have to wait for them
+/// all.
 const GROUP_BYTES: usize = 2 << 20;
 /// A member that is far behind counts as catching up for this long after its last progress.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,37 +58,50 @@ pub(crate) enum CleanerStage {
     Skipping,
     /// It has stopped at this live batch.
     Blocked(Span),
-    /// It copies the live batches up to an entry. `waiting` are the copies that are in no entry yet.
+    /// It copies the live batches up to an entry. `waiting` are the copies that are in no entry
+    /// yet.
     Copying { until: u64, waiting: Copies },
+}
+
+/// A round through the log that has begun because records were refused.
+#[derive(Clone, Copy, Debug)]
+struct RescueRound {
+    /// The round ends when this entry is trimmed.
+    last_index: u64,
+    /// The live bytes at its start.
+    live_bytes: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Cleaner {
     pub(crate) stage: CleanerStage,
+    /// The two marks that the head of this file draws. [`Self::check`] asserts their order.
     scanned: u64,
     secured: u64,
-    /// The index that the catalog must reach before the scan goes on: that of the last copies, or at first
-    /// the end of the log, which may hold copies of the last leader.
+    /// The index that the catalog must reach before the scan goes on: that of the last copies, or
+    /// at first the end of the log, which may hold copies of the last leader.
     awaited: u64,
     /// The end of the scan: that of the last full segment, or a later corrupt entry.
     end: u64,
     /// The last index on the disk of the member that is furthest behind, and when that changed.
-    slowest: (u64, Duration),
+    slowest: u64,
+    slowest_moved_at: Duration,
     /// Whether copying waits for that member.
     is_paused: bool,
     /// The space that the next entry with copies needs.
     pub(super) copy_bytes: usize,
     /// The size of the copies in one entry. Large ones would leave much of a small segment unused.
     entry_bytes: usize,
-    /// The size of a group; `None` while space is short, because a group takes more, and may be copied twice.
+    /// The size of a group; `None` while space is short, because a group takes more, and may be
+    /// copied twice.
     group_bytes: Option<usize>,
     duplicates: Duplicates,
     /// The last index at the last moment at which records were refused.
     refused_at: u64,
     plain: PlainSizes,
-    /// The end of a round that has begun because records were refused, and the live bytes at its start.
-    rescue: Option<(u64, u64)>,
-    /// The fewest dead bytes since the last such round. Heads are dead, too, so another one would not free these.
+    rescue: Option<RescueRound>,
+    /// The fewest dead bytes since the last rescue. Heads are dead, too, so another one would not
+    /// free these.
     dead_min: u64,
     /// The entry up to which an operator wants the log cleaned.
     pub(crate) wanted: u64,
@@ -102,7 +117,8 @@ impl Cleaner {
             secured: 0,
             awaited: last_index,
             end: 0,
-            slowest: (0, Duration::ZERO),
+            slowest: 0,
+            slowest_moved_at: Duration::ZERO,
             is_paused: false,
             copy_bytes: RELOCATE_BYTES,
             entry_bytes: RELOCATE_BYTES,
@@ -146,7 +162,7 @@ impl Cleaner {
         self.plan_rescue(view, tally);
         self.check(catalog);
         // No job can read a corrupt entry, but the census has shown that these hold nothing live.
-        let next = self.next_slice(catalog, view.log.first_index()).map(|(next, _)| next);
+        let next = self.next_slice(catalog, view.log.first_index()).map(|slice| *slice.start());
         if let Some(next) = next.filter(|next| corrupt.contains(next)) {
             let passed = (next..).take_while(|index| corrupt.binary_search(index).is_ok());
             return self.pass(catalog, passed.map(|index| (index, None)));
@@ -154,43 +170,88 @@ impl Cleaner {
         if view.node.is_trimming {
             return Vec::new();
         }
-        // No member can get past the corrupt entry, so its trim waits for none.
-        let corrupt = goal.filter(|goal| *goal <= self.secured);
-        let wanted = Some(self.wanted).filter(|index| *index >= view.log.first_index());
-        let is_due = |index: &u64| {
-            *index <= self.secured && view.head_fits() && !self.awaits_member(view, *index)
-        };
-        let last = self.plan_trim(view, wait).max(corrupt).max(wanted.filter(is_due));
-        if let Some(last) =
-            last.filter(|last| view.node.knows_head && view.log.header(*last).is_some())
-        {
-            assert!(last <= self.secured, "entry {last} holds no live batch without a copy");
-            self.partly_deleted.retain(|_, span| catalog.is_live(span));
-            return vec![Proposal::Trim { last, corrupt }];
+        if let Some(trim) = self.propose_trim(view, goal, wait) {
+            return vec![trim];
         }
         if matches!(self.stage, CleanerStage::Blocked(_)) && view.has_room {
-            let step = view.segments.get(view.count_with(step_bytes(view)) - 1);
-            let for_goal =
-                goal.max(wanted).map(|goal| step.map_or(goal, |step| goal.min(step.index)));
-            let for_space =
-                self.plan_copies(view, tally).filter(|_| self.scanned < catalog.changed);
-            if let Some(until) = for_space.max(for_goal).filter(|until| *until > self.scanned) {
-                self.stage = CleanerStage::Copying { until, waiting: Vec::new() };
-            }
+            self.begin_copying(view, tally, goal);
         }
         Vec::new()
     }
 
-    /// Takes note of what has happened since the last call. `goal` is the last corrupt entry to get rid of.
+    /// Returns the entry that an operator wants cleaned, unless it is trimmed already.
+    fn wanted_index(&self, view: &LeaderView<'_>) -> Option<u64> {
+        (self.wanted >= view.log.first_index()).then_some(self.wanted)
+    }
+
+    /// Returns the trim that is due: for space, for the corrupt entry `goal`, or for an operator.
+    fn propose_trim(
+        &mut self,
+        view: &LeaderView<'_>,
+        goal: Option<u64>,
+        wait: &mut MemberWait,
+    ) -> Option<Proposal> {
+        let for_space = self.plan_trim(view, wait);
+        // No member can get past the corrupt entry, so its trim waits for none.
+        let corrupt = goal.filter(|goal| *goal <= self.secured);
+        let for_operator = self.wanted_index(view).filter(|index| {
+            *index <= self.secured && view.head_fits() && !self.awaits_member(view, *index)
+        });
+        let last = for_space.max(corrupt).max(for_operator)?;
+        if !view.node.knows_head || view.log.header(last).is_none() {
+            return None;
+        }
+        assert!(last <= self.secured, "entry {last} holds no live batch without a copy");
+        self.partly_deleted.retain(|_, span| view.catalog.is_live(span));
+        Some(Proposal::Trim { last, corrupt })
+    }
+
+    /// Begins a step of copying, if space, the corrupt entry `goal` or an operator calls for one.
+    fn begin_copying(&mut self, view: &LeaderView<'_>, tally: &Tally, goal: Option<u64>) {
+        let step = view.segments.get(view.count_with(step_bytes(view)) - 1);
+        let step_end = step.map_or(u64::MAX, |step| step.index);
+        let for_goal = goal.max(self.wanted_index(view)).map(|goal| goal.min(step_end));
+        // Only entries before the last request are copied for space (rule 6).
+        let for_space =
+            if self.scanned < view.catalog.changed { self.plan_copies(view, tally) } else { None };
+        if let Some(until) = for_space.max(for_goal)
+            && until > self.scanned
+        {
+            self.stage = CleanerStage::Copying { until, waiting: Vec::new() };
+        }
+    }
+
+    /// Takes note of what has happened since the last call. `goal` is the last corrupt entry to get
+    /// rid of.
     fn observe(&mut self, view: &LeaderView<'_>, goal: Option<u64>) {
-        let (catalog, node) = (view.catalog, &view.node);
         let is_urgent = self.is_short_of_space(view) || goal.is_some();
-        let has_copies =
-            matches!(&self.stage, CleanerStage::Copying { waiting, .. } if !waiting.is_empty());
-        if catalog.index() >= self.awaited && !has_copies {
+        self.secure(view.catalog);
+        self.choose_sizes(view);
+        if view.node.refuses_records {
+            self.refused_at = view.log.last_index();
+        }
+        let last_full = view.segments.last().map_or(0, |end| end.index);
+        self.end = last_full.max(goal.unwrap_or(0)).max(self.wanted);
+        self.review_stage(view);
+        let catches_up = self.follow_slowest(view);
+        self.is_paused = catches_up && !is_urgent;
+    }
+
+    /// Returns whether some copies are in no entry yet.
+    const fn has_waiting_copies(&self) -> bool {
+        matches!(&self.stage, CleanerStage::Copying { waiting, .. } if !waiting.is_empty())
+    }
+
+    /// Moves `secured` as far as the copies are applied.
+    fn secure(&mut self, catalog: &Catalog) {
+        if catalog.index() >= self.awaited && !self.has_waiting_copies() {
             self.secured = self.scanned;
         }
         self.secured = self.secured.max(catalog.cleaned);
+    }
+
+    /// Fits the entries and the groups of copies to the segments and to the free space.
+    fn choose_sizes(&mut self, view: &LeaderView<'_>) {
         self.entry_bytes = match usize::try_from(view.sizes.segment) {
             Ok(segment) if segment > RELOCATE_BYTES => RELOCATE_BYTES.min(segment / 32),
             // An entry that exceeds a segment gets one of its own size.
@@ -199,36 +260,40 @@ impl Cleaner {
         let quarter = usize::try_from(view.sizes.segment / 4).unwrap_or(usize::MAX);
         self.group_bytes =
             (!self.is_short_of_space(view)).then(|| quarter.clamp(self.entry_bytes, GROUP_BYTES));
-        if node.refuses_records {
-            self.refused_at = view.log.last_index();
-        }
-        self.end =
-            view.segments.last().map(|end| end.index).max(goal).unwrap_or(0).max(self.wanted);
+    }
+
+    /// Goes back to skipping if the blocking batch has died, or if copies no longer fit.
+    fn review_stage(&mut self, view: &LeaderView<'_>) {
         match &self.stage {
-            CleanerStage::Blocked(span) if !catalog.is_live(span) => {
+            CleanerStage::Blocked(span) if !view.catalog.is_live(span) => {
                 self.stage = CleanerStage::Skipping;
             }
             CleanerStage::Copying { until, .. } if view.has_room => self.end = self.end.max(*until),
             // Without room for copies, the scan still passes the batches that die.
             CleanerStage::Copying { .. } => {
+                if self.has_waiting_copies() {
+                    self.scanned = self.secured;
+                }
                 self.stage = CleanerStage::Skipping;
                 self.duplicates = Duplicates::NONE;
-                self.scanned = if has_copies { self.secured } else { self.scanned };
             }
             CleanerStage::Skipping | CleanerStage::Blocked(_) => {}
         }
-        if self.slowest.0 != node.slowest {
-            self.slowest = (node.slowest, node.now);
+    }
+
+    /// Notes the progress of the slowest member. Returns whether it is catching up from far behind.
+    fn follow_slowest(&mut self, view: &LeaderView<'_>) -> bool {
+        if self.slowest != view.node.slowest {
+            self.slowest = view.node.slowest;
+            self.slowest_moved_at = view.node.now;
         }
         // A member that falls behind a trim has to download all live records again.
-        let catches_up =
-            view.segments.iter().nth_back(1).is_some_and(|end| self.awaits_member(view, end.index));
-        self.is_paused = catches_up && !is_urgent;
+        view.segments.iter().nth_back(1).is_some_and(|end| self.awaits_member(view, end.index))
     }
 
     /// Returns whether a member lacks an entry, and makes progress.
     fn awaits_member(&self, LeaderView { node, .. }: &LeaderView<'_>, index: u64) -> bool {
-        node.slowest < index && node.now.saturating_sub(self.slowest.1) < PROGRESS_TIMEOUT
+        node.slowest < index && node.now.saturating_sub(self.slowest_moved_at) < PROGRESS_TIMEOUT
     }
 
     /// Returns whether so much is dead that cleaning goes on, and nothing is in its way.
@@ -240,8 +305,9 @@ impl Cleaner {
             && self.plan_copies(view, tally).is_some()
     }
 
-    /// Returns whether this disk will soon be full, a rescue goes on, or records were refused within the last round and a
-    /// disk still is. A full minority alone is no reason for all nodes to copy.
+    /// Returns whether this disk will soon be full, a rescue goes on, or records were refused
+    /// within the last round and a disk still is. A full minority alone is no reason for all nodes
+    /// to copy.
     pub(crate) fn is_short_of_space(&self, view: &LeaderView<'_>) -> bool {
         view.sizes.is_short()
             || self.rescue.is_some()
@@ -257,9 +323,11 @@ impl Cleaner {
         let is_hurried =
             self.wanted >= view.log.first_index() && !self.awaits_member(view, self.secured);
         let count = if is_hurried { ready } else { wait.limit(view, ready) };
-        (count >= least)
-            .then(|| view.segments[count - 1].index)
-            .filter(|to| *to >= view.log.first_index())
+        if count < least {
+            return None;
+        }
+        let last = view.segments[count - 1].index;
+        (last >= view.log.first_index()).then_some(last)
     }
 
     fn live_bytes(&self, view: &LeaderView<'_>) -> u64 {
@@ -276,66 +344,76 @@ impl Cleaner {
 
     /// While records are refused, fewer dead bytes than usual are worth one round through the log.
     fn plan_rescue(&mut self, view: &LeaderView<'_>, tally: &Tally) {
-        let (dead, sizes) = (self.dead_bytes(view, tally), &view.sizes);
+        let dead = self.dead_bytes(view, tally);
+        let sizes = &view.sizes;
         let least = sizes.files / PART / 2 + sizes.segment / 2;
         let live = view.catalog.live_bytes();
-        self.dead_min =
-            match self.rescue.take_if(|(end, _)| *end < view.log.first_index() || dead < least) {
-                // The round may have copied what was deleted meanwhile, and another one would free that.
-                Some((_, live_before)) => dead.saturating_sub(live_before.saturating_sub(live)),
-                None => self.dead_min.min(dead),
-            };
+        let is_over =
+            |round: &mut RescueRound| round.last_index < view.log.first_index() || dead < least;
+        self.dead_min = match self.rescue.take_if(is_over) {
+            // The round may have copied what was deleted meanwhile, and another one would free
+            // that.
+            Some(round) => dead.saturating_sub(round.live_bytes.saturating_sub(live)),
+            None => self.dead_min.min(dead),
+        };
         if view.node.refuses_records && self.rescue.is_none() && dead > self.dead_min + least {
-            self.rescue = Some((view.catalog.index(), live));
+            self.rescue = Some(RescueRound { last_index: view.catalog.index(), live_bytes: live });
         }
     }
 
     /// Returns the index up to which live batches are worth copying now.
     fn plan_copies(&self, view: &LeaderView<'_>, tally: &Tally) -> Option<u64> {
-        let (sizes, reserve) = (&view.sizes, view.sizes.reserve());
-        let live = self.live_bytes(view);
-        let overdue = if self.is_short_of_space(view) {
-            let dead = self.dead_bytes(view, tally);
-            // The reserve has room for the copies of one step only.
-            (dead > sizes.dead_max(live, true) || self.rescue.is_some()).then_some(0)?
-        } else {
-            // Large batches leave up to half of each segment unused, and so do their copies.
-            let files_max = (live / 3).saturating_mul(7).saturating_add(reserve);
-            let of_files = sizes.occupied.checked_sub(files_max);
-            sizes
-                .used
-                .saturating_sub(live)
-                .checked_sub(sizes.dead_max(live, false))
-                .max(of_files)?
-        };
+        let overdue = self.overdue_bytes(view, tally)?;
         let count = view.count_with(overdue).min(view.segments.len());
         view.segments.get(count.max(view.count_with(step_bytes(view))) - 1).map(|end| end.index)
     }
 
-    /// Returns the first and the last entry to scan next, if the scan may go on.
-    pub(crate) fn next_slice(&self, catalog: &Catalog, first_index: u64) -> Option<(u64, u64)> {
+    /// Returns by how much the log is too large, or `None` if too little is dead for any copying.
+    fn overdue_bytes(&self, view: &LeaderView<'_>, tally: &Tally) -> Option<u64> {
+        let sizes = &view.sizes;
+        let live = self.live_bytes(view);
+        if self.is_short_of_space(view) {
+            let is_due =
+                self.dead_bytes(view, tally) > sizes.dead_max(live, true) || self.rescue.is_some();
+            // The reserve has room for the copies of one step only.
+            return is_due.then_some(0);
+        }
+        let dead = sizes.used.saturating_sub(live);
+        let of_dead = dead.checked_sub(sizes.dead_max(live, false));
+        // Large batches leave up to half of each segment unused, and so do their copies.
+        let files_max = (live / 3).saturating_mul(7).saturating_add(sizes.reserve());
+        let of_files = sizes.occupied.checked_sub(files_max);
+        of_dead.max(of_files)
+    }
+
+    /// Returns the entries to scan next, if the scan may go on.
+    pub(crate) fn next_slice(
+        &self,
+        catalog: &Catalog,
+        first_index: u64,
+    ) -> Option<RangeInclusive<u64>> {
         let next = first_index.max(self.scanned.max(catalog.cleaned) + 1);
         let waits = match self.stage {
             CleanerStage::Skipping => false,
             CleanerStage::Blocked(_) => true,
             CleanerStage::Copying { until, .. } => self.is_paused && next <= until,
         };
-        (!waits && catalog.index() >= self.awaited).then(|| (next, self.end.min(catalog.index())))
+        (!waits && catalog.index() >= self.awaited).then(|| next..=self.end.min(catalog.index()))
     }
 
-    /// Scans the entries that a job has read, unless the scan has moved meanwhile. Returns the entries with
-    /// the copies that are due.
+    /// Scans the entries that a job has read, unless the scan has moved meanwhile. Returns the
+    /// entries with the copies that are due.
     pub(crate) fn scan(
         &mut self,
         catalog: &Catalog,
         first_index: u64,
         entries: &[Entry],
     ) -> Vec<Proposal> {
-        let next = self.next_slice(catalog, first_index).map(|(next, _)| next);
+        let next = self.next_slice(catalog, first_index).map(|slice| *slice.start());
         if next.is_none() || next != entries.first().map(|entry| entry.header.index) {
             return Vec::new();
         }
-        self.pass(catalog, entries.iter().map(|it| (it.header.index, Some(it))))
+        self.pass(catalog, entries.iter().map(|entry| (entry.header.index, Some(entry))))
     }
 
     /// Moves the scan over the next entries. `None` stands for one that holds nothing live.
@@ -350,14 +428,18 @@ impl Cleaner {
             CleanerStage::Copying { until, waiting } => (until, waiting),
             CleanerStage::Skipping | CleanerStage::Blocked(_) => (0, Vec::new()),
         };
-        // A record that was deleted meanwhile must not get a later copy, which `tercet clean` would miss.
+        // A record that was deleted meanwhile must not get a later copy, which `tercet clean` would
+        // miss.
         waiting.retain(|(span, _)| catalog.is_live(span));
-        let (mut proposals, mut bytes) = (Vec::new(), bytes_of(&waiting));
+        let mut proposals = Vec::new();
+        let mut bytes = bytes_of(&waiting);
         for (index, entry) in entries {
             let mut live = entry.map_or_else(Vec::new, |entry| live_batches(catalog, entry));
             live.retain(|(span, _)| !self.duplicates.is_copied(index, span));
             self.scanned = index - 1;
-            if let Some((span, _)) = live.first().filter(|_| index > until) {
+            if index > until
+                && let Some((span, _)) = live.first()
+            {
                 self.stage = CleanerStage::Blocked(*span);
                 break;
             }
@@ -366,17 +448,7 @@ impl Cleaner {
                 bytes = 0;
             }
             bytes += bytes_of(&live);
-            for (span, bytes) in &live {
-                self.plain.note(catalog, span, bytes.len());
-                if span.first_seq < catalog.extent(span.stream).cut.first_seq {
-                    self.partly_deleted.insert(span.stream, *span);
-                }
-            }
-            self.duplicates.note(
-                entry.and_then(|it| EntryBody::of(it)?.cleaned),
-                &live,
-                catalog.index(),
-            );
+            self.note_copies(catalog, entry, &live);
             waiting.extend(live);
             self.scanned = index;
         }
@@ -389,18 +461,30 @@ impl Cleaner {
         proposals
     }
 
-    /// Records that an entry with copies is in the log.
-    pub(crate) const fn note_appended(&mut self, index: u64) {
-        (self.awaited, self.copy_bytes) = (index, RELOCATE_BYTES);
+    /// Learns what it can from the batches of an entry that get copies.
+    fn note_copies(&mut self, catalog: &Catalog, entry: Option<&Entry>, copies: &Copies) {
+        for (span, bytes) in copies {
+            self.plain.note(catalog, span, bytes.len());
+            if span.first_seq < catalog.extent(span.stream).cut.first_seq {
+                self.partly_deleted.insert(span.stream, *span);
+            }
+        }
+        let cleaned = entry.and_then(EntryBody::of).and_then(|body| body.cleaned);
+        self.duplicates.note(cleaned, copies, catalog.index());
     }
 
-    /// Records that an entry with so many bytes of copies was not appended. The scan begins again, from what
-    /// the applied copies state.
+    /// Records that an entry with copies is in the log.
+    pub(crate) const fn note_appended(&mut self, index: u64) {
+        self.awaited = index;
+        self.copy_bytes = RELOCATE_BYTES;
+    }
+
+    /// Records that an entry with so many bytes of copies was not appended. The scan begins again,
+    /// from what the applied copies state.
     pub(crate) fn take_back(&mut self, bytes: usize, last_index: u64) {
-        let (copy_bytes, refused_at) = (bytes.max(RELOCATE_BYTES), self.refused_at);
         *self = Self {
-            copy_bytes,
-            refused_at,
+            copy_bytes: bytes.max(RELOCATE_BYTES),
+            refused_at: self.refused_at,
             wanted: self.wanted,
             rescue: self.rescue,
             dead_min: self.dead_min,

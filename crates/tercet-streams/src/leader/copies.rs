@@ -1,14 +1,15 @@
 //! The entries with a cleaner's copies.
 //!
-//! A checksum covers a whole entry, so a reader pays for all streams in it. The cleaner therefore collects copies, and
-//! appends them as a *group* in which each stream has entries of its own:
+//! A checksum covers a whole entry, so a reader pays for all streams in it. The cleaner therefore
+//! collects copies, and appends them as a *group* in which each stream has entries of its own:
 //!
 //! ```text
 //!  entries 1 to 6    [a1] [b1] [a2] [c1] [b2] [a3]
 //!  their copies      [0: a1 a2 a3] [0: b1 b2] [6: c1]
 //! ```
-//! Only the last entry says how far the log is cleaned. If a leader fails within a group, the next one copies all of it
-//! again. [`Duplicates`] lets the following round drop the batches that the log then has twice.
+//! Only the last entry says how far the log is cleaned. If a leader fails within a group, the next
+//! one copies all of it again. [`Duplicates`] lets the following round drop the batches that the
+//! log then has twice.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use crate::catalog::Catalog;
 use crate::format::plain::Plain;
 use crate::format::{BatchContent, EncodedBatch, EntryBody, Span};
 
-/// In a group with more streams, the small ones share entries of this size, which a disk reads whole anyway.
+/// In a group with more streams, the small ones share entries of this size, which a disk reads
+/// whole anyway.
 const STREAMS_MAX: usize = 512;
 const BLOCK_BYTES: usize = 4096;
 /// The most duplicates that are remembered.
@@ -34,8 +36,8 @@ pub(crate) fn bytes_of(copies: &[(Span, Bytes)]) -> usize {
     copies.iter().map(|(_, bytes)| bytes.len()).sum()
 }
 
-/// Returns the entries with these copies, which complete those up to the entry `cleaned`. They are a group with up to
-/// `entry_bytes` in each, or else one entry.
+/// Returns the entries with these copies, which complete those up to the entry `cleaned`. They are
+/// a group with up to `entry_bytes` in each, or else one entry.
 pub(crate) fn relocate(
     cleaned: u64,
     mut copies: Copies,
@@ -44,17 +46,21 @@ pub(crate) fn relocate(
     copies.sort_by_key(|(span, _)| (span.stream, span.first_seq));
     copies.dedup_by_key(|(span, _)| *span);
     let streams = || copies.chunk_by(|(a, _), (b, _)| a.stream == b.stream);
-    let shared_max = entry_bytes
-        .map_or(usize::MAX, |_| if streams().count() > STREAMS_MAX { BLOCK_BYTES } else { 0 });
+    // The size up to which a whole stream joins the entry of the one before it.
+    let shared_max = match entry_bytes {
+        None => usize::MAX,
+        Some(_) if streams().count() > STREAMS_MAX => BLOCK_BYTES,
+        Some(_) => 0,
+    };
     let mut bodies: Vec<Vec<u8>> = Vec::new();
     for stream in streams() {
         for (at, (_, bytes)) in stream.iter().enumerate() {
-            let (needed, most) = match at {
-                0 => (bytes_of(stream), shared_max),
-                _ => (bytes.len(), entry_bytes.unwrap_or(usize::MAX)),
-            };
+            // A stream joins an entry only as a whole, and then stays in it while there is room.
+            let needed = if at == 0 { bytes_of(stream) } else { bytes.len() };
+            let most = if at == 0 { shared_max } else { entry_bytes.unwrap_or(usize::MAX) };
             match bodies.last_mut().filter(|body| body.len() + needed <= most) {
                 Some(body) => body.extend_from_slice(bytes),
+                // A body begins with how far the log is cleaned: 0 in all but the last one.
                 None => bodies.push([&[0; 8], &bytes[..]].concat()),
             }
         }
@@ -72,8 +78,8 @@ impl NewEntry {
     }
 }
 
-/// The batches that the scan has copied from incomplete groups, by stream and first record. Each has an index after
-/// which its copy lies.
+/// The batches that the scan has copied from incomplete groups, by stream and first record. Each
+/// has an index after which its copy lies.
 #[derive(Debug)]
 pub(crate) struct Duplicates {
     copied: BTreeMap<(u64, u64), u64>,
@@ -89,13 +95,19 @@ impl Duplicates {
         self.copied.get(&(span.stream, span.first_seq)).is_some_and(|after| index <= *after)
     }
 
-    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is from its [`EntryBody`].
+    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is
+    /// from its [`EntryBody`].
     pub(crate) fn note(&mut self, cleaned: Option<u64>, copies: &Copies, last_index: u64) {
         match cleaned {
-            Some(0) => self
-                .group
-                .extend(copies.iter().map(|(it, _)| ((it.stream, it.first_seq), last_index))),
+            // The group goes on.
+            Some(0) => {
+                for (span, _) in copies {
+                    self.group.push(((span.stream, span.first_seq), last_index));
+                }
+            }
+            // It is complete, so its batches are in the log once.
             Some(_) => self.group.clear(),
+            // Its leader has failed before the end.
             None => self.copied.extend(self.group.drain(..)),
         }
         if self.copied.len() + self.group.len() > DUPLICATES_MAX {
@@ -104,7 +116,8 @@ impl Duplicates {
     }
 }
 
-/// Returns copies of the live batches of an entry. They share no memory with it, as they may wait for long.
+/// Returns copies of the live batches of an entry. They share no memory with it, as they may wait
+/// for long.
 pub(crate) fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
     if let Some(body) = EntryBody::of(entry) {
         let live = body.batches().filter(|batch| catalog.is_live(&batch.span));
@@ -116,8 +129,10 @@ pub(crate) fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
     }
     let plain = Plain::of(entry).expect("checked when it arrived");
     let records: Vec<NewRecord> =
-        plain.values(0).map(|it| entry.frame.slice_ref(it).into()).collect();
-    let (mut copy, times) = (Vec::new(), (plain.time_of_day_ms, plain.time_of_day_ms));
+        plain.values(0).map(|value| entry.frame.slice_ref(value).into()).collect();
+    let mut copy = Vec::new();
+    // The greatest time in the stream, and the time of the batch.
+    let times = (plain.time_of_day_ms, plain.time_of_day_ms);
     EncodedBatch::encode(
         &mut copy,
         &span,

@@ -1,11 +1,12 @@
-//! Finds where a limit of records cuts a stream with holes. Aborts and imports take numbers that have no records,
-//! so only a read can count:
+//! Finds where a limit of records cuts a stream with holes. Aborts and imports take numbers that
+//! have no records, so only a read can count:
 //!
 //! ```text
 //!  seq    1  2  3  4  5  6  7       a limit of 3, and x is aborted
 //!         a  b  c  x  x  x  d       the last three begin at 2, and not at 5
 //! ```
-//! Later records only move that place on, so an old count is still safe. One count runs at a time, and a rest follows.
+//! Later records only move that place on, so an old count is still safe. One count runs at a time,
+//! and a rest follows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +25,13 @@ struct CountQuestion {
     id: u64,
     limit: u64,
     stable_seq: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CountAnswer {
+    question: CountQuestion,
+    /// The first record to keep.
+    first_seq: u64,
 }
 
 /// A count in progress.
@@ -51,8 +59,8 @@ impl<F: DiskFile> CountJob<F> {
 
 #[derive(Debug)]
 pub(crate) struct RecordCounts<F> {
-    /// The last count of each stream, with the first record that it keeps.
-    answers: BTreeMap<u64, (CountQuestion, u64)>,
+    /// The last count of each stream.
+    answers: BTreeMap<u64, CountAnswer>,
     /// The counts that are due. The streams take turns.
     due: BTreeMap<u64, CountQuestion>,
     last_id: u64,
@@ -72,7 +80,8 @@ impl<F: DiskFile> RecordCounts<F> {
         }
     }
 
-    /// Returns how many of a stream's last numbers must stay, so that it keeps `limit` committed records.
+    /// Returns how many of a stream's last numbers must stay, so that it keeps `limit` committed
+    /// records.
     pub(crate) fn numbers_for(
         &mut self,
         catalog: &Catalog,
@@ -89,11 +98,11 @@ impl<F: DiskFile> RecordCounts<F> {
             return next_seq - highest_seq;
         }
         let question = CountQuestion { id, limit, stable_seq };
-        let answer = self.answers.get(&id).filter(|(asked, _)| asked.limit == limit);
-        if answer.is_none_or(|(asked, _)| *asked != question) {
+        let answer = self.answers.get(&id).filter(|answer| answer.question.limit == limit);
+        if answer.is_none_or(|answer| answer.question != question) {
             self.due.insert(id, question);
         }
-        next_seq.saturating_sub(answer.map_or(0, |(_, first_seq)| *first_seq))
+        next_seq.saturating_sub(answer.map_or(0, |answer| answer.first_seq))
     }
 
     /// Forgets the streams that are deleted.
@@ -118,7 +127,8 @@ impl<F: DiskFile> RecordCounts<F> {
                 return Some(job);
             }
             Ok(FoundRecords::All(page)) => {
-                self.answers.insert(job.question.id, (job.question, page.resume_seq));
+                let answer = CountAnswer { question: job.question, first_seq: page.resume_seq };
+                self.answers.insert(job.question.id, answer);
                 self.due.remove(&job.question.id);
             }
             // Nothing is deleted without a count, and the next round asks again.

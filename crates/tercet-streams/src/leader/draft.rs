@@ -1,8 +1,9 @@
 //! A leader's decision on one request.
 //!
-//! The leader must decide before earlier requests are committed, or it could have only one in flight. So it
-//! keeps a second catalog, the [`Tip`], which is as of the end of its log. A [`Draft`] checks each operation
-//! against the tip, and applies it at once. If one fails, all are taken back:
+//! The leader must decide before earlier requests are committed, or it could have only one in
+//! flight. So it keeps a second catalog, the [`Tip`], which is as of the end of its log. A
+//! [`Draft`] checks each operation against the tip, and applies it at once. If one fails, all are
+//! taken back:
 //!
 //! ```text
 //!  append 2 records to orders      fits: orders 1..5 becomes 1..7, result 5
@@ -89,22 +90,40 @@ pub(crate) struct Draft<'a> {
     pub(crate) term: u64,
     pub(crate) results: Vec<u64>,
     changes: Vec<u8>,
-    /// Each new batch, with the latest time in its stream.
-    batches: Vec<(Span, u64, BatchContent<'a>)>,
+    batches: Vec<DraftedBatch<'a>>,
     batch_bytes: usize,
-    /// If the request repeats a producer's batch: the id of its stream, and its first number there.
-    pub(crate) repeats: Option<(u64, u64)>,
+    /// The original, if the request repeats a producer's batch.
+    pub(crate) repeats: Option<RepeatedBatch>,
+}
+
+/// A new batch that is not encoded yet.
+#[derive(Debug)]
+struct DraftedBatch<'a> {
+    span: Span,
+    /// The greatest time in its stream so far.
+    greatest_ms: u64,
+    content: BatchContent<'a>,
+}
+
+/// The place of a batch that its producer has sent again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RepeatedBatch {
+    pub(crate) stream_id: u64,
+    /// The number of its first record in that stream.
+    pub(crate) first_seq: u64,
 }
 
 impl Drop for Draft<'_> {
     fn drop(&mut self) {
-        self.savepoint.into_iter().for_each(|savepoint| self.tip.roll_back(savepoint));
+        if let Some(savepoint) = self.savepoint {
+            self.tip.roll_back(savepoint);
+        }
     }
 }
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt<'a>, lead: &Lead) -> Self {
-        let (savepoint, (results, changes, batches)) = (Some(tip.undo.len()), Default::default());
+        let savepoint = Some(tip.undo.len());
         let Lead { log_ms, generation, term, .. } = *lead;
         let mut draft = Self {
             tip,
@@ -113,9 +132,9 @@ impl<'a> Draft<'a> {
             log_ms,
             generation,
             term,
-            results,
-            changes,
-            batches,
+            results: Vec::new(),
+            changes: Vec::new(),
+            batches: Vec::new(),
             batch_bytes: 0,
             repeats: None,
         };
@@ -138,15 +157,19 @@ impl<'a> Draft<'a> {
         let first_new_id = self.catalog().next_id;
         let tables = self.tables_configured_by(operations);
         for (at, operation) in operations.iter().enumerate() {
-            let (earlier, next) = (&operations[..at], operations.get(at + 1));
+            let earlier = &operations[..at];
+            let next = operations.get(at + 1);
             self.add_operation(operation, &Context { earlier, next, first_new_id, find_cut })?;
         }
         if !self.catalog().transactions.pending.is_empty() {
             self.supersede_by(operations);
         }
         // One request may turn compaction on, and remove the limit.
-        let is_setting = |it: &&Operation| {
-            matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
+        let is_setting = |operation: &&Operation| {
+            matches!(
+                operation.action,
+                Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..)
+            )
         };
         for Operation { stream, .. } in operations.iter().filter(is_setting) {
             self.check_limits(stream).map_err(NoEntry::of(stream))?;
@@ -169,8 +192,8 @@ impl<'a> Draft<'a> {
                 "the request takes more than 16 MiB in the log: split it",
             ));
         }
-        for (span, greatest_ms, records) in &self.batches {
-            EncodedBatch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, records);
+        for DraftedBatch { span, greatest_ms, content } in &self.batches {
+            EncodedBatch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, content);
         }
         // Followers would drop such an entry, and a single node would commit what it cannot read.
         if !EntryBody::split(KIND_APPEND, &body).is_some_and(EntryBody::decodes) {
@@ -179,10 +202,11 @@ impl<'a> Draft<'a> {
         Ok(self.entry(KIND_APPEND, body))
     }
 
-    /// Encodes the draft of these operations, which only append values to `default`, as a plain entry.
+    /// Encodes the draft of these operations, which only append values to `default`, as a plain
+    /// entry.
     pub(crate) fn finish_plain(mut self, operations: &Arc<[Operation]>) -> NewEntry {
-        let ([(_, _, BatchContent::List(records))], []) = (&self.batches[..], &self.changes[..])
-        else {
+        assert!(self.changes.is_empty(), "a plain entry has no changes");
+        let [DraftedBatch { content: BatchContent::List(records), .. }] = &self.batches[..] else {
             unreachable!("a plain entry is one batch");
         };
         let Receipt { time_of_day_ms, client, label, .. } = &self.receipt;
@@ -191,8 +215,9 @@ impl<'a> Draft<'a> {
     }
 
     fn entry(&mut self, kind: u8, body: Vec<u8>) -> NewEntry {
-        let spans = self.batches.iter().map(|(span, ..)| span);
-        let record_count = spans.filter(|it| it.stream == DEFAULT_ID).map(|it| it.count).sum();
+        let spans = self.batches.iter().map(|batch| &batch.span);
+        let record_count =
+            spans.filter(|span| span.stream == DEFAULT_ID).map(|span| span.count).sum();
         NewEntry { record_count, savepoint: self.savepoint.take(), ..NewEntry::new(kind, body) }
     }
 
@@ -218,14 +243,20 @@ impl<'a> Draft<'a> {
         self.catalog().get(id).expect("the stream was looked up")
     }
 
-    /// Trims a stream or its base, unless it begins later already. Returns its first sequence number.
+    /// Trims a stream or its base, unless it begins later already. Returns its first sequence
+    /// number.
     pub(crate) fn trim(&mut self, id: u64, cut: Cut) -> u64 {
-        let (own, base) = (self.stream(id).extent.cut, self.stream(id).base());
+        let own = self.stream(id).extent.cut;
+        let base = self.stream(id).base();
         match base {
             Some(base) if cut.first_seq < base.horizon => return self.trim(base.id, cut),
             // The end of the base has the sizes of the base.
-            Some(base) if cut.first_seq == base.horizon => _ = self.change(id, Change::Trim(own)),
-            _ if cut.is_after(own) => _ = self.change(id, Change::Trim(cut)),
+            Some(base) if cut.first_seq == base.horizon => {
+                self.change(id, Change::Trim(own));
+            }
+            _ if cut.is_after(own) => {
+                self.change(id, Change::Trim(cut));
+            }
             Some(_) | None => {}
         }
         cut.first_seq.max(own.first_seq)
@@ -237,9 +268,11 @@ impl<'a> Draft<'a> {
         id
     }
 
-    /// Makes a change, unless its stream would outgrow the share of its owner. Returns whether it was made.
+    /// Makes a change, unless its stream would outgrow the share of its owner. Returns whether it
+    /// was made.
     pub(crate) fn change_if_it_fits(&mut self, id: u64, change: Change) -> bool {
-        let (savepoint, bytes) = (self.tip.undo.len(), self.changes.len());
+        let savepoint = self.tip.undo.len();
+        let bytes = self.changes.len();
         self.change(id, change);
         let fits = self.check_room_of(id).is_ok();
         if !fits {

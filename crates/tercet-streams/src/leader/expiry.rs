@@ -1,12 +1,13 @@
-//! Expiry: a leader trims the streams that exceed their limits. That changes only the catalog, and the
-//! cleaner frees the space later.
+//! Expiry: a leader trims the streams that exceed their limits. That changes only the catalog, and
+//! the cleaner frees the space later.
 //!
-//! The catalog alone shows that a stream is due: "keeps 100 records, and holds 1..131". But the cut needs the
-//! batch with record 31, and that may take a read of the index. So a round has stages:
+//! The catalog alone shows that a stream is due: "keeps 100 records, and holds 1..131". But the cut
+//! needs the batch with record 31, and that may take a read of the index. So a round has stages:
 //!
 //! ```text
 //!  Idle ── a stream is due ──► Searching ── the job has found cuts ──► Applying ──► Idle
 //! ```
+//! One round runs at a time, so each searches a catalog that has the cuts of the last one.
 //! A cut never passes an unfinished job. `backlog.rs` keeps such a stream from filling the disks.
 
 use std::cell::LazyCell;
@@ -39,7 +40,8 @@ pub(crate) struct Expiry<F> {
     check_at: Duration,
     next_id: u64,
     pub(crate) counts: RecordCounts<F>,
-    /// The streams whose limits would delete unfinished jobs, by their ids, each with the queue that is furthest behind.
+    /// The streams whose limits would delete unfinished jobs, by their ids, each with the queue
+    /// that is furthest behind.
     pub(crate) waiting: BTreeMap<u64, ConsumerName>,
 }
 
@@ -48,7 +50,8 @@ enum ExpiryStage<F> {
     Idle,
     /// The job is here until it begins to run.
     Searching(Option<ExpiryJob<F>>),
-    /// The cuts are in the entry with this index. A round before it is applied would find them again.
+    /// The cuts are in the entry with this index. A round before it is applied would find them
+    /// again.
     Applying(u64),
 }
 
@@ -65,47 +68,58 @@ impl<F: DiskFile> Expiry<F> {
 
     /// Begins a round, if one is due.
     pub(crate) fn plan(&mut self, view: &LeaderView<'_>, index: Option<&StreamIndex<F>>) {
-        let (catalog, node) = (view.catalog, &view.node);
-        if node.now < self.check_at
-            || matches!(self.stage, ExpiryStage::Searching(_))
-            || matches!(self.stage, ExpiryStage::Applying(at) if at > catalog.index())
-        {
+        let catalog = view.catalog;
+        let now = view.node.now;
+        let is_busy = match self.stage {
+            ExpiryStage::Idle => false,
+            ExpiryStage::Searching(_) => true,
+            ExpiryStage::Applying(at) => at > catalog.index(),
+        };
+        if is_busy || now < self.check_at {
             return;
         }
         if self.next_id == 0 {
             self.waiting.retain(|id, _| catalog.get(*id).is_some());
             self.counts.prune(catalog);
         }
+
         // With a gap, the search could miss a batch, and cut too much.
         let index = index.filter(|index| index.is_complete());
         let waiters = LazyCell::new(|| WaitingQueues::of(catalog));
         let mut streams = catalog.by_id(self.next_id);
-        let searches = streams.by_ref().take(SCANNED_MAX).filter_map(|(id, stream)| {
+        let mut searches = Vec::new();
+        for (id, stream) in streams.by_ref().take(SCANNED_MAX) {
             let Some(excess) = self.excess_of(view, id, stream) else {
                 self.waiting.remove(&id);
-                return None;
+                continue;
             };
             let job = waiters.first_in(id).filter(|job| job.seq < excess.extent.next_seq);
             let Cut { first_seq, oldest_ms, .. } = excess.extent.cut;
             // Without the age of the first record, only a search can say whether the stream is due.
-            if let Some(job) = job.filter(|job| job.seq == first_seq && oldest_ms > 0) {
+            if let Some(job) = job
+                && job.seq == first_seq
+                && oldest_ms > 0
+            {
                 self.waiting.insert(id, job.queue.clone());
-                return None;
+            } else if let Some(index) = index
+                && let Some(search) = ExpirySearch::new(view, index, id, excess, job)
+            {
+                searches.push(search);
             }
-            ExpirySearch::new(view, index?, id, excess, job)
-        });
-        let searches: Vec<_> = searches.take(STREAMS_MAX).collect();
-        (self.next_id, self.check_at) = match streams.next() {
-            Some((id, _)) => (id, node.now),
-            None => (0, node.now + INTERVAL),
-        };
-        self.stage = match searches.is_empty() {
-            true => ExpiryStage::Idle,
-            false => ExpiryStage::Searching(Some(ExpiryJob {
-                searches,
-                cuts: Vec::new(),
-                waits: Vec::new(),
-            })),
+            if searches.len() == STREAMS_MAX {
+                break;
+            }
+        }
+
+        // If streams are left, the next round goes on with them at once.
+        let next_id = streams.next().map(|(id, _)| id);
+        self.next_id = next_id.unwrap_or(0);
+        self.check_at = if next_id.is_some() { now } else { now + INTERVAL };
+        self.stage = if searches.is_empty() {
+            ExpiryStage::Idle
+        } else {
+            let job = ExpiryJob { searches, cuts: Vec::new(), waits: Vec::new() };
+            ExpiryStage::Searching(Some(job))
         };
     }
 
@@ -139,16 +153,15 @@ impl<F: DiskFile> Expiry<F> {
         if let Some(room @ 1..) = &mut limits.bytes {
             *room = room.saturating_add(allowance(view, base.id));
         }
-        Some(ExcessBatches {
-            extent,
-            bounds: bounds_of(base.id, &extent, &limits, view.node.log_ms)?,
-        })
+        let bounds = bounds_of(base.id, &extent, &limits, view.node.log_ms)?;
+        Some(ExcessBatches { extent, bounds })
     }
 
     pub(crate) const fn take_job(&mut self) -> Option<ExpiryJob<F>> {
         if let ExpiryStage::Searching(job) = &mut self.stage { job.take() } else { None }
     }
 
+    /// Notes which streams wait for a queue. The cuts stay in the job, for [`Self::add_cuts`].
     pub(crate) fn end_job(&mut self, job: &mut ExpiryJob<F>) {
         for (id, queue) in job.waits.drain(..) {
             match queue {
@@ -161,15 +174,13 @@ impl<F: DiskFile> Expiry<F> {
 
     /// Adds the cuts that a job has found to the draft of the next entry.
     pub(crate) fn add_cuts(&mut self, job: ExpiryJob<F>, draft: &mut Draft<'_>) {
-        // Since the search began, an operator may have raised the limits or reset a queue, or a pass have shrunk
-        // the stream.
+        // Since the search began, an operator may have raised the limits or reset a queue, or a
+        // pass have shrunk the stream.
         let catalog = draft.catalog();
         let waiters = WaitingQueues::of(catalog);
         let mut cuts = job.cuts;
         cuts.retain(|(subject, cut)| {
-            let now =
-                catalog.get(subject.id).map(|stream| (stream.extent.retention, stream.base()));
-            now == Some((subject.retention, subject.base))
+            catalog.get(subject.id).is_some_and(|stream| subject.is_unchanged(stream))
                 && waiters.first_in(subject.id).is_none_or(|job| cut.first_seq <= job.seq)
         });
         let queues = catalog.queues_using(cuts.iter().map(|(subject, _)| subject.id));
@@ -209,6 +220,12 @@ pub(super) struct ExpiringStream {
     base: Option<Base>,
 }
 
+impl ExpiringStream {
+    fn is_unchanged(&self, stream: &Stream) -> bool {
+        stream.extent.retention == self.retention && stream.base() == self.base
+    }
+}
+
 /// The batches of a stream or of its base, with the bounds that the first one must reach.
 #[derive(Clone, Copy, Debug)]
 struct ExcessBatches {
@@ -216,6 +233,8 @@ struct ExcessBatches {
     bounds: LookupBounds,
 }
 
+/// The search for the cut of one stream: where its limits ask for, or else before its first
+/// unfinished job.
 #[derive(Debug)]
 struct ExpirySearch<F> {
     subject: ExpiringStream,
@@ -241,10 +260,13 @@ impl<F: DiskFile> Probe<F> {
         Some(Self { bounds, plain, lookup: index.lookup(bounds) })
     }
 
-    /// Returns the cut, or `None` if the index is corrupt. `otherwise` counts if no batch reaches the bounds.
+    /// Returns the cut, or `None` if the index is corrupt. `otherwise` counts if no batch reaches
+    /// the bounds.
     fn run(self, extent: &Extent, otherwise: Option<Lookup<F>>) -> Option<Cut> {
         let mut rows = self.lookup.run().ok()?;
-        if let Some(otherwise) = otherwise.filter(|_| rows.is_empty()) {
+        if rows.is_empty()
+            && let Some(otherwise) = otherwise
+        {
             rows = otherwise.run().ok()?;
         }
         let span = earliest(self.plain, rows.first().map(|row| row.span));
@@ -304,8 +326,8 @@ impl<F: DiskFile> ExpiryJob<F> {
     }
 }
 
-/// Returns what the limits of a stream leave for its base. A limit of records keeps all of it or nothing,
-/// because only a read can count among holes.
+/// Returns what the limits of a stream leave for its base. A limit of records keeps all of it or
+/// nothing, because only a read can count among holes.
 fn limits_of_base(limits: &Retention, tail: &Extent) -> Retention {
     let in_tail = tail.next_seq - tail.cut.first_seq;
     Retention {
@@ -315,7 +337,8 @@ fn limits_of_base(limits: &Retention, tail: &Extent) -> Retention {
     }
 }
 
-/// Returns the bounds that the first batch of a stream must reach, if it may not.
+/// Returns the bounds that the first kept batch must reach, or `None` if the stream is within its
+/// limits.
 fn bounds_of(
     stream: u64,
     extent: &Extent,

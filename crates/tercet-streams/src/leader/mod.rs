@@ -2,16 +2,16 @@
 //!
 //! ```text
 //!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal
-//!                  ──► routing.rs       first, if the request names a topic with several partitions
-//!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and ends late transactions and leases
+//!                  ──► routing.rs       first, if it names a topic with several partitions
+//!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and ends what is late
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
-//!                  ──► backlog.rs       holds back writers where retention or compaction waits for a queue
+//!                  ──► backlog.rs       holds back the writers of a topic that waits for a queue
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
 //!                  ──► compactor/       entries with the latest record of each key
 //!                  ──► plain_trims.rs   in the place of these three, while the log is plain
 //! ```
-//! All state here belongs to one term. The next leader knows only what the log says, and so does this node
-//! when it is elected again: its last entries may have been truncated in between.
+//! All state here belongs to one term. The next leader knows only what the log says, and so does
+//! this node when it is elected again: its last entries may have been truncated in between.
 
 pub(crate) mod account;
 pub(crate) mod backlog;
@@ -51,12 +51,13 @@ pub use self::status::CleaningStatus;
 pub use self::sweep::LEASE_GRACE;
 pub use self::throttle::Hold;
 use self::throttle::{Arrears, Throttle};
-use self::view::LeaderView;
 pub use self::view::NodeView;
+use self::view::{LeaderView, MemberWait};
 use crate::catalog::{Catalog, Cut};
 use crate::cuts::Unknown;
 use crate::format::{Beginning, KIND_CATALOG, Receipt, digest_of};
-use crate::jobs::SLICE;
+use crate::index::StreamIndex;
+use crate::jobs::SLICE_BYTES;
 use crate::{
     FoundRecords, MachineFailure, Name, OPERATIONS_MAX, ReadError, Retention, StreamError,
     StreamRefusal, Streams, TrimTo,
@@ -110,6 +111,56 @@ impl<F> Leading<F> {
     }
 }
 
+impl<F: DiskFile> Leading<F> {
+    /// Begins a term, in which the log ends at this index so far.
+    fn new(term: u64, last_index: u64) -> Self {
+        Self {
+            term,
+            tip: None,
+            cleaner: Cleaner::new(last_index),
+            expiry: Expiry::new(),
+            census: Census::new(),
+            compactor: Compactor::new(last_index),
+            throttle: Throttle::default(),
+            backlogs: Backlogs::default(),
+            sweep_at: Duration::ZERO,
+            serves_since: None,
+        }
+    }
+
+    /// Lets each kind of background work plan its next step. Returns what the cleaner proposes.
+    ///
+    /// `index` is `None` while this node is incomplete. `unread_bytes` is the lag of its catalog.
+    fn plan(
+        &mut self,
+        view: &LeaderView<'_>,
+        index: Option<&StreamIndex<F>>,
+        unread_bytes: u64,
+        wait: &mut MemberWait,
+    ) -> Vec<Proposal> {
+        self.expiry.plan(view, index);
+
+        let tip = self.tip.as_ref().map_or(view.catalog, |tip| &tip.catalog);
+        let waiting = self.expiry.waiting.iter().chain(&self.compactor.waiting);
+        self.backlogs.plan(&view.node, tip, waiting, view.sizes);
+
+        let awaits_cleaning =
+            view.sizes.is_tight() && self.cleaner.can_free(view, &self.census.tally);
+        let may_await_pass = match index {
+            Some(index) => self.compactor.plan(view, index, awaits_cleaning),
+            None => false,
+        };
+        let arrears = Arrears { cleaning: awaits_cleaning, unread_bytes, passes: may_await_pass };
+        self.throttle.plan(view.sizes, arrears);
+
+        let needs_census = view.node.has_lost_entry || self.cleaner.is_short_of_space(view);
+        if needs_census && let Some(index) = index {
+            self.census.plan(view, index);
+        }
+        self.cleaner.plan(view, &self.census.tally, wait)
+    }
+}
+
 impl<F: DiskFile> Streams<F> {
     /// Brings the tip towards the end of the log, and returns whether it is there.
     pub(crate) fn catch_up<D: Disk>(
@@ -117,47 +168,37 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         lead: &Lead,
     ) -> Result<bool, MachineFailure> {
-        let (term, last) = (lead.term, wal.last_index());
-        self.keep_leader(Some(term));
-        let leader = self.leader.get_or_insert_with(|| {
-            let (cleaner, expiry, census) = (Cleaner::new(last), Expiry::new(), Census::new());
-            let compactor = Compactor::new(last);
-            Leading {
-                term,
-                tip: None,
-                cleaner,
-                expiry,
-                census,
-                compactor,
-                throttle: Throttle::default(),
-                backlogs: Backlogs::default(),
-                sweep_at: Duration::ZERO,
-                serves_since: None,
-            }
-        });
+        let last = wal.last_index();
+        self.keep_leader(Some(lead.term));
+        let leader = self.leader.get_or_insert_with(|| Leading::new(lead.term, last));
         if leader.tip.as_ref().is_some_and(|tip| tip.catalog.index == last) {
             return Ok(true);
         }
-        let anew = || {
-            (self.catalog.index >= self.applied).then(|| Box::new(Tip::new(self.catalog.clone())))
+        let mut tip = match leader.tip.take() {
+            Some(tip) => tip,
+            None if self.catalog.index >= self.applied => Box::new(Tip::new(self.catalog.clone())),
+            None => return Ok(false),
         };
-        let Some(mut tip) = leader.tip.take().or_else(anew) else { return Ok(false) };
         if tip.catalog.is_plain() {
             let last_plain = self.catalog.since.map_or(last, |since| since - 1);
             tip.catalog.skip_plain(last_plain, self.first_seq..lead.next_seq);
         }
         let next = tip.catalog.index + 1;
-        let read =
-            (wal.first_index()..=last).contains(&next).then(|| wal.read(next, last, SLICE.0));
-        for entry in read.iter().flatten().flatten() {
-            tip.catalog.apply(entry)?;
+        let is_in_log = (wal.first_index()..=last).contains(&next);
+        let read = if is_in_log { wal.read(next, last, SLICE_BYTES) } else { Ok(Vec::new()) };
+        if let Ok(entries) = &read {
+            for entry in entries {
+                tip.catalog.apply(entry)?;
+            }
         }
         let is_ready = tip.catalog.index == last;
         // If jobs have brought the catalog further, the next attempt begins there.
-        leader.tip = Some(tip).filter(|tip| is_ready || tip.catalog.index >= self.catalog.index);
+        if is_ready || tip.catalog.index >= self.catalog.index {
+            leader.tip = Some(tip);
+        }
         match read {
-            Some(Err(error @ WalError::Faulty { .. })) => Err(error.into()),
-            Some(_) | None => Ok(is_ready),
+            Err(error @ WalError::Faulty { .. }) => Err(error.into()),
+            Ok(_) | Err(_) => Ok(is_ready),
         }
     }
 
@@ -171,8 +212,8 @@ impl<F: DiskFile> Streams<F> {
         !self.has_catalog() && !write.is_plain()
     }
 
-    /// Decides on a request. If it [begins the catalog](Self::begins_catalog), the proposal is the entry for
-    /// that: append it, and ask again. Any other entry counts as appended, until it is
+    /// Decides on a request. If it [begins the catalog](Self::begins_catalog), the proposal is the
+    /// entry for that: append it, and ask again. Any other entry counts as appended, until it is
     /// [taken back](Self::take_back).
     ///
     /// # Errors
@@ -197,7 +238,8 @@ impl<F: DiskFile> Streams<F> {
             return self.begin_catalog(wal, lead, origin, write);
         }
         // The search for a cut needs the rest of this struct.
-        let mut tip = self.leader.as_mut().and_then(|it| it.tip.take()).expect("it has caught up");
+        let mut tip =
+            self.leader.as_mut().and_then(|leader| leader.tip.take()).expect("it has caught up");
         let proposal = self.decide_on(wal, &mut tip, lead, origin, write);
         let leader = self.leader.as_mut().expect("it leads");
         if let Ok(Proposal::Entry(entry)) = &proposal {
@@ -225,7 +267,7 @@ impl<F: DiskFile> Streams<F> {
             let last = plain_trims::last_entry_before(&self.catalog, wal, seq)?;
             return Ok(Proposal::Trim { last, corrupt: None });
         }
-        let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
+        let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, tip, id, to, lead.log_ms);
         let backlogs = &self.leader.as_ref().expect("it leads").backlogs;
         if routing::is_needed(&tip.catalog, write) {
             backlogs.check(&tip.catalog, write)?;
@@ -235,7 +277,9 @@ impl<F: DiskFile> Streams<F> {
             write.operations().last().map_or_else(Name::default_stream, |last| last.stream.clone())
         };
         let draft = draft(tip, lead, origin, write, &find_cut)?;
-        if let (Some(original), StreamWrite::Batch { append, .. }) = (draft.repeats, write) {
+        if let Some(original) = draft.repeats
+            && let StreamWrite::Batch { append, .. } = write
+        {
             self.check_retry(wal, original, append)?;
         }
         // A repeated batch is in its stream already.
@@ -267,10 +311,13 @@ impl<F: DiskFile> Streams<F> {
         Ok(Proposal::Entry(NewEntry::new(KIND_CATALOG, beginning.encode())))
     }
 
-    /// Records that an entry was not appended. Those that were proposed after it must not be, either.
+    /// Records that an entry was not appended. Those that were proposed after it must not be,
+    /// either.
     pub fn take_back<D: Disk>(&mut self, wal: &Wal<D>, entry: &NewEntry) {
         let Some(leader) = &mut self.leader else { return };
-        if let (Some(tip), Some(savepoint)) = (&mut leader.tip, entry.savepoint) {
+        if let Some(tip) = &mut leader.tip
+            && let Some(savepoint) = entry.savepoint
+        {
             tip.roll_back(savepoint);
         }
         leader.expiry.take_back(wal.last_index());
@@ -282,33 +329,44 @@ impl<F: DiskFile> Streams<F> {
 
     /// Records that all proposed entries are appended or taken back.
     pub fn release(&mut self) {
-        self.leader.iter_mut().flat_map(|leader| &mut leader.tip).for_each(|tip| tip.release());
+        if let Some(Leading { tip: Some(tip), .. }) = &mut self.leader {
+            tip.release();
+        }
     }
 
-    /// Returns the entry that removes what is idle or unfinished, and aborts late transactions, if one is due.
-    /// Call it after a [tick](Self::tick) that was ready.
+    /// Returns the entry that removes what is idle or unfinished, and aborts late transactions, if
+    /// one is due. Call it after a [tick](Self::tick) that was ready.
     pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
-        let is_due = |it: &&mut Leading<F>| it.sweep_at <= node.now;
         let Leading { tip, census, compactor, sweep_at, serves_since, .. } =
-            self.leader.as_mut().filter(is_due)?;
-        serves_since.take_if(|_| node.refuses_records || node.now > *sweep_at + sweep::INTERVAL);
+            self.leader.as_mut()?;
+        if node.now < *sweep_at {
+            return None;
+        }
+        // Workers may have been unable to renew their leases, so their grace begins again.
+        if node.refuses_records || node.now > *sweep_at + sweep::INTERVAL {
+            *serves_since = None;
+        }
         let ends_leases = node.now >= *serves_since.get_or_insert(node.now) + LEASE_GRACE;
         *sweep_at = node.now + sweep::INTERVAL;
         let lead = Lead { log_ms: node.log_ms, ..*lead };
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), &lead);
         compactor.abort_leftovers(&mut draft);
         sweep::Sweep { node, lost: &census.tally.lost, ends_leases }.add_to(&mut draft);
-        (!draft.is_empty()).then(|| draft.finish().ok().map(Proposal::Entry))?
+        if draft.is_empty() {
+            return None;
+        }
+        draft.finish().ok().map(Proposal::Entry)
     }
 
-    /// Returns what retention and cleaning propose now. Call it after a [tick](Self::tick) that was ready.
+    /// Returns what retention and cleaning propose now. Call it after a [tick](Self::tick) that was
+    /// ready.
     pub fn plan<D: Disk>(&mut self, wal: &Wal<D>, node: NodeView) -> Vec<Proposal> {
         self.account.refuses_records = node.refuses_records;
-        let has_room = self
-            .leader
-            .as_ref()
-            .is_some_and(|it| self.has_space_for_copies(wal, node.is_full, it.cleaner.copy_bytes));
-        let (has_catalog, sizes) = (self.has_catalog(), self.sizes(wal, node.request_bytes));
+        let has_room = self.leader.as_ref().is_some_and(|leader| {
+            self.has_space_for_copies(wal, node.is_full, leader.cleaner.copy_bytes)
+        });
+        let has_catalog = self.has_catalog();
+        let sizes = self.sizes(wal, node.request_bytes);
         let (_, unread_bytes) = self.unread_bytes(wal);
         let Self { catalog, leader: Some(leader), member_wait: wait, .. } = self else {
             return Vec::new();
@@ -332,27 +390,11 @@ impl<F: DiskFile> Streams<F> {
             return Vec::from_iter(last.map(|last| Proposal::Trim { last, corrupt: None }));
         }
         let index = (self.applied >= catalog.index).then_some(&self.index);
-        leader.expiry.plan(&view, index);
-        let tip = leader.tip.as_ref().map_or(view.catalog, |tip| &tip.catalog);
-        let waiting = leader.expiry.waiting.iter().chain(&leader.compactor.waiting);
-        leader.backlogs.plan(&node, tip, waiting, sizes);
-        let awaits_cleaning =
-            sizes.is_tight() && leader.cleaner.can_free(&view, &leader.census.tally);
-        let may_await_pass =
-            index.is_some_and(|index| leader.compactor.plan(&view, index, awaits_cleaning));
-        leader.throttle.plan(
-            sizes,
-            Arrears { cleaning: awaits_cleaning, unread_bytes, passes: may_await_pass },
-        );
-        if let Some(index) =
-            index.filter(|_| node.has_lost_entry || leader.cleaner.is_short_of_space(&view))
-        {
-            leader.census.plan(&view, index);
-        }
-        leader.cleaner.plan(&view, &leader.census.tally, wait)
+        leader.plan(&view, index, unread_bytes, wait)
     }
 
-    /// Lets a leader clean its log up to an entry now, whatever that costs. The wish ends with the term.
+    /// Lets a leader clean its log up to an entry now, whatever that costs. The wish ends with the
+    /// term.
     pub fn clean_up_to(&mut self, index: u64) {
         if let Some(Leading { cleaner, .. }) = &mut self.leader {
             cleaner.wanted = cleaner.wanted.max(index.min(self.applied).min(self.catalog.index));
@@ -397,11 +439,14 @@ impl<F: DiskFile> Streams<F> {
         now: Duration,
     ) -> Option<Box<Pass<F>>> {
         let Leading { compactor, throttle, .. } = self.leader.as_mut()?;
-        let (mut pass, first_seq) = compactor.take_job(now, &self.catalog, throttle.is_active())?;
+        let mut pass = compactor.take_job(now, &self.catalog, throttle.is_active())?;
+        let stream = self.catalog.get(pass.id);
+        let first_seq = stream.map_or(u64::MAX, |stream| self.catalog.seqs_of(stream).start);
         match pass.reading(first_seq).map(|reading| self.find(wal, reading)) {
             Some(Ok(FoundRecords::All(page))) => pass.input = PassInput::Batches(page.batches),
             Some(Ok(FoundRecords::OnDisk(pending))) => pass.input = PassInput::Pending(pending),
-            // A trim has overtaken the read, or the stream is gone. The catalog says how the pass goes on.
+            // A trim has overtaken the read, or the stream is gone. The catalog says how the pass
+            // goes on.
             None | Some(Err(ReadError::Stream(_))) => {}
             Some(Err(error)) => pass.fail(error),
         }
@@ -417,25 +462,25 @@ impl<F: DiskFile> Streams<F> {
         mut pass: Box<Pass<F>>,
     ) -> Result<Option<Proposal>, MachineFailure> {
         let is_ready = self.catch_up(wal, lead).unwrap_or(false);
+        // The search for a cut needs the rest of this struct.
         let mut leader = self.leader.take().expect("it leads");
-        let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
-        let tip = leader.tip.as_mut().filter(|_| is_ready);
+        let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, tip, id, to, lead.log_ms);
+        let tip = if is_ready { leader.tip.as_mut() } else { None };
         let mut draft = tip.map(|tip| Draft::new(tip, Receipt::own(lead.time_of_day_ms), lead));
         let sizes = self.sizes(wal, leader.compactor.request_bytes());
-        let step = draft.as_mut().map(|draft| (draft, &find_cut as &FindCut<'_>));
         leader.throttle.note_pass(std::mem::take(&mut pass.read_bytes));
         if pass.is_needless()
             && let Some(topic) = self.catalog.id_of(pass.name.split().0)
         {
             leader.throttle.note_needless_pass(topic);
         }
-        let ended = leader.compactor.end_job(pass, (now, sizes), step);
+        let ended = leader.compactor.end_job(pass, now, sizes, draft.as_mut(), &find_cut);
         let entry = draft.filter(|draft| !draft.is_empty() && ended.corrupt.is_none());
         let entry =
             entry.map(|draft| draft.finish().expect("survivors are no larger than their requests"));
         self.leader = Some(leader);
-        self.compacted.0 += u64::from(ended.has_switched);
-        self.compacted.1 += ended.written_bytes;
+        self.passes += u64::from(ended.has_switched);
+        self.compacted_bytes += ended.written_bytes;
         match ended.corrupt {
             Some(index) => Err(WalError::Faulty { index, term: 0 }.into()),
             None => Ok(entry.map(Proposal::Entry)),

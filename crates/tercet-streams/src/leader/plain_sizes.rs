@@ -1,8 +1,8 @@
 //! Corrects the size of the plain records while a leader copies them.
 //!
-//! The catalog counts each with the average size. Take 999 records of 10 bytes and one of 1 MB: each counts
-//! for 1 kB. If a trim leaves only the large one, 99.9 % of its bytes look dead, and a leader would copy it
-//! again and again. So the cleaner measures what it copies.
+//! The catalog counts each with the average size. Take 999 records of 10 bytes and one of 1 MB:
+//! each counts for 1 kB. If a trim leaves only the large one, 99.9 % of its bytes look dead, and a
+//! leader would copy it again and again. So the cleaner measures what it copies.
 
 use crate::DEFAULT_ID;
 use crate::catalog::Catalog;
@@ -46,11 +46,10 @@ impl PlainSizes {
     /// Records the copy of a batch that has this many bytes.
     pub(crate) fn note(&mut self, catalog: &Catalog, span: &Span, bytes: usize) {
         let is_plain = span.bytes_before == span.first_seq.saturating_mul(catalog.plain_bytes);
-        let Some(default) =
-            catalog.get(span.stream).filter(|_| span.stream == DEFAULT_ID && is_plain)
-        else {
+        if span.stream != DEFAULT_ID || !is_plain {
             return;
-        };
+        }
+        let Some(default) = catalog.get(DEFAULT_ID) else { return };
         if span.first_seq != self.current.next_seq {
             self.current = SizeExcess::empty(span.first_seq);
         }

@@ -1,15 +1,16 @@
 //! Trims of `default` while the log is plain.
 //!
-//! A plain log has no entry that moves the cut of a stream. But it has only one stream, so a trim of the log
-//! itself does the same:
+//! A plain log has no entry that moves the cut of a stream. But it has only one stream, so a trim
+//! of the log itself does the same:
 //!
 //! ```text
 //!  entry     7     8      9     10
 //!  records   1–4   5–6    7–9   10       "keep from record 8" is "trim up to entry 8"
 //! ```
-//! Such a trim stores a head, which can take megabytes. So retention does not act as soon as a limit is
-//! exceeded, as it does in `expiry.rs`, but when enough is gained. Mostly that is whole segments, because only
-//! those free space. A quiet log fills no segment, and is trimmed when it is well beyond a limit.
+//! Such a trim stores a head, which can take megabytes. So retention does not act as soon as a
+//! limit is exceeded, as it does in `expiry.rs`, but when enough is gained. Mostly that is whole
+//! segments, because only those free space. A quiet log fills no segment, and is trimmed when it is
+//! well beyond a limit.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ use crate::cuts::{LogHeaders, Unknown, find_plain};
 use crate::format::millis;
 use crate::index::LookupBounds;
 
-/// The time between two checks of age and number. The size is checked all the time, because a log can grow
-/// by much within a minute.
+/// The time between two checks of age and number. The size is checked all the time, because a log
+/// can grow by much within a minute.
 const INTERVAL: Duration = Duration::from_mins(1);
 /// A quiet log is trimmed when it exceeds a limit of age or number by this part of the limit.
 const EXCESS: u32 = 8;
@@ -36,7 +37,8 @@ pub(super) fn last_entry_before(
 ) -> Result<u64, Unknown> {
     let applied = catalog.default_seqs();
     match seq {
-        // A leader may have acknowledged the record, but its head can describe applied entries only.
+        // A leader may have acknowledged the record, but its head can describe applied entries
+        // only.
         _ if seq > applied.end => Err(Unknown),
         _ if seq <= applied.start => Ok(log.first_index() - 1),
         _ if seq == applied.end => Ok(catalog.index()),
@@ -44,7 +46,8 @@ pub(super) fn last_entry_before(
     }
 }
 
-/// Returns the last entry that retention should remove now. `check_at` is when age and number count next.
+/// Returns the last entry that retention should remove now. `check_at` is when age and number count
+/// next.
 pub(crate) fn plan(
     view: &LeaderView<'_>,
     check_at: &mut Duration,
@@ -65,24 +68,30 @@ pub(crate) fn plan(
 
 /// Returns the first record to keep, if enough segments exceed the limits.
 fn by_segments(view: &LeaderView<'_>, limits: &Retention, wait: &mut MemberWait) -> Option<u64> {
-    let (seqs, ends) = (view.catalog.default_seqs(), &view.segments);
+    let seqs = view.catalog.default_seqs();
+    let ends = &view.segments;
     let next_seq = |end: &SegmentEnd| Some(view.log.header(end.index)?.next_seq());
     let by_records = limits.records.map(|records| {
         ends.partition_point(|end| {
-            next_seq(end).is_some_and(|it| it.saturating_add(records) <= seqs.end)
+            next_seq(end).is_some_and(|seq| seq.saturating_add(records) <= seqs.end)
         })
     });
     let by_age = limits.age.map(|age| view.count_older(millis(age)));
     let by_size = limits.bytes.map(|bytes_max| count_too_many(view, bytes_max));
-    let count = wait.limit(view, view.count_with_head(by_age.max(by_records).max(by_size)?));
+    let excess = by_age.max(by_records).max(by_size)?;
+    let count = wait.limit(view, view.count_with_head(excess));
     let is_enough = count as u64 * PART > ends.len() as u64;
-    is_enough.then(|| next_seq(&ends[count - 1]))?.filter(|first| *first > seqs.start)
+    if !is_enough {
+        return None;
+    }
+    next_seq(&ends[count - 1]).filter(|first| *first > seqs.start)
 }
 
-/// Returns how many segments have to go for a limit of size. The next segment counts, because its file is made
-/// in advance.
+/// Returns how many segments have to go for a limit of size. The next segment counts, because its
+/// file is made in advance.
 fn count_too_many(view: &LeaderView<'_>, bytes_max: u64) -> usize {
-    let (bytes, ends) = (view.sizes.files, &view.segments);
+    let bytes = view.sizes.files;
+    let ends = &view.segments;
     let next = bytes / (ends.len() as u64 + 1);
     if bytes + next <= bytes_max {
         return 0;
@@ -107,13 +116,17 @@ fn of_quiet_log(view: &LeaderView<'_>, limits: &Retention) -> Option<u64> {
     };
     let by_age = limits.age.and_then(|age| {
         let overdue = first_since(age.saturating_add(age / EXCESS))?;
-        first_since(age).filter(|_| overdue > seqs.start)
+        if overdue > seqs.start { first_since(age) } else { None }
     });
     let by_records = limits.records.and_then(|records| {
         let before = seqs.end.checked_sub(records)?;
         (before > seqs.start + records / u64::from(EXCESS)).then_some(before)
     });
-    let before = by_age.max(by_records).filter(|_| view.head_fits())?;
+    let before = by_age.max(by_records)?;
+    if !view.head_fits() {
+        return None;
+    }
+    let last = last_entry_before(view.catalog, view.log, before).ok()?;
     // A node that is being filled would have to begin again.
-    (view.node.slowest >= last_entry_before(view.catalog, view.log, before).ok()?).then_some(before)
+    (view.node.slowest >= last).then_some(before)
 }

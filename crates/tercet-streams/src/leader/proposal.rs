@@ -90,7 +90,7 @@ impl<'a> StreamWrite<'a> {
             )
         };
         self.operations().iter().any(frees)
-            || matches!(self, Self::Transaction(it) if ends(&it.step))
+            || matches!(self, Self::Transaction(request) if ends(&request.step))
     }
 
     /// Returns the queue whose dead jobs it gives up. Its records are then their dead letters.
@@ -114,7 +114,8 @@ impl<'a> StreamWrite<'a> {
             })
     }
 
-    /// Returns the first record to keep, if a trim of the log can stand for the request. That has no receipt.
+    /// Returns the first record to keep, if a trim of the log can stand for the request. That has
+    /// no receipt.
     pub fn plain_trim(&self) -> Option<u64> {
         let TrimTo::Before(seq) = plain::as_trim(self.operations())? else { return None };
         (!self.is_remembered()).then_some(seq)
@@ -124,11 +125,13 @@ impl<'a> StreamWrite<'a> {
 /// The next step of the log that a leader suggests.
 #[derive(Debug)]
 pub enum Proposal {
-    /// Append this entry. If Raft refuses it, call [`Streams::take_back`](crate::Streams::take_back).
+    /// Append this entry. If Raft refuses it, call
+    /// [`Streams::take_back`](crate::Streams::take_back).
     Entry(NewEntry),
     /// Trim the log. The replica makes the entry, because a head holds more than the catalog.
     Trim {
-        /// The last entry that goes. It is applied. If it is trimmed already, nothing is to be done.
+        /// The last entry that goes. It is applied. If it is trimmed already, nothing is to be
+        /// done.
         last: u64,
         /// The corrupt entry for whose sake the log is trimmed, if any.
         corrupt: Option<u64>,
@@ -157,7 +160,7 @@ impl NewEntry {
 
     /// Returns the body in pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
-        let records = self.values.as_ref().map_or(&[][..], |it| it[0].records());
+        let records = self.values.as_ref().map_or(&[][..], |operations| operations[0].records());
         std::iter::once(&self.body[..]).chain(plain::values_in(records))
     }
 

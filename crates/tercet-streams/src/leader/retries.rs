@@ -2,17 +2,18 @@
 //!
 //! A request's stream may have been deleted since, with the records that the answer names.
 //!
-//! After a failed send, kafkajs gives the same sequence to its next batch, although the first may have been
-//! written. To acknowledge that batch would lose it. If the catalog has no checksum of the first attempt, the
-//! leader reads it.
+//! After a failed send, kafkajs gives the same sequence to its next batch, although the first may
+//! have been written. To acknowledge that batch would lose it. If the catalog has no checksum of
+//! the first attempt, the leader reads it.
 
 use tercet_wal::{Disk, DiskFile, Wal};
 
+use super::draft::RepeatedBatch;
 use super::{Lead, NoEntry};
 use crate::format::kafka::HEAD_BYTES;
 use crate::format::{EncodedBatch, EntryBody};
 use crate::{
-    Action, Isolation, Operation, Reading, RecordBatch, Start, StoredBatch, StreamError,
+    Action, Isolation, Name, Operation, Reading, RecordBatch, Start, StoredBatch, StreamError,
     StreamRefusal, Streams, Undecoded,
 };
 
@@ -20,7 +21,8 @@ use crate::{
 const TIME_BYTES_MAX: usize = 10;
 
 impl<F: DiskFile> Streams<F> {
-    /// Checks that the streams to which the entry at `index` has appended are there at the end of the log.
+    /// Checks that the streams to which the entry at `index` has appended are there at the end of
+    /// the log.
     ///
     /// # Errors
     /// Returns the first stream that was deleted since, or that the leader cannot say yet.
@@ -54,40 +56,51 @@ impl<F: DiskFile> Streams<F> {
         Ok(())
     }
 
-    /// Compares a retry with the batch that begins with `first_seq` in the stream with an id. It passes if that
-    /// batch is trimmed, compacted or unreadable.
+    /// Compares a retry with its original. It passes if that batch is trimmed, compacted or
+    /// unreadable.
     pub(super) fn check_retry<D: Disk<File = F>>(
         &self,
         wal: &Wal<D>,
-        (id, first_seq): (u64, u64),
+        original: RepeatedBatch,
         Operation { stream, action, .. }: &Operation,
     ) -> Result<(), NoEntry> {
         let Action::Produce { batch: retry, .. } = action else { return Ok(()) };
-        let is_original =
-            |it: &EncodedBatch<'_>| (it.span.stream, it.span.first_seq) == (id, first_seq);
-        let original = if self.catalog.get(id).is_some_and(|it| first_seq < it.extent.next_seq) {
-            let reading = Reading::of(stream.clone(), Some(id), Start::Seq(first_seq), 1, 1)
-                .with_isolation(Isolation::Uncommitted)
-                .leaving(Undecoded::All);
-            let mut batches =
-                self.read_here(wal, reading).into_iter().flat_map(|page| page.batches);
-            batches.find(|it| is_original(&it.batch()))
-        } else {
-            let entries = wal.in_memory(self.catalog.index + 1, wal.last_index(), u64::MAX);
-            let mut batches =
-                entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
-            let batch = batches.find(is_original).ok_or(NoEntry::NotReady)?;
-            Some(StoredBatch::new(&batch, batch.bytes.to_vec().into(), false))
-        };
-        if original.is_some_and(|it| differs(&it, retry)) {
+        let stored = self.read_original(wal, stream, original)?;
+        if stored.is_some_and(|stored| differs(&stored, retry)) {
             let why = StreamRefusal::SequenceReused;
             return Err(NoEntry::Stream(StreamError { stream: stream.clone(), why }));
         }
         Ok(())
     }
+
+    /// Reads the original of a retry: from its stream if it is applied, and else from the log's
+    /// memory.
+    fn read_original<D: Disk<File = F>>(
+        &self,
+        wal: &Wal<D>,
+        stream: &Name,
+        RepeatedBatch { stream_id, first_seq }: RepeatedBatch,
+    ) -> Result<Option<StoredBatch>, NoEntry> {
+        let is_original = |batch: &EncodedBatch<'_>| {
+            batch.span.stream == stream_id && batch.span.first_seq == first_seq
+        };
+        let applied = self.catalog.get(stream_id);
+        if applied.is_some_and(|applied| first_seq < applied.extent.next_seq) {
+            let reading = Reading::of(stream.clone(), Some(stream_id), Start::Seq(first_seq), 1, 1)
+                .with_isolation(Isolation::Uncommitted)
+                .leaving(Undecoded::All);
+            let Ok(page) = self.read_here(wal, reading) else { return Ok(None) };
+            return Ok(page.batches.into_iter().find(|stored| is_original(&stored.batch())));
+        }
+        let entries = wal.in_memory(self.catalog.index + 1, wal.last_index(), u64::MAX);
+        let mut batches = entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
+        let batch = batches.find(is_original).ok_or(NoEntry::NotReady)?;
+        Ok(Some(StoredBatch::new(&batch, batch.bytes.to_vec().into(), false)))
+    }
 }
 
-/// Compares keys, values and headers. Timestamps do not count, because kafkajs renews them for each attempt.
+/// Compares keys, values and headers. Timestamps do not count, because kafkajs renews them for each
+/// attempt.
 fn differs(original: &StoredBatch, retry: &RecordBatch) -> bool {
     let batch = original.batch();
     if let Some(stored) = batch.embedded() {

@@ -7,8 +7,9 @@
 //! | a trim of all records, a trim by age, the deletion of an offset | all partitions |
 //! | anything with a sequence number or a count | nowhere: it is refused |
 //!
-//! Only the leader can do this, because a follower may not know of new partitions yet. The receipt has the digest
-//! of the request as it was sent, so a retry gets the first answer even if the topic has grown since.
+//! Only the leader can do this, because a follower may not know of new partitions yet. The receipt
+//! has the digest of the request as it was sent, so a retry gets the first answer even if the topic
+//! has grown since.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ use crate::{
     StreamRefusal, TrimTo, partition_of,
 };
 
-/// The most steps that a request may become. The widest topic can be trimmed along with other steps.
+/// The most steps that a request may become. The widest topic can be trimmed along with other
+/// steps.
 const STEPS_MAX: usize = 2 * PARTITIONS_MAX as usize;
 
 /// Returns whether a request names a whole topic that has several partitions.
@@ -127,8 +129,8 @@ impl PartitionedTopic {
         };
 
         let mut tombstones = self.tombstones_by_partition(records, live_keys);
-        // A lone tombstone stays out of a partition that never had its key. A reader of all partitions might
-        // meet it there after a later value.
+        // A lone tombstone stays out of a partition that never had its key. A reader of all
+        // partitions might meet it there after a later value.
         let is_elsewhere = records.len() == 1 && !tombstones.contains_key(&own);
         let main = match tombstones.first_key_value() {
             Some((found, _)) if is_elsewhere => *found,

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tercet_wal::{Disk, DiskFile, FreeSpace, Wal};
 
-use super::{Backlog, Followers, Leading, Obstacle, PassReport, StreamWrite};
+use super::{Backlog, Followers, Obstacle, PassReport, StreamWrite};
 use crate::format::{BATCH_BYTES_MIN, OVERHEAD_BYTES};
 use crate::{Name, Streams};
 
@@ -28,9 +28,11 @@ pub struct CleaningStatus {
     pub slack_bytes: u64,
     /// The dead bytes from which this node, as a leader, would copy to free them.
     pub dead_bytes_max: u64,
-    /// The free space that is kept for cleaning and compaction, in addition to the reserve of the configuration.
+    /// The free space that is kept for cleaning and compaction, in addition to the reserve of the
+    /// configuration.
     pub reserve_bytes: u64,
-    /// The bytes of records whose deletion is enough to free this disk, and those that a leader needs, if they are full.
+    /// The bytes of records to delete, so that neither this disk nor those that a leader needs for
+    /// a majority stay full.
     pub remedy_bytes: u64,
     /// The most that such records count for in the sizes of their streams.
     pub remedy_counted_bytes: u64,
@@ -41,17 +43,18 @@ pub struct CleaningStatus {
 impl<F: DiskFile> Streams<F> {
     /// Returns the streams that are due for a pass, and that this leader cannot compact.
     pub fn obstacles(&self) -> Vec<(Name, Obstacle)> {
-        let found = self.leader.iter().flat_map(|it| it.compactor.obstacles(&self.catalog));
+        let found = self.leader.iter().flat_map(|leader| leader.compactor.obstacles(&self.catalog));
         found.map(|(name, obstacle)| (name.clone(), obstacle)).collect()
     }
 
-    /// Returns the free space that this node keeps for cleaning and compaction, while the remembered requests take
-    /// `request_bytes`. Until a named stream is created, a trim of `default` frees the log without copies, so
-    /// that is 0.
+    /// Returns the free space that this node keeps for cleaning and compaction, while the
+    /// remembered requests take `request_bytes`. Until a named stream is created, a trim of
+    /// `default` frees the log without copies, so that is 0.
     pub fn reserve_bytes<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> u64 {
-        match self.catalog.has_had_named_streams() {
-            true => self.sizes(wal, request_bytes).reserved(),
-            false => 0,
+        if self.catalog.has_had_named_streams() {
+            self.sizes(wal, request_bytes).reserved()
+        } else {
+            0
         }
     }
 
@@ -73,8 +76,8 @@ impl<F: DiskFile> Streams<F> {
         }
         let sizes = self.sizes(wal, request_bytes);
         let slack_bytes = sizes.reserve();
-        let (reserve_bytes, index_bytes) =
-            (self.reserve_bytes(wal, request_bytes), self.index.bytes());
+        let reserve_bytes = self.reserve_bytes(wal, request_bytes);
+        let index_bytes = self.index.bytes();
         let lack =
             |free: FreeSpace| reserve_bytes.saturating_add(free.reserve).saturating_sub(free.disk);
         let lacking = lack(wal.free_space()).max(match self.account.followers {
@@ -88,8 +91,8 @@ impl<F: DiskFile> Streams<F> {
             live_bytes: self.catalog.live_bytes(),
             used_bytes: wal.used_bytes(),
             relocated_bytes: self.relocated_bytes,
-            passes: self.compacted.0,
-            compacted_bytes: self.compacted.1,
+            passes: self.passes,
+            compacted_bytes: self.compacted_bytes,
             index_bytes,
             slack_bytes,
             dead_bytes_max: sizes.dead_max(self.catalog.live_bytes(), sizes.is_short()),
@@ -102,17 +105,20 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
     pub fn trims_corrupt<D: Disk>(&self, wal: &Wal<D>, index: u64) -> bool {
-        let dead =
-            |it: &Leading<F>| it.census.tally.dead_prefix(wal.faulty().map(|(index, _)| index));
-        self.leader.as_ref().is_some_and(|leader| dead(leader).contains(&index))
+        let Some(leader) = &self.leader else { return false };
+        let corrupt = wal.faulty().map(|(index, _)| index);
+        leader.census.tally.dead_prefix(corrupt).contains(&index)
     }
 
-    /// Returns the first live records of each stream that only corrupt entries hold, as a leader finds them.
+    /// Returns the first live records of each stream that only corrupt entries hold, as a leader
+    /// finds them.
     pub fn lost_records<D: Disk>(&self, wal: &Wal<D>) -> Vec<(Name, Range<u64>)> {
         if self.catalog.is_plain() {
             let applied = wal.faulty().filter(|(index, _)| *index <= self.applied);
             let headers = applied.filter_map(|(index, _)| wal.header(index).ok());
-            let first = headers.map(|it| it.first_seq..it.next_seq()).find(|seqs| !seqs.is_empty());
+            let first = headers
+                .map(|header| header.first_seq..header.next_seq())
+                .find(|seqs| !seqs.is_empty());
             return Vec::from_iter(first.map(|seqs| (Name::default_stream(), seqs)));
         }
         // The records may have been deleted since the census.
@@ -121,7 +127,11 @@ impl<F: DiskFile> Streams<F> {
             let first = lost.start.max(self.catalog.extent(*id).cut.first_seq);
             (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
         };
-        self.leader.iter().flat_map(|it| &it.census.tally.lost).filter_map(still_live).collect()
+        self.leader
+            .iter()
+            .flat_map(|leader| &leader.census.tally.lost)
+            .filter_map(still_live)
+            .collect()
     }
 
     /// Returns the last pass that is worth a line in the node's log, once.
@@ -131,18 +141,19 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns the number of passes that this node has completed since its start.
     pub const fn passes(&self) -> u64 {
-        self.compacted.0
+        self.passes
     }
 
-    /// Returns the streams whose first batch this leader has copied with deleted records, each with the number after it.
+    /// Returns the streams whose first batch this leader has copied with deleted records, each with
+    /// the number after it.
     pub fn partly_deleted(&self) -> impl Iterator<Item = (&Name, u64)> {
-        let spans = self.leader.iter().flat_map(|it| it.cleaner.partly_deleted.values());
+        let spans = self.leader.iter().flat_map(|leader| leader.cleaner.partly_deleted.values());
         let live = spans.filter(|span| self.catalog.is_live(span));
         // A base does not know its owner, so the owners are collected once.
         let mut owners = None;
         let by_base = || {
             BTreeMap::from_iter(
-                self.catalog.configured().filter_map(|(_, it)| Some((it.base()?.id, it))),
+                self.catalog.configured().filter_map(|(_, owner)| Some((owner.base()?.id, owner))),
             )
         };
         live.filter_map(move |span| {

@@ -1,5 +1,5 @@
-//! The sweep: once a second, a leader frees the room of groups and producers that are idle, and ends the
-//! transactions and leases whose time is over.
+//! The sweep: once a second, a leader frees the room of groups and producers that are idle, and
+//! ends the transactions and leases whose time is over.
 //!
 //! It looks at the tip, so that it never removes what an uncommitted request has used.
 

@@ -1,10 +1,12 @@
-//! Slows the writers of a topic that grows faster than the leader can index or free it, and no others.
+//! Slows the writers of a topic that grows faster than the leader can index or free it, and no
+//! others.
 //!
-//! Such a topic runs into *debt*, byte for byte. The leader's background work repays that, in equal parts
-//! for all debtors. Beyond a burst, a request is still appended, but its answer waits until its bytes are repaid:
+//! Such a topic runs into *debt*, byte for byte. The leader's background work repays that, in equal
+//! parts for all debtors. Beyond a burst, a request is still appended, but its answer waits until
+//! its bytes are repaid:
 //!
 //! ```text
-//!  debt   0 ──── answered at once ──── burst ──── answered later ──── half of the room ──── refused
+//!  debt   0 ── answered at once ── burst ── answered later ── half of the room ── refused
 //! ```
 //! As with Kafka's quotas, a client only sees a slower broker, and its requests keep their order.
 
@@ -17,11 +19,12 @@ use super::{Leading, NewEntry, StreamWrite, compactor};
 use crate::catalog::Catalog;
 use crate::{Action, ClientName, DEFAULT_ID, Name, Streams};
 
-/// A pass repays this part of what it reads. It reads its base once and its tail twice, so a stream whose tail was
-/// as large as its base grows by half of that meanwhile.
+/// A pass repays this part of what it reads. It reads its base once and its tail twice, so a stream
+/// whose tail was as large as its base grows by half of that meanwhile.
 const PASS_PART: u64 = 6;
-/// While space is tight, a pass and the cleaner repay only this part. So a round through the log adds less than half
-/// of the reserve. A catalog that lags repays as much, which keeps small writers out of debt.
+/// While space is tight, a pass and the cleaner repay only this part. So a round through the log
+/// adds less than half of the reserve. A catalog that lags repays as much, which keeps small
+/// writers out of debt.
 const TIGHT_PART: u64 = 32;
 /// The most bytes that the catalog may lag before heavy writers wait for it.
 const UNREAD_MAX: u64 = 16 << 20;
@@ -74,7 +77,8 @@ pub(crate) struct Throttle {
 impl Throttle {
     /// Takes the situation of a tick. Debts that no work would repay are dropped.
     pub(super) fn plan(&mut self, sizes: Sizes, arrears: Arrears) {
-        (self.sizes, self.arrears) = (sizes, arrears);
+        self.sizes = sizes;
+        self.arrears = arrears;
         // The search for due streams has not seen what the catalog still has to read.
         let has_passes = arrears.passes || arrears.unread_bytes > 0;
         self.debts.retain(|_, debt| arrears.concerns_all() || debt.awaits_pass && has_passes);
@@ -88,7 +92,8 @@ impl Throttle {
         self.repay(read_bytes / if self.sizes.is_tight() { TIGHT_PART } else { PASS_PART });
     }
 
-    /// Records that a pass of a topic had nothing to do. It may wait for the very transaction whose answers are held.
+    /// Records that a pass of a topic had nothing to do. It may wait for the very transaction whose
+    /// answers are held.
     pub(super) fn note_needless_pass(&mut self, topic: u64) {
         if !self.arrears.concerns_all() {
             self.debts.remove(&topic);
@@ -110,7 +115,8 @@ impl Throttle {
     fn repay(&mut self, bytes: u64) {
         let share = bytes.div_ceil(self.debts.len().max(1) as u64);
         self.debts.retain(|_, Debt { left, repaid, .. }| {
-            (*left, *repaid) = (left.saturating_sub(share), *repaid + share);
+            *left = left.saturating_sub(share);
+            *repaid += share;
             *left > 0
         });
     }
@@ -126,7 +132,8 @@ fn targets<'a>(
     catalog: &Catalog,
     write: &StreamWrite<'a>,
 ) -> impl Iterator<Item = (&'a Name, u64)> {
-    let names = write.operations().iter().filter(|it| it.record_count() > 0).map(|it| &it.stream);
+    let appends = write.operations().iter().filter(|operation| operation.record_count() > 0);
+    let names = appends.map(|append| &append.stream);
     names.filter_map(|name| {
         Some((name, catalog.id_of(name.split().0).filter(|id| *id != DEFAULT_ID)?))
     })
@@ -169,15 +176,13 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns whether an answer must still wait.
     pub fn is_held(&self, hold: Hold) -> bool {
-        self.leader.as_ref().is_some_and(|Leading { throttle, .. }| {
-            throttle
-                .debts
-                .get(&hold.topic)
-                .is_some_and(|it| it.left > throttle.burst() && it.repaid < hold.repaid)
-        })
+        let Some(Leading { throttle, .. }) = &self.leader else { return false };
+        let Some(debt) = throttle.debts.get(&hold.topic) else { return false };
+        debt.left > throttle.burst() && debt.repaid < hold.repaid
     }
 
-    /// Returns a stream that must refuse a request, because it would otherwise fill the disks for all.
+    /// Returns a stream that must refuse a request, because it would otherwise fill the disks for
+    /// all.
     pub fn outrun_by<D: Disk>(
         &self,
         wal: &Wal<D>,
@@ -185,7 +190,8 @@ impl<F: DiskFile> Streams<F> {
         write: &StreamWrite<'_>,
     ) -> Option<Name> {
         let Leading { throttle, compactor, tip, .. } = self.leader.as_ref()?;
-        let (Throttle { debts, sizes, arrears }, catalog) = (throttle, &tip.as_ref()?.catalog);
+        let Throttle { debts, sizes, arrears } = throttle;
+        let catalog = &tip.as_ref()?.catalog;
         if debts.is_empty() && !compactor.has_streams {
             return None;
         }
@@ -195,14 +201,12 @@ impl<F: DiskFile> Streams<F> {
             debt.left > debt_max && (debt.awaits_pass || arrears.cleaning && sizes.is_nearly_full())
         };
         let is_overgrown = |name: &Name| {
-            compactor::is_held_back(catalog, name)
-                && catalog.find(name.as_str()).is_some_and(|(_, it)| {
-                    self.sizes(wal, compactor.request_bytes()).is_overgrown(
-                        catalog,
-                        it,
-                        continues_transaction(catalog, client, write),
-                    )
-                })
+            if !compactor::is_held_back(catalog, name) {
+                return false;
+            }
+            let Some((_, stream)) = catalog.find(name.as_str()) else { return false };
+            let has_begun = continues_transaction(catalog, client, write);
+            self.sizes(wal, compactor.request_bytes()).is_overgrown(catalog, stream, has_begun)
         };
         let is_outrun = |(name, topic): &(&Name, u64)| {
             debts.get(topic).is_some_and(is_excessive) || is_overgrown(name)

@@ -1,5 +1,6 @@
-//! All that a leader's background work knows of the world, as plain numbers. So a test can state a situation,
-//! such as "ten segments, the disk is nearly full, and one member is behind", without a cluster.
+//! All that a leader's background work knows of the world, as plain numbers. So a test can state a
+//! situation, such as "ten segments, the disk is nearly full, and one member is behind", without a
+//! cluster.
 //!
 //! Space is freed by whole segments, from the oldest on. The methods here count such segments:
 //!
@@ -22,9 +23,10 @@ use crate::format::HEAD_BYTES_MAX;
 pub(super) const PART: u64 = 16;
 /// A trim removes at least this many times what its head takes, or it would cause the next one.
 pub(super) const HEAD_TIMES: u64 = 3;
-/// A member that makes no progress for the first of these times, or needs more than the second, no longer
-/// holds a trim back.
-const MEMBER_TIMEOUTS: (Duration, Duration) = (Duration::from_mins(1), Duration::from_hours(1));
+/// A member that makes no progress for this long no longer holds a trim back.
+const STALL_TIMEOUT: Duration = Duration::from_mins(1);
+/// No member holds a trim back for longer than this.
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// What only the replica knows of a leader and its cluster.
 #[derive(Clone, Copy, Default, Debug)]
@@ -37,7 +39,8 @@ pub struct NodeView {
     pub retention: Retention,
     /// How long the offsets of a group without members are kept; `None` for ever.
     pub group_retention: Option<Duration>,
-    /// The last index on the disk of the member that is furthest behind, among those worth waiting for.
+    /// The last index on the disk of the member that is furthest behind, among those worth waiting
+    /// for.
     pub slowest: u64,
     /// The size of the remembered requests in bytes. Each head holds them.
     pub request_bytes: usize,
@@ -98,15 +101,15 @@ impl LeaderView<'_> {
         self.catalog.bytes() + self.node.request_bytes <= HEAD_BYTES_MAX
     }
 
-    /// Returns how many of the first `count` segments may go. If a head has no room for all requests, only
-    /// entries go whose requests are forgotten.
+    /// Returns how many of the first `count` segments may go. If a head has no room for all
+    /// requests, only entries go whose requests are forgotten.
     pub(super) fn count_with_head(&self, count: usize) -> usize {
         if self.head_fits() { count } else { count.min(self.count_older(self.node.request_ms)) }
     }
 }
 
-/// The wait of a trim for the member that is furthest behind. If the trim passed it, that member would have
-/// to download all live records again.
+/// The wait of a trim for the member that is furthest behind. If the trim passed it, that member
+/// would have to download all live records again.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct MemberWait(Option<WaitForMember>);
 
@@ -119,21 +122,26 @@ struct WaitForMember {
 }
 
 impl MemberWait {
-    /// Returns how many of the first `count` segments may go now. A leader whose disk is full waits for nobody.
+    /// Returns how many of the first `count` segments may go now. A leader whose disk is full waits
+    /// for nobody.
     pub(super) fn limit(&mut self, view: &LeaderView<'_>, count: usize) -> usize {
         let NodeView { now, slowest: stored, is_full, .. } = view.node;
         let unneeded = view.count_up_to(stored);
         if unneeded >= count {
-            // Between two trims nothing is to go. A member that still stands must not get a new timeout for each.
-            self.0.take_if(|wait| count > 0 || wait.stored != stored);
+            // Between two trims nothing is to go. A member that still stands must not get a new
+            // timeout for each.
+            if count > 0 || self.0.is_some_and(|wait| wait.stored != stored) {
+                self.0 = None;
+            }
             return count;
         }
         let wait = self.0.get_or_insert(WaitForMember { since: now, stored, moved_at: now });
         if wait.stored != stored {
-            (wait.stored, wait.moved_at) = (stored, now);
+            wait.stored = stored;
+            wait.moved_at = now;
         }
-        let is_moving = now.saturating_sub(wait.moved_at) < MEMBER_TIMEOUTS.0
-            && now.saturating_sub(wait.since) < MEMBER_TIMEOUTS.1;
+        let is_moving = now.saturating_sub(wait.moved_at) < STALL_TIMEOUT
+            && now.saturating_sub(wait.since) < WAIT_MAX;
         if is_moving && !is_full { unneeded } else { count }
     }
 }

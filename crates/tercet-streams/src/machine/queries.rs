@@ -1,4 +1,5 @@
-//! What a node can say about its streams without changing them: their ends, their ages, and what it lacks.
+//! What a node can say about its streams without changing them: their ends, their ages, and what it
+//! lacks.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use crate::catalog::Catalog;
 use crate::cuts::Batches;
 use crate::format::millis;
 use crate::index::LookupBounds;
+use crate::jobs::IndexJobFailure;
 use crate::{DEFAULT_ID, Ends, ReadError, StreamInfo};
 
 impl<F: DiskFile> Streams<F> {
@@ -18,7 +20,8 @@ impl<F: DiskFile> Streams<F> {
         self.first_seq
     }
 
-    /// Returns the applied records of `default`. A leader's head counts only when it is applied, too.
+    /// Returns the applied records of `default`. A leader's head counts only when it is applied,
+    /// too.
     pub fn default_seqs(&self) -> Range<u64> {
         self.catalog.default_seqs().start.min(self.next_seq)..self.next_seq
     }
@@ -29,13 +32,15 @@ impl<F: DiskFile> Streams<F> {
     /// Returns [`ReadError::Repairing`] if this node is incomplete.
     pub fn complete_catalog(&self) -> Result<&Catalog, ReadError> {
         let is_complete = self.catalog.is_plain() || self.applied >= self.catalog.index;
-        is_complete.then_some(&self.catalog).ok_or(ReadError::Repairing)
+        if is_complete { Ok(&self.catalog) } else { Err(ReadError::Repairing) }
     }
 
-    /// Returns the id of a stream and the records that it holds, or `None` if there is no such stream.
+    /// Returns the id of a stream and the records that it holds, or `None` if there is no such
+    /// stream.
     ///
     /// # Errors
-    /// Returns [`ReadError::Repairing`] if this node is incomplete, and the stream is not `default`.
+    /// Returns [`ReadError::Repairing`] if this node is incomplete, and the stream is not
+    /// `default`.
     pub fn bounds_of(&self, name: &str) -> Result<Option<(u64, Range<u64>)>, ReadError> {
         if name == crate::DEFAULT_STREAM {
             return Ok(Some((DEFAULT_ID, self.default_seqs())));
@@ -52,13 +57,15 @@ impl<F: DiskFile> Streams<F> {
         Ok(self.bounds_of(name)?.map(|(id, seqs)| (id, Ends::new(seqs, self.held_back_at(id)))))
     }
 
-    /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.
+    /// Returns the first number of the oldest open transaction in the stream with an id, if it has
+    /// one.
     pub fn held_back_at(&self, id: u64) -> Option<u64> {
-        let stream = self.catalog.get(id).filter(|it| it.aborted_seq > 0)?;
+        let stream = self.catalog.get(id).filter(|stream| stream.aborted_seq > 0)?;
         Some(self.catalog.stable_seq(id, stream)).filter(|seq| *seq < stream.extent.next_seq)
     }
 
-    /// Returns the next sequence number of the stream with an id, or `None` if this node knows none.
+    /// Returns the next sequence number of the stream with an id, or `None` if this node knows
+    /// none.
     pub fn next_seq_of(&self, id: u64) -> Option<u64> {
         if id == DEFAULT_ID {
             return Some(self.next_seq);
@@ -66,8 +73,8 @@ impl<F: DiskFile> Streams<F> {
         Some(self.complete_catalog().ok()?.get(id)?.extent.next_seq)
     }
 
-    /// Describes the streams from this name on, in the order of their names. `log_next_seq` is the next
-    /// sequence number of `default` at the end of the log.
+    /// Describes the streams from this name on, in the order of their names. `log_next_seq` is the
+    /// next sequence number of `default` at the end of the log.
     ///
     /// # Errors
     /// Returns [`ReadError::Repairing`] if this node is incomplete.
@@ -95,25 +102,29 @@ impl<F: DiskFile> Streams<F> {
         }
     }
 
-    /// Returns the first record of `default` that is not older than `age` at a log time, or else the next one.
+    /// Returns the first record of `default` that is not older than `age` at a log time, or else
+    /// the next one.
     ///
     /// # Errors
-    /// Returns [`ReadError::Repairing`] if the answer depends on an entry that is corrupt or missing.
+    /// Returns [`ReadError::Repairing`] if the answer depends on an entry that is corrupt or
+    /// missing.
     pub fn first_since<D: Disk>(
         &self,
         wal: &Wal<D>,
         log_ms: u64,
         age: Duration,
     ) -> Result<u64, ReadError> {
-        let (catalog, seqs) = (self.complete_catalog()?, self.catalog.default_seqs());
+        let catalog = self.complete_catalog()?;
+        let seqs = self.catalog.default_seqs();
         let log_ms = log_ms.saturating_sub(millis(age));
         let bounds = LookupBounds { seq: seqs.start, log_ms, ..LookupBounds::default() };
         let found = Batches { catalog, index: Some(&self.index) }.find_applied(wal, bounds);
         Ok(found.map_err(|_| ReadError::Repairing)?.map_or(seqs.end, |span| span.first_seq))
     }
 
-    /// Returns the shortest limit of age among the streams whose records expire, the tombstones that wait to be
-    /// removed, and the idle groups. The timeout of an open transaction counts as one, too.
+    /// Returns the shortest limit of age among the streams whose records expire, the tombstones
+    /// that wait to be removed, and the idle groups. The timeout of an open transaction counts as
+    /// one, too.
     pub fn shortest_age(
         &self,
         of_default: Option<Duration>,
@@ -128,7 +139,7 @@ impl<F: DiskFile> Streams<F> {
             let of_tombstones = waiting.and_then(|_| self.catalog.compaction_of(stream));
             let expires = || !self.catalog.seqs_of(stream).is_empty() && !stream.is_importing();
             let own = stream.extent.retention.age.filter(|_| expires() && !awaits_jobs(id));
-            own.into_iter().chain(of_tombstones.map(|it| it.tombstone_retention))
+            own.into_iter().chain(of_tombstones.map(|policy| policy.tombstone_retention))
         });
         let of_default =
             of_default.filter(|_| !self.default_seqs().is_empty() && !awaits_jobs(DEFAULT_ID));
@@ -136,19 +147,23 @@ impl<F: DiskFile> Streams<F> {
         named.chain(of_default).chain(of_groups).chain(of_transactions).min()
     }
 
-    /// Returns about how many applied bytes the index has still to read, and how many the catalog has.
+    /// Returns about how many applied bytes the index has still to read, and how many the catalog
+    /// has.
     pub fn unread_bytes<D: Disk>(&self, wal: &Wal<D>) -> (u64, u64) {
-        let between = |after: u64, last: u64| match after < last {
-            true => wal.bytes_after(after).saturating_sub(wal.bytes_after(last)).max(1),
-            false => 0,
+        let between = |after: u64, last: u64| {
+            if after >= last {
+                return 0;
+            }
+            wal.bytes_after(after).saturating_sub(wal.bytes_after(last)).max(1)
         };
         let for_index = self.index.gap().map_or(0, |gap| between(gap.start - 1, gap.end - 1));
         (for_index, between(self.catalog.index, self.applied))
     }
 
-    /// Returns a sentence if this node cannot serve all of its streams, or cannot store their index.
+    /// Returns a sentence if this node cannot serve all of its streams, or cannot store their
+    /// index.
     pub fn problem<D: Disk>(&self, wal: &Wal<D>) -> Option<String> {
-        if let Some((why, _)) = &self.schedule.failure {
+        if let Some(IndexJobFailure { why, .. }) = &self.schedule.failure {
             return Some(format!("the index of the streams cannot be written: {why}"));
         }
         if let (for_index @ 1.., for_catalog) = self.unread_bytes(wal) {

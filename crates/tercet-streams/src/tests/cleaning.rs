@@ -1,6 +1,7 @@
 //! Tables of what the cleaner does. A log is a text with one letter for each segment: `x` is dead, `L` is
 //! live. Entry 1 begins the catalog, so the first letter is entry 2.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tercet_wal::KIND_RELOCATE;
@@ -30,8 +31,10 @@ fn clean(at: &mut Situation, cleaner: &mut Cleaner) -> String {
     let (mut steps, mut wait) = (Vec::new(), MemberWait::default());
     for _ in 0..10 {
         let mut proposals = cleaner.plan(&at.view(), &tally, &mut wait);
-        if let Some((first, last)) =
-            cleaner.next_slice(&at.catalog, 1).filter(|_| proposals.is_empty())
+        if let Some((first, last)) = cleaner
+            .next_slice(&at.catalog, 1)
+            .map(RangeInclusive::into_inner)
+            .filter(|_| proposals.is_empty())
         {
             let slice = at.entries.iter().filter(|it| (first..=last).contains(&it.header.index));
             let slice = slice.take_while(|it| !at.corrupt.contains(&it.header.index));

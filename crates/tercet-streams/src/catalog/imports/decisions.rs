@@ -21,7 +21,8 @@ impl<'a> Draft<'a> {
     /// Makes a step of an import in the stream with an id.
     pub(crate) fn step_import(
         &mut self,
-        (id, name): (u64, &Name),
+        id: u64,
+        name: &Name,
         step: &'a ImportAction,
     ) -> Result<u64, StreamRefusal> {
         match step {
@@ -37,7 +38,9 @@ impl<'a> Draft<'a> {
         }
         let first = self.stream(id);
         let ids = self.catalog().partitions(name);
-        if first.is_importing() && first.import.as_ref().is_some_and(|it| *it.source == *source) {
+        if first.is_importing()
+            && first.import.as_ref().is_some_and(|import| *import.source == *source)
+        {
             return Ok(id);
         }
         if id == DEFAULT_ID || !ids.iter().all(|id| self.stream(*id).is_unused()) {
@@ -73,7 +76,8 @@ impl<'a> Draft<'a> {
         }
         self.cover_gap(id, next_seq);
         if let Some(CaughtUp { time_ms, tombstone_ms }) = caught_up {
-            let [time_ms, tombstone_ms] = [time_ms, tombstone_ms].map(|it| it.min(u64::MAX / 4));
+            let time_ms = time_ms.min(u64::MAX / 4);
+            let tombstone_ms = tombstone_ms.min(u64::MAX / 4);
             self.change(
                 id,
                 Change::Import(ImportChange::CaughtUp(CaughtUp { time_ms, tombstone_ms })),

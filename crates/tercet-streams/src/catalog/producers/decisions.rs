@@ -3,7 +3,7 @@
 use crate::catalog::{Feature, ProducerChange, ProducerKey, TransactionKey, Written};
 use crate::format::Change;
 use crate::leader::NoEntry;
-use crate::leader::draft::{Draft, FindCut};
+use crate::leader::draft::{Draft, FindCut, RepeatedBatch};
 use crate::{Action, Appended, DEFAULT_ID, Operation, Sequence, StreamRefusal};
 
 /// The most producers that one request forgets.
@@ -101,7 +101,7 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::SequenceReused);
         }
         match original.checksum {
-            None => self.repeats = Some((id, first_seq)),
+            None => self.repeats = Some(RepeatedBatch { stream_id: id, first_seq }),
             stored if stored == checksum => {}
             Some(_) => return Err(StreamRefusal::SequenceReused),
         }

@@ -2,9 +2,11 @@
 //!
 //! | cause | condition |
 //! | --- | --- |
-//! | a request | the horizon is before the number that was asked for, and the jobs up to there are finished |
-//! | size | the tail is as large as the base, and has a megabyte or is old. So each new byte is copied about once |
+//! | a request | the horizon is before the requested number, and the jobs up to it are finished |
+//! | size | the tail is as large as the base, and has a megabyte or is old |
 //! | time | the tail is older than the greatest lag, or tombstones have had their retention |
+//!
+//! By the rule for size, each new byte is copied about once.
 
 use std::time::Duration;
 
@@ -22,12 +24,23 @@ pub(super) enum Cause {
     Request,
 }
 
+/// A pass that is due.
+#[derive(Debug)]
+pub(super) struct DuePass<'a> {
+    pub(super) subject: CompactedStream<'a>,
+    pub(super) cause: Cause,
+    /// The pass is needless unless it may take so many bytes of the tail.
+    pub(super) bytes_min: u64,
+}
+
 /// Returns the compacted streams, in the order of the ids of their topics.
 pub(super) fn compacted(catalog: &Catalog) -> impl Iterator<Item = (u64, Compaction)> {
     // Only a topic's partition 0 has settings, so no other stream costs a lookup.
     let topics = catalog.configured().filter(|(_, stream)| !stream.settings.is_empty());
     let topics = topics.filter_map(|(_, topic)| Some((&topic.name, catalog.compaction_of(topic)?)));
-    topics.flat_map(|(name, it)| catalog.partitions(name).into_iter().map(move |id| (id, it)))
+    topics.flat_map(|(name, settings)| {
+        catalog.partitions(name).into_iter().map(move |id| (id, settings))
+    })
 }
 
 /// Returns the size from which a tail is so many millionths of its stream.
@@ -36,21 +49,22 @@ fn tail_for(base_bytes: u64, dirty_ppm: u64) -> u64 {
     bytes.div_ceil(u128::from(1_000_000 - dirty_ppm).max(1)).try_into().unwrap_or(u64::MAX)
 }
 
-/// Returns whether a stream is compacted, and has a tail that is due by its size, and no smaller than its base.
+/// Returns whether a stream is compacted, and has a tail that is due by its size, and no smaller
+/// than its base.
 pub(crate) fn has_long_tail(catalog: &Catalog, name: &Name) -> bool {
     let Some((_, stream)) = catalog.find(name.as_str()) else { return false };
     let tail = stream.extent.live_bytes();
     let base = catalog.bytes_of(stream) - tail;
-    tail >= base
-        && catalog
-            .compaction_of(stream)
-            .is_some_and(|it| tail >= tail_for(base, it.dirty_ppm).max(it.tail_bytes))
+    let is_due =
+        |settings: Compaction| tail >= tail_for(base, settings.dirty_ppm).max(settings.tail_bytes);
+    tail >= base && catalog.compaction_of(stream).is_some_and(is_due)
 }
 
-/// Returns whether a stream has such a tail, and an open transaction or a lag may keep a pass from it.
+/// Returns whether a stream has such a tail, and an open transaction or a lag may keep a pass from
+/// it.
 pub(crate) fn is_held_back(catalog: &Catalog, name: &Name) -> bool {
     let Some((id, stream)) = catalog.find(name.as_str()) else { return false };
-    let has_lag = || catalog.compaction_of(stream).is_some_and(|it| !it.min_lag.is_zero());
+    let has_lag = || catalog.compaction_of(stream).is_some_and(|policy| !policy.min_lag.is_zero());
     has_long_tail(catalog, name)
         && (catalog.stable_seq(id, stream) < stream.extent.next_seq || has_lag())
 }
@@ -58,7 +72,8 @@ pub(crate) fn is_held_back(catalog: &Catalog, name: &Name) -> bool {
 impl<'a> CompactedStream<'a> {
     pub(super) fn of(
         catalog: &Catalog,
-        (id, stream): (u64, &'a Stream),
+        id: u64,
+        stream: &'a Stream,
         settings: Compaction,
         job: Option<Unfinished<'a>>,
     ) -> Self {
@@ -96,14 +111,15 @@ impl<'a> CompactedStream<'a> {
         stops
     }
 
-    /// Returns the most urgent cause for a pass at a log time, and the size that it needs of the tail.
-    pub(super) fn cause(&self, wanted_seq: u64, log_ms: u64) -> Option<(Cause, u64)> {
+    /// Returns the pass that is due at a log time, with its most urgent cause.
+    pub(super) fn if_due(self, wanted_seq: u64, log_ms: u64) -> Option<DuePass<'a>> {
         let Compaction { min_lag, max_lag, dirty_ppm, tail_bytes, tail_age, .. } = self.settings;
         let age = Duration::from_millis(log_ms.saturating_sub(self.tail.cut.oldest_ms));
         let has_tail = self.tail.cut.first_seq < self.stable_seq && age >= min_lag;
 
         let by_size = if age >= tail_age { 1 } else { tail_bytes };
         let bytes_min = tail_for(self.base_bytes, dirty_ppm).max(by_size);
+        // What a pass needs of the tail if time alone causes it.
         let for_time = match self.ripe_tombstones(log_ms) {
             Some(_) => Some(0),
             None => (has_tail && age >= max_lag).then_some(1),
@@ -111,11 +127,12 @@ impl<'a> CompactedStream<'a> {
         // Otherwise each finished job would cause another pass.
         let waits_for_job = self.job.is_some_and(|job| job.seq < wanted_seq);
         if has_tail && wanted_seq > self.tail.cut.first_seq && !waits_for_job {
-            Some((Cause::Request, for_time.unwrap_or(1)))
+            Some(DuePass { subject: self, cause: Cause::Request, bytes_min: for_time.unwrap_or(1) })
         } else if has_tail && self.tail.live_bytes() >= bytes_min {
-            Some((Cause::Size, for_time.unwrap_or(bytes_min)))
+            let bytes_min = for_time.unwrap_or(bytes_min);
+            Some(DuePass { subject: self, cause: Cause::Size, bytes_min })
         } else {
-            for_time.map(|bytes| (Cause::Time, bytes))
+            Some(DuePass { subject: self, cause: Cause::Time, bytes_min: for_time? })
         }
     }
 }

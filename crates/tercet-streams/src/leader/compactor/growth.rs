@@ -1,8 +1,8 @@
 //! Keeps a pass from pushing records over their stream's size limit.
 //!
-//! Survivors can take more than the batches that they replace: their framing differs, and a producer may have a
-//! better encoder. A limit keeps the end of a stream, so a base stores by how much its end has grown at most, and
-//! may exceed the limit by that much:
+//! Survivors can take more than the batches that they replace: their framing differs, and a
+//! producer may have a better encoder. A limit keeps the end of a stream, so a base stores by how
+//! much its end has grown at most, and may exceed the limit by that much:
 //!
 //! ```text
 //!  batches    1..11   11..21   21..31
@@ -49,8 +49,10 @@ impl Growth {
     pub(super) fn to_change(&self) -> Option<Change> {
         let steps =
             Vec::from_iter(self.0.iter().map(|step| format!("{}:{}", step.end_seq, step.bytes)));
-        (!steps.is_empty())
-            .then(|| Change::Settings([(SETTING.to_owned(), steps.join(" "))].into()))
+        if steps.is_empty() {
+            return None;
+        }
+        Some(Change::Settings([(SETTING.to_owned(), steps.join(" "))].into()))
     }
 }
 
@@ -58,18 +60,22 @@ impl Growth {
 #[derive(Default, Debug)]
 pub(super) struct GrowthMeter {
     written: u64,
-    /// The size that the base would get if nothing grew or shrank from some batch on. The sizes rise.
+    /// The size that the base would get if nothing grew or shrank from some batch on. The sizes
+    /// rise.
     forecasts: Vec<GrowthStep>,
 }
 
 impl GrowthMeter {
-    /// Adds a batch of `bytes`. Before any growth, its sources and all later ones had `source_bytes`.
+    /// Adds a batch of `bytes`. Before any growth, its sources and all later ones had
+    /// `source_bytes`.
     pub(super) fn add(&mut self, end_seq: u64, bytes: u64, source_bytes: u64) {
-        let (steps, forecast) = (&mut self.forecasts, self.written + source_bytes);
+        let steps = &mut self.forecasts;
+        let forecast = self.written + source_bytes;
         self.written += bytes;
         steps.retain(|step| step.bytes < forecast);
         steps.push(GrowthStep { end_seq, bytes: forecast });
         if steps.len() > STEPS_MAX {
+            // Merges the two steps whose union loses the least precision.
             let height = |at: &usize| steps[at + 2].bytes - steps[*at].bytes;
             let lowest = (0..steps.len() - 2).min_by_key(height).expect("there are three steps");
             steps[lowest].end_seq = steps.remove(lowest + 1).end_seq;
@@ -90,18 +96,20 @@ mod tests {
 
     use super::*;
 
-    /// Each pass has new batches, of which some grow and some shrink, and the oldest ones are trimmed.
+    /// Each pass has new batches, of which some grow and some shrink, and the oldest ones are
+    /// trimmed.
     #[test]
     fn the_growth_covers_each_end_and_does_not_pile_up_over_passes() {
         for seed in 0..20 {
-            let (mut random, mut growth) = (Random::new(seed), Growth::default());
+            let mut random = Random::new(seed);
+            let mut growth = Growth::default();
             // The number of each batch, its size as it was sent, and its size now.
             let mut batches = Vec::<(u64, u64, u64)>::new();
             for first in (1..2_000).step_by(10) {
                 batches.retain(|(seq, ..)| seq + 90 >= first);
                 batches.extend((first..first + 10).map(|seq| (seq, 100, 100)));
-                let (mut meter, mut left) =
-                    (GrowthMeter::default(), batches.iter().map(|it| it.2).sum::<u64>());
+                let mut meter = GrowthMeter::default();
+                let mut left = batches.iter().map(|(_, _, size)| size).sum::<u64>();
                 for (seq, _, size) in &mut batches {
                     let source_bytes = left.saturating_sub(growth.bytes_from(*seq));
                     left -= *size;
@@ -111,9 +119,11 @@ mod tests {
                     meter.add(*seq + 1, *size, source_bytes);
                 }
                 growth = meter.growth();
-                let (mut sent, mut stored) = (0, 0);
+                let mut sent = 0;
+                let mut stored = 0;
                 for (seq, before, after) in batches.iter().rev() {
-                    (sent, stored) = (sent + before, stored + after);
+                    sent += before;
+                    stored += after;
                     assert!(
                         stored <= sent + growth.bytes_from(*seq),
                         "seed {seed}, from {seq}: {growth:?}"

@@ -1,9 +1,11 @@
-//! The map from each key in a tail to its last sequence number. It takes 21 bytes for a key of any length.
+//! The map from each key in a tail to its last sequence number. It takes 21 bytes for a key of any
+//! length.
 //!
-//! Each use of the map misses the processor's cache. So a bit for each record of the tail says whether a later one
-//! has replaced it, and only the records of the base need a lookup.
+//! Each use of the map misses the processor's cache. So a bit for each record of the tail says
+//! whether a later one has replaced it, and only the records of the base need a lookup.
 //!
-//! If the map is full, all keys go to a file (`spill.rs`), with those of the base. Then the base gets bits, too.
+//! If the map is full, all keys go to a file (`spill.rs`), with those of the base. Then the base
+//! gets bits, too.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher, RandomState};
@@ -12,13 +14,14 @@ use std::ops::Range;
 
 use tercet_wal::{Disk, DiskFile};
 
-use super::spill::{ITEM_BYTES, Spill};
+use super::spill::{ITEM_BYTES, Spill, SpillItem};
 
 /// The most keys that a pass keeps in memory. They fill a table of 2²¹ slots, which takes 42 MiB.
 pub const KEYS_MAX: usize = 1_800_000;
 /// The most records of a tail in one pass. Their bits take 16 MiB.
 const RECORDS_MAX: u64 = 1 << 27;
-/// A wider gap between two batches counts as so many records. Its row in `Keys::runs` takes as many bits.
+/// A wider gap between two batches counts as so many records. Its row in `Keys::runs` takes as many
+/// bits.
 const GAP_RECORDS: u64 = 128;
 /// A file takes so many times the keys of the map, from the tail and again from the base.
 const SPILL_TIMES: u64 = 75;
@@ -27,7 +30,8 @@ const RUN_PART: usize = 8;
 /// In the file, a number with this bit is the place of a record in the base.
 const OF_BASE: u32 = 1 << 31;
 
-/// Two hashes of a key with 64 bits each. They have secret keys, so no client can make two keys collide.
+/// Two hashes of a key with 64 bits each. They have secret keys, so no client can make two keys
+/// collide.
 #[derive(PartialEq, Eq, Debug)]
 struct Digest([u8; 16]);
 
@@ -72,6 +76,13 @@ impl Bits {
     }
 }
 
+/// Consecutive numbers of the tail, which have consecutive places.
+#[derive(Clone, Copy, Debug)]
+struct PlaceRun {
+    first_seq: u64,
+    first_place: u64,
+}
+
 /// No result depends on the secret keys, so a run of the simulator can be repeated.
 #[derive(Debug)]
 pub(super) struct Keys<F> {
@@ -80,15 +91,16 @@ pub(super) struct Keys<F> {
     last: HashMap<Digest, u32, BuildHasherDefault<Unchanged>>,
     replaced: Bits,
     first_seq: u64,
-    /// The first number and the first place of each run of numbers. Between two runs, an import has left a wide gap.
-    runs: Vec<(u64, u64)>,
+    /// The runs, in order. Between two of them, an import has left a wide gap.
+    runs: Vec<PlaceRun>,
     /// The number after the last batch with records.
     next_seq: u64,
     keys_max: usize,
     spill: Option<Spill<F>>,
     /// The most records of the tail that the file may take.
     spill_max: u64,
-    /// The replaced records of the base, if a file was used. Their numbers have holes, so their places count.
+    /// The replaced records of the base, if a file was used. Their numbers have holes, so their
+    /// places count.
     replaced_in_base: Option<Bits>,
 }
 
@@ -96,13 +108,12 @@ impl<F: DiskFile> Keys<F> {
     /// Returns a map for a tail with these records.
     pub(super) fn new(seqs: &Range<u64>, keys_max: usize) -> Self {
         let records = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX);
-        let (secrets, last, replaced) = Default::default();
         Self {
-            secrets,
-            last,
-            replaced,
+            secrets: [RandomState::new(), RandomState::new()],
+            last: HashMap::default(),
+            replaced: Bits::default(),
             first_seq: seqs.start,
-            runs: vec![(seqs.start, 0)],
+            runs: vec![PlaceRun { first_seq: seqs.start, first_place: 0 }],
             next_seq: seqs.start,
             keys_max: keys_max.min(records),
             spill: None,
@@ -128,12 +139,13 @@ impl<F: DiskFile> Keys<F> {
         Digest((a << 64 | b).to_le_bytes())
     }
 
-    /// Returns whether a batch with these numbers and so many records fits, even if all its keys are new. The first one
-    /// with records always does.
+    /// Returns whether a batch with these numbers and so many records fits, even if all its keys
+    /// are new. The first one with records always does.
     pub(super) fn make_room_for<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
-        (seqs, count): (&Range<u64>, u32),
+        seqs: &Range<u64>,
+        count: u32,
     ) -> io::Result<bool> {
         if count == 0 {
             return Ok(true);
@@ -141,7 +153,7 @@ impl<F: DiskFile> Keys<F> {
         let is_first = self.next_seq == self.first_seq;
         let end = self.place_of(self.next_seq).expect("it is in the last run");
         if seqs.start > self.next_seq + GAP_RECORDS {
-            self.runs.push((seqs.start, end + GAP_RECORDS));
+            self.runs.push(PlaceRun { first_seq: seqs.start, first_place: end + GAP_RECORDS });
         }
         self.next_seq = self.next_seq.max(seqs.end);
         let records = self.place_of(self.next_seq).expect("it is in the last run");
@@ -161,15 +173,16 @@ impl<F: DiskFile> Keys<F> {
 
     /// Returns the place of a number, unless that is before the tail or deep in a gap.
     fn place_of(&self, seq: u64) -> Option<u64> {
-        let after = self.runs.partition_point(|(first_seq, _)| *first_seq <= seq);
-        let (first_seq, first) = self.runs[after.checked_sub(1)?];
-        let end = self.runs.get(after).map_or(u64::MAX, |(_, place)| *place);
-        Some(first + (seq - first_seq)).filter(|place| *place < end)
+        let after = self.runs.partition_point(|run| run.first_seq <= seq);
+        let run = self.runs[after.checked_sub(1)?];
+        let end = self.runs.get(after).map_or(u64::MAX, |next| next.first_place);
+        let place = run.first_place + (seq - run.first_seq);
+        (place < end).then_some(place)
     }
 
     /// Records the latest record of a key so far.
     pub(super) fn insert(&mut self, key: &[u8], seq: u64) -> io::Result<()> {
-        let offset = self.place_of(seq).and_then(|it| u32::try_from(it).ok());
+        let offset = self.place_of(seq).and_then(|place| u32::try_from(place).ok());
         let offset = offset.expect("its batch has room");
         let digest = self.digest(key);
         if let Some(spill) = &mut self.spill {
@@ -189,7 +202,7 @@ impl<F: DiskFile> Keys<F> {
     pub(super) fn insert_of_base(&mut self, key: &[u8], place: u64) -> io::Result<()> {
         let place = u32::try_from(place)
             .ok()
-            .filter(|it| *it < OF_BASE)
+            .filter(|place| *place < OF_BASE)
             .ok_or(io::ErrorKind::InvalidData)?;
         let digest = self.digest(key);
         self.spill.as_mut().expect("the keys have spilled").push(OF_BASE | place, digest.0)
@@ -199,25 +212,29 @@ impl<F: DiskFile> Keys<F> {
     pub(super) fn match_some(&mut self) -> io::Result<bool> {
         let Self { last, replaced, spill, replaced_in_base, .. } = self;
         let of_base = replaced_in_base.get_or_insert_default();
-        let is_done =
-            spill.as_mut().expect("the keys have spilled").read_some(|item| match item {
-                None => last.clear(),
-                Some((at @ ..OF_BASE, digest)) => last
-                    .insert(Digest(digest), at)
-                    .into_iter()
-                    .for_each(|earlier| replaced.set(earlier)),
-                Some((at, digest)) if last.contains_key(&Digest(digest)) => {
-                    of_base.set(at - OF_BASE);
+        let file = spill.as_mut().expect("the keys have spilled");
+        let is_done = file.read_some(|item| match item {
+            SpillItem::NewBucket => last.clear(),
+            SpillItem::Key { number, digest } if number < OF_BASE => {
+                if let Some(earlier) = last.insert(Digest(digest), number) {
+                    replaced.set(earlier);
                 }
-                Some(_) => {}
-            })?;
+            }
+            SpillItem::Key { number, digest } => {
+                if last.contains_key(&Digest(digest)) {
+                    of_base.set(number - OF_BASE);
+                }
+            }
+        })?;
         if is_done {
-            (*spill, *last) = Default::default();
+            *spill = None;
+            *last = HashMap::default();
         }
         Ok(is_done)
     }
 
-    /// Returns whether a key has a later record than the one with this number, and this place if it is in the base.
+    /// Returns whether a key has a later record than the one with this number, and this place if it
+    /// is in the base.
     pub(super) fn supersedes(&self, key: &[u8], seq: u64, place: u64) -> bool {
         match &self.replaced_in_base {
             _ if seq >= self.first_seq => self.is_replaced(seq),

@@ -7,21 +7,31 @@ const PAUSE_TIMES: u32 = 2;
 /// The longest pause. A step takes longer only if the cluster was stalled.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+#[derive(Clone, Copy, Debug)]
+struct PacedStep {
+    begun_at: Duration,
+    /// The applied index at that time.
+    index: u64,
+}
+
 #[derive(Default, Debug)]
 pub(super) struct Pace {
-    /// When the present step began, and the applied index then.
-    step: Option<(Duration, u64)>,
+    step: Option<PacedStep>,
     resume_at: Duration,
 }
 
 impl Pace {
-    /// Ends the last step, and begins the next one unless the pass pauses. Returns whether it has begun.
+    /// Ends the last step, and begins the next one unless the pass pauses. Returns whether it has
+    /// begun.
     pub(super) fn begin_step(&mut self, now: Duration, index: u64, is_urgent: bool) -> bool {
         // One entry may be the step's own.
-        if let Some((begun_at, _)) = self.step.take().filter(|(_, before)| index > before + 1) {
-            self.resume_at = now + PAUSE_MAX.min(now.saturating_sub(begun_at) * PAUSE_TIMES);
+        if let Some(step) = self.step
+            && index > step.index + 1
+        {
+            self.resume_at = now + PAUSE_MAX.min(now.saturating_sub(step.begun_at) * PAUSE_TIMES);
         }
-        self.step = (is_urgent || self.resume_at <= now).then_some((now, index));
+        self.step =
+            (is_urgent || self.resume_at <= now).then_some(PacedStep { begun_at: now, index });
         self.step.is_some()
     }
 }

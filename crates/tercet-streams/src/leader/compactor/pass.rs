@@ -1,4 +1,5 @@
-//! One pass over one stream. It moves between the leader and a job, and each job takes about two megabytes.
+//! One pass over one stream. It moves between the leader and a job, and each job takes about two
+//! megabytes.
 //!
 //! ```text
 //!  Bounding ───────────────► Mapping ────────────────► Copying ──────────────► Done
@@ -6,8 +7,12 @@
 //!  that is too young, open,  there, or until the map   and packs the records that stay
 //!  or has an unfinished job  is full: the horizon
 //! ```
-//! Only packing shows how large the survivors are. So if space is short, *Measuring* comes before Copying: it does
-//! the same, but only adds up the sizes. Keys that have spilled to a file need two more phases after Mapping.
+//! Only packing shows how large the survivors are. So if space is short, *Measuring* comes before
+//! Copying: it does the same, but only adds up the sizes. Keys that have spilled to a file need two
+//! more phases after Mapping.
+//!
+//! Each phase reads its numbers (`Pass::left`) in order, and ends when none is left. The horizon
+//! moves only during Mapping, so each key before it is mapped before any record is dropped.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,14 +20,14 @@ use std::time::Duration;
 use tercet_wal::{Disk, DiskFile};
 
 use super::growth::Growth;
-use super::keys::Keys;
+use super::keys::{KEYS_MAX, Keys};
 use super::writer::BaseWriter;
 use crate::catalog::{Catalog, Cut, Extent, PassOutcome, Unfinished};
 use crate::format::{EncodedBatch, RecordRef, Survivors};
 use crate::index::Lookup;
 use crate::{
-    Compaction, ConsumerName, Name, PendingRecords, ReadError, Reading, Start, StoredBatch,
-    Undecoded,
+    Compaction, ConsumerName, Name, NodeView, PendingRecords, ReadError, Reading, Start,
+    StoredBatch, Undecoded,
 };
 
 /// One job handles the records for so many entries, if all survive.
@@ -34,7 +39,8 @@ const SLICE_BATCHES: usize = 1 << 16;
 
 #[derive(Debug)]
 pub(super) enum PassPhase<F> {
-    /// The lookups of batches that must stay in the tail, and the size that it must have before the first of them.
+    /// The lookups of batches that must stay in the tail, and the size that it must have before the
+    /// first of them.
     Bounding(Vec<Lookup<F>>, u64),
     Mapping,
     /// The keys of the base follow those of the tail into the file.
@@ -62,7 +68,7 @@ pub(crate) enum PassInput<F> {
 
 #[derive(Debug)]
 pub(crate) struct Pass<F> {
-    pub(super) id: u64,
+    pub(crate) id: u64,
     pub(crate) name: Name,
     /// The settings with which it began. It ends if they change.
     pub(super) settings: Compaction,
@@ -72,9 +78,9 @@ pub(crate) struct Pass<F> {
     /// The tail and its stable end, as they were at the beginning.
     tail: Extent,
     stable_seq: u64,
-    /// The first unfinished job at the beginning, with its queue.
-    job: Option<(u64, ConsumerName)>,
-    /// That queue, if its unfinished jobs alone would be enough for a pass.
+    /// The first unfinished job at the beginning.
+    job: Option<BlockingJob>,
+    /// That queue, if the part of the tail that it holds back would be enough for a pass.
     pub(super) lagging_queue: Option<ConsumerName>,
     /// The numbers that the phase has still to read.
     left: Range<u64>,
@@ -87,8 +93,10 @@ pub(crate) struct Pass<F> {
     pub(crate) read_bytes: u64,
     /// Whether the survivors are measured before any is written.
     pub(super) measures: bool,
-    /// The size of the old base with its trimmed batches, and its growth.
-    pub(super) old_base: (u64, Growth),
+    /// The size of the old base with its trimmed batches.
+    pub(super) old_base_bytes: u64,
+    /// What earlier passes have added to that base.
+    pub(super) old_growth: Growth,
     /// The tombstones before this number go.
     purge_before: u64,
     /// The id of the next base, once an entry creates it.
@@ -103,6 +111,13 @@ pub(crate) struct Pass<F> {
     /// The last outcome, with the tombstones that this pass has removed.
     outcome: PassOutcome,
     has_tombstones: bool,
+}
+
+/// An unfinished job, which the horizon must not pass.
+#[derive(Debug)]
+struct BlockingJob {
+    seq: u64,
+    queue: ConsumerName,
 }
 
 /// The stream as a pass finds it.
@@ -120,7 +135,8 @@ pub(super) struct CompactedStream<'a> {
 }
 
 impl CompactedStream<'_> {
-    /// Returns the number before which tombstones have had their retention at a log time, if any have.
+    /// Returns the number before which tombstones have had their retention at a log time, if any
+    /// have.
     pub(super) fn ripe_tombstones(&self, log_ms: u64) -> Option<u64> {
         let (seq, since_ms) = self.outcome.tombstones?;
         let age = Duration::from_millis(log_ms.saturating_sub(since_ms));
@@ -129,13 +145,14 @@ impl CompactedStream<'_> {
 }
 
 impl<F: DiskFile> Pass<F> {
-    /// Begins a pass at a time of the node and of the log.
+    /// Begins a pass that puts about `entry_bytes` of survivors into each entry.
     pub(super) fn new(
         subject: &CompactedStream<'_>,
         phase: PassPhase<F>,
-        (now, log_ms): (Duration, u64),
-        (keys_max, entry_bytes): (usize, usize),
+        node: &NodeView,
+        entry_bytes: usize,
     ) -> Self {
+        let NodeView { now, log_ms, keys_max, .. } = *node;
         let CompactedStream {
             id,
             name,
@@ -148,7 +165,7 @@ impl<F: DiskFile> Pass<F> {
             outcome,
         } = *subject;
         let purge_before = subject.ripe_tombstones(log_ms);
-        let tombstones = outcome.tombstones.filter(|_| purge_before.is_none());
+        let tombstones = if purge_before.is_some() { None } else { outcome.tombstones };
         Self {
             id,
             name: name.clone(),
@@ -158,15 +175,16 @@ impl<F: DiskFile> Pass<F> {
             input: PassInput::None,
             tail,
             stable_seq,
-            job: job.map(|job| (job.seq, job.queue.clone())),
+            job: job.map(|job| BlockingJob { seq: job.seq, queue: job.queue.clone() }),
             lagging_queue: None,
             left: tail.cut.first_seq..stable_seq,
             horizon: tail.cut,
-            keys: Keys::new(&tail.seqs(), keys_max),
+            keys: Keys::new(&tail.seqs(), keys_max.unwrap_or(KEYS_MAX)),
             source_bytes: base_bytes,
             read_bytes: 0,
             measures: false,
-            old_base: Default::default(),
+            old_base_bytes: 0,
+            old_growth: Growth::default(),
             purge_before: purge_before.unwrap_or(0),
             next: None,
             writer: BaseWriter::new(&tail.retention, log_ms, entry_bytes),
@@ -178,7 +196,8 @@ impl<F: DiskFile> Pass<F> {
         }
     }
 
-    /// Returns the read for the next job, if that needs one. The stream begins at `first_seq` by now.
+    /// Returns the read for the next job, if that needs one. The stream begins at `first_seq` by
+    /// now.
     pub(crate) fn reading(&mut self, first_seq: u64) -> Option<Reading> {
         let is_reading = match self.phase {
             PassPhase::Mapping | PassPhase::Spilling | PassPhase::Measuring => true,
@@ -195,7 +214,8 @@ impl<F: DiskFile> Pass<F> {
             PassInput::Read(reading) => Some(*reading),
             _ if !is_reading || self.left.is_empty() => None,
             PassInput::None | PassInput::Pending(_) | PassInput::Batches(_) => {
-                let (name, start) = (self.name.clone(), Start::Seq(self.left.start));
+                let name = self.name.clone();
+                let start = Start::Seq(self.left.start);
                 let bytes = SLICE_ENTRIES * self.entry_bytes;
                 let reading = Reading::of(name, Some(self.id), start, SLICE_BATCHES, bytes);
                 Some(reading.leaving(Undecoded::All))
@@ -213,16 +233,20 @@ impl<F: DiskFile> Pass<F> {
 
     /// Lets the base begin where the stream does by now. No record has been copied yet.
     pub(super) fn begin_at(&mut self, first_seq: u64) {
-        (self.outcome.first_seq, self.left.start) = (first_seq, first_seq);
+        self.outcome.first_seq = first_seq;
+        self.left.start = first_seq;
         self.writer.begin_at(first_seq);
     }
 
     /// Takes the batches out of the outbox that the tip has. Returns their size.
     pub(super) fn note_written(&mut self, tip: &Catalog) -> u64 {
-        let own =
-            tip.get(self.id).and_then(|it| it.compacted().next).filter(|id| Some(*id) == self.next);
-        let (next_seq, mut bytes) = (own.map_or(0, |id| tip.extent(id).next_seq), 0);
-        while let Some(written) = self.writer.outbox.pop_front_if(|it| it.seqs.end <= next_seq) {
+        let next = tip.get(self.id).and_then(|stream| stream.compacted().next);
+        let own = next.filter(|id| Some(*id) == self.next);
+        let next_seq = own.map_or(0, |id| tip.extent(id).next_seq);
+        let mut bytes = 0;
+        while let Some(written) =
+            self.writer.outbox.pop_front_if(|batch| batch.seqs.end <= next_seq)
+        {
             bytes += written.bytes.len() as u64;
             self.written_bytes += written.size();
         }
@@ -245,7 +269,7 @@ impl<F: DiskFile> Pass<F> {
 
     /// Returns whether the outbox holds enough for an entry, or the last batches.
     pub(super) fn has_entry(&self) -> bool {
-        let bytes: usize = self.writer.outbox.iter().map(|it| it.bytes.len()).sum();
+        let bytes: usize = self.writer.outbox.iter().map(|batch| batch.bytes.len()).sum();
         bytes >= self.entry_bytes || bytes > 0 && matches!(self.phase, PassPhase::Done)
     }
 
@@ -253,17 +277,27 @@ impl<F: DiskFile> Pass<F> {
     pub(crate) fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
         match std::mem::replace(&mut self.input, PassInput::None) {
             PassInput::Pending(pending) => {
-                return self.input = PassInput::Read(Box::new(pending.read()));
+                self.input = PassInput::Read(Box::new(pending.read()));
+                return;
             }
             PassInput::Batches(batches) => {
-                if batches.iter().try_for_each(|stored| self.take(disk, stored)).is_none() {
-                    // No repair of an entry helps.
-                    return self.fail(ReadError::Repairing);
+                for stored in &batches {
+                    if self.take(disk, stored).is_none() {
+                        // No repair of an entry helps.
+                        self.fail(ReadError::Repairing);
+                        return;
+                    }
                 }
             }
             PassInput::None | PassInput::Read(_) => {}
         }
-        self.phase = match std::mem::replace(&mut self.phase, PassPhase::Done) {
+        let phase = std::mem::replace(&mut self.phase, PassPhase::Done);
+        self.phase = self.phase_after(phase);
+    }
+
+    /// Does the work of a phase that needs no batches. Returns the phase of the next job.
+    fn phase_after(&mut self, phase: PassPhase<F>) -> PassPhase<F> {
+        match phase {
             PassPhase::Bounding(lookups, bytes_min) => self.bound(lookups, bytes_min),
             PassPhase::Mapping if self.left.is_empty() && self.keys.has_spilled() => {
                 self.left = self.outcome.first_seq..self.tail.cut.first_seq;
@@ -287,9 +321,10 @@ impl<F: DiskFile> Pass<F> {
             | PassPhase::Done
             | PassPhase::Needless
             | PassPhase::Failed(_)) => phase,
-        };
+        }
     }
 
+    /// Turns to the records from the beginning of the stream up to the horizon, which is now final.
     fn end_mapping(&mut self) -> PassPhase<F> {
         self.source_bytes += self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
         self.left = self.outcome.first_seq..self.horizon.first_seq;
@@ -305,19 +340,24 @@ impl<F: DiskFile> Pass<F> {
         }
     }
 
+    /// Adds up the survivors so far, and drops them.
     fn measure(&mut self) -> PassPhase<F> {
         if self.left.is_empty() {
             self.writer.finish(self.horizon.first_seq);
         }
-        self.expected_bytes += self.writer.outbox.drain(..).map(|it| it.size()).sum::<u64>();
+        self.expected_bytes += self.writer.outbox.drain(..).map(|batch| batch.size()).sum::<u64>();
         if self.left.is_empty() { PassPhase::Copying } else { PassPhase::Measuring }
     }
 
+    /// Ends the mapping before the first batch that must stay in the tail. The pass is needless if
+    /// that leaves it less than `bytes_min`.
     fn bound(&mut self, lookups: Vec<Lookup<F>>, bytes_min: u64) -> PassPhase<F> {
         let mut spans = Vec::new();
         for lookup in lookups {
             let Ok(rows) = lookup.run() else { return PassPhase::Failed(ReadError::Repairing) };
-            spans.extend(rows.first().map(|row| row.span));
+            if let Some(row) = rows.first() {
+                spans.push(row.span);
+            }
         }
         spans.retain(|span| span.first_seq < self.tail.next_seq);
         let mut bytes_before = self.tail.total_bytes;
@@ -326,24 +366,28 @@ impl<F: DiskFile> Pass<F> {
             self.left.end = stop.first_seq.clamp(self.left.start, self.left.end);
             let bytes_after = self.tail.total_bytes.saturating_sub(bytes_before);
             if bytes_after >= bytes_min.max(self.settings.tail_bytes) {
-                let stopping_job = self.job.as_ref().filter(|(seq, _)| *seq < stop.next_seq());
-                self.lagging_queue = stopping_job.map(|(_, queue)| queue.clone());
+                let stopping_job = self.job.as_ref().filter(|job| job.seq < stop.next_seq());
+                self.lagging_queue = stopping_job.map(|job| job.queue.clone());
             }
         }
-        let has_job_in_base = self.job.as_ref().is_some_and(|(seq, _)| *seq < self.left.start);
+        let has_job_in_base = self.job.as_ref().is_some_and(|job| job.seq < self.left.start);
         let is_enough = bytes_before.saturating_sub(self.tail.cut.dead_bytes) >= bytes_min;
         if is_enough && !has_job_in_base { PassPhase::Mapping } else { PassPhase::Needless }
     }
 
-    /// Maps or copies the next batch. Returns `None` if its records are malformed, or the file of keys fails.
+    /// Maps or copies the next batch. Returns `None` if its records are malformed, or the file of
+    /// keys fails.
     fn take<D: Disk<File = F>>(&mut self, disk: &mut D, stored: &StoredBatch) -> Option<()> {
-        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, PassPhase::Mapping));
-        let seqs = batch.imported().map_or(batch.span.seqs(), |it| it.first_seq()..it.next_seq());
-        if is_mapping
-            && !self.left.is_empty()
-            && !self.keys.make_room_for(disk, (&seqs, batch.new_records())).ok()?
-        {
-            self.left.end = self.left.start;
+        let batch = stored.batch();
+        let is_mapping = matches!(self.phase, PassPhase::Mapping);
+        if is_mapping && !self.left.is_empty() {
+            let seqs = batch
+                .imported()
+                .map_or(batch.span.seqs(), |head| head.first_seq()..head.next_seq());
+            let fits = self.keys.make_room_for(disk, &seqs, batch.new_records()).ok()?;
+            if !fits {
+                self.left.end = self.left.start;
+            }
         }
         if self.left.is_empty() || batch.span.next_seq() <= self.left.start {
             return Some(());
@@ -368,19 +412,23 @@ impl<F: DiskFile> Pass<F> {
 
     /// Returns the size from a batch up to the horizon, without the growth of earlier passes.
     fn bytes_from(&self, EncodedBatch { span, .. }: &EncodedBatch<'_>) -> u64 {
-        let (tail, (base_bytes, growth)) = (self.tail.cut, &self.old_base);
+        let tail = self.tail.cut;
         if span.next_seq() > tail.first_seq {
             return self.horizon.dead_bytes.saturating_sub(span.bytes_before);
         }
-        base_bytes.saturating_sub(span.bytes_before + growth.bytes_from(span.first_seq))
-            + self.horizon.dead_bytes.saturating_sub(tail.dead_bytes)
+        let growth = self.old_growth.bytes_from(span.first_seq);
+        let in_base = self.old_base_bytes.saturating_sub(span.bytes_before + growth);
+        in_base + self.horizon.dead_bytes.saturating_sub(tail.dead_bytes)
     }
 
+    /// Notes the keys of a batch, or packs its survivors. Returns `None` as [`Self::take`] does.
     fn take_records(&mut self, stored: &StoredBatch) -> Option<()> {
-        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, PassPhase::Mapping));
-        let (unpacked, left) = (batch.unpack(&stored.bytes)?, self.left.clone());
+        let batch = stored.batch();
+        let is_mapping = matches!(self.phase, PassPhase::Mapping);
+        let unpacked = batch.unpack(&stored.bytes)?;
+        let left = self.left.clone();
         let mut records = batch.records(&unpacked);
-        let places = batch.embedded().and_then(|it| it.records_before).unwrap_or(0)..;
+        let places = batch.embedded().and_then(|embedded| embedded.records_before).unwrap_or(0)..;
         if is_mapping {
             for record in records.by_ref().filter(|record| left.contains(&record.seq)) {
                 let Some(key) = record.key else { continue };
@@ -392,11 +440,10 @@ impl<F: DiskFile> Pass<F> {
                 self.keys.insert_of_base(key, place).ok()?;
             }
         } else {
-            let stay = records
-                .by_ref()
-                .zip(places)
-                .map(|(it, at)| left.contains(&it.seq) && self.keeps(&it, at));
-            let stay = Vec::from_iter(stay);
+            let mut stay = Vec::new();
+            for (record, place) in records.by_ref().zip(places) {
+                stay.push(left.contains(&record.seq) && self.keeps(&record, place));
+            }
             let all = batch.records(&unpacked).zip(&stay);
             let kept = all.filter_map(|(record, stays)| stays.then_some(record));
             self.writer.add(&batch, self.bytes_from(&batch), kept);

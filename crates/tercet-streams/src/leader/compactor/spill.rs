@@ -1,5 +1,6 @@
-//! The keys of a pass that do not fit into memory. They go to a temporary file, in *runs* that are sorted by the
-//! first byte of each digest. Equal keys are then in the same *bucket*, and one bucket fits into memory:
+//! The keys of a pass that do not fit into memory. They go to a temporary file, in *runs* that are
+//! sorted by the first byte of each digest. Equal keys are then in the same *bucket*, and one
+//! bucket fits into memory:
 //!
 //! ```text
 //!  run 1  [0 0 │ 1 1 1 │ … │ 255]
@@ -16,6 +17,17 @@ const NAME: &str = "streams/keys";
 const BUCKETS: usize = 256;
 /// The length of an item: a number and a digest.
 pub(super) const ITEM_BYTES: usize = 4 + 16;
+
+/// What a read of the file finds next.
+#[derive(Debug)]
+pub(super) enum SpillItem {
+    /// No later key equals an earlier one.
+    NewBucket,
+    Key {
+        number: u32,
+        digest: [u8; 16],
+    },
+}
 
 /// One bucket of one run.
 #[derive(Debug)]
@@ -72,29 +84,28 @@ impl<F: DiskFile> Spill<F> {
         Ok(())
     }
 
-    /// Reads about one run's worth of items, in their order within each bucket. `take` gets `None` before a new
-    /// bucket. Returns whether all are read.
-    pub(super) fn read_some(
-        &mut self,
-        mut take: impl FnMut(Option<(u32, [u8; 16])>),
-    ) -> io::Result<bool> {
+    /// Reads about one run's worth of items, in their order within each bucket. Returns whether all
+    /// are read.
+    pub(super) fn read_some(&mut self, mut take: impl FnMut(SpillItem)) -> io::Result<bool> {
         if self.count > 0 {
             self.write_run()?;
         }
-        let (runs, end) = (self.pieces.len() / BUCKETS, self.pieces.len().min(self.read + BUCKETS));
+        let runs = self.pieces.len() / BUCKETS;
+        let end = self.pieces.len().min(self.read + BUCKETS);
         for next in std::mem::replace(&mut self.read, end)..end {
-            let (bucket, run) = (next / runs, next % runs);
+            let bucket = next / runs;
+            let run = next % runs;
             let Piece { bytes, crc } = &self.pieces[run * BUCKETS + bucket];
             // A wrong number would delete the latest record of a key.
             let items =
-                file::read(&self.file, bytes.clone()).filter(|it| crc32c::crc32c(it) == *crc);
+                file::read(&self.file, bytes.clone()).filter(|items| crc32c::crc32c(items) == *crc);
             if run == 0 {
-                take(None);
+                take(SpillItem::NewBucket);
             }
-            for [a, b, c, d, digest @ ..] in
-                items.ok_or(io::ErrorKind::InvalidData)?.as_chunks::<ITEM_BYTES>().0
-            {
-                take(Some((u32::from_le_bytes([*a, *b, *c, *d]), *digest)));
+            let items = items.ok_or(io::ErrorKind::InvalidData)?;
+            for [a, b, c, d, digest @ ..] in items.as_chunks::<ITEM_BYTES>().0 {
+                let number = u32::from_le_bytes([*a, *b, *c, *d]);
+                take(SpillItem::Key { number, digest: *digest });
             }
         }
         Ok(end == self.pieces.len())

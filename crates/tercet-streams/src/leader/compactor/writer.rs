@@ -1,10 +1,11 @@
 //! Packs the survivors of a pass into batches that cover all numbers of the base, without a gap.
 //!
-//! A batch that loses no record is copied. The others are encoded again with their own codec, and in one piece,
-//! because similar records compress well only together.
+//! A batch that loses no record is copied. The others are encoded again with their own codec, and
+//! in one piece, because similar records compress well only together.
 //!
-//! Small neighbours with the same codec are merged. A trim by age or size removes whole batches, so a merged one
-//! holds only records of about the same age, and a small part of what its stream may keep.
+//! Small neighbours with the same codec are merged. A trim by age or size removes whole batches, so
+//! a merged one holds only records of about the same age, and a small part of what its stream may
+//! keep.
 
 use std::collections::VecDeque;
 
@@ -15,12 +16,15 @@ use crate::format::{EncodedBatch, RecordRef, Survivors, millis};
 
 /// A merged batch has at most this part of an entry. A read that begins among holes decodes one.
 pub(super) const ENTRY_BATCHES: u64 = 4;
-/// An unchanged batch is merged if it has at most these parts of a merged one, as it is stored and without
-/// compression: usually 1 KiB and 16 KiB. Its framing is then a large part of its size.
-const SMALL_PARTS: (usize, usize) = (64, 4);
+/// An unchanged batch is *small*, and is merged, if it has at most this part of a merged one:
+/// usually 1 KiB. Its framing is then a large part of its size.
+const SMALL_PART: usize = 64;
+/// Without compression, a small batch has at most this part: usually 16 KiB.
+const SMALL_PLAIN_PART: usize = 4;
 /// A larger batch is split, so that it fits into an entry however badly it compresses.
 const SPLIT_BYTES: usize = 15 << 20;
-/// A merged batch has at most this part of a limit of size, and spans at most this part of a limit of age.
+/// A merged batch has at most this part of a limit of size, and spans at most this part of a limit
+/// of age.
 const PART: u64 = 8;
 /// Without a limit of age, it spans that part of its own age, or of this time in milliseconds.
 const AGE_MIN_MS: u64 = 60_000;
@@ -82,7 +86,9 @@ impl BaseWriter {
     /// Begins an empty base at this number.
     pub(super) fn begin_at(&mut self, first_seq: u64) {
         assert!(self.open.is_none() && self.outbox.is_empty(), "no batch is left");
-        (self.next_seq, self.records, self.log_ms) = (first_seq, 0, 0);
+        self.next_seq = first_seq;
+        self.records = 0;
+        self.log_ms = 0;
         self.meter = GrowthMeter::default();
     }
 
@@ -93,23 +99,30 @@ impl BaseWriter {
         source_bytes: u64,
         kept: impl Iterator<Item = RecordRef<'a>> + Clone,
     ) {
-        let (count, bytes, next_seq) = kept.clone().fold((0, 0, 0), |(count, bytes, _), record| {
-            (count + 1, bytes + content_bytes(&record), record.seq + 1)
-        });
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut next_seq = 0;
+        for record in kept.clone() {
+            count += 1;
+            bytes += content_bytes(&record);
+            next_seq = record.seq + 1;
+        }
         self.source_bytes = source_bytes;
         if count == 0 {
             return;
         }
-        let (embedded, span) = (source.embedded(), source.span);
-        let first_seq = embedded.map_or(span.first_seq, |it| it.head.first_seq());
-        let unchanged = embedded.filter(|it| {
-            let is_small = it.bytes.len() <= self.bytes_max / SMALL_PARTS.0
-                && it.plain_bytes <= self.bytes_max / SMALL_PARTS.1;
-            let is_whole = it.head.count == count && first_seq >= self.next_seq;
-            is_whole && !is_small && it.bytes.len() <= SPLIT_BYTES
+        let embedded = source.embedded();
+        let span = source.span;
+        let first_seq = embedded.map_or(span.first_seq, |batch| batch.head.first_seq());
+        let unchanged = embedded.filter(|batch| {
+            let is_small = batch.bytes.len() <= self.bytes_max / SMALL_PART
+                && batch.plain_bytes <= self.bytes_max / SMALL_PLAIN_PART;
+            let is_whole = batch.head.count == count && first_seq >= self.next_seq;
+            is_whole && !is_small && batch.bytes.len() <= SPLIT_BYTES
         });
         if let Some(copy) = unchanged {
-            // The offsets of its records count from its first number, so another batch covers the hole before it.
+            // The offsets of its records count from its first number, so another batch covers the
+            // hole before it.
             self.close(Some(first_seq));
             self.log_ms = self.log_ms.max(span.log_ms);
             self.cover_up_to(first_seq, 0);
@@ -117,7 +130,7 @@ impl BaseWriter {
             self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq, source_bytes });
             return;
         }
-        let codec = embedded.map_or(0, |it| it.head.attributes & CODEC);
+        let codec = embedded.map_or(0, |batch| batch.head.attributes & CODEC);
         let merges = self.open.as_ref().is_some_and(|open| {
             matches!(open.kind, SurvivorsKind::Encoded { codec: own, .. } if own == codec)
                 && open.bytes.len() + bytes <= self.bytes_max
@@ -126,7 +139,9 @@ impl BaseWriter {
             self.close(None);
         }
         self.log_ms = self.log_ms.max(span.log_ms);
-        kept.for_each(|record| self.push(record, codec));
+        for record in kept {
+            self.push(record, codec);
+        }
     }
 
     fn push(&mut self, record: RecordRef<'_>, codec: i16) {
@@ -148,8 +163,8 @@ impl BaseWriter {
         open.next_seq = seq + 1;
     }
 
-    /// Returns whether a log time is in another window than the last one. The windows are aligned powers of
-    /// two, so that no number of passes moves a record out of its own.
+    /// Returns whether a log time is in another window than the last one. The windows are aligned
+    /// powers of two, so that no number of passes moves a record out of its own.
     fn is_much_later(&self, log_ms: u64) -> bool {
         let own_age_ms = || self.now_ms.saturating_sub(log_ms).max(AGE_MIN_MS);
         let bits = (self.age_limit_ms.unwrap_or_else(own_age_ms) / PART).max(1).ilog2();
@@ -189,8 +204,8 @@ impl BaseWriter {
         };
         // The outbox is limited by the compressed sizes.
         bytes.shrink_to_fit();
-        let (head, records_before) =
-            (BatchHead::of(&bytes).expect("it was just sealed"), self.records);
+        let head = BatchHead::of(&bytes).expect("it was just sealed");
+        let records_before = self.records;
         self.next_seq = seqs.end;
         self.records += u64::from(head.count.cast_unsigned());
         let batch = Survivors {

@@ -1,4 +1,5 @@
-//! The rules for the form of an operation. They need no catalog, so every leader gives the same answer.
+//! The rules for the form of an operation. They need no catalog, so every leader gives the same
+//! answer.
 
 use crate::{
     Action, Compaction, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Operation,
@@ -22,7 +23,8 @@ pub(super) fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), 
             "the metadata of an offset has at most 4096 bytes"
         }
         Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
-        // A follower applies the changes first, and would find a cursor beyond the end of its stream.
+        // A follower applies the changes first, and would find a cursor beyond the end of its
+        // stream.
         Action::Queue(_, step)
             if step.moves_cursors() && earlier.iter().any(Operation::appends) =>
         {
@@ -39,7 +41,7 @@ pub(super) fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), 
         }
         Action::Settings(changes)
             if operation.stream.is_default()
-                && changes.iter().any(|it| it.0 == Compaction::POLICY) =>
+                && changes.iter().any(|(name, _)| name == Compaction::POLICY) =>
         {
             "it cannot be compacted: use a named stream"
         }

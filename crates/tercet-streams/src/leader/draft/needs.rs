@@ -1,4 +1,5 @@
-//! The part of a draft that refuses to delete what is [still needed](Need), unless the client accepts the loss.
+//! The part of a draft that refuses to delete what is [still needed](Need), unless the client
+//! accepts the loss.
 
 use super::Draft;
 use crate::catalog::Cut;
@@ -56,7 +57,8 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Checks that such a topic has got no limit. A request that also changes its policy means the deletions.
+    /// Checks that such a topic has got no limit. A request that also changes its policy intends
+    /// the deletions, and passes.
     pub(super) fn check_keys_stay(&self, topic: &Name) -> Result<(), NoEntry> {
         let catalog = self.catalog();
         let Some((_, stream)) = catalog.find(topic.as_str()) else { return Ok(()) };

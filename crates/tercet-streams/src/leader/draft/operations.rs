@@ -1,6 +1,7 @@
 //! The part of a draft that chooses the decision for one operation.
 //!
-//! An operation on a missing stream creates it, or is refused. Any other has one arm in [`Draft::add_action`].
+//! An operation on a missing stream creates it, or is refused. Any other has one arm in
+//! [`Draft::add_action`].
 
 use super::{Draft, FindCut, form};
 use crate::leader::NoEntry;
@@ -80,8 +81,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Adds the action of an operation on the stream with an id. Most have one result, or a refusal that names
-    /// the stream.
+    /// Adds the action of an operation on the stream with an id. Most have one result, or a refusal
+    /// that names the stream.
     fn add_action(
         &mut self,
         id: u64,
@@ -98,7 +99,7 @@ impl<'a> Draft<'a> {
                 self.results.extend(appended.to_results());
                 return Ok(());
             }
-            Action::Import(step) => self.step_import((id, stream), step),
+            Action::Import(step) => self.step_import(id, stream, step),
             Action::Trim(to) => {
                 self.check_trim(id, *to).map_err(refuse)?;
                 self.trim_for(operation, id, (context.find_cut)(self.catalog(), id, *to)?)
@@ -112,7 +113,7 @@ impl<'a> Draft<'a> {
             Action::Settings(changes) => self.settings(id, changes),
             Action::Partition { create: Some(_), .. } => Err(StreamRefusal::Exists),
             Action::Partition { count, create: None } => {
-                let before = context.earlier.last().filter(|it| it.stream == *stream);
+                let before = context.earlier.last().filter(|before| before.stream == *stream);
                 self.grow(stream, id, *count, before, id >= context.first_new_id)
             }
             Action::Delete => {

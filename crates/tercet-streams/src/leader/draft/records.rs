@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::Draft;
+use super::{Draft, DraftedBatch};
 use crate::catalog::Extent;
 use crate::format::kafka::ImportedBatch;
 use crate::format::{BatchContent, EncodedBatch, Marker, OVERHEAD_BYTES, Span};
@@ -10,7 +10,8 @@ use crate::{Appended, DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
 
 const AFTER_MAX: &str = "message.timestamp.after.max.ms";
 const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
-/// The older setting for both sides. As in Kafka 3.9, it counts for one that has no bound of its own.
+/// The older setting for both sides. As in Kafka 3.9, it counts for one that has no bound of its
+/// own.
 const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
 
 impl<'a> Draft<'a> {
@@ -21,26 +22,15 @@ impl<'a> Draft<'a> {
         batch: &'a RecordBatch,
         bytes: usize,
     ) -> Result<Appended, StreamRefusal> {
-        let (catalog, stream) = (self.catalog(), &self.stream(id).name);
+        let catalog = self.catalog();
+        let stream = &self.stream(id).name;
         if self.is_for_older_topic(batch, stream) {
             return Err(StreamRefusal::NotFound);
         }
-        let limit = catalog.setting(stream, "max.message.bytes");
-        if let Some(limit) = limit.and_then(|it| it.parse().ok()).filter(|limit| bytes > *limit) {
-            return Err(StreamRefusal::BatchTooLarge { bytes, limit });
-        }
-        let limit = catalog
-            .setting(stream, "max.decompressed.message.bytes")
-            .and_then(|it| it.parse().ok());
-        if limit
-            .is_some_and(|limit: usize| batch.largest_bytes > limit && batch.plain_bytes > bytes)
-        {
-            return Err(StreamRefusal::Invalid(
-                "a record exceeds max.decompressed.message.bytes: send a smaller one, or raise it",
-            ));
-        }
+        self.check_sizes(stream, batch, bytes)?;
         self.check_taken(id, || batch.has_keys)?;
-        // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch whatever its size.
+        // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch
+        // whatever its size.
         let is_kept = catalog.setting(stream, "retention.bytes").is_some();
         let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
         let is_stamped = catalog.has_append_time(stream);
@@ -52,7 +42,11 @@ impl<'a> Draft<'a> {
             BatchContent::Sent(batch, is_stamped)
         } else {
             let mut records = batch.to_records();
-            records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
+            if is_stamped {
+                for record in &mut records {
+                    record.time_ms = None;
+                }
+            }
             BatchContent::List(records.into())
         };
         if let Some(producer) = batch.transaction.as_ref() {
@@ -65,7 +59,33 @@ impl<'a> Draft<'a> {
         Ok(Appended { first_seq: self.append(id, content, limit)?, append_time_ms })
     }
 
-    /// Checks the times of a batch against the bounds of its topic. A record without a time passes, as in Kafka.
+    /// Checks a batch that was sent as so many bytes against the limits of its topic.
+    fn check_sizes(
+        &self,
+        stream: &Name,
+        batch: &RecordBatch,
+        bytes: usize,
+    ) -> Result<(), StreamRefusal> {
+        let limit_of =
+            |setting: &str| self.catalog().setting(stream, setting)?.parse::<usize>().ok();
+        if let Some(limit) = limit_of("max.message.bytes")
+            && bytes > limit
+        {
+            return Err(StreamRefusal::BatchTooLarge { bytes, limit });
+        }
+        if let Some(limit) = limit_of("max.decompressed.message.bytes")
+            && batch.largest_bytes > limit
+            && batch.plain_bytes > bytes
+        {
+            return Err(StreamRefusal::Invalid(
+                "a record exceeds max.decompressed.message.bytes: send a smaller one, or raise it",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks the times of a batch against the bounds of its topic. A record without a time passes,
+    /// as in Kafka.
     fn check_times(&self, stream: &Name, batch: &RecordBatch) -> Result<(), StreamRefusal> {
         let now_ms = self.receipt.time_of_day_ms;
         if let Some((setting, ahead_ms)) = self.time_bound(stream, AFTER_MAX)
@@ -112,7 +132,7 @@ impl<'a> Draft<'a> {
     /// Appends the marker of an abort.
     pub(crate) fn append_marker(&mut self, id: u64, marker: Marker) {
         self.append(id, BatchContent::Marker(marker), None).expect("it has no limit");
-        let (span, ..) = self.batches.last().expect("it was appended");
+        let DraftedBatch { span, .. } = self.batches.last().expect("it was appended");
         self.tip.undo.push(self.tip.catalog.note_marker(span, marker).expect("it follows"));
     }
 
@@ -121,7 +141,9 @@ impl<'a> Draft<'a> {
         let first_seq = self.catalog().extent(id).next_seq;
         let gap_seq = batch.head.gap_seq(first_seq);
         self.append(id, BatchContent::Imported(batch, first_seq), None).expect("it has no limit");
-        self.tip.undo.extend(gap_seq.map(|seq| self.tip.catalog.note_gap(id, seq)));
+        if let Some(seq) = gap_seq {
+            self.tip.undo.push(self.tip.catalog.note_gap(id, seq));
+        }
     }
 
     /// Checks that a stream takes the records of a client. A compacted one needs their keys.
@@ -142,15 +164,16 @@ impl<'a> Draft<'a> {
         limit: Option<u64>,
     ) -> Result<u64, StreamRefusal> {
         let Extent { next_seq, total_bytes, greatest_ms, .. } = self.catalog().extent(stream);
+        let log_ms = if let BatchContent::Survivors(survivors) = &content {
+            survivors.log_ms
+        } else {
+            self.log_ms
+        };
         let span = Span {
             stream,
             first_seq: next_seq,
             count: content.count(),
-            log_ms: if let BatchContent::Survivors(it) = &content {
-                it.log_ms
-            } else {
-                self.log_ms
-            },
+            log_ms,
             bytes_before: total_bytes,
         };
         let length = EncodedBatch::length_of(&self.receipt.client, &content);
@@ -161,7 +184,7 @@ impl<'a> Draft<'a> {
         let greatest_ms = greatest_ms.max(content.greatest_ms(self.receipt.time_of_day_ms));
         let undo = self.tip.catalog.append(&span, bytes, greatest_ms);
         self.tip.undo.push(undo.expect("the span continues the stream"));
-        self.batches.push((span, greatest_ms, content));
+        self.batches.push(DraftedBatch { span, greatest_ms, content });
         self.batch_bytes += length;
         Ok(next_seq)
     }

@@ -8,11 +8,16 @@ use crate::catalog::{Feature, ImportChange};
 use crate::format::{Change, millis};
 use crate::{Action, Compaction, Name, Operation, Retention, StreamRefusal};
 
-/// The most settings of a topic, and the most bytes in the name and in the value of one.
-const SETTINGS_MAX: (usize, usize, usize) = (100, 255, 4096);
+/// The most settings of a topic.
+const SETTINGS_MAX: usize = 100;
+/// The most bytes in the name of a setting.
+const SETTING_NAME_BYTES_MAX: usize = 255;
+/// The most bytes in its value.
+const SETTING_VALUE_BYTES_MAX: usize = 4096;
 
 impl Draft<'_> {
-    /// Adds partitions to a stream that exists. `before` is the operation before this one, on that stream.
+    /// Adds partitions to a stream that exists. `before` is the operation before this one, on that
+    /// stream.
     pub(super) fn grow(
         &mut self,
         stream: &Name,
@@ -40,8 +45,8 @@ impl Draft<'_> {
         id: u64,
         count: u32,
     ) -> Result<u64, StreamRefusal> {
-        let (present, retention) =
-            (self.catalog().partitions(stream).len(), self.catalog().extent(id).retention);
+        let present = self.catalog().partitions(stream).len();
+        let retention = self.catalog().extent(id).retention;
         for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
             let new = self.create(&name, retention)?;
             if self.stream(id).is_importing() {
@@ -103,8 +108,9 @@ impl Draft<'_> {
         let settings =
             changes.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
         // The other settings are those that only Kafka's clients can name.
-        let named = |it: Compaction| (it.tombstone_retention, it.min_lag);
-        let (stream, wanted) = (self.stream(id), Compaction::of(&settings.collect()).map(named));
+        let named = |policy: Compaction| (policy.tombstone_retention, policy.min_lag);
+        let stream = self.stream(id);
+        let wanted = Compaction::of(&settings.collect()).map(named);
         let is_same = merged(Retention::default(), limits) == stream.extent.retention
             && self.catalog().policy_of(stream).map(named) == wanted;
         if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
@@ -113,11 +119,8 @@ impl Draft<'_> {
     /// Checks that a stream that is new or has grown fits into the share of its owner.
     pub(crate) fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
         let owner = &self.stream(id).owner;
-        self.catalog()
-            .stream_usage
-            .has_room(owner, 0)
-            .then_some(id)
-            .ok_or(StreamRefusal::TooManyStreams)
+        let has_room = self.catalog().stream_usage.has_room(owner, 0);
+        if has_room { Ok(id) } else { Err(StreamRefusal::TooManyStreams) }
     }
 
     /// Changes the settings of a topic. Returns its id.
@@ -147,13 +150,15 @@ pub(crate) fn changed_settings(
 ) -> Result<BTreeMap<String, String>, StreamRefusal> {
     let mut new = old.clone();
     for (name, value) in changes {
-        new.remove(name);
-        new.extend(value.clone().map(|value| (name.clone(), value)));
+        match value {
+            Some(value) => new.insert(name.clone(), value.clone()),
+            None => new.remove(name),
+        };
     }
-    let (count_max, name_max, value_max) = SETTINGS_MAX;
-    let fits =
-        |(name, value): (&String, &String)| name.len() <= name_max && value.len() <= value_max;
-    if new.len() > count_max || !new.iter().all(fits) {
+    let fits = |(name, value): (&String, &String)| {
+        name.len() <= SETTING_NAME_BYTES_MAX && value.len() <= SETTING_VALUE_BYTES_MAX
+    };
+    if new.len() > SETTINGS_MAX || !new.iter().all(fits) {
         return Err(StreamRefusal::Invalid(
             "a topic has up to 100 settings of 4096 bytes each, and so have all brokers together",
         ));
