@@ -190,7 +190,8 @@ impl Catalog {
     pub(crate) fn partitions(&self, stream: &Name) -> Vec<u64> {
         let (topic, _) = stream.split();
         // The names with a colon are neighbours, and a semicolon sorts right after it.
-        let (from, to) = (format!("{topic}:"), format!("{topic};"));
+        let from = format!("{topic}:");
+        let to = format!("{topic};");
         let further = self.ids.range::<str, _>((Bound::Included(&*from), Bound::Excluded(&*to)));
         let all = self.ids.get_key_value(topic).into_iter().chain(further);
         let mut found = Vec::from_iter(all.map(|(name, id)| (name.split().1, *id)));
@@ -368,7 +369,7 @@ impl Catalog {
     fn check_encoding(&self, batch: &EncodedBatch<'_>) -> Checked {
         let stream = self.get(batch.span.stream);
         let embedded = batch.embedded();
-        let is_imported = embedded.is_some_and(|it| it.is_imported);
+        let is_imported = embedded.is_some_and(|embedded| embedded.is_imported);
         require(
             stream.is_some_and(Stream::is_importing) == is_imported,
             "it mixes imported records with others",
@@ -379,7 +380,7 @@ impl Catalog {
         }
         let Some(embedded) = embedded else { return Ok(()) };
         self.version().check(Version::Four)?;
-        let is_internal = stream.is_some_and(|it| it.name.is_internal());
+        let is_internal = stream.is_some_and(|stream| stream.name.is_internal());
         require(
             embedded.records_before.is_some() == is_internal,
             "its batch does not suit its stream",

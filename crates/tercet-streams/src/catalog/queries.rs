@@ -137,10 +137,10 @@ impl<'a> ConsumerInfo<'a> {
     pub fn streams(&self) -> impl Iterator<Item = (&'a Name, bool)> + use<'a> {
         let catalog = self.catalog;
         let pending = catalog.transactions.pending.streams_of(self.name);
-        let stored = self.positions().map(|it| (it.stream, it.is_of_group));
+        let stored = self.positions().map(|position| (position.stream, position.is_of_group));
         let queue = catalog.queue(self.name.as_str());
-        let pending =
-            pending.chain(queue.into_iter().flat_map(|it| it.partitions()).map(|it| it.0));
+        let cursors = queue.into_iter().flat_map(|queue| queue.partitions());
+        let pending = pending.chain(cursors.map(|(id, _)| id));
         stored.chain(pending.map(|id| (&catalog.streams[&id].name, true)))
     }
 
@@ -359,7 +359,7 @@ impl Catalog {
         let created = body.created();
         let named = |batch: EncodedBatch<'_>| {
             let span = batch.span;
-            let count = batch.imported().map(|it| it.count.cast_unsigned());
+            let count = batch.imported().map(|head| head.count.cast_unsigned());
             let name = created.get(&span.stream).or_else(|| Some(&self.get(span.stream)?.name))?;
             (!name.is_internal()).then(|| (name.to_string(), count.unwrap_or(span.count).into()))
         };

@@ -40,8 +40,10 @@ impl Draft<'_> {
 
     /// Checks that a stream is not both compacted and limited by number. Only a read can count among holes.
     pub(crate) fn check_limits(&self, name: &Name) -> Result<(), StreamRefusal> {
-        let limited =
-            self.catalog().find(name.as_str()).filter(|it| it.1.extent.retention.records.is_some());
+        let limited = self
+            .catalog()
+            .find(name.as_str())
+            .filter(|(_, stream)| stream.extent.retention.records.is_some());
         match limited.and_then(|(_, stream)| self.catalog().policy_of(stream)) {
             Some(_) => Err(StreamRefusal::Invalid(LIMIT_OF_RECORDS)),
             None => Ok(()),

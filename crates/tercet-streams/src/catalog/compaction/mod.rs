@@ -197,7 +197,9 @@ impl Catalog {
     /// Returns that compaction if it runs. An importing topic keeps all records, so that they can be compared with the
     /// source, until a client asks for its first pass.
     pub(crate) fn compaction_of(&self, stream: &Stream) -> Option<Compaction> {
-        let topic = self.topic_of(stream).filter(|it| !it.is_importing() || it.compacted.is_some());
+        let topic = self
+            .topic_of(stream)
+            .filter(|topic| !topic.is_importing() || topic.compacted.is_some());
         Compaction::of(&topic?.settings)
     }
 
@@ -221,7 +223,7 @@ impl Catalog {
         if !stream.name.is_internal() {
             return Some(stream);
         }
-        self.configured().map(|(_, it)| it).find(|owner| owner.compacted().base == Some(id))
+        self.configured().map(|(_, stream)| stream).find(|owner| owner.compacted().base == Some(id))
     }
 
     /// Returns the edit that moves the cut of a stream, if that fits. A trim of the tail deletes the base.
@@ -251,7 +253,8 @@ impl Catalog {
             (PassStep::Begin(_), Some(_)) => return Err("it begins a pass during another"),
             (PassStep::Begin(next), None) => {
                 let mut base = Stream::new(Name::internal(next), Retention::default());
-                (base.extent.cut.first_seq, base.extent.next_seq) = (first_seq, first_seq);
+                base.extent.cut.first_seq = first_seq;
+                base.extent.next_seq = first_seq;
                 base.owner = stream.owner.clone();
                 (Compacted { next: Some(next), ..old }, vec![self.edit_for_creation(next, base)?])
             }

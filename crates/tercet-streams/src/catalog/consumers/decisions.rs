@@ -72,7 +72,7 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::Future { next_seq });
         }
         // A reset leaves an offset to its group. Without a group, the flag is only a guess of version 3.
-        let is_group = self.consumer(consumer).is_some_and(|it| it.group.is_some());
+        let is_group = self.consumer(consumer).is_some_and(|known| known.group.is_some());
         let is_of_group = is_group && old.is_some_and(|old| old.is_of_group);
         let new = new.map(|(next_seq, note)| {
             Offset::new(next_seq, note, None, is_of_group).with_purged_seq(purged_seq)
@@ -121,7 +121,7 @@ impl<'a> Draft<'a> {
         let before = self.catalog().consumers.bytes_of(name);
         // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
         let is_use = new.is_some();
-        let is_native = new.as_ref().is_some_and(|it| !it.is_of_group);
+        let is_native = new.as_ref().is_some_and(|offset| !offset.is_of_group);
         self.change(id, Change::Offset(name.clone(), new));
         if let Some(old) = self.consumer(name).filter(|_| is_use) {
             let group = old.group.clone().or_else(|| is_group.then(Group::default));
@@ -142,8 +142,9 @@ impl<'a> Draft<'a> {
         kind: GroupKind,
     ) -> Result<(), StreamRefusal> {
         let catalog = self.catalog();
-        let is_used = |it: crate::ConsumerInfo<'_>| {
-            it.streams().next().is_some() || it.group().is_some_and(|group| group.generation != 0)
+        let is_used = |known: crate::ConsumerInfo<'_>| {
+            known.streams().next().is_some()
+                || known.group().is_some_and(|group| group.generation != 0)
         };
         match (catalog.queues.contains(name), kind == GroupKind::Share) {
             (true, false) => Err(QueueRefusal::IsQueue.into()),
@@ -193,7 +194,7 @@ impl<'a> Draft<'a> {
     /// Makes a group of a name, unless it is one.
     pub(crate) fn ensure_group(&mut self, name: &ConsumerName) -> Result<(), StreamRefusal> {
         self.check_kind(name, GroupKind::Classic)?;
-        if self.consumer(name).is_some_and(|it| it.group.is_some()) {
+        if self.consumer(name).is_some_and(|known| known.group.is_some()) {
             return Ok(());
         }
         self.set_group(name, Group::default())
@@ -251,7 +252,8 @@ impl<'a> Draft<'a> {
         let Some(known) = self.catalog().consumer(name.as_str()) else { return Ok(()) };
         let is_foreign = |topic: &str| !prefixes.iter().any(|prefix| topic.starts_with(prefix));
         if known.idle_at(self.log_ms).is_some_and(|so_far| so_far < idle)
-            || !prefixes.is_empty() && known.streams().any(|(it, _)| is_foreign(it.split().0))
+            || !prefixes.is_empty()
+                && known.streams().any(|(stream, _)| is_foreign(stream.split().0))
         {
             return Err(StreamRefusal::NotIdle);
         }
@@ -274,7 +276,9 @@ impl<'a> Draft<'a> {
         let rest = (row.native_bytes > 0).then(|| Consumer { group: None, ..row.consumer.clone() });
         if rest.is_some() {
             let offsets = self.catalog().consumer(name.as_str()).expect("it has a row").positions();
-            for id in Vec::from_iter(offsets.filter(|it| it.is_of_group).map(|it| it.stream_id)) {
+            for id in Vec::from_iter(
+                offsets.filter(|offset| offset.is_of_group).map(|offset| offset.stream_id),
+            ) {
                 if self.change_bytes() > EXPIRY_BYTES_MAX {
                     return false;
                 }

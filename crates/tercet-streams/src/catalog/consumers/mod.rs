@@ -167,7 +167,7 @@ impl Consumers {
         let mut row = self.rows.get_mut(name);
         let version = self.usage.version;
         let offset_bytes = row.as_ref().map_or(0, |row| row.offset_bytes);
-        let bytes = |it: &Consumer| offset_bytes + version.consumer_bytes(name, it);
+        let bytes = |consumer: &Consumer| offset_bytes + version.consumer_bytes(name, consumer);
         let old = row.as_mut().map(|row| std::mem::take(&mut row.consumer));
         if let Some(old) = &old {
             self.usage.note(&old.owner, bytes(old), 0);
@@ -205,8 +205,10 @@ impl Consumers {
         };
         let native_bytes =
             |offset: Option<&Offset>| bytes(offset.filter(|offset| !offset.is_of_group));
-        let (old, old_native) = (bytes(before), native_bytes(before));
-        let (new, new_native) = (bytes(after), native_bytes(after));
+        let old = bytes(before);
+        let old_native = native_bytes(before);
+        let new = bytes(after);
+        let new_native = native_bytes(after);
         if old == new && old_native == new_native {
             return;
         }
@@ -377,7 +379,8 @@ impl CatalogTable for ConsumerTable {
             consumer.encode(out);
             put_count(out, streams.len());
             for id in streams {
-                let next = left.get_mut(id).and_then(Iterator::next).filter(|it| it.0 == *name);
+                let next =
+                    left.get_mut(id).and_then(Iterator::next).filter(|(owner, _)| *owner == *name);
                 put_varint(out, *id);
                 next.expect("a listed stream has the offset").1.encode(out);
             }
@@ -399,7 +402,8 @@ impl CatalogTable for ConsumerTable {
                 row.offset_bytes += bytes;
                 row.native_bytes += if offset.is_of_group { 0 } else { bytes };
                 row.streams.push(id);
-                let stream = catalog.streams.get_mut(&id).filter(|it| !it.name.is_internal())?;
+                let stream =
+                    catalog.streams.get_mut(&id).filter(|stream| !stream.name.is_internal())?;
                 stream.offsets.push((name.clone(), offset));
             }
             let bytes = catalog.consumers.row_bytes(&name, &row);

@@ -124,7 +124,8 @@ impl Catalog {
 
     /// Applies the gap in a batch that was just appended to an importing stream. Returns the edit that takes it back.
     pub(crate) fn note_gap(&mut self, id: u64, gap_seq: u64) -> Edit {
-        let old = self.get(id).and_then(|it| it.import.as_deref()).expect("it is importing");
+        let old =
+            self.get(id).and_then(|stream| stream.import.as_deref()).expect("it is importing");
         assert!(old.gap_seq < gap_seq, "the gap before {gap_seq} follows the earlier ones");
         let new = ImportInfo { gap_seq, ..old.clone() };
         self.edit(Edit::Import(SetImport(id, Some(Box::new(new)))))

@@ -119,7 +119,7 @@ impl Draft<'_> {
         for (id, cursor) in cursors {
             let queue = self.queue(name)?;
             let catalog = self.catalog();
-            let Some(stream) = catalog.get(*id).filter(|it| !it.name.is_internal()) else {
+            let Some(stream) = catalog.get(*id).filter(|stream| !stream.name.is_internal()) else {
                 continue;
             };
             let seqs = catalog.seqs_of(stream);

@@ -216,7 +216,7 @@ impl QueueEdit {
         match &self.1 {
             EditedPart::Partition(id, _) | EditedPart::Jobs(id, _) => vec![*id],
             EditedPart::Row(queue) => {
-                queue.iter().flat_map(|it| it.partitions.keys()).copied().collect()
+                queue.iter().flat_map(|queue| queue.partitions.keys()).copied().collect()
             }
             EditedPart::Totals(..) | EditedPart::Owner(_) | EditedPart::LettersEnd(_) => Vec::new(),
         }
@@ -389,7 +389,7 @@ impl CatalogTable for QueueTable {
         let before = rows.get(&name).map(QueueUsage::of);
         let inverse = match part {
             EditedPart::Row(new) => {
-                EditedPart::Row(shared::replace(rows, &name, new.map(|it| *it)).map(Box::new))
+                EditedPart::Row(shared::replace(rows, &name, new.map(|row| *row)).map(Box::new))
             }
             EditedPart::Partition(..)
             | EditedPart::Jobs(..)
@@ -477,7 +477,8 @@ impl CatalogTable for QueueTable {
         for queue in rows.values() {
             for (id, partition) in &queue.partitions {
                 let stream = catalog.get(*id).filter(|stream| !stream.name.is_internal());
-                let is_sound = stream.is_some_and(|it| partition.is_sound(it.extent.next_seq));
+                let is_sound =
+                    stream.is_some_and(|stream| partition.is_sound(stream.extent.next_seq));
                 require(is_sound, "the jobs of a queue do not fit their stream")?;
             }
             let runs = || queue.partitions.values().flat_map(QueuePartition::runs);

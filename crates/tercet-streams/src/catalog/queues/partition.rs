@@ -183,9 +183,10 @@ impl QueuePartition {
 
     /// Returns the splice that makes these ordered updates. It touches only the runs near them.
     pub(super) fn splice_for(&self, cursor: u64, updates: &[Update]) -> Splice {
-        let (Some(first), Some(last)) = (updates.first(), updates.last()) else {
+        let Some(first) = updates.first() else {
             return Splice { cursor, at: 0..0, runs: Vec::new() };
         };
+        let last = updates.last().unwrap_or(first);
         let at = self.runs.partition_point(|run| run.seqs.end < first.seqs().start)
             ..self.runs.partition_point(|run| run.seqs.start <= last.seqs().end);
         let kept = self.runs[at.clone()].iter().flat_map(|run| {

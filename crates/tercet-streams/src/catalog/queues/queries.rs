@@ -180,9 +180,14 @@ impl<'a> QueueInfo<'a> {
 
     /// Returns what keeps it from going on at a log time, if anything does.
     pub fn obstacle(&self, log_ms: u64, has_full_disks: bool) -> Option<QueueObstacle> {
-        let runs = self.partitions().filter(|_| self.has_dead_jobs()).flat_map(|it| it.1.runs());
+        let runs = self
+            .partitions()
+            .filter(|_| self.has_dead_jobs())
+            .flat_map(|(_, partition)| partition.runs());
         let mut dead_since = runs.filter_map(|run| run.state.dead_since());
-        let is_new = |it: &StreamInfo| self.partition(it.id).cursor.max(it.first_seq) < it.next_seq;
+        let is_new = |stream: &StreamInfo| {
+            self.partition(stream.id).cursor.max(stream.first_seq) < stream.next_seq
+        };
         let has_new = || self.streams().iter().any(is_new);
         if has_full_disks {
             return (self.row.jobs.pending > 0 || has_new()).then_some(QueueObstacle::Disks);

@@ -164,8 +164,8 @@ impl Draft<'_> {
         let timeout_ms = u32::try_from(millis(timeout)).ok().filter(|ms| *ms > 0);
         let timeout_ms = timeout_ms.ok_or(TransactionRefusal::Timeout)?;
         // After a restore, an instance may have a higher epoch than the log knows.
-        let known = self.transaction(key).map(|it| it.state);
-        let old = known.filter(|it| it.generation == self.generation);
+        let known = self.transaction(key).map(|transaction| transaction.state);
+        let old = known.filter(|state| state.generation == self.generation);
         let previous = holds.map(Previous::Init);
         let ended = holds.and_then(|instance| self.ended_by(key, instance));
         let has_timed_out = ended.is_some_and(|state| state.phase == TransactionPhase::TimedOut);
@@ -401,7 +401,8 @@ impl Draft<'_> {
             let mut offsets = self.transaction(key).expect("it is held").offsets.clone();
             offsets.retain(|_, offset| !offset.is_superseded());
             self.set_state(key, self.entering(phase, state));
-            let ranks = offsets.iter().map(|(of, it)| (of.clone(), Superseding::Commit(it.rank())));
+            let ranks =
+                offsets.iter().map(|(of, offset)| (of.clone(), Superseding::Commit(offset.rank())));
             self.supersede(ranks.collect());
             for ((id, group), offset) in offsets {
                 self.offset(id, &group, Some(offset.without_rank()), true)?;
@@ -464,12 +465,12 @@ impl Draft<'_> {
 
     /// Returns whether an open transaction has added the stream with an id.
     pub(crate) fn has_added(&self, key: &TransactionKey, id: u64) -> bool {
-        self.transaction(key).is_some_and(|it| it.streams.contains_key(&id))
+        self.transaction(key).is_some_and(|transaction| transaction.streams.contains_key(&id))
     }
 
     /// Returns whether an open transaction has added the stream with an id, and a record there is older than it.
     pub(crate) fn is_before_transaction(&self, key: &TransactionKey, id: u64, seq: u64) -> bool {
-        let added = self.transaction(key).and_then(|it| it.streams.get(&id));
+        let added = self.transaction(key).and_then(|transaction| transaction.streams.get(&id));
         added.is_some_and(|first_seq| !(1..=seq).contains(first_seq))
     }
 
@@ -487,7 +488,8 @@ impl Draft<'_> {
         if opens {
             self.open_with(&key, id)?;
         }
-        let added = self.transaction(&key).and_then(|it| it.streams.get(&id)).copied();
+        let added =
+            self.transaction(&key).and_then(|transaction| transaction.streams.get(&id)).copied();
         let mut first_seq = added.ok_or(TransactionRefusal::NotOpen)?;
         if first_seq == 0 {
             first_seq = self.stream(id).extent.next_seq;

@@ -32,7 +32,10 @@ impl TransactionState {
         out.put_u8(kind | (self.uses as u8) << 2);
         out.put_u64_le(self.generation);
         out.put_u32_le(self.timeout_ms);
-        out.extend((0..).zip(PHASES).find(|(_, phase)| *phase == self.phase).map(|it| it.0));
+        let numbered = (0..).zip(PHASES).find(|(_, phase)| *phase == self.phase);
+        if let Some((number, _)) = numbered {
+            out.put_u8(number);
+        }
         out.put_u64_le(self.since_ms.0);
         out.put_u64_le(self.since_ms.1);
         for LastUse { connection, index } in [self.last_control, self.last_offsets] {
@@ -94,7 +97,7 @@ fn get_key(rest: &mut &[u8]) -> Option<TransactionKey> {
     Some((get_client(rest)?, get_long_text(rest)?.into()))
 }
 
-fn put_pair(out: &mut Vec<u8>, (id, seq): (u64, u64)) {
+fn put_pair(out: &mut Vec<u8>, id: u64, seq: u64) {
     out.put_u64_le(id);
     out.put_u64_le(seq);
 }
@@ -103,8 +106,8 @@ fn get_pair(rest: &mut &[u8]) -> Option<(u64, u64)> {
     Some((get_number(rest)?, get_number(rest)?))
 }
 
-fn put_offset(out: &mut Vec<u8>, ((id, group), offset): (&(u64, ConsumerName), &Offset)) {
-    out.put_u64_le(*id);
+fn put_offset(out: &mut Vec<u8>, id: u64, group: &ConsumerName, offset: &Offset) {
+    out.put_u64_le(id);
     put_long_text(out, group.as_str());
     offset.encode(out);
 }
@@ -128,11 +131,13 @@ impl TransactionChange {
             }
             Self::Write(id, first_seq) => {
                 out.put_u8(3);
-                put_pair(out, (*id, *first_seq));
+                put_pair(out, *id, *first_seq);
             }
             Self::Offsets(offsets) => {
                 out.put_u8(4);
-                put_list(out, offsets.iter().map(|(of, offset)| (of, offset)), put_offset);
+                put_list(out, offsets.iter(), |out, ((id, group), offset)| {
+                    put_offset(out, *id, group, offset);
+                });
             }
         }
     }
@@ -153,12 +158,17 @@ impl TransactionChange {
 
 impl Catalog {
     pub(super) fn encode_transactions(&self, out: &mut Vec<u8>) {
-        put_list(out, Vec::from_iter(self.aborted_seqs()).into_iter(), put_pair);
-        put_list(out, self.transactions.by_key.iter(), |out, (key, it)| {
+        let aborted_seqs = Vec::from_iter(self.aborted_seqs());
+        put_list(out, aborted_seqs.into_iter(), |out, (id, seq)| put_pair(out, id, seq));
+        put_list(out, self.transactions.by_key.iter(), |out, (key, transaction)| {
             put_key(out, key);
-            it.state.encode(out);
-            put_list(out, it.streams.iter().map(|(id, first_seq)| (*id, *first_seq)), put_pair);
-            put_list(out, it.offsets.iter(), put_offset);
+            transaction.state.encode(out);
+            put_list(out, transaction.streams.iter(), |out, (id, first_seq)| {
+                put_pair(out, *id, *first_seq);
+            });
+            put_list(out, transaction.offsets.iter(), |out, ((id, group), offset)| {
+                put_offset(out, *id, group, offset);
+            });
         });
     }
 

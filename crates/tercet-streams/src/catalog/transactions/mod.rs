@@ -131,12 +131,15 @@ impl Transaction {
 
     /// Returns the streams that it has written to, each with its first number there.
     pub(crate) fn written(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.streams.iter().map(|(id, first_seq)| (*id, *first_seq)).filter(|it| it.1 > 0)
+        self.streams.iter().map(|(id, first_seq)| (*id, *first_seq)).filter(|(_, seq)| *seq > 0)
     }
 
     /// Returns its size in an encoded catalog.
     fn bytes(&self, (client, id): &TransactionKey) -> usize {
-        let offsets = self.offsets.iter().map(|(of, it)| 8 + 2 + of.1.as_str().len() + it.bytes());
+        let offsets = self
+            .offsets
+            .iter()
+            .map(|((_, group), offset)| 8 + 2 + group.as_str().len() + offset.bytes());
         let key = 1 + client.as_str().len() + 2 + id.len();
         key + TransactionState::BYTES + 4 + 16 * self.streams.len() + 4 + offsets.sum::<usize>()
     }
@@ -186,8 +189,8 @@ impl Transactions {
 
     /// Returns the shortest timeout of the open transactions.
     pub(crate) fn shortest_timeout(&self) -> Option<Duration> {
-        let open = self.by_key.values().filter(|it| it.state.is_open());
-        open.map(|it| Duration::from_millis(it.state.timeout_ms.into())).min()
+        let open = self.by_key.values().filter(|transaction| transaction.state.is_open());
+        open.map(|transaction| Duration::from_millis(transaction.state.timeout_ms.into())).min()
     }
 
     /// Makes an edit, and returns its inverse.
@@ -203,7 +206,7 @@ impl Transactions {
                     self.firsts.insert_mut(first);
                 }
                 self.pending.note(key, old.as_ref(), new);
-                let size = |it: Option<&Transaction>| it.map_or(0, |it| it.bytes(key));
+                let size = |row: Option<&Transaction>| row.map_or(0, |row| row.bytes(key));
                 self.usage.note(&key.0, size(old.as_ref()), size(new));
                 RowEdit::Whole(old)
             }
@@ -233,7 +236,7 @@ impl Catalog {
 
     /// Returns the stream with an id, if a transaction may use it.
     fn for_transaction(&self, id: u64) -> Checked<&Stream> {
-        let stream = self.get(id).filter(|it| !it.name.is_internal());
+        let stream = self.get(id).filter(|stream| !stream.name.is_internal());
         stream.ok_or("its transaction uses a stream that does not exist")
     }
 
@@ -244,7 +247,9 @@ impl Catalog {
         change: TransactionChange,
     ) -> Checked<Edit> {
         let old = self.transactions.by_key.get(&key);
-        let open = old.filter(|it| it.state.is_open()).ok_or("its transaction is not open");
+        let open = old
+            .filter(|transaction| transaction.state.is_open())
+            .ok_or("its transaction is not open");
         let edit = match change {
             TransactionChange::Forget => {
                 require(old.is_some() && open.is_err(), "it forgets no idle transactional id")?;
@@ -331,13 +336,17 @@ impl Catalog {
     /// Returns the index of the last request of any transactional producer, or 0. A connection that was opened
     /// before it may be refused as an old one.
     pub fn last_transaction_use(&self) -> u64 {
-        let states = self.transactions.by_key.values().map(|it| it.state);
-        states.map(|it| it.last_control.index.max(it.last_offsets.index)).max().unwrap_or(0)
+        let states = self.transactions.by_key.values().map(|transaction| transaction.state);
+        states
+            .map(|state| state.last_control.index.max(state.last_offsets.index))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Describes those whose transaction is open.
     pub fn open_transactions(&self) -> impl Iterator<Item = TransactionInfo> {
-        let open = self.transactions.by_key.iter().filter(|(_, it)| it.state.is_open());
+        let open =
+            self.transactions.by_key.iter().filter(|(_, transaction)| transaction.state.is_open());
         open.map(|(key, row)| self.transaction_info(key, row))
     }
 
@@ -364,7 +373,7 @@ impl Catalog {
         let ids = group
             .parse::<ConsumerName>()
             .into_iter()
-            .flat_map(|it| self.transactions.pending.streams_of(&it));
+            .flat_map(|group| self.transactions.pending.streams_of(&group));
         ids.map(|id| &self.streams[&id].name).collect()
     }
 }
@@ -421,8 +430,9 @@ impl CatalogTable for TransactionTable {
             firsts += transaction.written().count();
         }
         require(firsts == catalog.transactions.firsts.size(), "two transactions share a record")?;
-        let is_sound = |(_, it): (u64, &Stream)| {
-            it.aborted_seq == 0 || it.aborted_seq <= it.extent.next_seq && !it.name.is_default()
+        let is_sound = |(_, stream): (u64, &Stream)| {
+            stream.aborted_seq == 0
+                || stream.aborted_seq <= stream.extent.next_seq && !stream.name.is_default()
         };
         require(catalog.by_id(0).all(is_sound), "a marker is beyond the end of its stream")
     }

@@ -46,7 +46,12 @@ impl Offset {
 
     /// Returns what a commit stores for this pending offset.
     pub(crate) fn without_rank(&self) -> Self {
-        Self::new(self.next_seq, self.note(), self.leader_epoch().filter(|it| *it < RANKED), true)
+        Self::new(
+            self.next_seq,
+            self.note(),
+            self.leader_epoch().filter(|epoch| *epoch < RANKED),
+            true,
+        )
     }
 }
 
@@ -79,10 +84,8 @@ impl PendingIndex {
         old: Option<&Transaction>,
         new: Option<&Transaction>,
     ) {
-        let [old, new] = [old, new].map(|transaction| {
-            let offsets = transaction.into_iter().flat_map(|it| &it.offsets);
-            offsets.filter(|(_, it)| !it.is_deleted()).map(|((id, group), _)| (group.clone(), *id))
-        });
+        let old = pending_in(old);
+        let new = pending_in(new);
         if old.clone().eq(new.clone()) {
             return;
         }
@@ -99,4 +102,13 @@ impl PendingIndex {
             }
         }
     }
+}
+
+/// Returns the group and the stream of each offset that a transaction would store.
+fn pending_in(
+    transaction: Option<&Transaction>,
+) -> impl Iterator<Item = (ConsumerName, u64)> + Clone {
+    let offsets = transaction.into_iter().flat_map(|transaction| &transaction.offsets);
+    let stored = offsets.filter(|(_, offset)| !offset.is_deleted());
+    stored.map(|((id, group), _)| (group.clone(), *id))
 }

@@ -196,7 +196,9 @@ impl Catalog {
         for (name, row) in &std::mem::replace(&mut self.consumers, Consumers::new(version)).rows {
             self.consumers.set(name, Some(row.consumer.clone()));
         }
-        (self.ids, self.live_bytes, self.first_seqs) = Default::default();
+        self.ids = Default::default();
+        self.live_bytes = 0;
+        self.first_seqs = Default::default();
         for (id, stream) in &std::mem::take(&mut self.streams) {
             self.edit(Edit::Stream(StreamEdit::Insert(*id, Box::new(stream.clone()))));
         }
