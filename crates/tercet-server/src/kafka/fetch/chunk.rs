@@ -1,4 +1,5 @@
-//! Pages of records in Kafka's encoding. Large stored batches stay in the buffers into which they were read.
+//! Pages of records in Kafka's encoding. Large stored batches stay in the buffers into which they
+//! were read.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::service::{Encoded, Mode, NodeHandle, PageFormat, read_many};
 
 pub(super) const FORMAT: PageFormat = PageFormat { name: "Kafka", encode };
 
-/// Returns a marker if the page ends with aborted records. Otherwise the consumer would ask for them again and again.
+/// Returns a marker if the page ends with aborted records. Otherwise the consumer would ask for
+/// them again and again.
 fn marker_of(page: &Page) -> Vec<u8> {
     let mut marker = Vec::new();
     if (page.last_seq() + 2..=page.aborted_seq).contains(&page.resume_seq) {
@@ -29,18 +31,21 @@ fn encode(page: Page) -> Vec<u8> {
     batches
 }
 
-/// The [`Encoder`](tercet_replica::RecordEncoder) of reads. It leaves large stored batches as they are.
+/// The [`Encoder`](tercet_replica::RecordEncoder) of reads. It leaves large stored batches as they
+/// are.
 pub(super) fn encode_unless_large(
     records: &[StreamRecord],
     batches: &[StoredBatch],
     has_append_time: bool,
 ) -> Option<Vec<u8>> {
-    let bytes: usize = batches.iter().map(|it| it.sent().len()).sum();
-    (!records.is_empty() || bytes < batches.len() * PIECE_BYTES_MIN).then(|| {
-        let mut out = Vec::new();
-        encode_page(&mut out, records, batches, has_append_time);
-        out
-    })
+    let bytes: usize = batches.iter().map(|batch| batch.sent().len()).sum();
+    let are_large = records.is_empty() && bytes >= batches.len() * PIECE_BYTES_MIN;
+    if are_large {
+        return None;
+    }
+    let mut out = Vec::new();
+    encode_page(&mut out, records, batches, has_append_time);
+    Some(out)
 }
 
 /// An encoded page.
@@ -60,8 +65,8 @@ impl Chunk {
     fn new(page: Page, taken: Arc<Reservation>) -> Self {
         let marker = marker_of(&page);
         let Page { encoded, records, batches, resume_seq, ends, has_append_time, .. } = page;
-        let (count, mut pieces) =
-            ((encoded.count + records.len() + batches.len()) as u64, encoded.pieces);
+        let count = (encoded.count + records.len() + batches.len()) as u64;
+        let mut pieces = encoded.pieces;
         match encode_unless_large(&records, &batches, has_append_time) {
             Some(rest) => pieces.push(rest.into()),
             None => pieces.extend(batches.into_iter().map(StoredBatch::into_sent)),
@@ -97,7 +102,8 @@ impl Chunk {
 
 impl From<Encoded> for Chunk {
     fn from(Encoded { body, page, size }: Encoded) -> Self {
-        let (resume_seq, ends) = (page.resume_seq, page.ends);
+        let resume_seq = page.resume_seq;
+        let ends = page.ends;
         let taken = Arc::new(page.taken.expect("a shared page has its memory"));
         Self { bytes: body.len(), pieces: vec![body], count: size.0, resume_seq, ends, taken }
     }

@@ -1,8 +1,9 @@
 //! Fills the response to a `Fetch`, within limits that count bytes on the wire.
 //!
-//! The records were read ahead, or are pages that followers share, or come from one read for all partitions. A read
-//! only estimates their encoded size, so a page may be too long, and is then cut. Only the first record of the response
-//! may exceed the limits, with its batch if that is compressed. Otherwise its consumer could never pass it.
+//! The records were read ahead, or are pages that followers share, or come from one read for all
+//! partitions. A read only estimates their encoded size, so a page may be too long, and is then
+//! cut. Only the first record of the response may exceed the limits, with its batch if that is
+//! compressed. Otherwise its consumer could never pass it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,21 +14,24 @@ use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN};
 use tercet_streams::{Ends, Isolation, Start, Undecoded};
 
 use super::chunk::{Chunk, FORMAT, encode_unless_large};
-use super::read_ahead::ReadAhead;
+use super::read_ahead::{ReadAhead, WaitingChunk};
 use crate::budget::{self, Reservation};
 use crate::command::{Range, ReadSource, StreamBounds};
 use crate::service::{Mode, NodeHandle, PAGE_RECORDS, Subscription, shared_page};
 
 /// No further page is read for a response after so many bytes, whether they were kept or cut off.
 pub(super) const READ_BYTES_MAX: usize = 4 << 20;
-/// The same for records, because empty ones take memory, too. A batch that is not decoded counts as one.
+/// The same for records, because empty ones take memory, too. A batch that is not decoded counts as
+/// one.
 const RECORDS_MAX: u64 = 1 << 16;
 const BATCH_BYTES_MIN: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 /// The most partitions of one read. The driver handles them in one piece.
 pub(in crate::kafka) const PARTITIONS_MAX: usize = 256;
-/// A response of this size is worth its round trip. It does not wait for a further read, and the next is read ahead.
+/// A response of this size is worth its round trip. It does not wait for a further read, and the
+/// next is read ahead.
 pub(super) const LARGE_BYTES: usize = 256 << 10;
-/// No further read begins after this time, if the response has the least size that its client wants.
+/// No further read begins after this time, if the response has the least size that its client
+/// wants.
 const READ_TIME: Duration = Duration::from_millis(100);
 
 /// A partition that exists, and that the client may read.
@@ -92,11 +96,7 @@ pub(super) struct ResponseShare {
 }
 
 impl ResponseShare {
-    pub(in crate::kafka) const fn new(
-        at: usize,
-        partition: &FetchPartition,
-        span: WantedRecords,
-    ) -> Self {
+    const fn new(at: usize, partition: &FetchPartition, span: WantedRecords) -> Self {
         Self {
             at,
             pieces: Vec::new(),
@@ -112,6 +112,24 @@ impl ResponseShare {
     }
 }
 
+/// A partition with its part of the response.
+pub(super) struct PartitionFill<'a> {
+    partition: &'a FetchPartition,
+    pub(super) part: ResponseShare,
+}
+
+impl<'a> PartitionFill<'a> {
+    /// Begins the part of the partition that has the place `at` in its request.
+    pub(super) const fn new(at: usize, partition: &'a FetchPartition, span: WantedRecords) -> Self {
+        Self { partition, part: ResponseShare::new(at, partition, span) }
+    }
+
+    /// Returns how many sequence numbers the consumer lacks after this part.
+    const fn backlog(&self) -> u64 {
+        self.partition.end_seq().saturating_sub(self.part.resume_seq)
+    }
+}
+
 /// A response that is being filled.
 pub(super) struct Filling {
     /// The size of its records.
@@ -123,11 +141,20 @@ pub(super) struct Filling {
     bytes_max: usize,
     bytes_min: usize,
     records: u64,
+    /// The size of all pages, with what was cut off.
     read_bytes: usize,
     /// The place in the request of the partition whose record exceeds its limit.
     oversized_at: Option<usize>,
+    /// The memory of the pages.
     taken: Vec<Arc<Reservation>>,
     deadline: Instant,
+}
+
+/// One read for several partitions.
+struct NextRead<'a> {
+    ranges: Vec<Range>,
+    /// The part that gets the page of each range.
+    parts: Vec<&'a mut ResponseShare>,
 }
 
 impl Filling {
@@ -156,88 +183,103 @@ impl Filling {
         &mut self,
         node: &NodeHandle,
         ahead: &ReadAhead,
-        parts: &mut [(&FetchPartition, ResponseShare)],
+        fills: &mut [PartitionFill<'_>],
     ) {
+        self.add_read_ahead(ahead, fills).await;
+        if self.bytes < LARGE_BYTES.max(self.bytes_min) {
+            let backlog = fills.iter().map(PartitionFill::backlog).fold(0, u64::saturating_add);
+            if backlog <= PAGE_RECORDS {
+                self.add_shared(node, fills).await;
+            }
+            self.read(node, fills).await;
+        }
+        self.release_large_buffers(fills);
+        self.served = self.turns_used(fills);
+    }
+
+    /// Adds the chunks that were read ahead, if they begin where the consumer goes on.
+    async fn add_read_ahead(&mut self, ahead: &ReadAhead, fills: &mut [PartitionFill<'_>]) {
         let mut chunks = ahead.chunks().await;
-        for (partition, part) in parts.iter_mut() {
-            if let Some((start, chunk)) = chunks.remove(&partition.bounds.stream_id)
+        for PartitionFill { partition, part } in fills {
+            if let Some(WaitingChunk { start, chunk }) = chunks.remove(&partition.bounds.stream_id)
                 && start == Start::Seq(part.resume_seq)
             {
                 self.add(part, Ok(chunk));
             }
         }
-        drop(chunks);
-        if self.bytes < LARGE_BYTES.max(self.bytes_min) {
-            let backlog = parts
-                .iter()
-                .map(|(partition, part)| partition.end_seq().saturating_sub(part.resume_seq));
-            if backlog.fold(0, u64::saturating_add) <= PAGE_RECORDS {
-                self.add_shared(node, parts).await;
-            }
-            self.read(node, parts).await;
-        }
-        self.finish(parts);
     }
 
-    async fn add_shared(
-        &mut self,
-        node: &NodeHandle,
-        parts: &mut [(&FetchPartition, ResponseShare)],
-    ) {
-        for (partition, part) in parts {
-            // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
+    /// Adds the pages that the readers at the end of a stream share.
+    async fn add_shared(&mut self, node: &NodeHandle, fills: &mut [PartitionFill<'_>]) {
+        for PartitionFill { partition, part } in fills {
+            // Shared pages may be short. With only one of them in a response, a slow consumer would
+            // fall behind.
             while let Some(subscription) = &partition.subscription
                 && let Some(range) = self.next_range(partition, part)
-                && let Some(page) = shared_page(
-                    node,
-                    (subscription, &partition.bounds),
-                    &range,
-                    self.mode(),
-                    FORMAT,
-                )
-                .await
-                .transpose()
             {
+                let of_stream = (&**subscription, &partition.bounds);
+                let shared = shared_page(node, of_stream, &range, self.mode(), FORMAT).await;
+                let Some(page) = shared.transpose() else { break };
                 let seq = part.resume_seq;
                 self.add(part, page.map(Chunk::from));
                 part.is_closed |= part.resume_seq == seq;
             }
-            // The first partition must come first, or a record above the limits would never be sent.
+            // The first partition must come first, or a record above the limits would never be
+            // sent.
             if self.bytes == 0 {
                 return;
             }
         }
     }
 
-    async fn read(&mut self, node: &NodeHandle, parts: &mut [(&FetchPartition, ResponseShare)]) {
+    /// Reads many partitions at once, again and again, until the response is worth sending.
+    ///
+    /// The loop ends, because each round advances or closes the first part that it reads.
+    async fn read(&mut self, node: &NodeHandle, fills: &mut [PartitionFill<'_>]) {
         let begun = Instant::now();
         loop {
-            let open =
-                parts.iter_mut().filter(|(_, part)| part.pages == 0 || self.bytes < self.bytes_min);
-            let open = open
-                .filter_map(|(partition, part)| Some((self.next_range(partition, part)?, part)));
-            // Below this limit, only the record that may exceed it could be sent.
-            let open = open
-                .enumerate()
-                .filter(|(at, (_, part))| *at == 0 || part.bytes_max >= BATCH_BYTES_MIN);
-            let (ranges, mut open): (Vec<_>, Vec<_>) =
-                open.map(|(_, it)| it).take(PARTITIONS_MAX).unzip();
-            let Some(first_seq) = open.first().map(|part| part.resume_seq) else { return };
+            let NextRead { ranges, mut parts } = self.next_read(fills);
+            let Some(first_seq) = parts.first().map(|part| part.resume_seq) else { return };
             let room = self.room().min(READ_BYTES_MAX - self.read_bytes);
             match Chunk::read(node, &ranges, room, self.mode()).await {
                 Ok(chunks) => {
-                    open.iter_mut().zip(chunks).for_each(|(part, chunk)| self.add(part, chunk));
+                    for (part, chunk) in parts.iter_mut().zip(chunks) {
+                        self.add(part, chunk);
+                    }
                 }
-                Err(error) => open.iter_mut().for_each(|part| self.add(part, Err(error.clone()))),
+                Err(error) => {
+                    for part in &mut parts {
+                        self.add(part, Err(error.clone()));
+                    }
+                }
             }
-            open[0].is_closed |= open[0].resume_seq == first_seq;
-            if self.bytes >= self.bytes_min
-                && (self.bytes > self.bytes_max.min(READ_BYTES_MAX) / 2
-                    || begun.elapsed() >= READ_TIME)
-            {
+            parts[0].is_closed |= parts[0].resume_seq == first_seq;
+            let is_half_full = self.bytes > self.bytes_max.min(READ_BYTES_MAX) / 2;
+            if self.bytes >= self.bytes_min && (is_half_full || begun.elapsed() >= READ_TIME) {
                 return;
             }
         }
+    }
+
+    /// Chooses the parts of the next read. One gets a second page only below `bytes_min`.
+    fn next_read<'a>(&self, fills: &'a mut [PartitionFill<'_>]) -> NextRead<'a> {
+        let mut next = NextRead { ranges: Vec::new(), parts: Vec::new() };
+        for PartitionFill { partition, part } in fills {
+            if part.pages > 0 && self.bytes >= self.bytes_min {
+                continue;
+            }
+            let Some(range) = self.next_range(partition, part) else { continue };
+            // Below this limit, only the record that may exceed it could be sent.
+            if part.bytes_max < BATCH_BYTES_MIN && !next.parts.is_empty() {
+                continue;
+            }
+            next.ranges.push(range);
+            next.parts.push(part);
+            if next.parts.len() == PARTITIONS_MAX {
+                break;
+            }
+        }
+        next
     }
 
     const fn room(&self) -> usize {
@@ -273,11 +315,15 @@ impl Filling {
         let chunk = match chunk {
             Ok(chunk) if chunk.resume_seq > part.resume_seq && chunk.bytes > 0 => chunk,
             Ok(_) => return,
-            Err(error) if error == budget::no_room() => return self.is_full = true,
-            // After some records, the next request meets the error again.
+            Err(error) if error == budget::no_room() => {
+                self.is_full = true;
+                return;
+            }
             Err(error) => {
-                return (part.is_closed, part.error) =
-                    (true, (part.bytes == 0).then(|| error.into()));
+                part.is_closed = true;
+                // After some records, the next request meets the error again.
+                part.error = (part.bytes == 0).then(|| error.into());
+                return;
             }
         };
         self.read_bytes += chunk.bytes;
@@ -285,7 +331,15 @@ impl Filling {
         let room = part.bytes_max.saturating_sub(part.bytes).min(self.room());
         part.is_cut = chunk.bytes > room;
         let chunk = if part.is_cut { chunk.cut(room, self.bytes == 0) } else { Some(chunk) };
-        let Some(chunk) = chunk.filter(|_| !self.precedes_oversized(part)) else { return };
+        if let Some(chunk) = chunk
+            && !self.precedes_oversized(part)
+        {
+            self.append(part, chunk);
+        }
+    }
+
+    /// Adds a whole chunk to a part, and counts it.
+    fn append(&mut self, part: &mut ResponseShare, chunk: Chunk) {
         if chunk.bytes > part.bytes_max {
             self.oversized_at = Some(part.at);
         }
@@ -295,39 +349,44 @@ impl Filling {
         if self.taken.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.taken)) {
             self.taken.push(chunk.taken);
         }
-        (part.bytes, part.pages) = (part.bytes + chunk.bytes, part.pages + 1);
-        (part.resume_seq, part.ends) = (chunk.resume_seq, part.ends.later(chunk.ends));
+        part.bytes += chunk.bytes;
+        part.pages += 1;
+        part.resume_seq = chunk.resume_seq;
+        part.ends = part.ends.later(chunk.ends);
         part.pieces.extend(chunk.pieces);
         // A page without records has taken long: it has skipped the most that one may.
         part.is_closed = chunk.count == 0;
     }
 
-    fn finish(&mut self, parts: &mut [(&FetchPartition, ResponseShare)]) {
-        // Only the response counts in the budget from now on, so it must not keep much larger buffers.
-        if self.taken.iter().map(|it| it.bytes()).sum::<usize>() > 2 * self.bytes + LARGE_BYTES / 4
-        {
-            parts.iter_mut().for_each(|(_, part)| part.pieces = vec![part.pieces.concat().into()]);
+    /// Copies the records out of buffers that are much larger than they are. From now on, only the
+    /// response counts in the budget.
+    fn release_large_buffers(&self, fills: &mut [PartitionFill<'_>]) {
+        let held: usize = self.taken.iter().map(|taken| taken.bytes()).sum();
+        if held > 2 * self.bytes + LARGE_BYTES / 4 {
+            for PartitionFill { part, .. } in fills {
+                part.pieces = vec![part.pieces.concat().into()];
+            }
         }
-        let mut served = Vec::from_iter(parts.iter().filter(|(_, part)| part.bytes > 0));
+    }
+
+    /// Returns the stream ids of the partitions that go behind the others in the next response.
+    fn turns_used(&self, fills: &[PartitionFill<'_>]) -> Vec<u64> {
+        let mut served = Vec::from_iter(fills.iter().filter(|fill| fill.part.bytes > 0));
         // The partition that has only got the rest of the room keeps its turn.
         let room = self.bytes_max.min(READ_BYTES_MAX).saturating_sub(self.bytes);
         if served.len() > 1 {
-            served.pop_if(|(it, part)| {
-                part.resume_seq < it.end_seq() && part.bytes + room < part.bytes_max
-            });
+            served
+                .pop_if(|last| last.backlog() > 0 && last.part.bytes + room < last.part.bytes_max);
         }
-        // So do those that have reached their ends, or their next records would wait for all backlogs. The first
-        // partition with a backlog must have had its turn, so that they cannot starve it.
-        let has_backlog =
-            |(it, part): &&(&FetchPartition, ResponseShare)| part.resume_seq < it.end_seq();
-        if parts
-            .iter()
-            .find(has_backlog)
-            .is_some_and(|(_, first)| served.iter().any(|(_, it)| it.at == first.at))
+        // So do those that have reached their ends, or their next records would wait for all
+        // backlogs. The first partition with a backlog must have had its turn, so that they cannot
+        // starve it.
+        if let Some(first) = fills.iter().find(|fill| fill.backlog() > 0)
+            && served.iter().any(|fill| fill.part.at == first.part.at)
         {
-            served.retain(has_backlog);
+            served.retain(|fill| fill.backlog() > 0);
         }
-        self.served = served.iter().map(|(partition, _)| partition.bounds.stream_id).collect();
+        served.iter().map(|fill| fill.partition.bounds.stream_id).collect()
     }
 }
 

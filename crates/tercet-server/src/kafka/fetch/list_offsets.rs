@@ -15,7 +15,11 @@ use crate::security::Right;
 use crate::service::{Cursor, Mode};
 
 /// The offset and the time of a record.
-type Timed = (u64, u64);
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Timed {
+    offset: u64,
+    time_ms: u64,
+}
 
 impl Client {
     pub(in crate::kafka) async fn list_offsets(
@@ -23,19 +27,21 @@ impl Client {
         isolation: Isolation,
         seeks: ByPartition<Seek>,
     ) -> ByPartition<Result<FoundOffset, Refusal>> {
-        let (seeks, mut counts) = (self.streams(Right::Read, seeks), BTreeMap::new());
+        let seeks = self.streams(Right::Read, seeks);
+        let mut counts = BTreeMap::new();
         for (name, _) in partitions(&seeks).flatten() {
             *counts.entry(name).or_insert(0) += 1;
         }
         let mode = Mode { deadline: Instant::now() + READ_TIMEOUT, ..Mode::local() };
-        let (barrier, mut results) = (self.barrier().await.map_err(refusal_of_read), Vec::new());
+        let barrier = self.barrier().await.map_err(refusal_of_read);
+        let mut results = Vec::new();
         for seek in partitions(&seeks) {
             results.push(match (seek, &barrier) {
                 (Ok((name, _)), _) if counts[name] > 1 => {
                     Err(Code::InvalidRequest.because("the request names this partition twice"))
                 }
                 (Err(refusal), _) | (_, Err(refusal)) => Err(refusal.clone()),
-                (Ok((name, seek)), Ok(())) => self.seek(name, *seek, (isolation, mode)).await,
+                (Ok((name, seek)), Ok(())) => self.seek(name, *seek, isolation, mode).await,
             });
         }
         with_values(seeks, results)
@@ -45,7 +51,8 @@ impl Client {
         &self,
         name: &Name,
         seek: Seek,
-        (isolation, mode): (Isolation, Mode),
+        isolation: Isolation,
+        mode: Mode,
     ) -> Result<FoundOffset, Refusal> {
         let read = |start, limit| {
             let source = ReadSource { name: name.clone(), id: None };
@@ -54,12 +61,13 @@ impl Client {
         };
         let record_at = |start| async move {
             let page = read(start, 1).await?;
-            Ok(page.records.first().map(|record| (record.seq - 1, record.time_ms)))
+            let first = page.records.first();
+            Ok(first.map(|record| Timed { offset: record.seq - 1, time_ms: record.time_ms }))
         };
         let of_page = |page: Page| FoundOffset { offset: Some(page.resume_seq - 1), time_ms: None };
-        let of_record = |record: Option<Timed>| {
-            let (offset, time_ms) = record.unzip();
-            FoundOffset { offset, time_ms }
+        let of_record = |record: Option<Timed>| FoundOffset {
+            offset: record.map(|record| record.offset),
+            time_ms: record.map(|record| record.time_ms),
         };
         let found = match seek {
             Seek::First => read(Start::First, 0).await.map(of_page),
@@ -73,8 +81,9 @@ impl Client {
     }
 }
 
-/// Finds the first record with the greatest time. The catalog's greatest time may be that of a trimmed record, so
-/// this searches: in growing steps from the time of the last record, which mostly is the greatest, and then by halves.
+/// Finds the first record with the greatest time. The catalog's greatest time may be that of a
+/// trimmed record, so this searches: in growing steps from the time of the last record, which
+/// mostly is the greatest, and then by halves.
 async fn latest<F: Future<Output = Result<Option<Timed>, ApiError>>>(
     record_at: impl Fn(Start) -> F,
 ) -> Result<Option<Timed>, ApiError> {
@@ -83,12 +92,19 @@ async fn latest<F: Future<Output = Result<Option<Timed>, ApiError>>>(
         None => record_at(Start::Since(0)).await?,
         last => last,
     };
-    let Some((_, mut reached)) = known else { return Ok(None) };
-    let (mut possible, mut step) = (u64::MAX, 1_u64);
+    let Some(known) = known else { return Ok(None) };
+    // A record has the time `reached`, and none has a time after `possible`.
+    let mut reached = known.time_ms;
+    let mut possible = u64::MAX;
+    let mut step = 1_u64;
     while reached < possible {
         let probe = reached + step.min((possible - reached).div_ceil(2));
+        assert!(reached < probe && probe <= possible, "each probe narrows the search");
         match record_at(Start::Since(probe)).await? {
-            Some((_, time_ms)) => (reached, step) = (time_ms, step.saturating_mul(2)),
+            Some(record) => {
+                reached = record.time_ms;
+                step = step.saturating_mul(2);
+            }
             None => possible = probe - 1,
         }
     }
@@ -115,15 +131,16 @@ mod tests {
                 times.push(0);
             }
             times.extend((seed % 7 == 0).then_some([u64::MAX, 0]).into_iter().flatten());
-            let (records, steps) = (|| (0..).zip(times.iter().copied()), Cell::new(0));
+            let records = || (0..).zip(&times).map(|(offset, &time_ms)| Timed { offset, time_ms });
+            let steps = Cell::new(0);
             let record_at = |start| {
                 steps.set(steps.get() + 1);
                 std::future::ready(Ok(match start {
-                    Start::Since(since_ms) => records().find(|(_, time_ms)| *time_ms >= since_ms),
+                    Start::Since(since_ms) => records().find(|record| record.time_ms >= since_ms),
                     Start::Last(_) | Start::First | Start::Seq(_) => records().last(),
                 }))
             };
-            let expected = records().find(|(_, time_ms)| Some(time_ms) == times.iter().max());
+            let expected = records().find(|record| Some(&record.time_ms) == times.iter().max());
             assert_eq!(latest(record_at).await.unwrap(), expected, "seed {seed}");
             assert!(steps.get() <= 130, "seed {seed}");
         }

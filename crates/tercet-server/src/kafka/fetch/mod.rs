@@ -1,4 +1,8 @@
-//! Answers `Fetch`: finds the partitions, waits until they have enough records, and reads them together.
+//! Answers `Fetch`: finds the partitions, waits until they have enough records, and reads them
+//! together.
+//!
+//! `locate.rs` finds them, `order.rs` says which go first, and `fill.rs` reads them within the
+//! limits. After a large response, `read_ahead.rs` begins to read the next one.
 
 mod chunk;
 mod fill;
@@ -15,7 +19,8 @@ use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, TopicRef};
 use tercet_streams::Undecoded;
 
 use self::fill::{
-    Filling, LARGE_BYTES, PARTITIONS_MAX, READ_BYTES_MAX, ResponseShare, WantedRecords,
+    Filling, LARGE_BYTES, PARTITIONS_MAX, PartitionFill, READ_BYTES_MAX, ResponseShare,
+    WantedRecords,
 };
 use self::locate::{Followed, Form, Located, WantedPartition, unknown};
 use self::order::PartitionOrder;
@@ -44,16 +49,35 @@ pub(super) struct Fetcher {
     ahead: ReadAhead,
 }
 
-/// A response that could be sent. It has a part for partitions that had records, in the order of the request.
+/// A response that could be sent. It has a part for partitions that had records, in the order of
+/// the request.
 struct DraftResponse {
     filling: Filling,
     parts: Vec<ResponseShare>,
+    /// Whether a partition with records may not have had its turn.
     has_lacked_room: bool,
 }
 
-/// Returns the refusal of a read. Java's consumer ends at a code that it does not expect, such as a timeout.
+impl Fetcher {
+    /// Forgets what it has kept for requests of another form.
+    fn switch_to(&mut self, form: Form) {
+        if self.form != Some(form) {
+            *self = Self {
+                form: Some(form),
+                session: self.session.take(),
+                fetched: std::mem::take(&mut self.fetched),
+                ..Self::default()
+            };
+        }
+    }
+}
+
+/// Returns the refusal of a read. Java's consumer ends at a code that it does not expect, such as a
+/// timeout.
 pub(super) fn refusal_of_read(error: ApiError) -> Refusal {
-    let is_gone = error.reason == Reason::Recreated;
+    if error.reason == Reason::Recreated {
+        return no_such_partition();
+    }
     let refusal = refusal_of(error);
     let is_expected = matches!(
         refusal.code,
@@ -62,15 +86,11 @@ pub(super) fn refusal_of_read(error: ApiError) -> Refusal {
             | Code::TopicAuthorizationFailed
             | Code::KafkaStorageError
     );
-    match (is_gone, is_expected) {
-        (true, _) => no_such_partition(),
-        (false, true) => refusal,
-        (false, false) => Refusal { code: Code::NotLeaderOrFollower, ..refusal },
-    }
+    if is_expected { refusal } else { Refusal { code: Code::NotLeaderOrFollower, ..refusal } }
 }
 
-/// Returns whether a refusal ends the wait. As in Kafka, a partition that is unknown or forbidden from the
-/// beginning does not, or the client would ask for the others without a pause.
+/// Returns whether a refusal ends the wait. As in Kafka, a partition that is unknown or forbidden
+/// from the beginning does not, or the client would ask for the others without a pause.
 fn is_urgent(refusal: &Refusal) -> bool {
     !matches!(
         refusal.code,
@@ -82,42 +102,36 @@ fn is_urgent(refusal: &Refusal) -> bool {
 }
 
 impl Client {
+    /// Returns the id of the fetch session, or 0 without one, and the answer for each partition.
     pub(super) async fn fetch(
         &self,
         mut request: Fetch,
         version: i16,
     ) -> Result<(i32, Answers), Code> {
         let takes_compressed = self.port.options.serve_compressed && version >= VERSION_WITH_ZSTD;
-        let form = (
-            if takes_compressed { Undecoded::Sent } else { Undecoded::Uncompressed },
-            request.isolation,
-        );
+        let undecoded = if takes_compressed { Undecoded::Sent } else { Undecoded::Uncompressed };
+        let form = Form { undecoded, isolation: request.isolation };
         let consumer = &mut *self.consumer.lock().await;
-        if consumer.form != Some(form) {
-            *consumer = Fetcher {
-                form: Some(form),
-                session: consumer.session.take(),
-                fetched: std::mem::take(&mut consumer.fetched),
-                ..Fetcher::default()
-            };
-        }
+        consumer.switch_to(form);
         remove_repeated_partitions(&mut request.from);
         let session = FetchSession::begin(consumer.session.take(), &mut request, random_u64)?;
+
         let mut located = self.locate(&request, form, &mut consumer.followed).await;
         for wanted in located.iter().flatten() {
             consumer.fetched.note(self.node(), wanted.partition.bounds.stream_id, wanted.span.seq);
         }
         yield_if_wide(&located).await;
-        let draft = match self.await_records(&request, (consumer, form), &mut located).await {
+
+        let draft = match self.await_records(&request, consumer, form, &mut located).await {
             Some(draft) => draft,
             None => {
-                self.fill((request.bytes_min, request.bytes_max), consumer, &located, |it| {
-                    Some(it.span)
-                })
-                .await
+                let whole_span = |wanted: &WantedPartition| Some(wanted.span);
+                self.fill(request.bytes_min, request.bytes_max, consumer, &located, whole_span)
+                    .await
             }
         };
-        let ids = Vec::from_iter(located.iter().flatten().map(|it| it.partition.bounds.stream_id));
+        let found = located.iter().flatten();
+        let ids = Vec::from_iter(found.map(|wanted| wanted.partition.bounds.stream_id));
         consumer.turns.note(&ids, &draft.filling.served, draft.has_lacked_room);
         if draft.filling.bytes >= LARGE_BYTES {
             self.read_ahead(&request, consumer, &located, &draft.parts);
@@ -128,27 +142,32 @@ impl Client {
             }
         }
         yield_if_wide(&located).await;
+
         let mut answers = respond(&request, &located, draft.parts);
         let has_room = consumer.followed.reserve(&self.port.followed, ids.len());
         if has_room {
             consumer.followed.keep(&request, located);
         }
-        let id;
-        (id, consumer.session) =
-            session.map_or((0, None), |it| it.end(request, &mut answers, has_room));
+        let Some(session) = session else { return Ok((0, answers)) };
+        let (id, continued) = session.end(request, &mut answers, has_room);
+        consumer.session = continued;
         Ok((id, answers))
     }
 
     /// Waits until the response is due. Returns it if the first records were enough.
     ///
-    /// Records are read to learn their size, and dropped, so the wait holds no memory. Each is counted once.
+    /// Records are read to learn their size, and dropped, so the wait holds no memory. Each is
+    /// counted once.
     async fn await_records(
         &self,
         request: &Fetch,
-        (consumer, form): (&mut Fetcher, Form),
+        consumer: &mut Fetcher,
+        form: Form,
         located: &mut Located,
     ) -> Option<DraftResponse> {
-        let (until, mut lacking) = (Instant::now() + request.wait.min(WAIT_MAX), request.bytes_min);
+        let until = Instant::now() + request.wait.min(WAIT_MAX);
+        // What is missing of `bytes_min` after the records before each partition's `uncounted`.
+        let mut lacking = request.bytes_min;
         if lacking == 0
             || located.iter().all(Result::is_err)
             || located.iter().any(|wanted| wanted.as_ref().is_err_and(is_urgent))
@@ -160,28 +179,26 @@ impl Client {
             if !located.iter().flatten().any(WantedPartition::has_uncounted) {
                 let _ =
                     tokio::time::timeout_at(until.into(), consumer.followed.wake.notified()).await;
-                if !located.iter_mut().flatten().all(|it| it.partition.refresh()) || !self.leads() {
+                if !refresh_all(located) || !self.leads() {
                     *located = self.locate(request, form, &mut consumer.followed).await;
                     break;
                 }
                 continue;
             }
             let draft = self
-                .fill((lacking, request.bytes_max), consumer, located, |wanted| wanted.uncounted)
+                .fill(lacking, request.bytes_max, consumer, located, |wanted| wanted.uncounted)
                 .await;
             let has_failed = draft.parts.iter().any(|part| part.error.is_some());
             let is_enough = is_first && draft.filling.bytes >= lacking;
             for part in &draft.parts {
-                lacking = lacking
-                    .saturating_sub(located[part.at].as_mut().map_or(0, |it| it.count(part)));
+                if let Ok(wanted) = &mut located[part.at] {
+                    lacking = lacking.saturating_sub(wanted.count(part));
+                }
             }
             let counted = request.bytes_min - lacking;
-            if is_enough
-                || lacking == 0
-                || has_failed
-                || draft.filling.is_full
-                || counted >= request.bytes_max.min(READ_BYTES_MAX)
-            {
+            let is_full = draft.filling.is_full || counted >= request.bytes_max.min(READ_BYTES_MAX);
+            if is_enough || lacking == 0 || has_failed || is_full {
+                // A later draft lacks the records that were counted before it.
                 return is_first.then_some(draft);
             }
             is_first = false;
@@ -192,37 +209,37 @@ impl Client {
     /// Reads the partitions that have records in the span that `span_of` returns.
     async fn fill(
         &self,
-        (bytes_min, bytes_max): (usize, usize),
+        bytes_min: usize,
+        bytes_max: usize,
         consumer: &Fetcher,
         located: &Located,
         span_of: fn(&WantedPartition) -> Option<WantedRecords>,
     ) -> DraftResponse {
         let mut filling = Filling::new(bytes_min, bytes_max, Instant::now() + READ_TIMEOUT);
-        let ready = |at: usize| {
-            let wanted @ WantedPartition { partition, .. } = located[at].as_ref().ok()?;
-            span_of(wanted)
-                .filter(|span| span.seq < partition.end_seq())
-                .map(|span| (&**partition, span))
+        let with_records = |at: usize| {
+            let wanted = located[at].as_ref().ok()?;
+            let span = span_of(wanted)?;
+            (span.seq < wanted.partition.end_seq()).then_some((&*wanted.partition, span))
         };
         // During a replay, only the partitions of this response and of the next one matter.
         let is_replay = consumer.ahead.is_active() && bytes_min <= 1;
         let count = if is_replay { 2 * PARTITIONS_MAX } else { usize::MAX };
-        let order = consumer.turns.first(
-            count,
-            (0..located.len()).filter_map(|at| Some((at, ready(at)?.0.bounds.stream_id))),
-        );
-        let part = |at| {
-            ready(at).map(|(partition, span)| (partition, ResponseShare::new(at, partition, span)))
-        };
-        let mut parts = Vec::from_iter(order.into_iter().filter_map(part));
-        filling.fill(self.node(), &consumer.ahead, &mut parts).await;
-        parts.sort_by_cached_key(|(_, part)| part.at);
-        let has_lacked_room = filling.served.len() < parts.len() || parts.len() == count;
-        DraftResponse {
-            filling,
-            has_lacked_room,
-            parts: parts.into_iter().map(|(_, part)| part).collect(),
+        let candidates = (0..located.len()).filter_map(|at| {
+            let (partition, _) = with_records(at)?;
+            Some((at, partition.bounds.stream_id))
+        });
+        let mut fills = Vec::new();
+        for at in consumer.turns.first(count, candidates) {
+            if let Some((partition, span)) = with_records(at) {
+                fills.push(PartitionFill::new(at, partition, span));
+            }
         }
+
+        filling.fill(self.node(), &consumer.ahead, &mut fills).await;
+        fills.sort_by_cached_key(|fill| fill.part.at);
+        let has_lacked_room = filling.served.len() < fills.len() || fills.len() == count;
+        let parts = fills.into_iter().map(|fill| fill.part).collect();
+        DraftResponse { filling, parts, has_lacked_room }
     }
 
     /// Begins the read that the same request would cause after these parts.
@@ -233,16 +250,23 @@ impl Client {
         located: &Located,
         parts: &[ResponseShare],
     ) {
-        let next = Vec::from_iter(parts.iter().filter_map(|part| {
-            let WantedPartition { partition, span, .. } = located[part.at].as_ref().ok()?;
-            (part.resume_seq < partition.end_seq())
-                .then_some((partition, WantedRecords { seq: part.resume_seq, ..*span }))
-        }));
-        // Each partition costs the driver time, so not many more take part than have found room this time.
+        let mut backlogs = Vec::new();
+        for part in parts {
+            if let Ok(WantedPartition { partition, span, .. }) = &located[part.at]
+                && part.resume_seq < partition.end_seq()
+            {
+                backlogs.push((partition, WantedRecords { seq: part.resume_seq, ..*span }));
+            }
+        }
+        // Each partition costs the driver time, so not many more take part than have found room
+        // this time.
         let count = parts.iter().filter(|part| part.bytes > 0).count() * 5 / 4 + 16;
-        let order =
-            consumer.turns.first(count, next.iter().map(|(it, _)| it.bounds.stream_id).enumerate());
-        let ranges = order.into_iter().map(|at| next[at].0.range(next[at].1));
+        let ids = backlogs.iter().map(|(partition, _)| partition.bounds.stream_id);
+        let order = consumer.turns.first(count, ids.enumerate());
+        let ranges = order.into_iter().map(|at| {
+            let (partition, span) = backlogs[at];
+            partition.range(span)
+        });
         consumer.ahead.begin(
             self.node(),
             ranges,
@@ -252,44 +276,67 @@ impl Client {
     }
 }
 
-/// Lets the other connections of this thread, and the read ahead, run between two passes over many partitions.
+/// Lets the other connections of this thread, and the read ahead, run between two passes over many
+/// partitions.
 async fn yield_if_wide(located: &Located) {
     if located.len() > 4 * PARTITIONS_MAX {
         tokio::task::yield_now().await;
     }
 }
 
-fn respond(request: &Fetch, located: &Located, parts: Vec<ResponseShare>) -> Answers {
-    let (mut located, mut parts) = (located.iter().enumerate(), parts.into_iter());
-    let mut next_result = |topic: &TopicRef| {
-        let (at, wanted) = located.next().expect("each partition was located");
-        let (mut ends, mut records) =
-            (wanted.as_ref().map_err(Refusal::clone)?.partition.bounds.ends, Vec::new());
-        if parts.as_slice().first().is_some_and(|part| part.at == at)
-            && let Some(part) = parts.next()
-        {
-            match part.error.map(|error| refusal_of_read(*error)) {
-                Some(refusal) if refusal.code == Code::UnknownTopicOrPartition => {
-                    return Err(unknown(topic));
-                }
-                Some(refusal) => return Err(refusal),
-                None => (ends, records) = (part.ends, part.pieces),
-            }
+/// Takes over the latest ends of the partitions. Returns `false` at the first one that is deleted.
+fn refresh_all(located: &mut Located) -> bool {
+    for wanted in located.iter_mut().flatten() {
+        if !wanted.partition.refresh() {
+            return false;
         }
-        Ok(Fetched {
-            first_offset: ends.first_seq() - 1,
-            end_offset: ends.next_seq() - 1,
-            stable_offset: ends.stable_seq() - 1,
-            records,
-        })
-    };
-    let of_topic = |(topic, partitions): &(TopicRef, Vec<(i32, _)>)| {
-        (
-            topic.clone(),
-            partitions.iter().map(|(number, _)| (*number, next_result(topic))).collect(),
-        )
-    };
-    request.from.iter().map(of_topic).collect()
+    }
+    true
+}
+
+/// Returns the answer for each partition of a request. `parts` are in the order of the request.
+fn respond(request: &Fetch, located: &Located, parts: Vec<ResponseShare>) -> Answers {
+    let mut located = located.iter().enumerate();
+    let mut parts = parts.into_iter().peekable();
+    let mut answers = Vec::with_capacity(request.from.len());
+    for (topic, partitions) in &request.from {
+        let mut of_topic = Vec::with_capacity(partitions.len());
+        for (number, _) in partitions {
+            let (at, wanted) = located.next().expect("each partition was located");
+            let answer = match wanted {
+                Ok(wanted) => answer_for(topic, wanted, parts.next_if(|part| part.at == at)),
+                Err(refusal) => Err(refusal.clone()),
+            };
+            of_topic.push((*number, answer));
+        }
+        answers.push((topic.clone(), of_topic));
+    }
+    answers
+}
+
+/// Returns the answer for one partition. It has no part if it was not read.
+fn answer_for(
+    topic: &TopicRef,
+    wanted: &WantedPartition,
+    part: Option<ResponseShare>,
+) -> Result<Fetched, Refusal> {
+    let mut ends = wanted.partition.bounds.ends;
+    let mut records = Vec::new();
+    if let Some(part) = part {
+        if let Some(error) = part.error {
+            let refusal = refusal_of_read(*error);
+            let is_gone = refusal.code == Code::UnknownTopicOrPartition;
+            return Err(if is_gone { unknown(topic) } else { refusal });
+        }
+        ends = part.ends;
+        records = part.pieces;
+    }
+    Ok(Fetched {
+        first_offset: ends.first_seq() - 1,
+        end_offset: ends.next_seq() - 1,
+        stable_offset: ends.stable_seq() - 1,
+        records,
+    })
 }
 
 impl WantedPartition {
@@ -297,8 +344,8 @@ impl WantedPartition {
         self.uncounted.is_some_and(|span| span.seq < self.partition.end_seq())
     }
 
-    /// Moves past a part, and returns the bytes that it counts for. As in Kafka, a partition that has more than
-    /// fits counts with its limit.
+    /// Moves past a part, and returns the bytes that it counts for. As in Kafka, a partition that
+    /// has more than fits counts with its limit.
     fn count(&mut self, part: &ResponseShare) -> usize {
         let Some(WantedRecords { bytes_max, .. }) = self.uncounted.take() else { return 0 };
         if part.is_cut {

@@ -1,7 +1,8 @@
 //! The order in which the partitions of a `Fetch` are read.
 //!
-//! It is the order of the request, until a response lacks room for a partition. From then on the least recently
-//! served one goes first, so that a backlog in one partition cannot starve the others.
+//! It is the order of the request, until a response lacks room for a partition. From then on the
+//! least recently served one goes first, so that a backlog in one partition cannot starve the
+//! others.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,19 +14,20 @@ const ABSENT_MAX: usize = 1024;
 pub(super) struct PartitionOrder {
     /// The number of each partition's latest turn. It is empty while responses have room for all.
     latest: HashMap<u64, u64>,
+    /// The number of the latest turn of all.
     count: u64,
 }
 
 impl PartitionOrder {
-    /// Returns the first `count` of these partitions, in the order in which they are read. Each has its place and its id.
+    /// Returns the first `count` of these partitions, in the order in which they are read. Each has
+    /// its place and its id.
     pub(in crate::kafka) fn first(
         &self,
         count: usize,
         partitions: impl Iterator<Item = (usize, u64)>,
     ) -> Vec<usize> {
-        let mut order = Vec::from_iter(
-            partitions.map(|(at, id)| (self.latest.get(&id).map_or(0, |turn| *turn), at)),
-        );
+        let latest_turn = |id| self.latest.get(&id).copied().unwrap_or(0);
+        let mut order = Vec::from_iter(partitions.map(|(at, id)| (latest_turn(id), at)));
         if count < order.len() {
             order.select_nth_unstable(count);
             order.truncate(count);
@@ -37,13 +39,15 @@ impl PartitionOrder {
     /// Records a response to a request for `ids`. `served` had their turn, in this order.
     pub(in crate::kafka) fn note(&mut self, ids: &[u64], served: &[u64], has_lacked_room: bool) {
         if !has_lacked_room {
-            return self.latest.clear();
+            self.latest.clear();
+            return;
         }
         for id in served {
             self.count += 1;
             self.latest.insert(*id, self.count);
         }
-        // A client leaves out the partitions whose queues are full, and they must not win a turn by that.
+        // A client leaves out the partitions whose queues are full, and they must not win a turn by
+        // that.
         if self.latest.len() > ids.len() + ABSENT_MAX {
             let present: BTreeSet<_> = ids.iter().collect();
             self.latest.retain(|id, _| present.contains(id));

@@ -1,26 +1,36 @@
-//! Reads the next records of a consumer that works through a backlog, while it is busy with the last ones.
+//! Reads the next records of a consumer that works through a backlog, while it is busy with the
+//! last ones.
 //!
-//! A client sends no `Fetch` before it has the last response, so the disk and the client would wait for each other.
-//! These reads use only memory that is plentiful, and one that meets an error is dropped: the next request
-//! then reads by itself, and reports it.
+//! A client sends no `Fetch` before it has the last response, so the disk and the client would wait
+//! for each other. These reads use only memory that is plentiful, and one that meets an error is
+//! dropped: the next request then reads by itself, and reports it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tercet_streams::Start;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 
 use super::chunk::Chunk;
 use super::fill::PARTITIONS_MAX;
+use crate::budget::Reservation;
 use crate::command::Range;
 use crate::service::{Mode, NodeHandle};
 
 /// How long records wait for their request. A slower consumer gains nothing from them.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The chunks that wait, each with its start, by the ids of their streams.
-pub(super) type Chunks = BTreeMap<u64, (Start, Chunk)>;
+/// A chunk that waits for its request.
+#[derive(Debug)]
+pub(super) struct WaitingChunk {
+    /// Where its read has begun.
+    pub(super) start: Start,
+    pub(super) chunk: Chunk,
+}
+
+/// The chunks that wait, by the ids of their streams.
+pub(super) type Chunks = BTreeMap<u64, WaitingChunk>;
 
 /// The reads ahead of one connection.
 #[derive(Default, Debug)]
@@ -42,7 +52,8 @@ impl ReadAhead {
         self.answered_at.is_some_and(|at| at.elapsed() < TIMEOUT)
     }
 
-    /// Begins to read after a large response, if that has followed another one. Call it for each such response.
+    /// Begins to read after a large response, if that has followed another one. Call it for each
+    /// such response.
     pub(in crate::kafka) fn begin(
         &mut self,
         node: &NodeHandle,
@@ -52,32 +63,51 @@ impl ReadAhead {
     ) {
         let goes_on = self.is_active();
         self.answered_at = Some(Instant::now());
-        let Ok(mut chunks) = Arc::clone(&self.chunks).try_lock_owned() else { return };
-        // A client leaves out the partitions whose records it has not consumed yet, so some chunks may be left.
-        let id_of = |range: &Range| range.source.id.expect("a partition has its id");
-        let ranges = Vec::from_iter(
-            ranges.filter(|it| !chunks.contains_key(&id_of(it))).take(PARTITIONS_MAX),
-        );
-        let held: usize = chunks.values().map(|(_, chunk)| chunk.bytes).sum();
+        let Ok(chunks) = Arc::clone(&self.chunks).try_lock_owned() else { return };
+        // A client leaves out the partitions whose records it has not consumed yet, so some chunks
+        // may be left.
+        let lacking = ranges.filter(|range| !chunks.contains_key(&stream_id_of(range)));
+        let ranges = Vec::from_iter(lacking.take(PARTITIONS_MAX));
+        let held: usize = chunks.values().map(|waiting| waiting.chunk.bytes).sum();
         if !goes_on || ranges.is_empty() || held > bytes_max {
             return;
         }
-        let (node, shared) = (node.clone(), Arc::downgrade(&self.chunks));
+        let node = node.clone();
+        let shared = Arc::downgrade(&self.chunks);
         tokio::spawn(async move {
-            let (mode, mut own) = (Mode { is_linearizable: false, is_ahead: true, deadline }, None);
-            let read = Chunk::read(&node, &ranges, bytes_max, mode).await;
-            let read: Vec<Chunk> = read.and_then(Result::from_iter).unwrap_or_default();
-            for (range, chunk) in ranges.into_iter().zip(read) {
-                if Start::Seq(chunk.resume_seq) != range.start {
-                    own = Some(Arc::downgrade(&chunk.taken));
-                    chunks.insert(id_of(&range), (range.start, chunk));
-                }
-            }
-            drop(chunks);
+            let own = read_into(chunks, &node, ranges, bytes_max, deadline).await;
             tokio::time::sleep(TIMEOUT).await;
-            if let Some((own, chunks)) = own.and_then(|own| own.upgrade()).zip(shared.upgrade()) {
-                chunks.lock().await.retain(|_, (_, chunk)| !Arc::ptr_eq(&chunk.taken, &own));
+            // The chunks of this read that no request has taken are known by their shared memory.
+            if let Some(own) = own.upgrade()
+                && let Some(chunks) = shared.upgrade()
+            {
+                chunks.lock().await.retain(|_, waiting| !Arc::ptr_eq(&waiting.chunk.taken, &own));
             }
         });
     }
+}
+
+fn stream_id_of(range: &Range) -> u64 {
+    range.source.id.expect("a partition has its id")
+}
+
+/// Reads a chunk of each range, and releases the lock. Returns the memory that those chunks share.
+async fn read_into(
+    mut chunks: OwnedMutexGuard<Chunks>,
+    node: &NodeHandle,
+    ranges: Vec<Range>,
+    bytes_max: usize,
+    deadline: Instant,
+) -> Weak<Reservation> {
+    let mode = Mode { is_linearizable: false, is_ahead: true, deadline };
+    let read = Chunk::read(node, &ranges, bytes_max, mode).await;
+    let read: Vec<Chunk> = read.and_then(Result::from_iter).unwrap_or_default();
+    let mut memory = Weak::new();
+    for (range, chunk) in ranges.into_iter().zip(read) {
+        if Start::Seq(chunk.resume_seq) != range.start {
+            memory = Arc::downgrade(&chunk.taken);
+            chunks.insert(stream_id_of(&range), WaitingChunk { start: range.start, chunk });
+        }
+    }
+    memory
 }

@@ -46,7 +46,8 @@ fn partition(value_bytes: u64) -> FetchPartition {
     }
 }
 
-/// Returns the parts of a response in the order of its request, which has the id and the limit of each.
+/// Returns the parts of a response in the order of its request, which has the id and the limit of
+/// each.
 async fn respond(
     node: &NodeHandle,
     turns: &mut PartitionOrder,
@@ -54,17 +55,17 @@ async fn respond(
     bytes_max: usize,
 ) -> Vec<ResponseShare> {
     let mut filling = Filling::new(1, bytes_max, Instant::now() + Duration::from_secs(60));
-    let ids = Vec::from_iter(request.iter().map(|it| it.0));
+    let ids = Vec::from_iter(request.iter().map(|(id, _)| *id));
     let partitions = Vec::from_iter(ids.iter().copied().map(partition));
     let span =
         |(id, bytes_max)| WantedRecords { seq: if id == LIVE { END - 1 } else { 1 }, bytes_max };
-    let part = |(at, it)| (it, ResponseShare::new(at, it, span(request[at])));
+    let part = |(at, partition)| PartitionFill::new(at, partition, span(request[at]));
     let order = turns.first(usize::MAX, ids.iter().copied().enumerate());
     let mut parts = Vec::from_iter(order.into_iter().map(|at| part((at, &partitions[at]))));
     filling.fill(node, &ReadAhead::default(), &mut parts).await;
     turns.note(&ids, &filling.served, filling.served.len() < parts.len());
-    parts.sort_by_key(|(_, part)| part.at);
-    parts.into_iter().map(|(_, part)| part).collect()
+    parts.sort_by_key(|fill| fill.part.at);
+    parts.into_iter().map(|fill| fill.part).collect()
 }
 
 #[tokio::test]
@@ -77,7 +78,9 @@ async fn only_the_first_record_exceeds_a_limit_and_no_partition_starves() {
             usize::try_from(random.below(most)).unwrap()
         };
         let request: Vec<_> = (0..4).map(|at| (size() as u64 / 4 * 4 + at, size())).collect();
-        let (bytes_max, mut turns, mut totals) = (size(), PartitionOrder::default(), [0; 4]);
+        let bytes_max = size();
+        let mut turns = PartitionOrder::default();
+        let mut totals = [0; 4];
         for _ in 0..request.len() {
             let parts = respond(&node, &mut turns, &request, bytes_max).await;
             let first = parts.iter().position(|part| part.bytes > 0).expect("there are records");
@@ -97,7 +100,8 @@ async fn only_the_first_record_exceeds_a_limit_and_no_partition_starves() {
 
 #[tokio::test]
 async fn a_partition_with_the_rest_of_the_room_keeps_its_turn() {
-    let (node, mut turns) = (node(), PartitionOrder::default());
+    let node = node();
+    let mut turns = PartitionOrder::default();
     for larger in [0, 1, 0, 1] {
         let parts = respond(&node, &mut turns, &[(100, 10_000), (101, 10_000)], 11_000).await;
         assert!(parts[larger].bytes > 9000 && parts[1 - larger].bytes > 0, "{parts:?}");
@@ -108,9 +112,9 @@ async fn a_partition_with_the_rest_of_the_room_keeps_its_turn() {
 async fn records_that_do_not_fit_are_not_read_without_end() {
     let node = node();
     let mut filling = Filling::new(1, usize::MAX, Instant::now() + Duration::from_secs(60));
-    let (partition, span) = (partition(1 << 20), WantedRecords { seq: 1, bytes_max: 1000 });
-    let mut parts =
-        Vec::from_iter((0..100).map(|at| (&partition, ResponseShare::new(at, &partition, span))));
+    let partition = partition(1 << 20);
+    let span = WantedRecords { seq: 1, bytes_max: 1000 };
+    let mut parts = Vec::from_iter((0..100).map(|at| PartitionFill::new(at, &partition, span)));
     filling.fill(&node, &ReadAhead::default(), &mut parts).await;
     assert!(filling.records == 1 && filling.read_bytes < 2 * READ_BYTES_MAX);
 }
@@ -118,9 +122,9 @@ async fn records_that_do_not_fit_are_not_read_without_end() {
 #[tokio::test]
 async fn of_partitions_whose_limit_allows_no_record_only_one_is_read() {
     let mut filling = Filling::new(1, usize::MAX, Instant::now() + Duration::from_secs(60));
-    let (partition, span) = (partition(1000), WantedRecords { seq: 1, bytes_max: 1 });
-    let mut parts =
-        Vec::from_iter((0..100).map(|at| (&partition, ResponseShare::new(at, &partition, span))));
+    let partition = partition(1000);
+    let span = WantedRecords { seq: 1, bytes_max: 1 };
+    let mut parts = Vec::from_iter((0..100).map(|at| PartitionFill::new(at, &partition, span)));
     filling.fill(&node(), &ReadAhead::default(), &mut parts).await;
     assert_eq!((filling.records, filling.read_bytes), (1, filling.bytes));
 }
@@ -129,7 +133,9 @@ async fn of_partitions_whose_limit_allows_no_record_only_one_is_read() {
 async fn a_live_partition_does_not_wait_for_backlogs_and_starves_none() {
     // With the second limit, a response has room for one record.
     for (bytes_max, expected) in [(20_000, [8, 2, 2, 2, 2]), (1, [2, 2, 2, 1, 1])] {
-        let (node, mut turns, mut counts) = (node(), PartitionOrder::default(), [0; 5]);
+        let node = node();
+        let mut turns = PartitionOrder::default();
+        let mut counts = [0; 5];
         for _ in 0..8 {
             let request = [LIVE, 9000, 9001, 9002, 9003].map(|id| (id, 10_000));
             for part in respond(&node, &mut turns, &request, bytes_max).await {
