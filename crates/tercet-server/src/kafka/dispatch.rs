@@ -6,6 +6,7 @@ use tercet_kafka::{Code, Request, RequestHeader, Response};
 use tercet_streams::GroupKind;
 
 use super::admin::configs::RESOURCES_MAX;
+use super::groups::offsets::CommittingTransaction;
 use super::memory::{
     TOPIC_MEMORY, of_all_groups, of_all_topics, of_offsets, of_protocol_types, of_queues,
     of_settings,
@@ -45,7 +46,8 @@ impl Client {
                 return self.add_group_to_transaction(&by, &group).await;
             }
             Request::TxnOffsetCommit(by, of, offsets) => {
-                let codes = self.commit(&of, Some((&by, header.version >= 5)), offsets).await;
+                let transaction = CommittingTransaction { sender: &by, opens: header.version >= 5 };
+                let codes = self.commit(&of, Some(transaction), offsets).await;
                 return transactions::reply_with(codes, Response::TxnOffsetCommit);
             }
             Request::EndTxn(by, commits) => {
@@ -70,22 +72,22 @@ impl Client {
             Request::SyncGroup(request) => Response::SyncGroup(self.sync(request).await),
             Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of).await),
             Request::ConsumerGroupHeartbeat(request) => {
-                let result = self.consumer_heartbeat((header, GroupKind::Consumer), request).await;
+                let result = self.consumer_heartbeat(header, GroupKind::Consumer, request).await;
                 Response::ConsumerGroupHeartbeat(self.topic_ids(), result)
             }
             Request::ConsumerGroupDescribe { names, with_operations } => {
                 let groups = self
-                    .describe_consumer_groups((names, GroupKind::Consumer), with_operations)
+                    .describe_consumer_groups(names, GroupKind::Consumer, with_operations)
                     .await;
                 Response::ConsumerGroupDescribe(self.topic_ids(), groups)
             }
             Request::ShareGroupHeartbeat(request) => {
-                let result = self.consumer_heartbeat((header, GroupKind::Share), request).await;
+                let result = self.consumer_heartbeat(header, GroupKind::Share, request).await;
                 Response::ShareGroupHeartbeat(self.topic_ids(), result)
             }
             Request::ShareGroupDescribe { names, with_operations } => {
                 let groups =
-                    self.describe_consumer_groups((names, GroupKind::Share), with_operations).await;
+                    self.describe_consumer_groups(names, GroupKind::Share, with_operations).await;
                 Response::ShareGroupDescribe(self.topic_ids(), groups)
             }
             // These are boxed, or the future of each request would be as large.
@@ -171,7 +173,10 @@ impl Client {
     pub(super) async fn response_memory(&self, request: &Request) -> usize {
         match request {
             Request::Metadata(request) => {
-                let most = request.topics.as_ref().map_or(usize::MAX, |it| it.len() * TOPIC_MEMORY);
+                let most = request
+                    .topics
+                    .as_ref()
+                    .map_or(usize::MAX, |topics| topics.len() * TOPIC_MEMORY);
                 // The usual request, for a few topics, is not worth a question to the driver.
                 if most <= SMALL_BYTES / 2 {
                     most
@@ -188,8 +193,9 @@ impl Client {
             | Request::ElectLeaders(_) => self.weigh(of_all_topics).await,
             Request::CreateTopics(topics) => topics.each.len().min(RESOURCES_MAX) * TOPIC_MEMORY,
             Request::DescribeConfigs(request) => {
-                let names =
-                    BTreeSet::from_iter(request.resources.iter().map(|(it, _)| it.name.clone()));
+                let names = BTreeSet::from_iter(
+                    request.resources.iter().map(|(resource, _)| resource.name.clone()),
+                );
                 self.weigh(move |catalog| of_settings(catalog, &names)).await
             }
             Request::ListGroups(_) => {

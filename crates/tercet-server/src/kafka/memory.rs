@@ -1,5 +1,5 @@
-//! Reserves the memory of lists and descriptions before they are built. Their size follows from the catalog or
-//! the groups, so the reservation of the request does not cover them.
+//! Reserves the memory of lists and descriptions before they are built. Their size follows from the
+//! catalog or the groups, so the reservation of the request does not cover them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use crate::budget::{self, Reservation};
 
 /// The memory for each byte that is described: its copies, and the encoding.
 const WEIGHT: usize = 4;
-/// The memory for 100 partitions of a topic, or for its settings with their default values. A larger response is
-/// counted when it is encoded.
+/// The memory for 100 partitions of a topic, or for its settings with their default values. A
+/// larger response is counted when it is encoded.
 pub(super) const TOPIC_MEMORY: usize = 12 << 10;
 /// The memory of a group or an offset in a list, apart from its texts.
 const ITEM_MEMORY: usize = 192;
@@ -25,31 +25,40 @@ pub(super) fn of_all_topics(catalog: &Catalog) -> usize {
 }
 
 pub(super) fn of_settings(catalog: &Catalog, topics: &BTreeSet<String>) -> usize {
-    let stored = topics.iter().filter_map(|name| catalog.topic(name)).flat_map(|it| it.settings);
+    let stored =
+        topics.iter().filter_map(|name| catalog.topic(name)).flat_map(|topic| topic.settings);
     topics.len().min(RESOURCES_MAX) * TOPIC_MEMORY
         + stored.map(|(_, value)| WEIGHT * value.len()).sum::<usize>()
 }
 
 pub(super) fn of_all_groups(catalog: &Catalog) -> usize {
-    let texts = catalog
-        .consumers()
-        .map(|it| it.name.as_str().len() + it.group().map_or(0, |group| group.protocol_type.len()));
-    texts.map(|bytes| ITEM_MEMORY + WEIGHT * bytes).sum()
+    let mut bytes = 0;
+    for consumer in catalog.consumers() {
+        let type_bytes = consumer.group().map_or(0, |group| group.protocol_type.len());
+        bytes += ITEM_MEMORY + WEIGHT * (consumer.name.as_str().len() + type_bytes);
+    }
+    bytes
 }
 
-/// The flag says whether all offsets are wanted. Otherwise the request has paid for all but their metadata.
+/// The flag says whether all offsets are wanted. Otherwise the request has paid for all but their
+/// metadata.
 pub(super) fn of_offsets(catalog: &Catalog, groups: &BTreeMap<String, bool>) -> usize {
-    let offsets = groups.iter().flat_map(|(name, &wants_all)| {
-        catalog.consumer(name).into_iter().flat_map(|it| it.positions()).map(move |it| {
-            WEIGHT * it.note.len()
-                + usize::from(wants_all) * (ITEM_MEMORY + 2 * it.stream.as_str().len())
-        })
-    });
-    offsets.sum()
+    let mut bytes = 0;
+    for (name, &wants_all) in groups {
+        let Some(consumer) = catalog.consumer(name) else { continue };
+        for position in consumer.positions() {
+            bytes += WEIGHT * position.note.len();
+            if wants_all {
+                bytes += ITEM_MEMORY + 2 * position.stream.as_str().len();
+            }
+        }
+    }
+    bytes
 }
 
 pub(super) fn of_queues(catalog: &Catalog, names: &BTreeSet<String>) -> usize {
-    let streams = names.iter().filter_map(|name| catalog.queue(name)).flat_map(|it| it.streams());
+    let streams =
+        names.iter().filter_map(|name| catalog.queue(name)).flat_map(|queue| queue.streams());
     streams.map(|stream| ITEM_MEMORY + stream.name.as_str().len()).sum()
 }
 
@@ -79,7 +88,8 @@ impl Client {
         }
     }
 
-    /// A node that cannot show its catalog refuses the request, too.
+    /// Returns the bytes that `look` counts, or 0 if the node cannot show its catalog: it then
+    /// refuses the request, too.
     pub(super) async fn weigh(
         &self,
         look: impl Fn(&Catalog) -> usize + Send + Sync + 'static,

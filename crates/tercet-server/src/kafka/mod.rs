@@ -1,8 +1,10 @@
 //! The port for Kafka's clients. `tercet-kafka` has the protocol; these files map it to streams:
 //!
 //! ```text
-//!  topic "orders", partition 3    the stream orders:3         offset             seq − 1
-//!  leader, coordinator            the leader of Raft          a group's offset   a consumer position − 1
+//!  topic "orders", partition 3    the stream orders:3
+//!  leader, coordinator            the leader of Raft
+//!  offset                         seq − 1
+//!  a group's offset               a consumer position − 1
 //! ```
 //! A client shares the budget, the places and the rights with those of the client port.
 
@@ -43,9 +45,11 @@ use crate::service::{Context, NodeHandle, rights};
 pub(crate) use self::connection::listener::{Endpoint, Listeners};
 pub(crate) use self::connection::serve;
 
-/// The most partitions of a request that get an error message for a wrong name or a missing permission.
+/// The most partitions of a request that get an error message for a wrong name or a missing
+/// permission.
 const EXPLAINED_MAX: usize = 256;
-/// The bytes of a topic's name that are looked at. No valid one is as long, and it is checked for each partition.
+/// The bytes of a topic's name that are looked at. No valid one is as long, and it is checked for
+/// each partition.
 const CHECKED_BYTES_MAX: usize = 512;
 
 /// The state that the connections of all listeners share.
@@ -60,8 +64,8 @@ pub(crate) struct Port {
     lagging: metadata::in_sync::Lagging,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
-    /// The memory of large requests that read records. They keep it while they wait for the memory of those records,
-    /// so in one budget a crowd of them would deadlock.
+    /// The memory of large requests that read records. They keep it while they wait for the memory
+    /// of those records, so in one budget a crowd of them would deadlock.
     read_requests: Budget,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
@@ -112,7 +116,7 @@ impl Port {
     }
 }
 
-/// A client that has logged in, or needs not.
+/// A client that has logged in, or does not need to.
 #[derive(Debug)]
 struct Client {
     port: Arc<Port>,
@@ -176,12 +180,12 @@ impl Client {
         topics: ByPartition<T>,
     ) -> ByPartition<Result<(Name, T), Refusal>> {
         let mut refused = 0;
-        map_partitions(topics, |topic, number, value| {
-            let stream = self.stream(right, topic, number).map_err(|refusal| {
+        map_partitions(topics, |topic, number, value| match self.stream(right, topic, number) {
+            Ok(stream) => Ok((stream, value)),
+            Err(refusal) => {
                 refused += 1;
-                if refused <= EXPLAINED_MAX { refusal } else { refusal.code.because("") }
-            });
-            Ok((stream?, value))
+                Err(if refused <= EXPLAINED_MAX { refusal } else { refusal.code.because("") })
+            }
         })
     }
 
@@ -223,12 +227,14 @@ fn no_such_partition() -> Refusal {
     Refusal::no_such_partition()
 }
 
+/// Replaces the value of each partition, in order. `map` also gets the topic and the number.
 fn map_partitions<T, U>(
     topics: ByPartition<T>,
     mut map: impl FnMut(&str, i32, T) -> U,
 ) -> ByPartition<U> {
     let of_topic = |(topic, partitions): (String, Vec<(i32, T)>)| {
-        let mapped = partitions.into_iter().map(|(number, it)| (number, map(&topic, number, it)));
+        let mapped =
+            partitions.into_iter().map(|(number, value)| (number, map(&topic, number, value)));
         let mapped = mapped.collect();
         (topic, mapped)
     };
@@ -259,7 +265,9 @@ fn remove_repeated_partitions<T, N: Ord>(topics: &mut ByPartition<T, N>) {
     for (topic, partitions) in topics.iter() {
         numbers.entry(topic).or_default().extend(partitions.iter().map(|(number, _)| *number));
     }
-    numbers.values_mut().for_each(|numbers| numbers.sort_unstable());
+    for numbers in numbers.values_mut() {
+        numbers.sort_unstable();
+    }
     if numbers.values().all(|numbers| numbers.is_sorted_by(|a, b| a < b)) {
         return;
     }

@@ -1,7 +1,7 @@
 //! The brokers that a client has assigned to partitions.
 //!
-//! Each node holds each partition, so an assignment moves no data. It only orders the replicas in `Metadata`,
-//! where tools look for it.
+//! Each node holds each partition, so an assignment moves no data. It only orders the replicas in
+//! `Metadata`, where tools look for it.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use tercet_streams::Action;
 
 use crate::service::topics::settings::StoredSettings;
 
-/// Their name among the stored settings of a topic. No client can set or see it, because Kafka has no such setting.
+/// Their name among the stored settings of a topic. No client can set or see it, because Kafka has
+/// no such setting.
 const SETTING: &str = "replica.assignment";
 
 /// The most partitions whose order is kept. More might not fit into a setting.
@@ -24,10 +25,12 @@ pub(in crate::kafka) struct Assignments(pub(in crate::kafka) Vec<Vec<i32>>);
 impl Assignments {
     pub(in crate::kafka) fn of(settings: &StoredSettings) -> Self {
         let brokers = |text: &str| text.split(':').filter_map(|id| id.parse().ok()).collect();
-        Self(settings.get(SETTING).map_or_else(Vec::new, |it| it.split(',').map(brokers).collect()))
+        let Some(text) = settings.get(SETTING) else { return Self::default() };
+        Self(text.split(',').map(brokers).collect())
     }
 
-    /// Checks the brokers of the partitions from `first` on. Returns the action that adds them, if there are any.
+    /// Checks the brokers of the partitions from `first` on. Returns the action that adds them, if
+    /// there are any.
     pub(in crate::kafka) fn add(
         mut self,
         first: usize,
@@ -35,7 +38,7 @@ impl Assignments {
         nodes: &Metadata,
     ) -> Result<Option<Action>, Refusal> {
         let known: BTreeSet<i32> =
-            nodes.brokers.iter().map(|it| it.id).chain(nodes.replicas.clone()).collect();
+            nodes.brokers.iter().map(|broker| broker.id).chain(nodes.replicas.clone()).collect();
         let is_valid = |chosen: &Vec<i32>| {
             let valid = known.iter().filter(|id| chosen.contains(id)).count();
             valid > 0 && valid == chosen.len() && valid == added[0].len()
@@ -45,10 +48,14 @@ impl Assignments {
                 "give each partition the same number of different brokers of {known:?}, or assign none"
             )));
         }
+        if added.is_empty() {
+            return Ok(None);
+        }
         self.0.resize(first, Vec::new());
-        let text = |ids: &Vec<i32>| Vec::from_iter(ids.iter().map(i32::to_string)).join(":");
-        let text = Vec::from_iter(self.0.iter().chain(added).take(KEPT_MAX).map(text)).join(",");
-        Ok((!added.is_empty()).then(|| Action::Settings(vec![(SETTING.to_owned(), Some(text))])))
+        let text_of = |ids: &Vec<i32>| Vec::from_iter(ids.iter().map(i32::to_string)).join(":");
+        let kept = self.0.iter().chain(added).take(KEPT_MAX);
+        let text = Vec::from_iter(kept.map(text_of)).join(",");
+        Ok(Some(Action::Settings(vec![(SETTING.to_owned(), Some(text))])))
     }
 }
 
@@ -59,11 +66,13 @@ mod tests {
     fn add(old: Assignments, first: usize, added: &[Vec<i32>]) -> Result<Assignments, Code> {
         let nodes = Metadata { replicas: vec![1, 2, 3], ..Metadata::default() };
         let Some(Action::Settings(changes)) =
-            old.add(first, added, &nodes).map_err(|it| it.code)?
+            old.add(first, added, &nodes).map_err(|why| why.code)?
         else {
             panic!("nothing is stored");
         };
-        Ok(Assignments::of(&changes.into_iter().map(|(name, it)| (name, it.unwrap())).collect()))
+        Ok(Assignments::of(
+            &changes.into_iter().map(|(name, text)| (name, text.unwrap())).collect(),
+        ))
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Answers the questions of tools about the nodes. Each node holds each partition, and all partitions have
-//! one leader, so there is nothing to elect or to move.
+//! Answers the questions of tools about the nodes. Each node holds each partition, and all
+//! partitions have one leader, so there is nothing to elect or to move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Instant, UNIX_EPOCH};
@@ -9,7 +9,7 @@ use tercet_kafka::admin::LogDir;
 use tercet_kafka::cluster::{Broker, DescribeCluster, FindCoordinator, Operations};
 use tercet_kafka::requests::describe_quorum::{Quorum, QuorumMember, TOPIC};
 use tercet_kafka::{ByPartition, Code, Refusal, Response};
-use tercet_streams::TopicInfo;
+use tercet_streams::{Catalog, TopicInfo};
 
 use crate::command::steps::millis;
 use crate::kafka::errors::refusal_of;
@@ -32,22 +32,18 @@ fn quorum_of(leader: &v1::StatusResponse) -> Quorum {
         } else {
             peer.and_then(|peer| peer.match_index)
         };
-        let heard_ms = now_ms.filter(|_| peer.is_none_or(|peer| peer.reachable && !peer.silent));
+        let is_heard = peer.is_none_or(|peer| peer.reachable && !peer.silent);
+        let heard_ms = if is_heard { now_ms } else { None };
         QuorumMember {
             id: member.id.cast_signed(),
             last,
             heard_ms,
-            caught_up_ms: heard_ms.filter(|_| last >= Some(leader.commit_index)),
+            caught_up_ms: if last >= Some(leader.commit_index) { heard_ms } else { None },
         }
     };
-    let [voters, observers] = [false, true].map(|is_learner| {
-        leader
-            .members
-            .iter()
-            .filter(|member| (member.state == "learner") == is_learner)
-            .map(replica)
-            .collect()
-    });
+    let is_learner = |member: &&v1::Member| member.state == "learner";
+    let voters = leader.members.iter().filter(|member| !is_learner(member)).map(replica).collect();
+    let observers = leader.members.iter().filter(is_learner).map(replica).collect();
     Quorum {
         leader: leader.node.cast_signed(),
         term: leader.term.try_into().unwrap_or(i32::MAX),
@@ -65,7 +61,8 @@ impl Client {
             }
             FindCoordinator::GROUP | FindCoordinator::TRANSACTION => {
                 let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
-                let leader = nodes.brokers.into_iter().find(|it| Some(it.id) == nodes.leader);
+                let leader =
+                    nodes.brokers.into_iter().find(|broker| Some(broker.id) == nodes.leader);
                 let why = "this node knows no leader with a Kafka address: see tercet explain";
                 leader.ok_or_else(|| Code::CoordinatorNotAvailable.because(why))
             }
@@ -89,18 +86,10 @@ impl Client {
         Reply { response: Some(Response::DescribeCluster(Ok(nodes))), is_last: !is_current }
     }
 
-    /// Only the leader knows how far the others are. A node that cannot ask it ends the connection, so that the
-    /// client asks another.
+    /// Only the leader knows how far the others are. A node that cannot ask it ends the connection,
+    /// so that the client asks another.
     pub(in crate::kafka) async fn describe_quorum(&self, mut topics: ByPartition<()>) -> Reply {
-        let found = async {
-            self.allow(Right::Read, Scope::Cluster)?;
-            self.barrier().await.map_err(refusal_of)?;
-            let status = tokio::time::timeout(BARRIER_TIMEOUT, status_of_leader(self.node())).await;
-            (status.ok().flatten())
-                .filter(|status| status.leader == Some(status.node))
-                .ok_or_else(|| Code::NotLeaderOrFollower.because("ask the leader"))
-        }
-        .await;
+        let found = self.quorum_status().await;
         remove_repeated_partitions(&mut topics);
         let topics = map_partitions(topics, |topic, number, ()| match (topic, number) {
             (TOPIC, 0) => found.as_ref().map(quorum_of).map_err(Refusal::clone),
@@ -113,13 +102,24 @@ impl Client {
         Reply { response: Some(Response::DescribeQuorum(topics, nodes)), is_last: found.is_err() }
     }
 
-    /// Returns the operations of the rights that the client has in a scope.
-    pub(in crate::kafka) fn operations<const N: usize>(
+    /// Returns the leader's own status.
+    async fn quorum_status(&self) -> Result<v1::StatusResponse, Refusal> {
+        self.allow(Right::Read, Scope::Cluster)?;
+        self.barrier().await.map_err(refusal_of)?;
+        match tokio::time::timeout(BARRIER_TIMEOUT, status_of_leader(self.node())).await {
+            Ok(Some(status)) if status.leader == Some(status.node) => Ok(status),
+            _ => Err(Code::NotLeaderOrFollower.because("ask the leader")),
+        }
+    }
+
+    /// Returns `operations` if the client has a right in a scope, and otherwise none.
+    pub(in crate::kafka) fn granted(
         &self,
-        of: [(Right, Scope<'_>, Operations); N],
+        right: Right,
+        scope: Scope<'_>,
+        operations: Operations,
     ) -> Operations {
-        let granted = of.into_iter().filter(|(right, scope, _)| self.principal.may(*right, *scope));
-        granted.fold(Operations::default(), |all, (.., operations)| all | operations)
+        if self.principal.may(right, scope) { operations } else { Operations::default() }
     }
 
     pub(in crate::kafka) fn cluster_operations(&self) -> Operations {
@@ -128,12 +128,11 @@ impl Client {
             | Operations::ALTER_CONFIGS
             | Operations::CLUSTER_ACTION;
         let describes = Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS;
-        self.operations([
-            (Right::Read, Scope::Any, describes),
-            (Right::Append, Scope::Any, Operations::DESCRIBE | Operations::IDEMPOTENT_WRITE),
-            (Right::Append, Scope::Cluster, describes),
-            (Right::Operate, Scope::Cluster, changes),
-        ])
+        let writes = Operations::DESCRIBE | Operations::IDEMPOTENT_WRITE;
+        self.granted(Right::Read, Scope::Any, describes)
+            | self.granted(Right::Append, Scope::Any, writes)
+            | self.granted(Right::Append, Scope::Cluster, describes)
+            | self.granted(Right::Operate, Scope::Cluster, changes)
     }
 
     /// Checks a right for a request that names no topic.
@@ -152,55 +151,59 @@ impl Client {
         let wanted: Option<BTreeSet<(&str, i32)>> = wanted.as_ref().map(|topics| {
             topics
                 .iter()
-                .flat_map(|(name, all)| all.iter().map(move |it| (name.as_str(), it.0)))
+                .flat_map(|(name, all)| {
+                    all.iter().map(move |(number, ())| (name.as_str(), *number))
+                })
                 .collect()
         });
-        let topics =
-            self.node().scan(false, self.deadline(), |it| Vec::from_iter(it.topics())).await;
-        let sizes_of = |TopicInfo { name, partitions, .. }| {
-            self.principal.check(Right::Read, Scope::Stream(&name)).ok()?;
-            let is_wanted =
-                |number| wanted.as_ref().is_none_or(|it| it.contains(&(name.as_str(), number)));
-            let sizes = (0..)
-                .zip(partitions)
-                .filter(|it| is_wanted(it.0))
-                .map(|(number, it)| (number, it.bytes));
-            Some((name.to_string(), Vec::from_iter(sizes))).filter(|(_, sizes)| !sizes.is_empty())
-        };
-        let sizes = topics
-            .map_err(|error| refusal_of(error).code)?
-            .into_iter()
-            .filter_map(sizes_of)
-            .collect();
+        let look = |catalog: &Catalog| Vec::from_iter(catalog.topics());
+        let topics = self.node().scan(false, self.deadline(), look).await;
+        let topics = topics.map_err(|error| refusal_of(error).code)?;
+        let mut sizes = Vec::new();
+        for TopicInfo { name, partitions, .. } in topics {
+            if self.principal.check(Right::Read, Scope::Stream(&name)).is_err() {
+                continue;
+            }
+            let mut of_topic = Vec::new();
+            for (number, partition) in (0..).zip(partitions) {
+                if wanted.as_ref().is_none_or(|wanted| wanted.contains(&(name.as_str(), number))) {
+                    of_topic.push((number, partition.bytes));
+                }
+            }
+            if !of_topic.is_empty() {
+                sizes.push((name.to_string(), of_topic));
+            }
+        }
         Ok(LogDir { path: LOG_DIR.to_owned(), sizes, total_bytes: None, usable_bytes: None })
     }
 
+    /// Elects nothing, and says of each partition that it needs no election or does not exist.
     pub(in crate::kafka) async fn elect_leaders(
         &self,
         wanted: Option<ByPartition<()>>,
     ) -> Response {
         let wanted = wanted.unwrap_or_default();
-        let counts = async {
-            self.allow(Right::Operate, Scope::Cluster)?;
-            let counts = self.node().scan(true, Instant::now() + BARRIER_TIMEOUT, |catalog| {
-                BTreeMap::from_iter(
-                    catalog.topics().map(|it| (it.name.to_string(), it.partitions.len())),
-                )
-            });
-            counts.await.map_err(refusal_of)
-        };
-        let counts = counts.await;
-        let topics =
-            map_partitions(wanted, |topic, number, ()| match (&counts, usize::try_from(number)) {
-                (Err(refusal), _) => refusal.clone(),
-                (Ok(counts), Ok(number))
-                    if counts.get(topic).is_some_and(|count| number < *count) =>
-                {
-                    Code::ElectionNotNeeded
-                        .because("all partitions have one leader: tercet transfer changes it")
-                }
-                (Ok(_), _) => no_such_partition(),
-            });
+        let counts = self.partition_counts().await;
+        let topics = map_partitions(wanted, |topic, number, ()| {
+            let count = match &counts {
+                Ok(counts) => counts.get(topic).copied().unwrap_or(0),
+                Err(refusal) => return refusal.clone(),
+            };
+            if !usize::try_from(number).is_ok_and(|number| number < count) {
+                return no_such_partition();
+            }
+            let why = "all partitions have one leader: tercet transfer changes it";
+            Code::ElectionNotNeeded.because(why)
+        });
         Response::ElectLeaders(counts.map_or_else(|refusal| refusal.code, |_| Code::None), topics)
+    }
+
+    /// Returns the number of partitions of each topic, to an operator.
+    async fn partition_counts(&self) -> Result<BTreeMap<String, usize>, Refusal> {
+        self.allow(Right::Operate, Scope::Cluster)?;
+        let look = |catalog: &Catalog| {
+            catalog.topics().map(|topic| (topic.name.to_string(), topic.partitions.len())).collect()
+        };
+        self.node().scan(true, Instant::now() + BARRIER_TIMEOUT, look).await.map_err(refusal_of)
     }
 }

@@ -9,11 +9,11 @@ use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_kafka::{Code, Refusal};
 use tercet_streams::{
-    Action, Catalog, ConsumerName, GroupInfo, Name, Operation, QueueSettings, SettingsReach,
-    TopicInfo,
+    Action, Catalog, ConsumerName, GroupInfo, Name, Operation, QueueInfo, QueueSettings,
+    SettingsReach, TopicInfo,
 };
 
-use super::topics::without_repetitions;
+use super::topics::{TopicAndNodes, without_repetitions};
 use crate::kafka::errors::refusal_of;
 use crate::kafka::{Client, no_such_partition};
 use crate::security::{Right, Scope};
@@ -22,6 +22,12 @@ use crate::service::topics::settings::{ClusterFacts, DescribedBroker, StoredSett
 
 /// The most resources whose settings one request asks for.
 pub(in crate::kafka) const RESOURCES_MAX: usize = 10_000;
+
+/// A group with its stored settings.
+struct ConfiguredGroup {
+    name: ConsumerName,
+    stored: StoredSettings,
+}
 
 fn no_settings() -> Refusal {
     Code::InvalidRequest.because("only topics, groups and brokers have settings here")
@@ -37,7 +43,8 @@ impl Client {
         resources.retain(|(resource, _)| seen.insert(resource.clone()));
         // A node without a leader can still describe itself.
         let barrier = self.barrier().await.map_err(refusal_of);
-        let (nodes, mut results) = (self.nodes(false).await.map_err(refusal_of), Vec::new());
+        let nodes = self.nodes(false).await.map_err(refusal_of);
+        let mut results = Vec::new();
         for (resource, names) in resources {
             let mut found = match (&nodes, &barrier) {
                 _ if results.len() >= RESOURCES_MAX => {
@@ -51,7 +58,11 @@ impl Client {
                 found.retain(|setting| {
                     names.is_empty() || names.iter().any(|name| name == setting.name)
                 });
-                found.iter_mut().filter(|_| !with_synonyms).for_each(|it| it.synonyms = Vec::new());
+                if !with_synonyms {
+                    for setting in found {
+                        setting.synonyms = Vec::new();
+                    }
+                }
             }
             results.push((resource, found));
         }
@@ -64,8 +75,9 @@ impl Client {
         nodes: &Metadata,
     ) -> Result<Vec<Setting>, Refusal> {
         let find = async |name: Name| {
-            let found =
-                self.node().inspect(false, self.deadline(), move |it| it.topic(name.as_str()));
+            let found = self
+                .node()
+                .inspect(false, self.deadline(), move |catalog| catalog.topic(name.as_str()));
             found.await.map_err(refusal_of)
         };
         match resource.kind {
@@ -79,7 +91,7 @@ impl Client {
                     self.allow(Right::Read, Scope::Any)?;
                 }
                 let broker = self.broker_of(resource)?;
-                let stored = find(Name::default_stream()).await?.map(|it| it.settings);
+                let stored = find(Name::default_stream()).await?.map(|topic| topic.settings);
                 let stored = stored.unwrap_or_default();
                 let Some(id) = broker else { return Ok(ClusterFacts::of_all_brokers(&stored)) };
                 let node = DescribedBroker {
@@ -90,17 +102,15 @@ impl Client {
                 Ok(self.facts(nodes).of_broker(node, &stored))
             }
             Resource::GROUP => {
-                Ok(group::describe(&self.settings_of_group(&resource.name).await?.1))
+                let found = self.settings_of_group(&resource.name).await?;
+                Ok(group::describe(&found.stored))
             }
             _ => Err(no_settings()),
         }
     }
 
     /// Returns a group with its stored settings, if the client may use it. It need not exist.
-    async fn settings_of_group(
-        &self,
-        name: &str,
-    ) -> Result<(ConsumerName, StoredSettings), Refusal> {
+    async fn settings_of_group(&self, name: &str) -> Result<ConfiguredGroup, Refusal> {
         if name.is_empty() {
             return Err(Code::InvalidRequest.because("name a group: all have the same defaults"));
         }
@@ -111,7 +121,7 @@ impl Client {
         let group = self.group(name).map_err(|_| forbidden())?;
         let found =
             self.context.group_settings(&group, self.deadline()).await.map_err(refusal_of)?;
-        Ok((group, found.ok_or_else(forbidden)?))
+        Ok(ConfiguredGroup { name: group, stored: found.ok_or_else(forbidden)? })
     }
 
     /// Lists the brokers, the topics, and the groups with settings that the client may see.
@@ -128,28 +138,31 @@ impl Client {
                     && SettingsReach::of(&group.settings).meets(&rights.prefixes)
                     && (group.members.is_none() || rights.may_read(""))
             };
-            let groups = catalog.consumers().filter(|it| {
-                it.group().is_some_and(is_listed) && in_log(Some(*it), &rights) == InLog::Visible
-            });
-            let topics = catalog.topics().filter(|topic| rights.may_read(topic.name.as_str()));
-            Vec::from_iter(
-                groups
-                    .map(|it| (Resource::GROUP, it.name.to_string()))
-                    .chain(topics.map(|it| (Resource::TOPIC, it.name.to_string()))),
-            )
+            let mut found = Vec::new();
+            for consumer in catalog.consumers() {
+                if consumer.group().is_some_and(is_listed)
+                    && in_log(Some(consumer), &rights) == InLog::Visible
+                {
+                    found.push(Resource { kind: Resource::GROUP, name: consumer.name.to_string() });
+                }
+            }
+            for topic in catalog.topics() {
+                if rights.may_read(topic.name.as_str()) {
+                    found.push(Resource { kind: Resource::TOPIC, name: topic.name.to_string() });
+                }
+            }
+            found
         };
-        let found = self
-            .node()
-            .scan(true, self.deadline(), look)
-            .await
-            .map_err(|_| Code::RequestTimedOut)?;
+        let found = self.node().scan(true, self.deadline(), look).await;
+        let found = found.map_err(|_| Code::RequestTimedOut)?;
         let nodes = self.nodes(true).await.map_err(|_| Code::RequestTimedOut)?;
-        let all = nodes.brokers.iter().map(|it| (Resource::BROKER, it.id.to_string())).chain(found);
+        let brokers = nodes
+            .brokers
+            .iter()
+            .map(|broker| Resource { kind: Resource::BROKER, name: broker.id.to_string() });
         let kinds = BTreeSet::from_iter(kinds);
-        Ok(all
-            .filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind))
-            .map(|(kind, name)| Resource { kind, name })
-            .collect())
+        let is_wanted = |resource: &Resource| kinds.is_empty() || kinds.contains(&resource.kind);
+        Ok(brokers.chain(found).filter(is_wanted).collect())
     }
 
     /// Returns the id of this node if the resource names it, and `None` if it names all brokers.
@@ -165,21 +178,29 @@ impl Client {
     /// Returns this node's address for this client, in the form of `advertised.listeners`.
     fn advertised(&self, nodes: &Metadata) -> String {
         let name = self.listener.as_deref().unwrap_or("client").to_ascii_uppercase();
-        let own = nodes.brokers.iter().find(|it| it.id == i32::from(self.broker_id()));
-        own.map_or_else(String::new, |Broker { host, port, .. }| match host.contains(':') {
-            true => format!("{name}://[{host}]:{port}"),
-            false => format!("{name}://{host}:{port}"),
-        })
+        let own = nodes.brokers.iter().find(|broker| broker.id == i32::from(self.broker_id()));
+        let Some(Broker { host, port, .. }) = own else { return String::new() };
+        if host.contains(':') {
+            format!("{name}://[{host}]:{port}")
+        } else {
+            format!("{name}://{host}:{port}")
+        }
     }
 
     pub(in crate::kafka) async fn alter_configs(
         &self,
         changes: Changes<Alteration>,
     ) -> Vec<(Resource, Result<(), Refusal>)> {
-        let (deadline, mut results) = (self.deadline(), Vec::new());
-        for (resource, change) in without_repetitions(changes.each, |it| it.resource.clone()) {
-            let altered = async { self.alter(&change?, changes.validate_only, deadline).await };
-            results.push((resource, altered.await));
+        let deadline = self.deadline();
+        let mut results = Vec::new();
+        for (resource, change) in
+            without_repetitions(changes.each, |change| change.resource.clone())
+        {
+            let altered = match change {
+                Ok(change) => self.alter(&change, changes.validate_only, deadline).await,
+                Err(refusal) => Err(refusal),
+            };
+            results.push((resource, altered));
         }
         results
     }
@@ -190,62 +211,84 @@ impl Client {
         validate_only: bool,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let Alteration { resource, edits, is_incremental } = change;
+        let Alteration { resource, edits, .. } = change;
         if BTreeSet::from_iter(edits.iter().map(|edit| &edit.name)).len() < edits.len() {
             return Err(Code::InvalidRequest.because("a setting is named twice: name each once"));
         }
-        let (name, actions) = match resource.kind {
-            Resource::TOPIC => {
-                let name = self.stream(Right::Operate, &resource.name, 0)?;
-                let (topic, nodes) = self.look_up(&name, deadline).await?;
-                let TopicInfo { retention, settings, .. } = topic.ok_or_else(no_such_partition)?;
-                let plan = self.facts(&nodes).plan(edits, retention, &settings, !is_incremental)?;
-                self.warn_of(&name, self.facts(&nodes), &plan);
-                // `default` refuses this action, and with it the whole request.
-                (name, [Some(Action::Configure(plan.limits)), plan.store()])
-            }
-            Resource::BROKER => {
-                self.allow(Right::Operate, Scope::Cluster)?;
-                let (broker, name) = (self.broker_of(resource)?, Name::default_stream());
-                (name, [ClusterFacts::plan_of_broker(broker, edits, !is_incremental)?, None])
-            }
-            Resource::GROUP => {
-                let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;
-                let (name, stored) = self.settings_of_group(&resource.name).await?;
-                self.own_group(name.as_str())?;
-                let queue = catalog.queue(name.as_str());
-                let mut changes = group::plan(edits, !is_incremental)?;
-                let reach = self.context.change_of_reach(&stored);
-                changes.push(
-                    reach.map_err(|why| Code::GroupAuthorizationFailed.because(why.message))?,
-                );
-                self.allow_queue_change(queue)?;
-                let target = changes.iter().find(|(name, _)| name == QueueSettings::DEAD_LETTERS);
-                if let Some(target) =
-                    target.and_then(|it| it.1.as_deref()).filter(|it| !it.is_empty())
-                {
-                    // The node appends there on its own, and creates the topic.
-                    self.stream(Right::Operate, target, 0).and(self.stream(
-                        Right::Append,
-                        target,
-                        0,
-                    ))?;
-                    if queue.is_some_and(|queue| queue.topics().contains(target)) {
-                        let why = format!(
-                            "dead letters in {target} would be jobs again: name another topic"
-                        );
-                        return Err(Code::InvalidConfig.because(why));
-                    }
-                }
-                (Name::default_stream(), [Some(Action::GroupSettings(name, changes)), None])
-            }
+        let operations = match resource.kind {
+            Resource::TOPIC => self.plan_for_topic(change, deadline).await?,
+            Resource::BROKER => self.plan_for_broker(change)?,
+            Resource::GROUP => self.plan_for_group(change).await?,
             _ => return Err(no_settings()),
         };
-        let operations: Vec<_> =
-            actions.into_iter().flatten().map(|it| Operation::new(name.clone(), it)).collect();
         if validate_only || operations.is_empty() {
             return Ok(());
         }
         self.change(operations, deadline).await.map(drop)
+    }
+
+    async fn plan_for_topic(
+        &self,
+        change: &Alteration,
+        deadline: Instant,
+    ) -> Result<Vec<Operation>, Refusal> {
+        let Alteration { resource, edits, is_incremental } = change;
+        let name = self.stream(Right::Operate, &resource.name, 0)?;
+        let TopicAndNodes { topic, nodes } = self.look_up(&name, deadline).await?;
+        let TopicInfo { retention, settings, .. } = topic.ok_or_else(no_such_partition)?;
+        let facts = self.facts(&nodes);
+        let plan = facts.plan(edits, retention, &settings, !is_incremental)?;
+        self.warn_of(&name, facts, &plan);
+        // `default` refuses this action, and with it the whole request.
+        let mut operations = vec![Operation::new(name.clone(), Action::Configure(plan.limits))];
+        if let Some(store) = plan.store() {
+            operations.push(Operation::new(name, store));
+        }
+        Ok(operations)
+    }
+
+    fn plan_for_broker(&self, change: &Alteration) -> Result<Vec<Operation>, Refusal> {
+        self.allow(Right::Operate, Scope::Cluster)?;
+        let broker = self.broker_of(&change.resource)?;
+        match ClusterFacts::plan_of_broker(broker, &change.edits, !change.is_incremental)? {
+            Some(action) => Ok(vec![Operation::new(Name::default_stream(), action)]),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    async fn plan_for_group(&self, change: &Alteration) -> Result<Vec<Operation>, Refusal> {
+        let catalog = self.inspect(Catalog::clone).await.map_err(refusal_of)?;
+        let ConfiguredGroup { name, stored } =
+            self.settings_of_group(&change.resource.name).await?;
+        self.own_group(name.as_str())?;
+        let queue = catalog.queue(name.as_str());
+        let mut changes = group::plan(&change.edits, !change.is_incremental)?;
+        let reach = self.context.change_of_reach(&stored);
+        changes.push(reach.map_err(|why| Code::GroupAuthorizationFailed.because(why.message))?);
+        self.allow_queue_change(queue)?;
+        let dead_letters = changes.iter().find(|(name, _)| name == QueueSettings::DEAD_LETTERS);
+        if let Some((_, Some(target))) = dead_letters
+            && !target.is_empty()
+        {
+            self.check_dead_letters(target, queue)?;
+        }
+        Ok(vec![Operation::new(Name::default_stream(), Action::GroupSettings(name, changes))])
+    }
+
+    /// Checks that the client may send the dead letters of a queue to the topic `target`.
+    fn check_dead_letters(
+        &self,
+        target: &str,
+        queue: Option<QueueInfo<'_>>,
+    ) -> Result<(), Refusal> {
+        // The node appends there on its own, and creates the topic.
+        let may_create = self.stream(Right::Operate, target, 0);
+        let may_append = self.stream(Right::Append, target, 0);
+        may_create.and(may_append)?;
+        if queue.is_some_and(|queue| queue.topics().contains(target)) {
+            let why = format!("dead letters in {target} would be jobs again: name another topic");
+            return Err(Code::InvalidConfig.because(why));
+        }
+        Ok(())
     }
 }

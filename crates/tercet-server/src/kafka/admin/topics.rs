@@ -21,12 +21,20 @@ use crate::kafka::{
 use crate::security::Right;
 use crate::service::topics::settings::{ClusterFacts, SettingsPlan, StoredSettings, only_compacts};
 
+/// A topic and the nodes, as a change finds them.
+pub(super) struct TopicAndNodes {
+    /// `None` if it does not exist.
+    pub(super) topic: Option<TopicInfo>,
+    pub(super) nodes: Metadata,
+}
+
 /// Returns each key once, with its change, or with a refusal if it has several.
 pub(super) fn without_repetitions<T, K: Ord + Clone>(
     changes: Vec<T>,
     key: impl Fn(&T) -> K,
 ) -> Vec<(K, Result<T, Refusal>)> {
-    let (mut places, mut results) = (BTreeMap::new(), Vec::new());
+    let mut places = BTreeMap::new();
+    let mut results = Vec::new();
     for change in changes {
         let place = *places.entry(key(&change)).or_insert(results.len());
         match results.get_mut(place) {
@@ -43,7 +51,10 @@ pub(super) fn without_repetitions<T, K: Ord + Clone>(
 /// Returns the operations that create a topic.
 pub(in crate::kafka) fn creation(name: &Name, count: u32, plan: &SettingsPlan) -> Vec<Operation> {
     let create = Action::Partition { count, create: Some(plan.limits) };
-    std::iter::once(create).chain(plan.store()).map(|it| Operation::new(name.clone(), it)).collect()
+    std::iter::once(create)
+        .chain(plan.store())
+        .map(|action| Operation::new(name.clone(), action))
+        .collect()
 }
 
 fn check_count(count: impl TryInto<u32>) -> Result<u32, Refusal> {
@@ -55,17 +66,18 @@ fn check_count(count: impl TryInto<u32>) -> Result<u32, Refusal> {
 
 /// Returns the number of partitions of a new topic, unless it leaves that to the node.
 fn count_of(topic: &NewTopic, nodes: &Metadata) -> Result<Option<u32>, Refusal> {
-    let (NewTopic { partitions, replicas, assignments, .. }, voters) =
-        (topic, nodes.replicas.len());
+    let NewTopic { partitions, replicas, assignments, .. } = topic;
+    let voters = nodes.replicas.len();
     if assignments.is_empty() {
-        if *replicas != -1 && !usize::try_from(*replicas).is_ok_and(|it| (1..=voters).contains(&it))
-        {
+        let is_possible =
+            usize::try_from(*replicas).is_ok_and(|count| (1..=voters).contains(&count));
+        if *replicas != -1 && !is_possible {
             let why = format!(
                 "each topic is on all voters, which are {voters}: ask for 1 to {voters} replicas"
             );
             return Err(Code::InvalidReplicationFactor.because(why));
         }
-        return (*partitions != -1).then(|| check_count(*partitions)).transpose();
+        return if *partitions == -1 { Ok(None) } else { check_count(*partitions).map(Some) };
     }
     if (*partitions, *replicas) != (-1, -1) {
         let why = "with assignments, the numbers of partitions and of replicas are -1";
@@ -89,8 +101,8 @@ fn no_such_id() -> Refusal {
 }
 
 impl Client {
-    /// Carries out operations with the rights and the audit event that they have on the client port.
-    /// Returns the result of the first.
+    /// Carries out operations with the rights and the audit event that they have on the client
+    /// port. Returns the result of the first.
     pub(in crate::kafka) async fn change(
         &self,
         operations: Vec<Operation>,
@@ -106,7 +118,7 @@ impl Client {
                 );
             }
         }
-        let is_by_id = operations.iter().any(|it| it.stream_id.is_some());
+        let is_by_id = operations.iter().any(|operation| operation.stream_id.is_some());
         let submission = Submission::new(Request::of(operations), deadline);
         self.context.change(submission, Instant::now()).await.map_err(|error| {
             let is_gone = is_by_id && matches!(error.reason, Reason::NotFound | Reason::Recreated);
@@ -119,12 +131,13 @@ impl Client {
         &self,
         name: &Name,
         deadline: Instant,
-    ) -> Result<(Option<TopicInfo>, Metadata), Refusal> {
+    ) -> Result<TopicAndNodes, Refusal> {
         check_time(deadline)?;
         let name = name.clone();
         let topic =
             self.inspect(move |catalog| catalog.topic(name.as_str())).await.map_err(refusal_of)?;
-        Ok((topic, self.nodes(false).await.map_err(refusal_of)?))
+        let nodes = self.nodes(false).await.map_err(refusal_of)?;
+        Ok(TopicAndNodes { topic, nodes })
     }
 
     pub(super) fn facts(&self, nodes: &Metadata) -> ClusterFacts {
@@ -147,9 +160,10 @@ impl Client {
         &self,
         topics: Changes<NewTopic>,
     ) -> Vec<(String, Result<Created, Refusal>)> {
-        let (deadline, mut results) = (self.deadline(), Vec::new());
+        let deadline = self.deadline();
+        let mut results = Vec::new();
         let mut count = 0;
-        for (name, topic) in without_repetitions(topics.each, |it| it.name.clone()) {
+        for (name, topic) in without_repetitions(topics.each, |topic| topic.name.clone()) {
             let created = match topic {
                 // The response has all settings of each topic. Clients retry after this code.
                 Ok(_) if count == RESOURCES_MAX => {
@@ -173,8 +187,11 @@ impl Client {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
         let exists =
             || Code::TopicAlreadyExists.because(format!("the topic {name} exists already"));
+        let TopicAndNodes { topic: found, nodes } = self.look_up(&name, deadline).await?;
         // Programs create their topics at each start, and expect this refusal before any other.
-        let (None, nodes) = self.look_up(&name, deadline).await? else { return Err(exists()) };
+        if found.is_some() {
+            return Err(exists());
+        }
         let facts = self.facts(&nodes);
         let plan = facts.plan(&topic.configs, Default::default(), &StoredSettings::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
@@ -185,11 +202,14 @@ impl Client {
         let mut id = TopicId::NONE;
         if !validate_only {
             let mut operations = creation(&name, count, &plan);
-            operations.extend(assign.map(|it| Operation::new(name.clone(), it)));
-            let created = self.change(operations, deadline).await;
-            // Another client may have created it since the look-up.
-            let stream_id = created
-                .map_err(|it| if it.code == Code::TopicAlreadyExists { exists() } else { it })?;
+            if let Some(assign) = assign {
+                operations.push(Operation::new(name.clone(), assign));
+            }
+            let stream_id = match self.change(operations, deadline).await {
+                // Another client has created it since the look-up.
+                Err(refusal) if refusal.code == Code::TopicAlreadyExists => return Err(exists()),
+                created => created?,
+            };
             id = self.topic_ids().topic_id(stream_id);
         }
         let (limits, stored) = plan.outcome();
@@ -206,10 +226,14 @@ impl Client {
         &self,
         topics: Changes<NewPartitions>,
     ) -> Vec<(String, Result<(), Refusal>)> {
-        let (deadline, mut results) = (self.deadline(), Vec::new());
-        for (name, topic) in without_repetitions(topics.each, |it| it.name.clone()) {
-            let grown = async { self.grow(&topic?, topics.validate_only, deadline).await };
-            results.push((name, grown.await));
+        let deadline = self.deadline();
+        let mut results = Vec::new();
+        for (name, topic) in without_repetitions(topics.each, |topic| topic.name.clone()) {
+            let grown = match topic {
+                Ok(topic) => self.grow(&topic, topics.validate_only, deadline).await,
+                Err(refusal) => Err(refusal),
+            };
+            results.push((name, grown));
         }
         results
     }
@@ -221,7 +245,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
-        let (found, nodes) = self.look_up(&name, deadline).await?;
+        let TopicAndNodes { topic: found, nodes } = self.look_up(&name, deadline).await?;
         let found = found.ok_or_else(no_such_partition)?;
         let present = found.partitions.len();
         let count = check_count(topic.partitions)?;
@@ -238,8 +262,8 @@ impl Client {
         let assign = Assignments::of(&found.settings).add(present, assignments, &nodes)?;
         if !validate_only {
             let actions = std::iter::once(Action::Partition { count, create: None }).chain(assign);
-            self.change(actions.map(|it| Operation::new(name.clone(), it)).collect(), deadline)
-                .await?;
+            let operations = actions.map(|action| Operation::new(name.clone(), action)).collect();
+            self.change(operations, deadline).await?;
         }
         Ok(())
     }
@@ -248,7 +272,8 @@ impl Client {
         &self,
         topics: Vec<Deletion>,
     ) -> Vec<(Deletion, Result<(), Refusal>)> {
-        let (deadline, mut results) = (self.deadline(), Vec::new());
+        let deadline = self.deadline();
+        let mut results = Vec::new();
         for mut topic in distinct(topics) {
             let result = self.delete_topic(&mut topic, deadline).await;
             results.push((topic, result));
@@ -289,16 +314,22 @@ impl Client {
         mut cuts: ByPartition<i64>,
     ) -> ByPartition<Result<u64, Refusal>> {
         remove_repeated_partitions(&mut cuts);
-        let (cuts, deadline, mut results) =
-            (self.streams(Right::Operate, cuts), self.deadline(), Vec::new());
+        let cuts = self.streams(Right::Operate, cuts);
+        let deadline = self.deadline();
+        let mut results = Vec::new();
         for cut in partitions(&cuts) {
-            results.push(async { self.trim(cut.clone()?, deadline).await }.await);
+            let result = match cut {
+                Ok((stream, offset)) => self.trim(stream.clone(), *offset, deadline).await,
+                Err(refusal) => Err(refusal.clone()),
+            };
+            results.push(result);
         }
         with_values(cuts, results)
     }
 
-    /// Deletes the records before an offset, after Kafka's checks in Kafka's order. Returns the first offset.
-    async fn trim(&self, (stream, offset): (Name, i64), deadline: Instant) -> Result<u64, Refusal> {
+    /// Deletes the records before an offset, after Kafka's checks in Kafka's order. Returns the
+    /// first offset.
+    async fn trim(&self, stream: Name, offset: i64, deadline: Instant) -> Result<u64, Refusal> {
         check_time(deadline)?;
         let name = stream.clone();
         let found = self.node().inspect(true, deadline, move |catalog| {

@@ -1,5 +1,5 @@
-//! The frames of a connection: a length of four bytes, and so many bytes. They are counted in the budget,
-//! and a client that stalls within one is noticed.
+//! The frames of a connection: a length of four bytes, and so many bytes. They are counted in the
+//! budget, and a client that stalls within one is noticed.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -27,6 +27,14 @@ const WRITE_BYTES: usize = 256 << 10;
 /// How long a connection that ends waits for the client to read the last responses.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// The frame of a request, without its length.
+#[derive(Debug)]
+pub(super) struct RequestFrame {
+    pub(super) bytes: Bytes,
+    /// The memory for the request that it holds.
+    pub(super) taken: Reservation,
+}
+
 /// The receiving half of a connection.
 pub(super) struct RequestReader {
     socket: BufReader<ReadHalf<Box<dyn Socket>>>,
@@ -49,40 +57,31 @@ pub(in crate::kafka) fn split(
 }
 
 impl RequestReader {
-    /// Returns the next frame without its length. A large request that reads records counts in `of_reads`.
+    /// Returns the next frame. A large request that reads records counts in `of_reads`.
     ///
     /// # Errors
     /// `InvalidData` with a sentence if it is longer than `bytes_max`; another kind at the end.
-    pub(in crate::kafka) async fn next(
+    pub(super) async fn next(
         &mut self,
         bytes_max: usize,
         of_reads: Option<&Budget>,
-    ) -> io::Result<(Bytes, Reservation)> {
+    ) -> io::Result<RequestFrame> {
         let length = tokio::time::timeout(IDLE_TIMEOUT, self.socket.read_u32()).await?? as usize;
         if length > bytes_max {
-            let why = match Protocol::of(&(length as u64).to_be_bytes()[4..]) {
-                Some(other) => other.instead_of(Protocol::Kafka),
-                None if bytes_max == LOGIN_BYTES_MAX => format!(
-                    "a request of {length} bytes, where {bytes_max} are allowed until the client has \
-                     logged in: check that it uses SASL, with only the token as its password"
-                ),
-                None => {
-                    format!(
-                        "a request of {length} bytes, where {bytes_max} are allowed: send smaller batches"
-                    )
-                }
-            };
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            return Err(too_long(length, bytes_max));
         }
         let mut frame = Vec::new();
         self.fill(&mut frame, length.min(FIRST_BYTES)).await?;
         let is = |api: Api| frame.starts_with(&(api as i16).to_be_bytes());
         let bytes = if is(Api::Produce) { length } else { length * DECODED_WEIGHT };
-        let of_reads =
-            of_reads.filter(|_| bytes > SMALL_BYTES && (is(Api::Fetch) || is(Api::ListOffsets)));
-        let taken = of_reads.unwrap_or(self.connection.budget()).reserve(bytes).await;
+        let is_large_read = bytes > SMALL_BYTES && (is(Api::Fetch) || is(Api::ListOffsets));
+        let budget = match of_reads {
+            Some(of_reads) if is_large_read => of_reads,
+            _ => self.connection.budget(),
+        };
+        let taken = budget.reserve(bytes).await;
         self.fill(&mut frame, length).await?;
-        Ok((frame.into(), taken))
+        Ok(RequestFrame { bytes: frame.into(), taken })
     }
 
     /// Throws away all that arrives, until the client has closed the connection.
@@ -90,10 +89,12 @@ impl RequestReader {
         tokio::io::copy_buf(&mut self.socket, &mut tokio::io::sink()).await.map(drop)
     }
 
+    /// Reads until `frame` has `length` bytes.
     async fn fill(&mut self, frame: &mut Vec<u8>, length: usize) -> io::Result<()> {
         frame.reserve_exact(length - frame.len());
         while frame.len() < length {
-            let (_awaited, left) = (PeerWait::new(&self.connection), length - frame.len());
+            let _awaited = PeerWait::new(&self.connection);
+            let left = length - frame.len();
             if self.socket.read_buf(&mut (&mut *frame).limit(left)).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -102,14 +103,42 @@ impl RequestReader {
     }
 }
 
+/// Returns the error for a frame that is too long. Its length may be the start of another protocol.
+fn too_long(length: usize, bytes_max: usize) -> io::Error {
+    let why = match Protocol::of(&(length as u64).to_be_bytes()[4..]) {
+        Some(other) => other.instead_of(Protocol::Kafka),
+        None if bytes_max == LOGIN_BYTES_MAX => format!(
+            "a request of {length} bytes, where {bytes_max} are allowed until the client has \
+             logged in: check that it uses SASL, with only the token as its password"
+        ),
+        None => format!(
+            "a request of {length} bytes, where {bytes_max} are allowed: send smaller batches"
+        ),
+    };
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+/// Returns how many slices reach [`WRITE_BYTES`], or `None` if all together are shorter.
+fn slices_of_full_write(slices: &[IoSlice<'_>]) -> Option<usize> {
+    let mut bytes = 0;
+    for (at, slice) in slices.iter().enumerate() {
+        bytes += slice.len();
+        if bytes >= WRITE_BYTES {
+            return Some(at + 1);
+        }
+    }
+    None
+}
+
 impl ResponseWriter {
     /// Sends the pieces of a frame.
     pub(super) async fn send(&mut self, pieces: Vec<Bytes>) -> io::Result<()> {
         self.send_in(pieces, self.connection.budget().nothing()).await
     }
 
-    /// Sends a response within a reservation. A large frame that finds no room is dropped, and made again when
-    /// there is: a response shares the subscriptions and assignments of a group, but a frame copies them.
+    /// Sends a response within a reservation. A large frame that finds no room is dropped, and made
+    /// again when there is: a response shares the subscriptions and assignments of a group, but a
+    /// frame copies them.
     pub(in crate::kafka) async fn respond(
         &mut self,
         response: Response,
@@ -131,21 +160,18 @@ impl ResponseWriter {
 
     async fn send_in(&mut self, pieces: Vec<Bytes>, mut taken: Reservation) -> io::Result<()> {
         taken.resize_anyway(pieces.iter().map(Bytes::len).sum());
-        let mut slices =
-            Vec::from_iter(pieces.iter().flat_map(|it| it.chunks(WRITE_BYTES)).map(IoSlice::new));
+        let chunks = pieces.iter().flat_map(|piece| piece.chunks(WRITE_BYTES));
+        let mut slices = Vec::from_iter(chunks.map(IoSlice::new));
         let mut rest = &mut slices[..];
         while !rest.is_empty() {
-            let mut bytes = 0;
-            let last = rest.iter().position(|it| {
-                bytes += it.len();
-                bytes >= WRITE_BYTES
-            });
+            let full_write = slices_of_full_write(rest);
+            let count = full_write.unwrap_or(rest.len());
             let _awaited = PeerWait::new(&self.connection);
-            match self.socket.write_vectored(last.map_or(rest, |last| &rest[..=last])).await? {
+            match self.socket.write_vectored(&rest[..count]).await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 written => IoSlice::advance_slices(&mut rest, written),
             }
-            if last.is_some() {
+            if full_write.is_some() {
                 tokio::task::yield_now().await;
             }
         }
@@ -154,8 +180,8 @@ impl ResponseWriter {
     }
 }
 
-/// Ends a connection. If requests were left unread, the system would reset it, and the last responses could
-/// be lost.
+/// Ends a connection. If requests were left unread, the system would reset it, and the last
+/// responses could be lost.
 pub(super) async fn close(mut input: RequestReader, mut output: ResponseWriter) {
     let linger = async {
         output.socket.shutdown().await?;

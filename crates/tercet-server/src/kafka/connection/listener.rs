@@ -1,7 +1,7 @@
 //! Accepts Kafka's clients, except while this node cannot tell them who leads.
 //!
-//! kafkajs asks the same node again after any answer or a closed connection. Only a refused connection makes it
-//! try another.
+//! kafkajs asks the same node again after any answer or a closed connection. Only a refused
+//! connection makes it try another.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,8 @@ const BACKLOG: u32 = 128;
 #[derive(Debug)]
 enum ListeningSocket {
     Open(TcpListener),
-    /// The address stays bound if possible, so that the system does not give the port to another program.
+    /// The address stays bound if possible, so that the system does not give the port to another
+    /// program.
     Closed(Option<TcpSocket>),
 }
 
@@ -40,8 +41,8 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Completes when the client of a new connection should make another. Behind a shared address, that is its only
-    /// way to the leader.
+    /// Completes when the client of a new connection should make another. Behind a shared address,
+    /// that is its only way to the leader.
     pub(super) async fn outdated(&self) {
         if !self.port.options.is_shared(self.listener.as_deref()) {
             return std::future::pending().await;
@@ -72,7 +73,8 @@ struct Listener {
 }
 
 impl Listeners {
-    /// Takes the socket of the first listener, and then one for each of the further ones in `options`.
+    /// Takes the socket of the first listener, and then one for each of the further ones in
+    /// `options`.
     pub(crate) fn start(
         sockets: Vec<TcpListener>,
         options: KafkaOptions,
@@ -82,22 +84,19 @@ impl Listeners {
         let (sender, is_open) = watch::channel(true);
         tokio::spawn(watch_node(context.node.clone(), sender));
         let port = Port::start(context, options, is_open.clone());
-        let further = port.options.listeners.iter().map(|it| Some(it.key().into()));
-        let start = |(listener, socket): (_, TcpListener)| {
-            Ok(Listener {
-                endpoint: Endpoint { port: Arc::clone(&port), listener },
+        let further = port.options.listeners.iter().map(|listener| Some(listener.key().into()));
+        let keys = std::iter::once(None).chain(further);
+        let mut listeners = Vec::new();
+        for (key, socket) in keys.zip(sockets) {
+            listeners.push(Listener {
+                endpoint: Endpoint { port: Arc::clone(&port), listener: key },
                 address: socket.local_addr()?,
                 socket: ListeningSocket::Open(socket),
                 is_open: is_open.clone(),
                 has_warned: false,
-            })
-        };
-        std::iter::once(None)
-            .chain(further)
-            .zip(sockets)
-            .map(start)
-            .collect::<Result<_, _>>()
-            .map(Self)
+            });
+        }
+        Ok(Self(listeners))
     }
 
     /// Returns the next connection. The call may be cancelled.
@@ -109,6 +108,7 @@ impl Listeners {
 }
 
 impl Listener {
+    /// Waits for a connection. Meanwhile it opens and closes the socket, as `is_open` says.
     async fn accept(&mut self) -> Accepted {
         loop {
             let is_open = *self.is_open.borrow_and_update();
@@ -142,11 +142,13 @@ impl Listener {
     async fn open(&mut self, socket: io::Result<TcpSocket>) {
         match socket.and_then(|socket| socket.listen(BACKLOG)) {
             Ok(listener) => {
-                (self.socket, self.has_warned) = (ListeningSocket::Open(listener), false);
+                self.socket = ListeningSocket::Open(listener);
+                self.has_warned = false;
                 tracing::info!("Kafka's clients are accepted again at {}", self.address);
             }
             Err(error) => {
-                if !std::mem::replace(&mut self.has_warned, true) {
+                if !self.has_warned {
+                    self.has_warned = true;
                     let address = self.address;
                     tracing::warn!(
                         "cannot listen for Kafka's clients at {address} ({error}): free the port"
@@ -164,11 +166,11 @@ fn bound(address: SocketAddr) -> io::Result<TcpSocket> {
     socket.bind(address).map(|()| socket)
 }
 
-/// Publishes whether clients should come, until the node stops. An election does not turn them away: their
-/// backoff would outlast it.
+/// Publishes whether clients should come, until the node stops. An election does not turn them
+/// away: their backoff would outlast it.
 async fn watch_node(node: NodeHandle, is_open: watch::Sender<bool>) {
-    let (mut progress, has_leader) =
-        (node.progress(), |it: &NodeProgress| it.serving && it.leader.is_some());
+    let mut progress = node.progress();
+    let has_leader = |progress: &NodeProgress| progress.serving && progress.leader.is_some();
     while !progress.borrow().stopping {
         let is_led =
             tokio::time::timeout(BARRIER_TIMEOUT, progress.wait_for(has_leader)).await.is_ok();
@@ -180,7 +182,8 @@ async fn watch_node(node: NodeHandle, is_open: watch::Sender<bool>) {
     }
 }
 
-/// Asks the leader only while the disk is in trouble: the lab would show the messages.
+/// Returns whether this node applies what the leader commits. It asks the leader only while the
+/// disk is in trouble, because the lab would show the messages.
 async fn keeps_up(node: &NodeHandle) -> bool {
     if !node.condition.borrow().has_disk_trouble || node.progress.borrow().leader == Some(node.id())
     {

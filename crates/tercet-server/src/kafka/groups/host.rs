@@ -1,4 +1,5 @@
-//! Gives the host of the coordinator this node's clock, tasks and driver. All rules are in `tercet-kafka`.
+//! Gives the host of the coordinator this node's clock, tasks and driver. All rules are in
+//! `tercet-kafka`.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};

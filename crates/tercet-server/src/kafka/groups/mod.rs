@@ -1,9 +1,10 @@
-//! The requests about the members of groups. Each is checked here, and carried out by the host of the coordinator.
+//! The requests about the members of groups. Each is checked here, and carried out by the host of
+//! the coordinator.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "each call has one answer that is no refusal")]
 
 pub(crate) mod host;
-mod offsets;
+pub(super) mod offsets;
 
 use std::collections::BTreeMap;
 
@@ -51,9 +52,10 @@ impl Client {
     }
 
     fn operations_on_group(&self, name: &str) -> Operations {
-        match self.principal.may(Right::Read, Scope::Group(name)) {
-            true => Operations::OF_GROUP,
-            false => Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS,
+        if self.principal.may(Right::Read, Scope::Group(name)) {
+            Operations::OF_GROUP
+        } else {
+            Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS
         }
     }
 
@@ -98,7 +100,8 @@ impl Client {
 
     pub(super) async fn consumer_heartbeat(
         &self,
-        (header, kind): (&RequestHeader, GroupKind),
+        header: &RequestHeader,
+        kind: GroupKind,
         mut request: ConsumerHeartbeat,
     ) -> Result<Assigned, Refusal> {
         let group = self.own_group(&request.of.group)?;
@@ -138,16 +141,17 @@ impl Client {
 
     pub(super) async fn describe_consumer_groups(
         &self,
-        (names, kind): (Vec<String>, GroupKind),
+        names: Vec<String>,
+        kind: GroupKind,
         with_operations: bool,
     ) -> DescribedConsumerGroups {
         let describe = |name: String| async move {
             let operations = with_operations.then(|| self.operations_on_group(&name));
-            let described = async {
-                self.port.host.describe_consumers(self, (self.group(&name)?.as_str(), kind)).await
-            }
-            .await;
-            (name, described.map(|it| ConsumerGroupDescription { operations, ..it }))
+            let described = match self.group(&name) {
+                Ok(group) => self.port.host.describe_consumers(self, (group.as_str(), kind)).await,
+                Err(code) => Err(code),
+            };
+            (name, described.map(|group| ConsumerGroupDescription { operations, ..group }))
         };
         stream::iter(distinct(names)).map(describe).buffered(LOADS_MAX).collect().await
     }
@@ -168,8 +172,9 @@ impl Client {
         self.principal
             .check(Right::Read, Scope::Any)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
-        // A filter can be long, and there are few states.
-        let (mut listed, mut allowed) = (self.port.host.list(self).await?, BTreeMap::new());
+        let mut listed = self.port.host.list(self).await?;
+        // A filter can be long and there are few states, so it is asked once for each.
+        let mut allowed = BTreeMap::new();
         listed.retain(|group| {
             *allowed
                 .entry((group.kind, group.state))
@@ -185,9 +190,11 @@ impl Client {
     ) -> Vec<(String, Result<GroupDescription, Code>)> {
         let describe = |name: String| async move {
             let operations = with_operations.then(|| self.operations_on_group(&name));
-            let described =
-                async { self.port.host.describe(self, self.group(&name)?.as_str()).await }.await;
-            (name, described.map(|it| GroupDescription { operations, ..it }))
+            let described = match self.group(&name) {
+                Ok(group) => self.port.host.describe(self, group.as_str()).await,
+                Err(code) => Err(code),
+            };
+            (name, described.map(|group| GroupDescription { operations, ..group }))
         };
         stream::iter(distinct(names)).map(describe).buffered(LOADS_MAX).collect().await
     }

@@ -9,12 +9,29 @@ use tercet_kafka::host::{InTransaction, LOADS_MAX, OffsetChange, OffsetPurpose};
 use tercet_kafka::requests::offset_fetch::WantedOffsets;
 use tercet_kafka::transactions::Transactor;
 use tercet_kafka::{ByPartition, Code, Refusal, TopicRef};
-use tercet_streams::{Catalog, GROUP_NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq};
+use tercet_streams::{
+    Catalog, ConsumerName, GROUP_NOTE_BYTES_MAX, Name, OffsetInfo, offset_of_seq,
+};
 
 use crate::command::quoted;
-use crate::kafka::metadata::topic_ids::TopicNames;
+use crate::kafka::metadata::topic_ids::{NamedTopics, TopicNames};
 use crate::kafka::{Client, distinct, map_partitions, partitions};
 use crate::security::Right;
+
+/// The transaction in which offsets are committed.
+#[derive(Clone, Copy)]
+pub(in crate::kafka) struct CommittingTransaction<'a> {
+    pub(in crate::kafka) sender: &'a Transactor,
+    /// Whether the commit opens it.
+    pub(in crate::kafka) opens: bool,
+}
+
+/// What the catalog has for one group of an `OffsetFetch`.
+struct FoundGroupOffsets {
+    topics: ByPartition<Result<Option<CommittedOffset>, Code>>,
+    /// The stream ids of the topics that the response names by id, and the request does not name.
+    stream_ids: Vec<(Name, u64)>,
+}
 
 fn committed(position: OffsetInfo<'_>) -> CommittedOffset {
     let OffsetInfo { next_seq, leader_epoch, note, .. } = position;
@@ -32,15 +49,17 @@ fn offsets_in(
 ) -> ByPartition<Result<Option<CommittedOffset>, Code>> {
     let consumer = catalog.consumer(group);
     let unstable = if must_be_stable { catalog.pending_offsets(group) } else { BTreeSet::new() };
-    let find = |stream: &Name| match unstable.contains(stream) {
-        true => Err(Code::UnstableOffsetCommit),
-        false => Ok(consumer.and_then(|it| it.position(stream.as_str())).map(committed)),
+    let find = |stream: &Name| {
+        if unstable.contains(stream) {
+            return Err(Code::UnstableOffsetCommit);
+        }
+        Ok(consumer.and_then(|consumer| consumer.position(stream.as_str())).map(committed))
     };
     if let Some(wanted) = wanted {
         return map_partitions(wanted.clone(), |_, _, stream| find(&stream?));
     }
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
-    for position in consumer.iter().flat_map(|it| it.positions()) {
+    for position in consumer.iter().flat_map(|consumer| consumer.positions()) {
         let (topic, number) = position.stream.split();
         if rights.may_read(topic) {
             topics.entry(topic).or_default().push((number.cast_signed(), find(position.stream)));
@@ -54,30 +73,39 @@ impl Client {
         self.stream(Right::Read, topic, partition).map_err(|refusal| refusal.code)
     }
 
-    /// Commits offsets, perhaps in a transaction. The flag says whether they open it.
+    /// Commits offsets, perhaps in a transaction.
     pub(in crate::kafka) async fn commit(
         &self,
         of: &Membership,
-        by: Option<(&Transactor, bool)>,
+        transaction: Option<CommittingTransaction<'_>>,
         offsets: ByPartition<CommittedOffset, TopicRef>,
     ) -> ByPartition<Code, TopicRef> {
-        let (offsets, naming) = self.by_name(offsets, &mut TopicNames::new()).await;
-        naming.restore(self.commit_by_name(of, by, offsets).await, |why| why.code)
+        let NamedTopics { topics, naming } = self.by_name(offsets, &mut TopicNames::new()).await;
+        let codes = self.commit_by_name(of, transaction, topics).await;
+        naming.restore(codes, |why| why.code)
+    }
+
+    fn purpose_of_commit(
+        &self,
+        of: &Membership,
+        transaction: Option<CommittingTransaction<'_>>,
+    ) -> Result<OffsetPurpose, Code> {
+        let Some(CommittingTransaction { sender, opens }) = transaction else {
+            return Ok(OffsetPurpose::Commit(of.clone()));
+        };
+        let id = sender.id.as_str().into();
+        let by = self.instance_of(sender)?;
+        let transaction = InTransaction { id, by, over: self.connection, opens };
+        Ok(OffsetPurpose::CommitPending(of.clone(), transaction))
     }
 
     async fn commit_by_name(
         &self,
         of: &Membership,
-        by: Option<(&Transactor, bool)>,
+        transaction: Option<CommittingTransaction<'_>>,
         offsets: ByPartition<CommittedOffset>,
     ) -> ByPartition<Code> {
-        let purpose = by.map_or(Ok(OffsetPurpose::Commit(of.clone())), |(sender, opens)| {
-            let (id, by) = (sender.id.as_str().into(), self.instance_of(sender)?);
-            Ok(OffsetPurpose::CommitPending(
-                of.clone(),
-                InTransaction { id, by, over: self.connection, opens },
-            ))
-        });
+        let purpose = self.purpose_of_commit(of, transaction);
         let (purpose, group) = match (purpose, self.own_group(&of.group)) {
             (Ok(purpose), Ok(group)) => (purpose, group),
             (Err(code), _) | (_, Err(Refusal { code, .. })) => {
@@ -96,9 +124,11 @@ impl Client {
             Ok(stream)
         });
         let change = OffsetChange::new(group, purpose, left);
-        let failed = match self.node().caller.as_ref().is_some_and(|caller| caller.is_tool()) {
-            true => self.audited("change the offsets of", &of.group, change).await,
-            false => self.port.host.change_offsets(self, change).await,
+        let is_tool = self.node().caller.as_ref().is_some_and(|caller| caller.is_tool());
+        let failed = if is_tool {
+            self.audited("change the offsets of", &of.group, change).await
+        } else {
+            self.port.host.change_offsets(self, change).await
         };
         codes(streams, &failed.expect("a commit fails stream by stream"))
     }
@@ -113,7 +143,11 @@ impl Client {
         let what = format!("{verb} the group {}", quoted(group));
         self.node().audit_request(&what);
         let result = Box::pin(self.port.host.change_offsets(self, change)).await;
-        if let Some(code) = result.as_ref().map_or_else(Some, |failed| failed.values().next()) {
+        let first_failure = match &result {
+            Ok(failed) => failed.values().next(),
+            Err(code) => Some(code),
+        };
+        if let Some(code) = first_failure {
             self.node().audit_failure(&what, &format_args!("{code:?}"));
         }
         result
@@ -135,7 +169,7 @@ impl Client {
         let streams = map_partitions(topics, |topic, number, ()| self.readable(topic, number));
         let left = partitions(&streams)
             .flatten()
-            .map(|it| (it.clone(), CommittedOffset::default()))
+            .map(|stream| (stream.clone(), CommittedOffset::default()))
             .collect();
         let change = OffsetChange::new(group.clone(), OffsetPurpose::DeleteOffsets, left);
         Ok(codes(streams, &self.audited("delete offsets of", group.as_str(), change).await?))
@@ -160,7 +194,8 @@ impl Client {
         failed.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// Repeated groups and partitions are left out. Otherwise a short request could ask for a huge response.
+    /// Repeated groups and partitions are left out. Otherwise a short request could ask for a huge
+    /// response.
     pub(in crate::kafka) async fn committed(
         &self,
         mut groups: WantedOffsets,
@@ -173,6 +208,8 @@ impl Client {
         stream::iter(groups).map(fetch).buffered(LOADS_MAX).collect().await
     }
 
+    /// Returns the offsets of one group in some topics, or else in all. `has_ids` says whether the
+    /// response names topics by their ids.
     async fn committed_by(
         &self,
         group: String,
@@ -181,51 +218,72 @@ impl Client {
         has_ids: bool,
     ) -> Offsets {
         let wants_all = topics.is_none();
-        let (topics, mut naming) =
+        let NamedTopics { topics, mut naming } =
             self.by_name(topics.unwrap_or_default(), &mut TopicNames::new()).await;
-        let mut topics = (!wants_all).then_some(topics);
-        let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
-        for (topic, partitions) in topics.iter_mut().flatten() {
-            let seen = seen.entry(topic.clone()).or_default();
-            partitions.retain(|(number, ())| seen.insert(*number));
-        }
-        let wanted =
-            topics.map(|it| map_partitions(it, |topic, number, ()| self.readable(topic, number)));
-        let found = async {
-            let (group, wanted) = (self.group(&group)?, wanted.clone());
+        let wanted = if wants_all { None } else { Some(self.distinct_readable(topics)) };
+        let found = match self.group(&group) {
+            Err(code) => Err(code),
             // Clients expect this code only for a whole group.
-            if naming.refused.iter().any(|(.., why)| why.code == Code::NotLeaderOrFollower) {
-                return Err(Code::NotCoordinator);
+            Ok(_) if naming.lacks_leader() => Err(Code::NotCoordinator),
+            Ok(name) => {
+                self.find_offsets(name, wanted.clone(), must_be_stable, wants_all && has_ids).await
             }
-            let node = self.node().clone();
-            let look = move |catalog: &Catalog, rights: &Rights| {
-                let partitions = wanted.iter().flatten().flat_map(|(_, partitions)| partitions);
-                for stream in partitions.filter_map(|(_, stream)| stream.as_ref().ok()) {
-                    node.note_offset_request(catalog, group.as_str(), stream);
-                }
-                let topics =
-                    offsets_in(catalog, rights, group.as_str(), must_be_stable, wanted.as_ref());
-                let unnamed = topics.iter().filter(|_| wants_all && has_ids);
-                let ids = Vec::from_iter(
-                    unnamed.filter_map(|(name, _)| name.parse().ok().zip(catalog.id_of(name))),
-                );
-                (topics, ids)
-            };
-            self.port.host.find(self, true, look).await
         };
-        let (code, topics) = match found.await {
-            Ok((topics, ids)) => {
-                naming.ids.extend(
-                    ids.into_iter().map(|(name, id)| (name, self.topic_ids().topic_id(id))),
-                );
-                (Code::None, topics)
+        let code = found.as_ref().err().copied().unwrap_or(Code::None);
+        let topics = match found {
+            Ok(FoundGroupOffsets { topics, stream_ids }) => {
+                for (name, id) in stream_ids {
+                    naming.ids.insert(name, self.topic_ids().topic_id(id));
+                }
+                topics
             }
-            Err(code) => (code, map_partitions(wanted.unwrap_or_default(), |_, _, _| Err(code))),
+            Err(_) => map_partitions(wanted.unwrap_or_default(), |_, _, _| Err(code)),
         };
         Offsets { group, code, topics: naming.restore(topics, |why| Err(why.code)) }
     }
+
+    /// Returns the stream for the first mention of each partition.
+    fn distinct_readable(&self, mut topics: ByPartition<()>) -> ByPartition<Result<Name, Code>> {
+        let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
+        for (topic, partitions) in &mut topics {
+            let seen = seen.entry(topic.clone()).or_default();
+            partitions.retain(|(number, ())| seen.insert(*number));
+        }
+        map_partitions(topics, |topic, number, ()| self.readable(topic, number))
+    }
+
+    /// Looks into the catalog, as [`offsets_in`] describes.
+    async fn find_offsets(
+        &self,
+        group: ConsumerName,
+        wanted: Option<ByPartition<Result<Name, Code>>>,
+        must_be_stable: bool,
+        needs_ids: bool,
+    ) -> Result<FoundGroupOffsets, Code> {
+        let node = self.node().clone();
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            if let Some(wanted) = &wanted {
+                for stream in partitions(wanted).flatten() {
+                    node.note_offset_request(catalog, group.as_str(), stream);
+                }
+            }
+            let topics =
+                offsets_in(catalog, rights, group.as_str(), must_be_stable, wanted.as_ref());
+            let mut stream_ids = Vec::new();
+            if needs_ids {
+                for (topic, _) in &topics {
+                    if let (Ok(name), Some(id)) = (topic.parse(), catalog.id_of(topic)) {
+                        stream_ids.push((name, id));
+                    }
+                }
+            }
+            FoundGroupOffsets { topics, stream_ids }
+        };
+        self.port.host.find(self, true, look).await
+    }
 }
 
+/// Returns the code of each partition: its own refusal, or else the failure of its stream.
 fn codes(
     streams: ByPartition<Result<Name, Code>>,
     failed: &BTreeMap<Name, Code>,

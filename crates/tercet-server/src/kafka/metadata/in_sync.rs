@@ -1,5 +1,5 @@
-//! The replicas that `Metadata` does not call in sync. A node that hangs keeps its connections, and only the leader
-//! sees that it is silent or behind. So a follower asks the leader for its status.
+//! The replicas that `Metadata` does not call in sync. A node that hangs keeps its connections, and
+//! only the leader sees that it is silent or behind. So a follower asks the leader for its status.
 
 use std::time::{Duration, Instant};
 
@@ -11,23 +11,31 @@ use crate::service::NodeHandle;
 
 /// How long an answer is reused.
 const KEPT: Duration = Duration::from_secs(1);
-/// `Metadata` waits so long for it at most. After a failure, it goes by the connections alone for `BACKOFF`.
+/// `Metadata` waits so long for it at most. After a failure, it goes by the connections alone for
+/// `BACKOFF`.
 const TIMEOUT: Duration = Duration::from_millis(250);
 const BACKOFF: Duration = Duration::from_secs(10);
 
-/// The ids of the nodes that lag, and the time until which they count.
+/// Remembers which nodes lag.
 #[derive(Default, Debug)]
-pub(in crate::kafka) struct Lagging(Mutex<(Vec<i32>, Option<Instant>)>);
+pub(in crate::kafka) struct Lagging(Mutex<LaggingNodes>);
+
+#[derive(Default, Debug)]
+struct LaggingNodes {
+    ids: Vec<i32>,
+    /// When the leader is asked again; `None` before the first time.
+    until: Option<Instant>,
+}
 
 impl Lagging {
     pub(in crate::kafka) async fn ids(&self, node: &NodeHandle) -> Vec<i32> {
-        let (ids, until) = &mut *self.0.lock().await;
+        let LaggingNodes { ids, until } = &mut *self.0.lock().await;
         if until.is_none_or(|until| until <= Instant::now()) {
             let status = tokio::time::timeout(TIMEOUT, status_of_leader(node)).await.ok().flatten();
             *until = Some(Instant::now() + if status.is_some() { KEPT } else { BACKOFF });
-            let peers = status.into_iter().flat_map(|status| status.peers);
-            *ids =
-                peers.filter(|it| it.silent || it.behind).map(|it| it.id.cast_signed()).collect();
+            let peers = status.map(|status| status.peers).unwrap_or_default();
+            let lagging = peers.iter().filter(|peer| peer.silent || peer.behind);
+            *ids = lagging.map(|peer| peer.id.cast_signed()).collect();
         }
         ids.clone()
     }

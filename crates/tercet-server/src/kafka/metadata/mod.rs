@@ -1,7 +1,8 @@
 //! Tells a client the nodes, the leader and the topics.
 //!
-//! A node that no leader confirms names none, and ends the connection. The client would otherwise ask it again
-//! and again, while the other nodes have a leader. If that lasts, the listener refuses new connections, too.
+//! A node that no leader confirms names none, and ends the connection. The client would otherwise
+//! ask it again and again, while the other nodes have a leader. If that lasts, the listener refuses
+//! new connections, too.
 
 pub(crate) mod in_sync;
 mod nodes;
@@ -10,7 +11,7 @@ pub(crate) mod topic_ids;
 use std::sync::{Arc, Once};
 use std::time::Instant;
 
-use tercet_client::Reason;
+use tercet_client::{ApiError, Reason};
 use tercet_kafka::cluster::{MetadataRequest, Operations, TopicMetadata};
 use tercet_kafka::requests::describe_topic_partitions::PartitionPage;
 use tercet_kafka::{Code, Response, TopicId, TopicIds, TopicRef};
@@ -25,8 +26,8 @@ use crate::command::Submission;
 use crate::security::{Right, Scope};
 use crate::service::topics::settings::SettingsPlan;
 
-/// The topics in which Kafka keeps its own state. A tool that found an empty one would report that there are
-/// no groups, or no transactions.
+/// The topics in which Kafka keeps its own state. A tool that found an empty one would report that
+/// there are no groups, or no transactions.
 const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 /// A request for so many topics does not wait behind those for all.
 const FEW_TOPICS: usize = 16;
@@ -37,6 +38,13 @@ struct FoundTopic {
     stream_id: u64,
     partitions: u32,
     assignments: Assignments,
+}
+
+/// What the catalog has for a `Metadata`.
+struct SeenTopics {
+    /// One for each wanted topic, or else all topics.
+    found: Vec<Option<FoundTopic>>,
+    has_transactions: bool,
 }
 
 impl From<TopicInfo> for FoundTopic {
@@ -52,7 +60,9 @@ impl From<TopicInfo> for FoundTopic {
 
 /// Looks up each wanted topic, or all.
 fn find(catalog: &Catalog, wanted: Option<&[TopicRef]>, ids: TopicIds) -> Vec<Option<FoundTopic>> {
-    let Some(wanted) = wanted else { return catalog.topics().map(|it| Some(it.into())).collect() };
+    let Some(wanted) = wanted else {
+        return catalog.topics().map(|topic| Some(topic.into())).collect();
+    };
     let find = |topic: &TopicRef| match topic {
         TopicRef::Name(name) => catalog.topic(name),
         TopicRef::Id(id) => catalog.topic_with_id(ids.stream_id(*id)?),
@@ -66,29 +76,14 @@ impl Client {
             request;
         let wanted: Option<Arc<[TopicRef]>> = topics.map(|topics| distinct(topics).into());
         let is_current = self.barrier().await.is_ok();
-        let (ids, deadline, asked) = (self.topic_ids(), self.deadline(), wanted.clone());
-        let look = move |it: &Catalog| {
-            (find(it, asked.as_deref(), ids), it.transactions().next().is_some())
-        };
-        let seen = match &wanted {
-            Some(topics) if topics.len() <= FEW_TOPICS => {
-                self.node().inspect(false, deadline, look).await
-            }
-            Some(_) | None => self.node().scan(false, deadline, look).await,
-        };
-        // A transactional producer of librdkafka hangs for good once its last coordinator is not listed
-        // (its issue 5511). It always names its topics, which a tool that asks all nodes does not.
+        let ids = self.topic_ids();
+        let deadline = self.deadline();
+        let seen = self.look_for_topics(wanted.clone(), ids, deadline).await;
+
         let names_topics = wanted.as_ref().is_some_and(|topics| !topics.is_empty());
-        // But Java's share consumer gets nothing more while its last leader is listed.
-        let keeps_down = names_topics
-            && !self.is_java
-            && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
-        // Java's client forgets its topics and rebalances when it loses its only broker. So behind a shared address it
-        // gets the nodes as spare ones, except in the request by which its tools find all brokers.
         let wants_topics = names_topics || wanted.is_none();
-        let needs_spares = self.is_java && wants_topics;
-        let keeps_down = if self.is_shared() { needs_spares } else { keeps_down };
-        let found = seen.map(|(found, _)| found);
+        let has_transactions = seen.as_ref().is_ok_and(|seen| seen.has_transactions);
+        let keeps_down = self.needs_down_nodes(names_topics, wants_topics, has_transactions);
         let Ok(mut metadata) = self.nodes_with(is_current, keeps_down).await else {
             return Reply::HANG_UP;
         };
@@ -97,7 +92,8 @@ impl Client {
             metadata.in_sync.retain(|id| Some(*id) == metadata.leader || !lagging.contains(id));
         }
         self.rename_replica(&mut metadata);
-        let is_current = is_current && found.is_ok();
+
+        let is_current = is_current && seen.is_ok();
         let describe = |FoundTopic { name, stream_id, partitions, assignments }| TopicMetadata {
             operations: with_topic_operations.then(|| self.topic_operations(&name)),
             name: Some(name.to_string()),
@@ -105,40 +101,80 @@ impl Client {
             partitions: Ok(partitions),
             assignments: assignments.0,
         };
-        match (wanted, found) {
-            (None, Ok(all)) => {
-                metadata.topics = all
-                    .into_iter()
-                    .flatten()
-                    .filter(|it| self.may_see(&it.name))
-                    .map(describe)
-                    .collect();
+        if let Some(wanted) = wanted {
+            let mut found = seen.map(|seen| seen.found).unwrap_or_default().into_iter();
+            let creates = creates && self.port.options.auto_create_topics;
+            for topic in wanted.iter() {
+                let result = match self.visible(topic, found.next().flatten()) {
+                    Ok(Some(found)) => Ok(found),
+                    Ok(None) if is_current => self.create_or_refuse(topic, creates, deadline).await,
+                    Ok(None) => Err(Code::LeaderNotAvailable),
+                    Err(code) => Err(code),
+                };
+                metadata.topics.push(result.map_or_else(|code| refused(topic, code), describe));
             }
+        } else {
             // An empty list would make consumers of a pattern give up their topics.
-            (None, Err(_)) => return Reply::HANG_UP,
-            (Some(wanted), found) => {
-                let mut found = found.unwrap_or_default().into_iter();
-                let creates = creates && self.port.options.auto_create_topics;
-                for topic in wanted.iter() {
-                    let result = match (self.visible(topic, found.next().flatten()), topic) {
-                        (Ok(Some(found)), _) => Ok(found),
-                        (Err(code), _) => Err(code),
-                        (Ok(None), _) if !is_current => Err(Code::LeaderNotAvailable),
-                        (Ok(None), TopicRef::Id(_)) => Err(Code::UnknownTopicId),
-                        (Ok(None), TopicRef::Name(name)) if INTERNAL.contains(&name.as_str()) => {
-                            Err(self.refuse_internal(name))
-                        }
-                        (Ok(None), TopicRef::Name(name)) if creates => {
-                            self.create_for_use(name, deadline).await
-                        }
-                        (Ok(None), TopicRef::Name(_)) => Err(Code::UnknownTopicOrPartition),
-                    };
-                    metadata.topics.push(result.map_or_else(|code| refused(topic, code), describe));
-                }
-            }
+            let Ok(seen) = seen else { return Reply::HANG_UP };
+            let all = seen.found.into_iter().flatten();
+            metadata.topics = all.filter(|topic| self.may_see(&topic.name)).map(describe).collect();
         }
         metadata.operations = with_cluster_operations.then(|| self.cluster_operations());
         Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
+    }
+
+    async fn look_for_topics(
+        &self,
+        wanted: Option<Arc<[TopicRef]>>,
+        ids: TopicIds,
+        deadline: Instant,
+    ) -> Result<SeenTopics, ApiError> {
+        let are_few = wanted.as_ref().is_some_and(|topics| topics.len() <= FEW_TOPICS);
+        let look = move |catalog: &Catalog| SeenTopics {
+            found: find(catalog, wanted.as_deref(), ids),
+            has_transactions: catalog.transactions().next().is_some(),
+        };
+        if are_few {
+            self.node().inspect(false, deadline, look).await
+        } else {
+            self.node().scan(false, deadline, look).await
+        }
+    }
+
+    /// Returns whether this client needs the nodes that are down among the brokers.
+    fn needs_down_nodes(
+        &self,
+        names_topics: bool,
+        wants_topics: bool,
+        has_transactions: bool,
+    ) -> bool {
+        if self.is_shared() {
+            // Java's client forgets its topics and rebalances when it loses its only broker. So it
+            // gets the nodes as spare ones, except in the request by which its tools find all
+            // brokers.
+            return self.is_java && wants_topics;
+        }
+        // A transactional producer of librdkafka hangs for good once its last coordinator is not
+        // listed (its issue 5511). It always names its topics, which a tool that asks all nodes
+        // does not. But Java's share consumer gets nothing more while its last leader is listed.
+        names_topics && has_transactions && !self.is_java
+    }
+
+    /// Handles a wanted topic that surely does not exist.
+    async fn create_or_refuse(
+        &self,
+        topic: &TopicRef,
+        creates: bool,
+        deadline: Instant,
+    ) -> Result<FoundTopic, Code> {
+        let TopicRef::Name(name) = topic else { return Err(Code::UnknownTopicId) };
+        if INTERNAL.contains(&name.as_str()) {
+            return Err(self.refuse_internal(name));
+        }
+        if !creates {
+            return Err(Code::UnknownTopicOrPartition);
+        }
+        self.create_for_use(name, deadline).await
     }
 
     pub(super) async fn describe_topic_partitions(
@@ -187,15 +223,10 @@ impl Client {
         let changes =
             Operations::DELETE | Operations::ALTER | Operations::ALTER_CONFIGS | Operations::CREATE;
         let scope = Scope::Stream(name);
-        self.operations([
-            (
-                Right::Read,
-                scope,
-                Operations::READ | Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS,
-            ),
-            (Right::Append, scope, Operations::WRITE | Operations::DESCRIBE),
-            (Right::Operate, scope, changes),
-        ])
+        let reads = Operations::READ | Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS;
+        self.granted(Right::Read, scope, reads)
+            | self.granted(Right::Append, scope, Operations::WRITE | Operations::DESCRIBE)
+            | self.granted(Right::Operate, scope, changes)
     }
 
     fn refuse_internal(&self, name: &str) -> Code {

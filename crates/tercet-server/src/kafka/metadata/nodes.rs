@@ -1,10 +1,12 @@
 //! The nodes as a client sees them: the brokers of `Metadata` and `FindCoordinator`.
 //!
-//! A client gets the addresses of the listener through which it came. A node that lacks this listener is
-//! left out, as in Kafka: at its other addresses, the client may reach nothing, or another node.
+//! A client gets the addresses of the listener through which it came. A node that lacks this
+//! listener is left out, as in Kafka: at its other addresses, the client may reach nothing, or
+//! another node.
 //!
-//! Behind a shared address a client reaches only the leader, and sees it as one broker that never changes. If all
-//! nodes were listed, a tool would ask the leader once for each, and show each group three times.
+//! Behind a shared address a client reaches only the leader, and sees it as one broker that never
+//! changes. If all nodes were listed, a tool would ask the leader once for each, and show each
+//! group three times.
 
 use tercet_client::ApiError;
 use tercet_kafka::cluster::{Broker, Metadata};
@@ -26,16 +28,23 @@ impl Client {
         if self.is_shared() { SHARED_BROKER } else { self.node().id() }
     }
 
-    /// Lists this node among the replicas under the id that the client knows. Tools look for a broker's partitions there.
+    /// Lists this node among the replicas under the id that the client knows. Tools look for a
+    /// broker's partitions there.
     pub(super) fn rename_replica(&self, metadata: &mut Metadata) {
-        let (own, known) = (i32::from(self.node().id()), i32::from(self.broker_id()));
+        let own = i32::from(self.node().id());
+        let known = i32::from(self.broker_id());
         for ids in [&mut metadata.replicas, &mut metadata.in_sync] {
-            ids.iter_mut().filter(|id| **id == own).for_each(|id| *id = known);
+            for id in ids.iter_mut() {
+                if *id == own {
+                    *id = known;
+                }
+            }
             ids.sort_by_key(|id| *id != i32::from(SHARED_BROKER));
         }
     }
 
-    /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to be down.
+    /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to
+    /// be down.
     pub(in crate::kafka) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
         self.nodes_with(is_current, false).await
     }
@@ -48,7 +57,8 @@ impl Client {
     ) -> Result<Metadata, ApiError> {
         let Topology { origin, leader, voters, up, kafka_addresses } =
             self.node().ask(self.deadline(), |reply| DriverCommand::Topology { reply }).await?;
-        let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
+        let leader = if is_current { leader } else { None };
+        let id = |node: NodeId| i32::from(node.slot());
         let listener = self.listener.as_deref();
         // Tools ask all nodes that are listed, and fail if one is down.
         let mut brokers: Vec<Broker> = (kafka_addresses.into_iter())
@@ -66,8 +76,12 @@ impl Client {
         if self.is_shared() {
             let own =
                 brokers.iter().find(|broker| broker.id == i32::from(self.node().id())).cloned();
-            brokers.retain(|_| keeps_down);
-            brokers.extend(own.map(|own| Broker { id: SHARED_BROKER.into(), ..own }));
+            if !keeps_down {
+                brokers.clear();
+            }
+            if let Some(own) = own {
+                brokers.push(Broker { id: SHARED_BROKER.into(), ..own });
+            }
             listed = listed.and(Some(SHARED_BROKER.into()));
         }
         Ok(Metadata {

@@ -1,5 +1,5 @@
-//! The newest versions of some requests name topics by their ids. Their handlers work with names, and this
-//! translates in both directions.
+//! The newest versions of some requests name topics by their ids. Their handlers work with names,
+//! and this translates in both directions.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -16,29 +16,48 @@ const REMEMBERED_MAX: usize = 256;
 /// The names of ids. An id never gets another name, but its topic may be deleted.
 pub(in crate::kafka) type TopicNames = BTreeMap<TopicId, Name>;
 
+/// The topics of a request by their names.
+pub(in crate::kafka) struct NamedTopics<T> {
+    pub(in crate::kafka) topics: ByPartition<T>,
+    /// What is needed to answer in the request's own terms.
+    pub(in crate::kafka) naming: Naming,
+}
+
+/// A topic whose id has no name for this client.
+struct UnnamedTopic {
+    id: TopicId,
+    partitions: Vec<i32>,
+    why: Refusal,
+}
+
 /// How a request has named its topics.
 #[derive(Default)]
 pub(in crate::kafka) struct Naming {
+    /// The topics that it has named by their ids.
     pub(in crate::kafka) ids: BTreeMap<Name, TopicId>,
-    /// The topics that have no name for this client, with their partitions.
-    pub(in crate::kafka) refused: Vec<(TopicRef, Vec<i32>, Refusal)>,
+    refused: Vec<UnnamedTopic>,
 }
 
 impl Naming {
+    /// Returns whether an id has stayed without a name because no leader confirms this node.
+    pub(in crate::kafka) fn lacks_leader(&self) -> bool {
+        self.refused.iter().any(|topic| topic.why.code == Code::NotLeaderOrFollower)
+    }
+
     /// Names results as the request has named their topics, and adds those of the refused ones.
     pub(in crate::kafka) fn restore<T>(
         self,
         results: ByPartition<T>,
         refuse: impl Fn(&Refusal) -> T,
     ) -> ByPartition<T, TopicRef> {
-        let named = results.into_iter().map(|(name, partitions)| {
-            (
-                self.ids.get(name.as_str()).map_or(TopicRef::Name(name), |id| TopicRef::Id(*id)),
-                partitions,
-            )
-        });
-        let refused = self.refused.into_iter().map(|(topic, numbers, why)| {
-            (topic, numbers.into_iter().map(|number| (number, refuse(&why))).collect())
+        let named =
+            results.into_iter().map(|(name, partitions)| match self.ids.get(name.as_str()) {
+                Some(id) => (TopicRef::Id(*id), partitions),
+                None => (TopicRef::Name(name), partitions),
+            });
+        let refused = self.refused.into_iter().map(|UnnamedTopic { id, partitions, why }| {
+            let results = partitions.into_iter().map(|number| (number, refuse(&why)));
+            (TopicRef::Id(id), results.collect())
         });
         named.chain(refused).collect()
     }
@@ -50,18 +69,22 @@ impl Client {
         TopicIds::of_cluster(self.node().condition.borrow().cluster_id.unwrap_or_default())
     }
 
-    /// Returns the topics of a request by their names. It asks the catalog only for those that `known` lacks.
+    /// Returns the topics of a request by their names. It asks the catalog only for those that
+    /// `known` lacks.
     pub(in crate::kafka) async fn by_name<T>(
         &self,
         topics: ByPartition<T, TopicRef>,
         known: &mut TopicNames,
-    ) -> (ByPartition<T>, Naming) {
-        let wanted =
-            Vec::from_iter(topics.iter().filter_map(|(topic, _)| {
-                if let TopicRef::Id(id) = topic { Some(*id) } else { None }
-            }));
+    ) -> NamedTopics<T> {
+        let mut wanted = Vec::new();
+        for (topic, _) in &topics {
+            if let TopicRef::Id(id) = topic {
+                wanted.push(*id);
+            }
+        }
         let is_certain = self.find_names(&wanted, known).await;
-        let (mut named, mut naming) = (Vec::new(), Naming::default());
+        let mut named = Vec::new();
+        let mut naming = Naming::default();
         for (topic, partitions) in topics {
             let id = match topic {
                 TopicRef::Name(name) => {
@@ -83,19 +106,17 @@ impl Client {
                 None if is_certain => unknown(&topic),
                 None => Code::NotLeaderOrFollower.because("no leader confirms this node"),
             };
-            naming.refused.push((
-                topic,
-                partitions.into_iter().map(|(number, _)| number).collect(),
-                why,
-            ));
+            let partitions = partitions.into_iter().map(|(number, _)| number).collect();
+            naming.refused.push(UnnamedTopic { id, partitions, why });
         }
         if known.len() > REMEMBERED_MAX {
             known.clear();
         }
-        (named, naming)
+        NamedTopics { topics: named, naming }
     }
 
-    /// Corrects the refusals for the ids of topics that were deleted after their names had been remembered.
+    /// Corrects the refusals for the ids of topics that were deleted after their names had been
+    /// remembered.
     pub(in crate::kafka) async fn note_deleted_ids<T>(
         &self,
         results: &mut ByPartition<Result<T, Refusal>, TopicRef>,
@@ -103,15 +124,16 @@ impl Client {
         let mut missing = Vec::new();
         for (topic, partitions) in results {
             let TopicRef::Id(id) = topic else { continue };
-            let refusals = partitions.iter_mut().filter_map(|(_, result)| result.as_mut().err());
-            missing.extend(
-                refusals
-                    .filter(|why| why.code == Code::UnknownTopicOrPartition)
-                    .map(|why| (*id, why)),
-            );
+            for (_, result) in partitions {
+                if let Err(why) = result
+                    && why.code == Code::UnknownTopicOrPartition
+                {
+                    missing.push((*id, why));
+                }
+            }
         }
-        let (wanted, mut known) =
-            (Vec::from_iter(missing.iter().map(|(id, _)| *id)), TopicNames::new());
+        let wanted = Vec::from_iter(missing.iter().map(|(id, _)| *id));
+        let mut known = TopicNames::new();
         if self.find_names(&wanted, &mut known).await {
             for (id, why) in missing.into_iter().filter(|(id, _)| !known.contains_key(id)) {
                 *why = unknown(&TopicRef::Id(id));
@@ -119,8 +141,10 @@ impl Client {
         }
     }
 
-    /// Adds the names of these ids. Returns whether those that are still missing surely have no topic.
+    /// Adds the names of these ids. Returns whether those that are still missing surely have no
+    /// topic.
     async fn find_names(&self, wanted: &[TopicId], known: &mut TopicNames) -> bool {
+        // Only an id that this node's catalog lacks is worth a read barrier.
         for is_linearizable in [false, true] {
             if wanted.iter().all(|id| known.contains_key(id)) {
                 break;

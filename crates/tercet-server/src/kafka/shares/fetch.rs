@@ -1,4 +1,8 @@
-//! Answers `ShareFetch` and `ShareAcknowledge`. [`ShareFetch`] has the rules, and this file does the waiting.
+//! Answers `ShareFetch` and `ShareAcknowledge`.
+//!
+//! A request begins in its session, submits its acknowledgements, waits for jobs, and releases the
+//! member's jobs if it closes the session. [`ShareFetch`] has the rules and makes the operations;
+//! this file submits them, and does the waiting.
 
 use std::sync::PoisonError;
 use std::time::Instant;
@@ -23,37 +27,48 @@ use crate::service::write::submit::hand_over;
 /// The most partitions of a request whose acknowledgements are in flight together.
 const IN_FLIGHT_MAX: usize = 256;
 
+/// The jobs that a request has acquired, with their memory, or `None` if there were none in time.
 type FetchedJobs = Result<Option<Reserved<Delivery>>, Refusal>;
 
 impl Client {
+    /// Carries out either request. A `ShareAcknowledge` is a fetch that wants no jobs.
     pub(in crate::kafka) async fn share(
         &self,
         request: ShareRequest,
     ) -> Result<ShareResponse, Refusal> {
         let fetch = self.begin_share(request).await?;
-        let acknowledged = self.acknowledge(&fetch);
-        let fetched = self.await_jobs(&fetch);
-        let (unacknowledged, fetched) = match fetch.acknowledges_first() {
-            true => (acknowledged.await, fetched.await),
-            false => tokio::join!(biased; acknowledged, fetched),
-        };
-        // After a failure here, the member's leases run out.
-        if fetch.closes()
-            && let Ok(view) = self.local_view().await
-            && let Some(release) = fetch.closing(&view.catalog)
-        {
-            drop(view);
-            let _ = self.step(&fetch, release).await;
+        let acknowledging = self.acknowledge(&fetch);
+        let fetching = self.await_jobs(&fetch);
+        let unacknowledged;
+        let fetched;
+        if fetch.acknowledges_first() {
+            unacknowledged = acknowledging.await;
+            fetched = fetching.await;
+        } else {
+            (unacknowledged, fetched) = tokio::join!(biased; acknowledging, fetching);
+        }
+        if fetch.closes() {
+            self.release_jobs(&fetch).await;
         }
         let delivery = fetched.as_ref().map(|jobs| jobs.as_ref().map(|reserved| &reserved.0));
         Ok(fetch.response(unacknowledged, delivery))
     }
 
+    /// Gives back the jobs of a member that closes its session. If that fails, its leases run out.
+    async fn release_jobs(&self, fetch: &ShareFetch) {
+        let Ok(view) = self.local_view().await else { return };
+        let Some(release) = fetch.closing(&view.catalog) else { return };
+        drop(view);
+        let _ = self.step(fetch, release).await;
+    }
+
+    /// Returns the catalog as this node has it, without a read barrier.
     async fn local_view(&self) -> Result<Box<CatalogView>, Refusal> {
         let view = self.node().view(false, self.deadline()).await;
         view.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
     }
 
+    /// Checks the client's rights, and enters the request into its session.
     async fn begin_share(&self, request: ShareRequest) -> Result<ShareFetch, Refusal> {
         if request.group.is_empty() || request.member.is_empty() {
             let why = "the name of the group or of the member is empty";
@@ -84,7 +99,7 @@ impl Client {
         fetch
     }
 
-    /// Hands a step to this node's log.
+    /// Submits one operation of a request to this node's log, and waits for its commit.
     async fn step(&self, fetch: &ShareFetch, operation: Operation) -> Result<(), Failure> {
         let client = self.node().client.clone();
         let request = Request { client, order: fetch.order(), ..Request::of([operation]) };
@@ -101,13 +116,16 @@ impl Client {
     /// Submits the acknowledgements, and returns the refusals.
     async fn acknowledge(&self, fetch: &ShareFetch) -> Vec<(SharePartition, Refusal)> {
         let mut steps = Vec::new();
-        for (at, operation) in fetch.acknowledgements() {
+        for (partition, operation) in fetch.acknowledgements() {
             steps.push(async move {
-                let refusal = match operation {
-                    Ok(step) => ShareFetch::refusal_of(&self.step(fetch, step).await.err()?),
-                    Err(refusal) => refusal,
+                let operation = match operation {
+                    Ok(operation) => operation,
+                    Err(refusal) => return Some((partition, refusal)),
                 };
-                Some((at, refusal))
+                match self.step(fetch, operation).await {
+                    Ok(()) => None,
+                    Err(failure) => Some((partition, ShareFetch::refusal_of(&failure))),
+                }
             });
         }
         let refusals: Vec<_> = stream::iter(steps).buffered(IN_FLIGHT_MAX).collect().await;
@@ -120,8 +138,10 @@ impl Client {
         let until = Instant::now() + demand.wait.min(WAIT_MAX);
         let paced = async {
             let result = self.acquire(fetch, until).await;
-            // The client would ask again without a pause, which helps only if another node leads.
-            if !matches!(result, Ok(Some(_))) && self.leads() {
+            // After an early answer without jobs, the client would ask again at once. That helps
+            // only if another node leads.
+            let has_jobs = matches!(result, Ok(Some(_)));
+            if !has_jobs && self.leads() {
                 tokio::time::sleep_until(until.into()).await;
             }
             result
@@ -134,6 +154,7 @@ impl Client {
         }
     }
 
+    /// Asks the queue's dispatcher for jobs.
     async fn acquire(&self, fetch: &ShareFetch, until: Instant) -> FetchedJobs {
         let Some(want) = fetch.want() else { return Ok(None) };
         if !fetch.unbegun().is_empty() {
@@ -143,7 +164,7 @@ impl Client {
         acquired.await.map_err(refusal_of_read)
     }
 
-    /// Gives the queue the cursors that it lacks, where its settings say.
+    /// Gives the queue a cursor in each partition that lacks one. Its settings say where.
     async fn begin_queue(&self, fetch: &ShareFetch) -> Result<(), Refusal> {
         let view = self.local_view().await?;
         let queue = view.catalog.queue(fetch.queue().as_str());

@@ -1,4 +1,5 @@
-//! Shows, moves and deletes the offsets of share groups. An offset is the oldest job of a partition that is not done.
+//! Shows, moves and deletes the offsets of share groups. An offset is the oldest job of a partition
+//! that is not done.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,13 +29,23 @@ use crate::service::write::submit::hand_over;
 /// The most groups of one request.
 const GROUPS_MAX: usize = 1000;
 
+/// The offsets of a queue by topic and partition; `None` where it has not begun.
+type QueueOffsets = BTreeMap<String, BTreeMap<i32, Option<ShareOffset>>>;
+
+/// A share group that the client may see. It need not exist.
+struct VisibleShareGroup {
+    name: ConsumerName,
+    /// The catalog with all that is committed.
+    catalog: Catalog,
+}
+
 fn no_such_group() -> Refusal {
     Code::GroupIdNotFound.because("there is no share group with this name: see tercet queues")
 }
 
 impl Client {
-    /// Returns the catalog with all that is committed, if the client may see this group.
-    async fn look_for_queue(&self, name: &str) -> Result<(ConsumerName, Catalog), Refusal> {
+    /// Checks that the client may see a group.
+    async fn look_for_queue(&self, name: &str) -> Result<VisibleShareGroup, Refusal> {
         let name = self.group(name).map_err(|code| code.because(""))?;
         let catalog = self.inspect(Catalog::clone).await;
         let catalog =
@@ -43,10 +54,11 @@ impl Client {
             let why = "this client needs the permission read, for all topics of the group";
             return Err(Code::GroupAuthorizationFailed.because(why));
         }
-        Ok((name, catalog))
+        Ok(VisibleShareGroup { name, catalog })
     }
 
-    /// Checks that the client may change or delete a queue. One that an operator has created takes an operator.
+    /// Checks that the client may change or delete a queue. One that an operator has created takes
+    /// an operator.
     pub(in crate::kafka) fn allow_queue_change(
         &self,
         queue: Option<QueueInfo<'_>>,
@@ -79,9 +91,10 @@ impl Client {
     ) -> DescribedShareOffsets {
         let mut described = Vec::new();
         for (name, topics) in BTreeMap::from_iter(groups) {
-            let result = match described.len() < GROUPS_MAX {
-                true => self.share_offsets(&name, topics).await,
-                false => Err(Code::InvalidRequest.because("ask for fewer groups")),
+            let result = if described.len() < GROUPS_MAX {
+                self.share_offsets(&name, topics).await
+            } else {
+                Err(Code::InvalidRequest.because("ask for fewer groups"))
             };
             described.push(DescribedShareGroup { name, topics: result });
         }
@@ -93,26 +106,8 @@ impl Client {
         name: &str,
         wanted: Option<ByPartition<()>>,
     ) -> Result<Results<Option<ShareOffset>>, Refusal> {
-        let (_, catalog) = self.look_for_queue(name).await?;
-        let mut found = BTreeMap::<String, BTreeMap<i32, _>>::new();
-        if let Some(queue) = catalog.queue(name) {
-            let info = self.context.queue(name, false, self.deadline()).await;
-            let info =
-                info.map_err(|error| Code::CoordinatorNotAvailable.because(error.message))?;
-            let begins_first = queue.settings().topic.is_some();
-            for it in &info.0.partitions {
-                let has_begun = begins_first
-                    || catalog.id_of(&it.stream).is_some_and(|id| queue.has_cursor(id));
-                let offset = has_begun.then(|| ShareOffset {
-                    start_offset: it.oldest_seq.unwrap_or(it.next_seq) - 1,
-                    lag: it.waiting + it.held,
-                });
-                found
-                    .entry(it.topic.clone())
-                    .or_default()
-                    .insert(it.partition.cast_signed(), offset);
-            }
-        }
+        let catalog = self.look_for_queue(name).await?.catalog;
+        let found = self.queue_offsets(name, &catalog).await?;
         let all = || {
             let numbers = |of: &BTreeMap<i32, _>| of.keys().map(|number| (*number, ())).collect();
             found.iter().map(|(topic, of)| (topic.clone(), numbers(of))).collect()
@@ -125,13 +120,32 @@ impl Client {
         Ok(self.with_ids(&catalog, offsets))
     }
 
+    async fn queue_offsets(&self, name: &str, catalog: &Catalog) -> Result<QueueOffsets, Refusal> {
+        let mut found = QueueOffsets::new();
+        let Some(queue) = catalog.queue(name) else { return Ok(found) };
+        let info = self.context.queue(name, false, self.deadline()).await;
+        let info = info.map_err(|error| Code::CoordinatorNotAvailable.because(error.message))?;
+        let begins_first = queue.settings().topic.is_some();
+        for partition in &info.0.partitions {
+            let has_begun = begins_first
+                || catalog.id_of(&partition.stream).is_some_and(|id| queue.has_cursor(id));
+            let offset = has_begun.then(|| ShareOffset {
+                start_offset: partition.oldest_seq.unwrap_or(partition.next_seq) - 1,
+                lag: partition.waiting + partition.held,
+            });
+            let of_topic = found.entry(partition.topic.clone()).or_default();
+            of_topic.insert(partition.partition.cast_signed(), offset);
+        }
+        Ok(found)
+    }
+
     pub(in crate::kafka) async fn alter_share_offsets(
         &self,
         name: &str,
         mut topics: ByPartition<i64>,
     ) -> Result<Results<()>, Refusal> {
         self.own_group(name)?;
-        let (name, catalog) = self.look_for_queue(name).await?;
+        let VisibleShareGroup { name, catalog } = self.look_for_queue(name).await?;
         let queue = catalog.queue(name.as_str());
         let own = queue.and_then(|queue| queue.settings().topic);
         let group = catalog.consumer(name.as_str()).and_then(|consumer| consumer.group());
@@ -149,7 +163,8 @@ impl Client {
             // After a negative offset, the group begins as its settings say.
             Ok((id, u64::try_from(offset).ok().map(|offset| offset + 1)))
         });
-        self.reset_queue((&name, queue), partitions(&cursors).flatten().copied().collect()).await?;
+        let accepted = partitions(&cursors).flatten().copied().collect();
+        self.reset_queue(&name, queue, accepted).await?;
         Ok(self.with_ids(&catalog, map_partitions(cursors, |_, _, cursor| cursor.map(drop))))
     }
 
@@ -159,37 +174,49 @@ impl Client {
         topics: Vec<String>,
     ) -> Result<Deleted, Refusal> {
         self.own_group(name)?;
-        let (name, catalog) = self.look_for_queue(name).await?;
+        let VisibleShareGroup { name, catalog } = self.look_for_queue(name).await?;
         let queue = catalog.queue(name.as_str()).ok_or_else(no_such_group)?;
-        let (read, mut cursors) = (queue.topics(), Vec::new());
-        let results = Vec::from_iter(distinct(topics).into_iter().map(|topic| {
-            let id = self.id_of_topic(&catalog, &topic).filter(|_| read.contains(&*topic));
-            let streams = id.iter().flat_map(|_| catalog.partitions_of(&topic));
-            cursors.extend(streams.map(|stream| (stream.id, None)));
-            let why = "the group has no offsets in such a topic";
-            (topic, id.ok_or_else(|| Code::UnknownTopicOrPartition.because(why)))
-        }));
-        self.reset_queue((&name, Some(queue)), cursors).await.map(|()| results)
+        let read = queue.topics();
+        let mut cursors = Vec::new();
+        let mut results = Vec::new();
+        for topic in distinct(topics) {
+            let result = match self.id_of_topic(&catalog, &topic) {
+                Some(id) if read.contains(&*topic) => {
+                    for stream in catalog.partitions_of(&topic) {
+                        cursors.push((stream.id, None));
+                    }
+                    Ok(id)
+                }
+                _ => {
+                    let why = "the group has no offsets in such a topic";
+                    Err(Code::UnknownTopicOrPartition.because(why))
+                }
+            };
+            results.push((topic, result));
+        }
+        self.reset_queue(&name, Some(queue), cursors).await?;
+        Ok(results)
     }
 
     /// Moves or removes cursors of a queue without members, and creates it if it is missing.
     async fn reset_queue(
         &self,
-        (name, queue): (&ConsumerName, Option<QueueInfo<'_>>),
+        name: &ConsumerName,
+        queue: Option<QueueInfo<'_>>,
         cursors: Vec<(u64, Option<u64>)>,
     ) -> Result<(), Refusal> {
         self.allow_queue_change(queue)?;
-        let (group, prefixes) = (name.clone(), rights_of(&self.principal).prefixes);
+        let group = name.clone();
+        let prefixes = rights_of(&self.principal).prefixes;
         let require_idle =
             Action::RequireIdle { group, idle: Duration::ZERO, deletes: false, prefixes };
-        let create = queue.is_none().then(|| QueueAction::Create(Vec::new(), Vec::new()));
-        let steps = create.into_iter().chain([QueueAction::Reset(cursors)]);
-        let operations = (steps.map(|step| Operation::of_queue(name, step)))
-            .chain([Operation::new(Name::default_stream(), require_idle)]);
-        let request = Request {
-            client: self.node().client.clone(),
-            ..Request::of(Vec::from_iter(operations))
-        };
+        let mut operations = Vec::new();
+        if queue.is_none() {
+            operations.push(Operation::of_queue(name, QueueAction::Create(Vec::new(), Vec::new())));
+        }
+        operations.push(Operation::of_queue(name, QueueAction::Reset(cursors)));
+        operations.push(Operation::new(Name::default_stream(), require_idle));
+        let request = Request { client: self.node().client.clone(), ..Request::of(operations) };
         let what = format!("change the offsets of the share group {}", quoted(name.as_str()));
         self.node().audit_request(&what);
         let outcome = hand_over(self.node(), request, None).outcome(self.deadline()).await;

@@ -1,7 +1,7 @@
 //! Lets an operator fence another client's producer with Kafka's tools.
 //!
-//! They send `InitProducerId`, as a producer does when it starts. A producer must not fence another client, so
-//! the request needs a qualified name, or the `client.id` of a tool.
+//! They send `InitProducerId`, as a producer does when it starts. A producer must not fence another
+//! client, so the request needs a qualified name, or the `client.id` of a tool.
 
 use std::time::Instant;
 
@@ -19,7 +19,8 @@ use crate::kafka::{BARRIER_TIMEOUT, Client};
 const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 
 impl Client {
-    /// Returns the id that an operator wants to fence, or `None` if the name is the client's own id.
+    /// Returns the id that an operator wants to fence, or `None` if the name is the client's own
+    /// id.
     pub(super) async fn fencing_target(
         &self,
         client_id: &str,
@@ -27,9 +28,10 @@ impl Client {
     ) -> Result<Option<TransactionInfo>, Code> {
         let is_tool = client_id.starts_with(ADMIN_CLIENT_PREFIX);
         let producer = split_qualified(name).map(|(_, producer)| producer);
-        let (own, may_fence) = (&self.node().client, is_tool || producer.is_some());
+        let own = &self.node().client;
+        let may_fence = is_tool || producer.is_some();
         // Without tokens there is one namespace, and a producer need not wait for the search.
-        if !self.is_operator() || !may_fence && own.is_anonymous() {
+        if !self.is_operator() || (!may_fence && own.is_anonymous()) {
             return Ok(None);
         }
         let id = name.to_owned();
@@ -38,8 +40,9 @@ impl Client {
         let names =
             TransactionNames::new(own.clone(), found.map_err(|_| Code::CoordinatorNotAvailable)?);
         let candidates = names.resolve(name);
+        // The name is a qualified one, or a tool names the only such id, which is another client's.
         if let [only] = candidates
-            && (*only.id != *name || is_tool && only.client != *own)
+            && (*only.id != *name || (is_tool && only.client != *own))
         {
             return Ok(Some(only.clone()));
         }
@@ -49,11 +52,13 @@ impl Client {
         let is_ambiguous = match candidates {
             // An earlier run of the tool may have created the operator's id.
             [only] => {
-                (only.phase, other.phase) == (TransactionPhase::Empty, TransactionPhase::Open)
+                only.phase == TransactionPhase::Empty && other.phase == TransactionPhase::Open
             }
             _ => true,
         };
-        let (name, client, producer) = (quoted(name), &other.client, other.holder.producer());
+        let name = quoted(name);
+        let client = &other.client;
+        let producer = other.holder.producer();
         let advice = format!("to fence that of \"{client}\", append #{producer} to the id");
         if is_tool && is_ambiguous {
             self.log(&format_args!("several clients have the transactional id {name}: {advice}"));
@@ -63,14 +68,16 @@ impl Client {
         Ok(None)
     }
 
-    /// Aborts an open transaction as `tercet transactions abort` does. An idle producer is fenced by `init`.
+    /// Aborts an open transaction as `tercet transactions abort` does. An idle producer is fenced
+    /// by `init`.
     pub(super) async fn fence(
         &self,
         target: TransactionInfo,
         init: TransactionStep,
     ) -> Result<ProducerEpoch, Code> {
         let TransactionInfo { client, id, holder, phase, .. } = target;
-        let (own, host) = (&self.node().client, &self.port.host);
+        let own = &self.node().client;
+        let host = &self.port.host;
         let what = format!("fence the transactional id {} of \"{client}\"", quoted(&id));
         self.node().audit_request(&what);
         let is_open = phase == TransactionPhase::Open;

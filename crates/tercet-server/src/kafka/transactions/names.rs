@@ -1,5 +1,6 @@
-//! The names by which Kafka's tools refer to transactional ids. Kafka has one namespace for them. Here each client
-//! has its own, and an operator sees them all. Where an id is ambiguous, its name is `ID#PRODUCER`.
+//! The names by which Kafka's tools refer to transactional ids. Kafka has one namespace for them.
+//! Here each client has its own, and an operator sees them all. Where an id is ambiguous, its name
+//! is `ID#PRODUCER`.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -18,7 +19,8 @@ pub(super) fn split_qualified(name: &str) -> Option<(&str, u64)> {
 /// The transactional ids that a client sees.
 pub(super) struct TransactionNames {
     viewer: ClientName,
-    /// Sorted by id. The last of equal ids is the viewer's, or else an open one, or else the most recent.
+    /// Sorted by id. The last of equal ids is the viewer's, or else an open one, or else the most
+    /// recent.
     all: Vec<TransactionInfo>,
     index_by_producer: BTreeMap<u64, usize>,
 }
@@ -48,9 +50,8 @@ impl TransactionNames {
         let own = plain.last().filter(|info| info.client == self.viewer);
         let qualified = || {
             let (id, producer) = split_qualified(name)?;
-            self.all
-                .get(*self.index_by_producer.get(&producer)?)
-                .filter(|info| info.id.starts_with(id))
+            let at = *self.index_by_producer.get(&producer)?;
+            self.all.get(at).filter(|info| info.id.starts_with(id))
         };
         own.or_else(qualified).map_or(plain, slice::from_ref)
     }
