@@ -5,3 +5,4 @@ pub(crate) mod cursor;
 pub(crate) mod fanout;
 mod held_back;
 pub(crate) mod search;
+mod streams;

@@ -49,15 +49,15 @@ impl Intake {
 }
 
 impl Context {
-    /// Returns the deadline of a request that arrives now. `asked` is the timeout that the client gave, if it
-    /// gave one. A request may take an hour at most.
+    /// Returns the deadline of a request that arrives now. `asked` is the timeout that the client
+    /// gave, if it gave one. A request may take an hour at most.
     pub(crate) fn deadline(&self, asked: Option<Duration>) -> Instant {
         let timeout = asked.unwrap_or(self.intake.limits.deadline_default);
         Instant::now() + timeout.min(Duration::from_secs(3600))
     }
 
-    /// Returns the operation that appends these values to `default`. It takes more memory than they do, so
-    /// their number is checked first.
+    /// Returns the operation that appends these values to `default`. It takes more memory than they
+    /// do, so their number is checked first.
     pub(crate) fn values(
         &self,
         values: Vec<Bytes>,
@@ -70,7 +70,8 @@ impl Context {
         Ok([Operation::of_values(values, expect_next)])
     }
 
-    /// Checks a submit that arrived at `begun`, and carries it out. `taken` is the memory in which it was decoded.
+    /// Checks a submit that arrived at `begun`, and carries it out. `taken` is the memory in which
+    /// it was decoded.
     pub(crate) async fn submit(
         &self,
         submit: Submission,
@@ -81,15 +82,16 @@ impl Context {
         let appends = appends_in(submit.request.operations());
         let result = submit::run(&self.node, submit, begun, &mut Some(taken)).await;
         if result.is_ok() {
-            appends
-                .iter()
-                .for_each(|(stream, bytes)| self.node.count(Flow::Written, stream, *bytes));
+            for (stream, bytes) in appends.iter() {
+                self.node.count(Flow::Written, stream, *bytes);
+            }
         }
         self.node.metrics.observe_submit(begun.elapsed());
         result
     }
 
-    /// Reserves memory for a body or a message that is about to arrive. A large one waits for its turn.
+    /// Reserves memory for a body or a message that is about to arrive. A large one waits for its
+    /// turn.
     ///
     /// # Errors
     /// `OVERLOADED` after the timeout, or if there is no room and the request cannot wait.
@@ -102,10 +104,19 @@ impl Context {
         if bytes <= SMALL_BYTES {
             return budget.take(bytes);
         }
-        let slots = self.wait_slot.as_ref().map(|WaitSlot(slot)| {
-            slot.try_acquire().and_then(|own| Ok((own, self.intake.waiting_streams.try_acquire()?)))
-        });
-        let Ok(_slots) = slots.transpose() else { return budget.take(bytes) };
+        // Over HTTP/2 it may wait only with its connection's slot, and with one of the node's.
+        let _slots = match &self.wait_slot {
+            Some(WaitSlot(slot)) => {
+                if let Ok(of_connection) = slot.try_acquire()
+                    && let Ok(of_node) = self.intake.waiting_streams.try_acquire()
+                {
+                    Some((of_connection, of_node))
+                } else {
+                    return budget.take(bytes);
+                }
+            }
+            None => None,
+        };
         // Boxed, because this case would make the future of every request larger.
         Box::pin(budget::within(timeout, budget.reserve(bytes))).await
     }
@@ -116,8 +127,8 @@ pub(crate) fn decompressions() -> Turns {
     Turns::new(2)
 }
 
-/// Runs the decompression of so many bytes of input. Tiny blocks can make it take a hundred times the usual time,
-/// so long input goes to another thread.
+/// Runs the decompression of so many bytes of input. Tiny blocks can make it take a hundred times
+/// the usual time, so long input goes to another thread.
 pub(crate) async fn run_decompression<T: Send + 'static>(
     node: &NodeHandle,
     input_bytes: usize,
@@ -146,16 +157,21 @@ pub(crate) async fn run_decompression<T: Send + 'static>(
 pub(crate) fn key(key: &str) -> Result<RequestName, ApiError> {
     // The quotes of HTTP's syntax do not count, though they are stored if there is room for them.
     let bare = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    let key = bare.filter(|bare| bare.is_empty() || key.len() > KEY_BYTES_MAX).unwrap_or(key);
+    let key = match bare {
+        Some(bare) if bare.is_empty() || key.len() > KEY_BYTES_MAX => bare,
+        Some(_) | None => key,
+    };
     let length = key.chars().count();
     if !(1..=KEY_BYTES_MAX).contains(&length) {
         let why = format!("a key has 1 to {KEY_BYTES_MAX} characters; this one has {length}");
         return Err(ApiError::new(Reason::Invalid, why));
     }
-    // An entry has room for as many bytes, so a key of wider characters is stored as its hash.
-    let hash = || BASE64_STANDARD.encode(digest(&SHA256, key.as_bytes()));
-    let stored = if key.len() > KEY_BYTES_MAX { &format!("sha256:{}", hash()) } else { key };
-    Ok(RequestName::Key(stored.into()))
+    if key.len() <= KEY_BYTES_MAX {
+        return Ok(RequestName::Key(key.into()));
+    }
+    // An entry has room for only so many bytes, so a key of wider characters is stored as its hash.
+    let hash = BASE64_STANDARD.encode(digest(&SHA256, key.as_bytes()));
+    Ok(RequestName::Key(format!("sha256:{hash}").as_str().into()))
 }
 
 /// Checks the number of an enum. The generated accessors would take an unknown one for the default.
@@ -167,8 +183,9 @@ pub(crate) fn is_linearizable(consistency: i32) -> Result<bool, ApiError> {
     Ok(known::<v1::Consistency>("consistency", consistency)? == v1::Consistency::Linearizable)
 }
 
-/// The right of one request on an HTTP/2 connection to wait for memory. Its unread bytes take half of the
-/// connection's window. A second one would take the rest, and block the requests that have the memory.
+/// The right of one request on an HTTP/2 connection to wait for memory. Its unread bytes take half
+/// of the connection's window. A second one would take the rest, and block the requests that have
+/// the memory.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitSlot(pub(crate) Arc<Semaphore>);
 

@@ -21,13 +21,14 @@ use tokio::sync::{oneshot, watch};
 use crate::budget::Reservation;
 use crate::command::{Answered, DriverCommand, NodeProgress, Submission, SubmitMemory, stopping};
 use crate::metrics::SubmitStage;
+use crate::security::random_u128;
 use crate::service::NodeHandle;
 use crate::service::handle::{LEAST_TIME, wait_for};
 
 /// How long to wait before the next attempt if the node's progress does not change.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a change of a member waits for voters that the leader does not hear. A new leader has not
-/// heard all of them yet, and the removal of a leader always goes to a new one.
+/// How long a change of a member waits for voters that the leader does not hear. A new leader has
+/// not heard all of them yet, and the removal of a leader always goes to a new one.
 const HEAR_VOTERS: Duration = Duration::from_secs(1);
 
 /// Carries out a submit that arrived at `begun`. A submit without a name gets a number in a session
@@ -42,14 +43,14 @@ pub(crate) async fn run(
     if submit.request.name != RequestName::None || submit.request.operations().is_empty() {
         return run_named(node, &mut submit, begun, taken, &mut false).await;
     }
+    // Requests that wait for every member have sessions of their own.
     let sessions = &node.sessions()[usize::from(submit.request.wait_all)];
     loop {
         let open = async || Box::pin(open_session(node, submit.deadline)).await;
         let numbered = match sessions.next(open).await {
             // Full disks may refuse a session, and still take a deletion.
             Err(error) if error.reason == Reason::DiskFull => {
-                submit.request.name =
-                    RequestName::Key(format!("{:032x}", crate::security::random_u128()).into());
+                submit.request.name = random_name();
                 return Box::pin(run_named(node, &mut submit, begun, taken, &mut false)).await;
             }
             numbered => numbered?,
@@ -71,8 +72,14 @@ pub(crate) async fn run(
     }
 }
 
+fn random_name() -> RequestName {
+    RequestName::Key(format!("{:032x}", random_u128()).into())
+}
+
 /// Carries out a submit that has a name. Sets `maybe_appended` if an attempt may have appended the
 /// records.
+///
+/// With `wait_all` it takes two rounds: one commits the records, and one waits for every member.
 async fn run_named(
     node: &NodeHandle,
     submit: &mut Submission,
@@ -103,20 +110,21 @@ async fn run_named(
     }
 }
 
-/// Hands a request to this node's driver at once, which gets them in the order of the calls. It is neither
-/// forwarded nor repeated.
+/// Hands a request to this node's driver at once, which gets them in the order of the calls. It is
+/// neither forwarded nor repeated.
 pub(crate) fn hand_over(
     node: &NodeHandle,
     request: Request,
     memory: Option<Arc<SubmitMemory>>,
 ) -> InFlight {
-    let ((reply, answer), handed_over) = (oneshot::channel(), Instant::now());
+    let (reply, answer) = oneshot::channel();
+    let handed_over = Instant::now();
     // If the driver has ended, the channel of the answer says so.
     let _ = node.commands.send(DriverCommand::SubmitHere { request, memory, handed_over, reply });
     InFlight(answer)
 }
 
-/// Does the same for a client of the API, and returns the wait for the answer.
+/// Like [`hand_over`], but for a client of the API. Returns the wait for the answer.
 pub(crate) fn begin_here(
     node: &NodeHandle,
     request: Request,
@@ -175,7 +183,8 @@ pub(crate) async fn trim(
             node.ask(deadline, |reply| DriverCommand::FirstSince { age, reply }).await??
         }
     };
-    // With a number, the trim can be repeated without a name, and leaders of all releases understand it.
+    // With a number, the trim can be repeated without a name, and leaders of all releases
+    // understand it.
     let trim = Operation { accepts_loss, ..Operation::trim_default(before) };
     let submit = Submission::of([trim], RequestName::None, deadline).with(false, never_forward);
     match repeat(node, &submit, Instant::now(), &mut false).await {
@@ -197,29 +206,31 @@ pub(crate) async fn change_member(
     let submit = Submission::new(Request::new(replica::Command::Member(request)), deadline);
     let mut maybe_done = false;
     let mut unheard_since = None;
-    let mut may_pass = |reason| {
-        reason == Reason::ChangePending
-            || reason == Reason::NoQuorumAfter
-                && unheard_since.get_or_insert_with(Instant::now).elapsed() < HEAR_VOTERS
-    };
     loop {
-        match repeat(node, &submit, Instant::now(), &mut maybe_done).await {
-            Ok(_) => return Ok(()),
+        let Err(error) = repeat(node, &submit, Instant::now(), &mut maybe_done).await else {
+            return Ok(());
+        };
+        if error.reason == Reason::NotAMember && removes && maybe_done {
             // An earlier attempt has removed the member.
-            Err(error) if error.reason == Reason::NotAMember && removes && maybe_done => {
-                return Ok(());
-            }
-            Err(error)
-                if may_pass(error.reason) && Instant::now() + PAUSE + LEAST_TIME < deadline =>
-            {
-                tokio::time::sleep(PAUSE).await;
-            }
-            Err(error) => return Err(error),
+            return Ok(());
         }
+        let is_temporary = if error.reason == Reason::NoQuorumAfter {
+            let since = unheard_since.get_or_insert_with(Instant::now);
+            since.elapsed() < HEAR_VOTERS
+        } else {
+            error.reason == Reason::ChangePending
+        };
+        if !is_temporary || Instant::now() + PAUSE + LEAST_TIME >= deadline {
+            return Err(error);
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Tries a submit again and again until an attempt is answered or the deadline passes.
+///
+/// `maybe_appended` stays false only while every attempt has certainly appended nothing. Once it is
+/// true, the outcome of each error is unknown.
 async fn repeat(
     node: &NodeHandle,
     submit: &Submission,
@@ -227,64 +238,75 @@ async fn repeat(
     maybe_appended: &mut bool,
 ) -> Result<Submitted, ApiError> {
     let mut handed_over = begun;
-    let mut waits_for: Option<watch::Receiver<NodeProgress>> = None;
-    let deadline = submit.deadline;
-    loop {
-        // Subscribe to changes only after a failed attempt. Most submits succeed at the first one.
-        let leader = match &mut waits_for {
+    // It subscribes only after a failed attempt, because most submits succeed at the first one.
+    let mut changes: Option<watch::Receiver<NodeProgress>> = None;
+    let mut last_error = loop {
+        let leader = match &mut changes {
             Some(progress) => progress.borrow_and_update().leader,
             None => node.progress.borrow().leader,
         };
-        let request = Request { client: node.client.clone(), ..submit.request.clone() };
-        let attempt = match leader {
-            // The node may have joined another generation while this request waited.
-            _ if let Err(error) = node.check_generation() => Err(error),
-            Some(to) if to != node.id && !submit.never_forward => {
-                node.ask(deadline, |reply| DriverCommand::Forward { to, request, deadline, reply })
-                    .await
-            }
-            Some(_) | None => {
-                node.ask(deadline, |reply| DriverCommand::Submit { request, handed_over, reply })
-                    .await
-            }
-        };
-        let answered = attempt.and_then(|answered: Answered| {
-            if let Some(at) = answered.at {
-                node.metrics.observe_stage(SubmitStage::Answer, at.elapsed());
-            }
-            answered.result
-        });
-        let mut error = match answered {
+        let error = match attempt(node, submit, leader, handed_over).await {
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
         // An attempt that fails with `KEY_EXPIRED` appended nothing. Only an earlier one may have.
-        *maybe_appended |= error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
-        let waits = matches!(error.reason, Reason::NoLeader | Reason::Quarantined);
-        // A caller that declines forwarding looks for the next leader itself.
-        let moved = matches!(error.reason, Reason::LeadershipLost | Reason::NotLeader);
-        let retry = waits || (moved && !submit.never_forward);
-        // A retry with `expect_next` is safe, too. The log recognises the request's name before it
-        // checks the condition, so a success does not turn into a conflict.
-        let mut again =
-            retry && !node.progress.borrow().stopping && node.condition.borrow().fenced.is_none();
-        if again {
-            // The next attempt is likely to succeed only after a change of the leader, the term or
-            // the log. The first call returns at once, because this receiver has not seen any value
-            // yet.
-            let progress = waits_for.get_or_insert_with(|| node.progress());
-            let until = deadline.min(Instant::now() + PAUSE);
-            let _ = tokio::time::timeout_at(until.into(), progress.changed()).await;
-            handed_over = Instant::now();
-            again = handed_over + LEAST_TIME < deadline;
+        if error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired {
+            *maybe_appended = true;
         }
-        if !again {
-            if *maybe_appended {
-                error.outcome = Outcome::Unknown;
-            }
-            return Err(error);
+        if !may_retry(node, submit, error.reason) {
+            break error;
         }
+
+        // The next attempt is likely to succeed only after a change of the leader, the term or the
+        // log. The first wait ends at once, because a new receiver has not seen any value yet.
+        let progress = changes.get_or_insert_with(|| node.progress());
+        let until = submit.deadline.min(Instant::now() + PAUSE);
+        let _ = tokio::time::timeout_at(until.into(), progress.changed()).await;
+        handed_over = Instant::now();
+        if handed_over + LEAST_TIME >= submit.deadline {
+            break error;
+        }
+    };
+    if *maybe_appended {
+        last_error.outcome = Outcome::Unknown;
     }
+    Err(last_error)
+}
+
+/// Gives a submit to the driver once, to append it here or to forward it to `leader`.
+async fn attempt(
+    node: &NodeHandle,
+    submit: &Submission,
+    leader: Option<u8>,
+    handed_over: Instant,
+) -> Result<Submitted, ApiError> {
+    // The node may have joined another generation while this request waited.
+    node.check_generation()?;
+    let deadline = submit.deadline;
+    let request = Request { client: node.client.clone(), ..submit.request.clone() };
+    let command = |reply| match leader {
+        Some(to) if to != node.id && !submit.never_forward => {
+            DriverCommand::Forward { to, request, deadline, reply }
+        }
+        Some(_) | None => DriverCommand::Submit { request, handed_over, reply },
+    };
+    let answered: Answered = node.ask(deadline, command).await?;
+    if let Some(at) = answered.at {
+        node.metrics.observe_stage(SubmitStage::Answer, at.elapsed());
+    }
+    answered.result
+}
+
+/// Returns whether another attempt may succeed where one has failed for this reason.
+///
+/// A retry with `expect_next` is safe, too. The log recognises the request's name before it checks
+/// the condition, so a success does not turn into a conflict.
+fn may_retry(node: &NodeHandle, submit: &Submission, reason: Reason) -> bool {
+    let must_wait = matches!(reason, Reason::NoLeader | Reason::Quarantined);
+    let has_leader_moved = matches!(reason, Reason::LeadershipLost | Reason::NotLeader);
+    // A caller that declines forwarding looks for the next leader itself.
+    let is_temporary = must_wait || (has_leader_moved && !submit.never_forward);
+    is_temporary && !node.progress.borrow().stopping && node.condition.borrow().fenced.is_none()
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Finds the partitions in which the key of a tombstone is alive.
 //!
-//! A key is not always in its own partition: librdkafka has another hash, a client can choose a partition, and a
-//! topic can grow. A tombstone in every partition would not do. A reader of the whole topic could meet one after
-//! a later value of the key, and drop that.
+//! A key is not always in its own partition: librdkafka has another hash, a client can choose a
+//! partition, and a topic can grow. A tombstone in every partition would not do. A reader of the
+//! whole topic could meet one after a later value of the key, and drop that.
 //!
-//! There is no index of keys. So a node reads each partition once, and remembers by which rules its keys came
-//! there. Only a partition that could hold the key by those rules is searched. In a topic that one kind of client
-//! has written, none is.
+//! There is no index of keys. So a node reads each partition once, and remembers by which rules its
+//! keys came there. Only a partition that could hold the key by those rules is searched. In a topic
+//! that one kind of client has written, none is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -40,30 +40,44 @@ struct Placement {
     by_choice: bool,
 }
 
+/// Which hashes send a key to a certain partition.
+enum HashedBy {
+    Both,
+    Tercet,
+    Librdkafka,
+    Neither,
+}
+
 impl Placement {
+    /// Notes that the partition with this number has a value of a key.
     fn note(&mut self, number: u32, key: &[u8]) {
-        match self.hashes_to(number, key) {
-            (true, true) => {}
-            (true, false) => self.by_own_hash = true,
-            (false, true) => self.by_librdkafka = true,
-            (false, false) => self.by_choice = true,
+        match self.hashed_by(number, key) {
+            HashedBy::Both => {}
+            HashedBy::Tercet => self.by_own_hash = true,
+            HashedBy::Librdkafka => self.by_librdkafka = true,
+            HashedBy::Neither => self.by_choice = true,
         }
     }
 
+    /// Returns false only if no value of this key has been noted.
     fn may_hold(&self, number: u32, key: &[u8]) -> bool {
-        match self.hashes_to(number, key) {
-            (true, true) => true,
-            (true, false) => self.by_own_hash,
-            (false, true) => self.by_librdkafka,
-            (false, false) => self.by_choice,
+        match self.hashed_by(number, key) {
+            HashedBy::Both => true,
+            HashedBy::Tercet => self.by_own_hash,
+            HashedBy::Librdkafka => self.by_librdkafka,
+            HashedBy::Neither => self.by_choice,
         }
     }
 
-    /// Returns whether Tercet's hash and whether librdkafka's sends a key to the partition with this number.
-    fn hashes_to(&self, number: u32, key: &[u8]) -> (bool, bool) {
+    fn hashed_by(&self, number: u32, key: &[u8]) -> HashedBy {
         let by_own_hash = partition_of(key, self.partitions) == number;
         let by_librdkafka = librdkafka_partition_of(key, self.partitions) == number;
-        (by_own_hash, by_librdkafka)
+        match (by_own_hash, by_librdkafka) {
+            (true, true) => HashedBy::Both,
+            (true, false) => HashedBy::Tercet,
+            (false, true) => HashedBy::Librdkafka,
+            (false, false) => HashedBy::Neither,
+        }
     }
 }
 
@@ -98,6 +112,7 @@ impl Placements {
         known.generation = generation;
     }
 
+    /// Returns what is known of a partition. That is nothing if its topic has grown since.
     fn get(&self, stream_id: u64, partitions: u32) -> Placement {
         let known = self.lock().by_id.get(&stream_id).copied();
         let current = known.filter(|placement| placement.partitions == partitions);
@@ -153,7 +168,8 @@ struct SearchedPartition {
     placement: Placement,
 }
 
-/// Finds the keys of an append's tombstones in the log, and in the `earlier` operations of its request.
+/// Finds the keys of an append's tombstones in the log, and in the `earlier` operations of its
+/// request.
 async fn search(
     node: &NodeHandle,
     append: &Operation,
@@ -161,10 +177,8 @@ async fn search(
     deadline: Instant,
 ) -> Result<Vec<LiveKey>, ApiError> {
     let partitions = examine_topic(node, append, deadline).await?;
-    let mut keys = BTreeSet::new();
-    for record in append.records().iter().filter(|record| record.is_tombstone()) {
-        keys.extend(record.key.clone());
-    }
+    let tombstones = append.records().iter().filter(|record| record.is_tombstone());
+    let keys: BTreeSet<Bytes> = tombstones.filter_map(|record| record.key.clone()).collect();
     let mut places = find_places(node, &partitions, &keys).await?;
     for (key, number) in values_by_hand(earlier, &append.stream) {
         if keys.contains(key) {
@@ -175,8 +189,9 @@ async fn search(
 
     let mut live_keys = Vec::new();
     for (at, record) in (0..).zip(append.records()).filter(|(_, record)| record.is_tombstone()) {
-        let numbers = record.key.as_ref().and_then(|key| places.get(key)).into_iter().flatten();
-        live_keys.extend(numbers.map(|number| LiveKey { record: at, partition: *number }));
+        let Some(key) = &record.key else { continue };
+        let Some(numbers) = places.get(key) else { continue };
+        live_keys.extend(numbers.iter().map(|number| LiveKey { record: at, partition: *number }));
         if live_keys.len() > LIVE_KEYS_MAX {
             return Err(too_many(append));
         }
@@ -184,17 +199,20 @@ async fn search(
     Ok(live_keys)
 }
 
-/// Returns the key of each value that these operations put into a named partition of a topic, with its number.
+/// Returns the key of each value that these operations put into a named partition of a topic, with
+/// its number.
 fn values_by_hand<'a>(
     operations: &'a [Operation],
     topic: &Name,
 ) -> impl Iterator<Item = (&'a Bytes, u32)> {
     let is_by_hand = |append: &&Operation| {
-        append.reach == Reach::Stream && append.stream.split().0 == topic.as_str()
+        let (its_topic, _) = append.stream.split();
+        append.reach == Reach::Stream && its_topic == topic.as_str()
     };
     operations.iter().filter(is_by_hand).flat_map(|append| {
+        let (_, number) = append.stream.split();
         let values = append.records().iter().filter(|record| record.value.is_some());
-        values.filter_map(|record| Some((record.key.as_ref()?, append.stream.split().1)))
+        values.filter_map(move |record| Some((record.key.as_ref()?, number)))
     })
 }
 
@@ -225,7 +243,8 @@ async fn examine_topic(
     Ok(partitions)
 }
 
-/// Reads what is new in a partition. Each page is noted, so a request that runs out of time helps the next.
+/// Reads what is new in a partition. Each page is noted, so a request that runs out of time helps
+/// the next.
 async fn examine(
     node: &NodeHandle,
     stream: &StreamInfo,
@@ -242,17 +261,24 @@ async fn examine(
         // Another request may have gone on meanwhile.
         let mut placement = node.placements.get(stream.id, partitions);
         let page = read_from(node, stream, placement.next_seq, Isolation::Uncommitted).await?;
-        for record in page.records.iter().filter(|record| record.value.is_some()) {
-            record.key.iter().for_each(|key| placement.note(number, key));
+        for record in &page.records {
+            if record.value.is_some()
+                && let Some(key) = &record.key
+            {
+                placement.note(number, key);
+            }
         }
         placement.next_seq = page.resume_seq;
         node.placements.lock().by_id.insert(stream.id, placement);
-        // A record before the end may have given way to one after it.
+        // Compaction may have replaced a record before the end by one after it.
         end_seq = end_seq.max(page.compacted_seq);
     }
 }
 
 /// Returns the partitions of each key that is, or may be, outside of its own one.
+///
+/// A key's own partition is that of Tercet's hash. It is never read, but added if it may hold the
+/// key.
 async fn find_places(
     node: &NodeHandle,
     partitions: &[SearchedPartition],
@@ -293,7 +319,11 @@ async fn find_places(
     Ok(places)
 }
 
-/// Returns those of the keys that have a value in a partition, or get one if an open transaction commits.
+/// Returns those of the keys that have a value in a partition, or get one if an open transaction
+/// commits.
+///
+/// `alive` is that result for the records before `next_seq`. A tombstone from the stable end on may
+/// still be aborted, so it removes no key.
 async fn alive_in(
     node: &NodeHandle,
     stream: &StreamInfo,
