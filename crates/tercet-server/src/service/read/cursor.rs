@@ -1,49 +1,50 @@
-//! The one way in which records are read. A [`Cursor`] is the place of a reader in a stream, and each
-//! page moves it on:
+//! The one way in which records are read. A [`Cursor`] is the place of a reader in a stream, and
+//! each page moves it on:
 //!
 //! ```text
 //!   seq   1 2 3 4 5 6 7 8
 //!         └───┘ └───┘ └─┘ ▲ the end: a read stops here, and a follower waits
 //! ```
-//! The first page fixes the stream's id and the log's generation, so that no later page has other records
-//! under the same numbers. A follower takes its pages from the [fan-out](super::fanout) if it can.
+//! The first page fixes the stream's id and the log's generation, so that no later page has other
+//! records under the same numbers. A follower takes its pages from the [fan-out](super::fanout) if
+//! it can.
 //!
-//! A client's cursor passes no gap in silence. It fails if compaction removes a tombstone ahead of it, and a
-//! linearizable read [waits](super::held_back) for a transaction that would end it early. The follower of a whole
-//! topic fails when the topic gets more partitions.
+//! A client's cursor passes no gap in silence. It fails if compaction removes a tombstone ahead of
+//! it, and a linearizable read [waits](super::held_back) for a transaction that would end it early.
+//!
+//! This file has the place and how it moves. [`mod@fetch`] gets a page and its memory, [`follow`]
+//! waits at the end of a stream, and [`pages`] makes one answer of many pages.
+
+mod fetch;
+mod follow;
+mod pages;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, select};
-use futures_util::{FutureExt as _, Stream, stream};
+use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, Reason};
-use tercet_streams::{Catalog, Ends, Isolation, Name, Start, Undecoded};
+use tercet_streams::{Ends, Isolation, Start, Undecoded};
 
-use crate::budget::{self, Reservation};
-use crate::command::{
-    DriverCommand, Page, Pages, Range, ReadAnswer, ReadReply, ReadSource, StreamBounds, invalid,
-    lost_state, of_stream, require_one_partition,
-};
+use self::fetch::fetch;
+pub(crate) use self::fetch::{read_many, shared_page};
+use crate::command::{Page, Range, ReadSource, StreamBounds, invalid, of_stream};
 use crate::service::cluster::clients::Flow;
-use crate::service::handle::LEAST_TIME;
-use crate::service::{Context, NodeHandle, Subscription};
+use crate::service::{NodeHandle, Subscription};
 
 /// The most records in a page, unless the reader sets another size.
 pub(crate) const PAGE_RECORDS: u64 = 10_000;
 /// The same for their bytes, approximately.
 const PAGE_BYTES: u64 = 512 << 10;
-/// How often the follower of a whole topic looks for more partitions.
-const PARTITIONS_POLL: Duration = Duration::from_secs(2);
 
 /// What a read waits for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mode {
     /// Whether a read barrier comes first.
     pub(crate) is_linearizable: bool,
-    /// Whether the reader holds other pages. It must not wait for memory then, so the read fails with
-    /// [`budget::no_room`] unless much is free.
+    /// Whether the reader holds other pages. It must not wait for memory then, so the read fails
+    /// with [`no_room`](crate::budget::no_room) unless much is free.
     pub(crate) is_ahead: bool,
     pub(crate) deadline: Instant,
 }
@@ -82,6 +83,23 @@ pub(crate) struct Encoded<T = Bytes> {
     pub(crate) size: (u64, u64),
 }
 
+/// What a cursor must know of a page's records. It is noted before an encoder consumes them.
+#[derive(Clone, Copy, Default, Debug)]
+struct PageContents {
+    /// The number of records and batches.
+    count: u64,
+    bytes: u64,
+    /// The number of the first record, if it is known.
+    first_seq: Option<u64>,
+}
+
+impl PageContents {
+    fn of(page: &Page) -> Self {
+        let (count, bytes) = page.size();
+        Self { count, bytes, first_seq: page.records.first().map(|first| first.seq) }
+    }
+}
+
 /// A reader of a stream.
 pub(crate) struct Cursor {
     node: NodeHandle,
@@ -91,17 +109,21 @@ pub(crate) struct Cursor {
     left: u64,
     /// The ends of the stream as of the last page.
     ends: Option<Ends>,
-    /// The number before which the read ends.
+    /// The number before which the read ends, or `u64::MAX` if it has no end.
     until: u64,
     /// If the client cannot go on across holes: what it has to do.
     without_holes: Option<&'static str>,
-    /// Whether the records go to the client. They count as read by it, and it must get every tombstone.
+    /// Whether the records go to the client. They count as read by it, and it must get every
+    /// tombstone.
     is_of_client: bool,
     /// Whether the client has named the whole topic.
     is_for_topic: bool,
-    /// The highest `purged_seq` that the reader has seen; `None` before the first page of a new reader.
+    /// The highest `purged_seq` that the reader has seen; `None` before the first page of a new
+    /// reader.
     purged_seq: Option<u64>,
+    /// Set if the reader shares pages with other followers.
     subscription: Option<Arc<Subscription>>,
+    /// Tells a follower when the ends of the stream move. Its first wait asks for it.
     bounds: Option<StreamBounds>,
     /// If the reader follows the stream: completes when it must end.
     ended: Option<BoxFuture<'static, ApiError>>,
@@ -120,13 +142,12 @@ impl Cursor {
             encoder: None,
             isolation: Isolation::Committed,
         };
-        let [left, until] = [u64::MAX; 2];
         Self {
             node,
             range,
-            left,
+            left: u64::MAX,
             ends: None,
-            until,
+            until: u64::MAX,
             without_holes: None,
             is_of_client: false,
             is_for_topic: false,
@@ -142,8 +163,8 @@ impl Cursor {
         Self { is_of_client: true, ..Self::new(node, source, start) }
     }
 
-    /// Lets the read fail at a hole, with this remedy, unless the client allows holes. A program from before
-    /// compaction may count the records to know their numbers.
+    /// Lets the read fail at a hole, with this remedy, unless the client allows holes. A program
+    /// from before compaction may count the records to know their numbers.
     pub(crate) const fn with_holes(mut self, is_allowed: bool, remedy: &'static str) -> Self {
         self.without_holes = if is_allowed { None } else { Some(remedy) };
         self
@@ -182,14 +203,16 @@ impl Cursor {
 
     /// Sets the most records and bytes of each page.
     pub(crate) const fn with_pages(mut self, records: u64, bytes: u64) -> Self {
-        (self.range.limit, self.range.bytes_max) = (records, bytes);
+        self.range.limit = records;
+        self.range.bytes_max = bytes;
         self
     }
 
     /// Limits the records of all pages together, and the bytes of each. 0 sets no limit.
     pub(crate) fn with_limits(mut self, records: u64, page_bytes: u64) -> Self {
         let limit = |given| if given == 0 { u64::MAX } else { given };
-        (self.left, self.range.bytes_max) = (limit(records), limit(page_bytes).min(PAGE_BYTES));
+        self.left = limit(records);
+        self.range.bytes_max = limit(page_bytes).min(PAGE_BYTES);
         self
     }
 
@@ -199,7 +222,8 @@ impl Cursor {
 
     /// Returns whether the last page ended with the stream.
     pub(crate) const fn is_at_end(&self) -> bool {
-        let (Start::Seq(seq), Some(ends)) = (self.range.start, self.ends) else { return false };
+        let Start::Seq(seq) = self.range.start else { return false };
+        let Some(ends) = self.ends else { return false };
         seq >= ends.visible(self.range.isolation).end
     }
 
@@ -225,7 +249,7 @@ impl Cursor {
     pub(crate) async fn open_page(&mut self, mode: Mode) -> Result<Page, ApiError> {
         let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
         let start = self.range.start;
-        self.advance(&page, (0, 0), None)?;
+        self.advance(&page, PageContents::default())?;
         // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
         if page.resume_seq < page.end_seq() {
             self.range.start = start;
@@ -233,8 +257,8 @@ impl Cursor {
         Ok(page.empty())
     }
 
-    /// Opens a linearizable read of one page, and waits for the transactions that would cut that page short.
-    /// Returns the number after all records that were acknowledged before the call.
+    /// Opens a linearizable read of one page, and waits for the transactions that would cut that
+    /// page short. Returns the number after all records that were acknowledged before the call.
     pub(crate) async fn open_whole(&mut self, mode: Mode) -> Result<u64, ApiError> {
         let start = self.range.start;
         let ends = self.open_page(mode).await?.ends;
@@ -245,10 +269,11 @@ impl Cursor {
         // A start that counts from the end may move with it.
         self.range.start = start;
         let page = fetch(&self.node, &self.range(), Mode::local(), 0).await?;
-        let room = if page.resume_seq < page.end_seq() {
+        let is_full = page.resume_seq < page.end_seq();
+        let room = if is_full {
             0
         } else {
-            self.range.limit.saturating_sub(page.size().0)
+            self.range.limit.saturating_sub(PageContents::of(&page).count)
         };
         let is_held_back = is_held_back(start, &page, room, end_seq);
         drop(page);
@@ -258,11 +283,13 @@ impl Cursor {
         Ok(end_seq)
     }
 
-    /// Reads the first page of a linearizable read with an end, after the transactions that would end it early.
+    /// Reads the first page of a linearizable read with an end, after the transactions that would
+    /// end it early.
     async fn read_first_of_whole(&mut self, mode: Mode) -> Result<Page, ApiError> {
         let page = fetch(&self.node, &self.range(), mode, 0).await?;
         let end_seq = page.ends.next_seq();
-        if !is_held_back(self.range.start, &page, self.left - page.size().0, end_seq) {
+        let wanted = self.left - PageContents::of(&page).count;
+        if !is_held_back(self.range.start, &page, wanted, end_seq) {
             return self.pass(page);
         }
         self.range.source.id = Some(page.stream_id);
@@ -277,155 +304,36 @@ impl Cursor {
         self.pass(page)
     }
 
+    /// Moves past a page, and hands it on.
     fn pass(&mut self, page: Page) -> Result<Page, ApiError> {
-        self.advance(&page, page.size(), page.records.first().map(|first| first.seq)).map(|()| page)
+        self.advance(&page, PageContents::of(&page))?;
+        Ok(page)
     }
 
-    /// Reads the next page, and encodes it. `encode` also returns the size of its result. Text can be several
-    /// times as long as its records: if it finds no room, it is dropped, and made again when there is.
+    /// Reads the next page, and encodes it. `encode` also returns the size of its result. Text can
+    /// be several times as long as its records: if it finds no room, it is dropped, and made again
+    /// when there is.
     pub(crate) async fn read_as<T>(
         &mut self,
         mode: Mode,
         encode: impl Fn(Page) -> (T, usize),
     ) -> Result<Encoded<T>, ApiError> {
-        let mut bytes = 0;
+        let mut bytes_min = 0;
         loop {
-            let mut read = fetch(&self.node, &self.range(), mode, bytes).await?;
+            let mut read = fetch(&self.node, &self.range(), mode, bytes_min).await?;
             let mut page = Page { taken: read.taken.take(), ..read.empty() };
-            let first_seq = read.records.first().map(|first| first.seq);
-            let (size, body) = (read.size(), encode(read));
-            bytes = body.1;
-            if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
-                self.advance(&page, size, first_seq)?;
-                return Ok(Encoded { body: body.0, page, size });
+            let contents = PageContents::of(&read);
+            let (body, body_bytes) = encode(read);
+            let has_room = match &mut page.taken {
+                Some(taken) => taken.resize(body_bytes).is_ok(),
+                None => true,
+            };
+            if has_room {
+                self.advance(&page, contents)?;
+                return Ok(Encoded { body, page, size: (contents.count, contents.bytes) });
             }
+            bytes_min = body_bytes;
         }
-    }
-
-    /// Reads the next page of a follower: that of all followers if it is near the end, or else its own.
-    pub(crate) async fn read_shared(
-        &mut self,
-        mode: Mode,
-        format: PageFormat,
-    ) -> Result<Encoded, ApiError> {
-        self.range.up_to_damage = true;
-        if let Some(follower) = self.subscription.as_deref().zip(self.bounds.as_ref())
-            && let Some(shared) =
-                shared_page(&self.node, follower, &self.range(), mode, format).await?
-        {
-            self.advance(&shared.page, shared.size, None)?;
-            return Ok(shared);
-        }
-        let encode = |page| {
-            let body = Bytes::from(budget::shrink((format.encode)(page)));
-            (body.clone(), body.len())
-        };
-        self.read_as(mode, encode).await
-    }
-
-    /// Lets the reader [wait](Self::wait), after its first page. A local one goes on while the node is behind.
-    pub(crate) fn watch(&mut self, context: &Context, is_local: bool) {
-        let mut ended = context.freshness.end_of_stream(&self.node, is_local).boxed();
-        if self.is_for_topic {
-            let grown = await_partitions(self.node.clone(), self.range.source.name.clone());
-            ended = select(ended, grown.boxed()).map(|first| first.factor_first().0).boxed();
-        }
-        self.ended = Some(ended);
-    }
-
-    /// Does the same, and shares pages with the other followers.
-    pub(crate) fn follow(&mut self, context: &Context, is_local: bool) {
-        self.watch(context, is_local);
-        self.subscription = context.fanout.subscribe(
-            &self.range.source,
-            self.node.generation,
-            (self.range.undecoded, self.range.isolation),
-        );
-    }
-
-    /// Completes when the next read of a follower is likely to find records, or to fail.
-    pub(crate) async fn wait(&mut self) -> Result<(), ApiError> {
-        let (is_at_end, Range { source, start, .. }) = (self.is_at_end(), &self.range);
-        let Some(ended) = &mut self.ended else { return Ok(()) };
-        let has_record = async {
-            if self.bounds.is_none() {
-                let found =
-                    self.node.bounds(vec![source.name.clone()], Mode::local().deadline).await;
-                let found = found.ok().and_then(|mut found| found.pop()?);
-                self.bounds = found.filter(|found| Some(found.stream_id) == source.id);
-            }
-            let (true, Start::Seq(seq)) = (is_at_end, start) else { return };
-            if let Some(bounds) = &mut self.bounds
-                && bounds.changes.wait_for(|ends| ends.stable_seq() > *seq).await.is_ok()
-            {
-                return;
-            }
-            // The next read should fail. If it does not, the caller must not spin.
-            self.bounds = None;
-            tokio::time::sleep(LEAST_TIME).await;
-        };
-        tokio::select! {
-            biased;
-            error = ended => Err(error),
-            () = has_record => Ok(()),
-        }
-    }
-
-    /// Returns the first page, and the others in `format`. They end at the client's limit, or, unless it
-    /// `follows`, where the stream ended when the read began. `format` must not be larger than the records.
-    pub(crate) async fn into_pages(
-        mut self,
-        context: &Context,
-        mode: Mode,
-        follows: bool,
-        format: PageFormat,
-    ) -> Result<(Page, impl Stream<Item = Result<Bytes, ApiError>> + use<>), ApiError> {
-        self.range.up_to_damage = true;
-        let first = if mode.is_linearizable && !follows {
-            self.read_first_of_whole(mode).await?
-        } else {
-            self.read(mode).await?
-        };
-        if follows {
-            self.follow(context, !mode.is_linearizable);
-        } else {
-            self.check_start()?;
-            self.until = first.end_seq();
-        }
-        // A page is made when the one before is in flight, so a client that does not read costs nothing.
-        let state = (self.read_ahead(), self);
-        let rest = stream::try_unfold(state, move |(ahead, mut cursor)| async move {
-            let start = cursor.start();
-            if let Some(ahead) = ahead {
-                let page = match ahead.await {
-                    Err(error) if error == budget::no_room() => cursor.read(Mode::local()).await,
-                    page => page.and_then(|page| cursor.pass(page)),
-                }?;
-                if cursor.start() == start && cursor.wanted() > 0 {
-                    return Err(lost_state());
-                }
-                let ahead = cursor.read_ahead();
-                return Ok(Some(((format.encode)(page).into(), (ahead, cursor))));
-            }
-            while cursor.wanted() > 0 {
-                cursor.wait().await?;
-                let Encoded { body, .. } = cursor.read_shared(Mode::local(), format).await?;
-                if cursor.start() != start {
-                    return Ok(Some((body, (None, cursor))));
-                }
-            }
-            Ok(None)
-        });
-        Ok((first, rest))
-    }
-
-    /// Asks at once for the next page of a read that has an end, so that the disk works while a page is sent.
-    fn read_ahead(&self) -> Option<BoxFuture<'static, Result<Page, ApiError>>> {
-        let is_due = self.wanted() > 0 && self.ended.is_none();
-        let (node, range) = is_due.then(|| (self.node.clone(), self.range()))?;
-        let mode = Mode { is_ahead: true, ..Mode::local() };
-        let mut page = async move { fetch(&node, &range, mode, 0).await }.boxed();
-        Some(page.as_mut().now_or_never().map_or(page, |page| std::future::ready(page).boxed()))
     }
 
     /// Returns the most records that are left to read.
@@ -438,70 +346,70 @@ impl Cursor {
         }
     }
 
+    /// Returns the range of the next page, cut to what the client still wants.
     fn range(&self) -> Range {
         Range { limit: self.range.limit.min(self.wanted()), ..self.range.clone() }
     }
 
-    /// Moves past a page of this [size](Page::size), whose first record has this number.
-    fn advance(
-        &mut self,
-        page: &Page,
-        (count, bytes): (u64, u64),
-        first_seq: Option<u64>,
-    ) -> Result<(), ApiError> {
-        let named = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
-        if let Some(from) = named.filter(|_| self.is_of_client) {
-            self.check_tombstones(from, page)?;
+    /// Moves past a page, unless the reader would miss something by that.
+    fn advance(&mut self, page: &Page, contents: PageContents) -> Result<(), ApiError> {
+        self.check_gaps(page, contents)?;
+        if self.is_of_client && contents.count > 0 {
+            self.node.count(Flow::Read, &self.range.source.name, contents.bytes);
         }
-        if let Some((remedy, from)) = self.without_holes.zip(named.or(first_seq))
-            && from < page.holes_seq()
-            && page.resume_seq - from != count
-        {
-            let cause = if from < page.compacted_seq {
-                "compaction"
-            } else {
-                "an aborted transaction or an import"
-            };
-            let why =
-                format!("{cause} has left holes between its records from {from} on: {remedy}");
-            return Err(of_stream(&self.range.source.name, invalid(why)));
+
+        // All later pages must come from the same log and the same stream.
+        if self.node.generation.is_none() {
+            self.node.generation = self.node.present_generation();
         }
-        if self.is_of_client && count > 0 {
-            self.node.count(Flow::Read, &self.range.source.name, bytes);
-        }
-        self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
-        (self.range.source.id, self.ends) = (Some(page.stream_id), Some(page.ends));
-        self.purged_seq = self.purged_seq.max(Some(page.purged_seq));
+        self.range.source.id = Some(page.stream_id);
         // Partitions that are added later have no records from before the read began.
         self.range.is_for_topic = false;
-        // A record before the end of the read may have given way to one after it.
-        (self.left, self.until) = (self.left - count, self.until.max(page.compacted_seq));
+
+        self.ends = Some(page.ends);
+        self.purged_seq = self.purged_seq.max(Some(page.purged_seq));
+        self.left -= contents.count;
+        // Compaction may have replaced a record before the end of the read by one after it.
+        self.until = self.until.max(page.compacted_seq);
         if self.range.limit > 0 || page.resume_seq >= page.end_seq() {
             self.range.start = Start::Seq(page.resume_seq);
         }
         Ok(())
     }
 
-    /// Refuses a page from `from` on if a tombstone in its range has gone since the reader's page before.
+    /// Refuses a page that lacks a tombstone, or that has holes which the client does not allow.
+    fn check_gaps(&self, page: &Page, contents: PageContents) -> Result<(), ApiError> {
+        let asked_seq = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
+        if self.is_of_client
+            && let Some(from) = asked_seq
+        {
+            self.check_tombstones(from, page)?;
+        }
+        let Some(remedy) = self.without_holes else { return Ok(()) };
+        let Some(from) = asked_seq.or(contents.first_seq) else { return Ok(()) };
+        let has_holes = from < page.holes_seq() && page.resume_seq - from != contents.count;
+        if !has_holes {
+            return Ok(());
+        }
+        let cause = if from < page.compacted_seq {
+            "compaction"
+        } else {
+            "an aborted transaction or an import"
+        };
+        let why = format!("{cause} has left holes between its records from {from} on: {remedy}");
+        Err(of_stream(&self.range.source.name, invalid(why)))
+    }
+
+    /// Refuses a page from `from` on if a tombstone in its range has gone since the reader's page
+    /// before.
     fn check_tombstones(&self, from: u64, page: &Page) -> Result<(), ApiError> {
         let Some(known) = self.purged_seq else { return Ok(()) };
         ApiError::check_tombstones(self.range.source.name.as_str(), from, known, page.purged_seq)
     }
 }
 
-/// Completes when a topic has several partitions, with the refusal that a new reader would get.
-async fn await_partitions(node: NodeHandle, topic: Name) -> ApiError {
-    loop {
-        tokio::time::sleep(PARTITIONS_POLL).await;
-        let check = |catalog: &Catalog| require_one_partition(catalog, &topic);
-        if let Ok(Err(refusal)) = node.inspect(false, Mode::local().deadline, check).await {
-            return refusal;
-        }
-    }
-}
-
-/// Returns whether an open transaction before `end_seq` may change the result of a read that has this first page,
-/// and wants `wanted` more records.
+/// Returns whether an open transaction before `end_seq` may change the result of a read that has
+/// this first page, and wants `wanted` more records.
 fn is_held_back(start: Start, page: &Page, wanted: u64, end_seq: u64) -> bool {
     let stable_seq = page.ends.stable_seq();
     if stable_seq >= end_seq || page.resume_seq >= end_seq {
@@ -514,98 +422,13 @@ fn is_held_back(start: Start, page: &Page, wanted: u64, end_seq: u64) -> bool {
     wanted > 0 && (has_holes_ahead || page.resume_seq.saturating_add(wanted) > stable_seq)
 }
 
-async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservation, ApiError> {
-    if mode.is_ahead {
-        return Err(budget::no_room());
-    }
-    let timeout = mode.deadline.saturating_duration_since(Instant::now() + LEAST_TIME);
-    Box::pin(budget::within(Some(timeout), node.budget.reserve(bytes))).await
-}
-
-/// Returns the page that all followers get, or `None` if this one must read by itself.
-pub(crate) async fn shared_page(
-    node: &NodeHandle,
-    (subscription, bounds): (&Subscription, &StreamBounds),
-    range: &Range,
-    mode: Mode,
-    format: PageFormat,
-) -> Result<Option<Encoded>, ApiError> {
-    let resize =
-        if mode.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
-    let mut taken = node.budget.nothing();
-    while let Some(mut shared) = subscription.page(range, bounds, format).await {
-        // The bytes are shared, but a slow client can keep them for longer than the fan-out does.
-        let bytes = shared.body.len();
-        if resize(&mut taken, bytes) {
-            shared.page.taken = Some(taken);
-            return node.check_reader().map(|()| Some(shared));
-        }
-        drop((shared, taken));
-        taken = reserve(node, bytes, mode).await?;
-    }
-    Ok(None)
-}
-
-/// Reads a page of each range, with about `bytes_max` in all. Only the first is certain to get records.
-pub(crate) async fn read_many(
-    node: &NodeHandle,
-    ranges: &[Range],
-    bytes_max: usize,
-    mode: Mode,
-) -> Result<(Pages, Reservation), ApiError> {
-    ask(node, mode, 0, |reply| DriverCommand::ReadMany {
-        ranges: ranges.to_vec(),
-        bytes_max,
-        reply,
-    })
-    .await
-}
-
-/// Reads a page, with a reservation of at least `bytes_min`.
-async fn fetch(
-    node: &NodeHandle,
-    range: &Range,
-    mode: Mode,
-    bytes_min: usize,
-) -> Result<Page, ApiError> {
-    let command = |reply| DriverCommand::Read {
-        range: range.clone(),
-        linearizable: mode.is_linearizable,
-        reply,
-    };
-    let (mut pages, taken) = ask(node, mode, bytes_min, command).await?;
-    let generation_id = node.condition.borrow().cluster_id;
-    Ok(Page { taken: Some(taken), generation_id, ..pages.pop().expect("a read has a page")? })
-}
-
-/// Asks the driver for pages. Without room for them, waits and asks again.
-async fn ask(
-    node: &NodeHandle,
-    mode: Mode,
-    bytes_min: usize,
-    command: impl Fn(ReadReply) -> DriverCommand,
-) -> Result<(Pages, Reservation), ApiError> {
-    let mut needed = bytes_min;
-    loop {
-        let mut taken = if needed > 0 { Some(reserve(node, needed, mode).await?) } else { None };
-        let read = |reply| {
-            let taken = taken.take().unwrap_or_else(|| node.budget.nothing());
-            command(ReadReply { reply, taken, bytes_min, is_ahead: mode.is_ahead })
-        };
-        needed = match node.ask_again(mode.deadline, read).await? {
-            // The check comes last, because the node may have got another log in the meantime.
-            ReadAnswer::Pages(pages, taken) => return node.check_reader().map(|()| (pages, taken)),
-            ReadAnswer::Needs(bytes) => bytes,
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::NodeProgress;
+    use crate::command::{DriverCommand, NodeProgress};
 
     const MIB: usize = 1 << 20;
 

@@ -5,8 +5,9 @@
 //!             ▲       ▲
 //!          stable    next
 //! ```
-//! An answer that ended at 3 would be stale. So the read notes `next` at its barrier, and waits until the stable
-//! end is there. Transactions that begin meanwhile lie behind that, so a busy producer cannot keep it waiting.
+//! An answer that ended at 3 would be stale. So the read notes `next` at its barrier, and waits
+//! until the stable end is there. Transactions that begin meanwhile lie behind that, so a busy
+//! producer cannot keep it waiting.
 
 use std::time::{Duration, Instant};
 
@@ -16,11 +17,13 @@ use crate::command::{ReadSource, of_stream};
 use crate::service::handle::LEAST_TIME;
 use crate::service::{Mode, NodeHandle};
 
-/// The wait ends this long before the deadline, so that the client learns the cause before it gives up.
+/// The wait ends this long before the deadline, so that the client learns the cause before it gives
+/// up.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
 
 impl NodeHandle {
-    /// Waits until no record before `end_seq` belongs to an open transaction, or the stream is gone.
+    /// Waits until no record before `end_seq` belongs to an open transaction, or the stream is
+    /// gone.
     ///
     /// # Errors
     /// `DEADLINE` with `next_seq`, by which clients tell it from a node that does not answer.

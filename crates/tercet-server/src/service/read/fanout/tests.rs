@@ -113,7 +113,7 @@ impl Node {
     }
 
     fn kept(&self) -> Vec<usize> {
-        lock(&self.context.fanout.state).pages.iter().map(|(_, bytes)| *bytes).collect()
+        lock(&self.context.fanout.state).pages.iter().map(|kept| kept.bytes).collect()
     }
 
     async fn follow(&self, from: u64) -> Follower {
