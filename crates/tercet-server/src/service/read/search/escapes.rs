@@ -1,4 +1,5 @@
-//! Resolves the escapes of JSON in bytes that need not be JSON: some libraries write `Müller` as `M\u00fcller`.
+//! Resolves the escapes of JSON in bytes that need not be JSON: some libraries write `Müller` as
+//! `M\u00fcller`.
 //!
 //! A record may consist of escapes alone, so none of them allocates or starts a parser.
 

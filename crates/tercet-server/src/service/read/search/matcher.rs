@@ -26,6 +26,7 @@ impl Matcher {
         match what {
             Some(What::Key(key)) if key.len() <= BYTES_MAX => Ok(Self::Keys(vec![key])),
             Some(What::KeyNumber(number)) => {
+                // The number may be stored in any width that it fits.
                 let bytes = number.to_be_bytes();
                 let widths = [8, 4, 2, 1].into_iter().map(|width| &bytes[8 - width..]);
                 let fitting = widths.filter(|key| read_number(key) == Some(number));
@@ -49,27 +50,14 @@ impl Matcher {
     ) -> impl Iterator<Item = &'a StreamRecord> {
         let mut lower = Vec::new();
         let is_ascii = matches!(self, Self::Text(text) if text.needle().is_ascii());
-        records.filter(move |StreamRecord { key, value, headers, .. }| match self {
-            Self::Keys(wanted) => key.as_ref().is_some_and(|key| wanted.contains(key)),
-            Self::Text(text) => {
-                let mut has_text = |bytes: &[u8]| {
-                    let mut finds_in = |bytes: &[u8]| {
-                        fold_case(bytes, is_ascii, &mut lower);
-                        text.find(&lower).is_some()
-                    };
-                    finds_in(bytes) || unescaped(bytes).is_some_and(|bytes| finds_in(&bytes))
-                };
-                [value, key].into_iter().flatten().any(|bytes| has_text(bytes))
-                    || headers.iter().any(|header| {
-                        has_text(header.name.as_bytes())
-                            || header.value.as_deref().is_some_and(&mut has_text)
-                    })
-            }
+        records.filter(move |record| match self {
+            Self::Keys(wanted) => record.key.as_ref().is_some_and(|key| wanted.contains(key)),
+            Self::Text(text) => has_text(record, text, is_ascii, &mut lower),
         })
     }
 
-    /// Returns the numbers of all partitions. Those to which Java's client and librdkafka send the key come first,
-    /// because a match there spares most of the others.
+    /// Returns the numbers of all partitions. Those to which Java's client and librdkafka send the
+    /// key come first, because a match there spares most of the others.
     pub(super) fn order(&self, count: usize) -> Vec<usize> {
         let mut order = Vec::from_iter(0..count);
         if let Self::Keys(keys) = self {
@@ -83,6 +71,26 @@ impl Matcher {
         }
         order
     }
+}
+
+/// Returns whether the value, the key or a header of a record has a text, in any case, plainly or
+/// with the escapes of JSON. `is_ascii` says that the text is ASCII, and `lower` is a buffer.
+fn has_text(record: &StreamRecord, text: &Finder<'_>, is_ascii: bool, lower: &mut Vec<u8>) -> bool {
+    let mut is_plainly_in = |bytes: &[u8]| {
+        fold_case(bytes, is_ascii, lower);
+        text.find(lower).is_some()
+    };
+    let mut is_in = |bytes: &[u8]| {
+        is_plainly_in(bytes) || unescaped(bytes).is_some_and(|plain| is_plainly_in(&plain))
+    };
+    if record.value.as_deref().is_some_and(&mut is_in)
+        || record.key.as_deref().is_some_and(&mut is_in)
+    {
+        return true;
+    }
+    record.headers.iter().any(|header| {
+        is_in(header.name.as_bytes()) || header.value.as_deref().is_some_and(&mut is_in)
+    })
 }
 
 /// Replaces `lower` by these bytes in lower case. What is not UTF-8 stays.

@@ -1,14 +1,15 @@
-//! Searches a topic for a key or a text. There is no index: each request makes one bounded step, and its answer has
-//! the [`SearchProgress`] from which any node makes the next.
+//! Searches a topic for a key or a text. There is no index: each request makes one bounded step,
+//! and its answer has the [`SearchProgress`] from which any node makes the next.
 //!
-//! The log is read only forwards. So a partition is searched in windows, from its end to its beginning:
+//! The log is read only forwards. So a partition is searched in windows, from its end to its
+//! beginning:
 //!
 //! ```text
 //!  floor                     before            ceiling
 //!    ├──── left ────┼─ window ─┼──── searched ────┤ appended since ─►
 //! ```
-//! Meanwhile a compaction or a trim may remove a match that is left, after a newer one was appended. So if a
-//! partition may have lost one, a further round searches its new records.
+//! Meanwhile a compaction or a trim may remove a match that is left, after a newer one was
+//! appended. So if a partition may have lost one, a further round searches its new records.
 
 mod escapes;
 mod matcher;
@@ -26,7 +27,7 @@ use self::matcher::Matcher;
 use self::progress::SearchProgress;
 use crate::budget;
 use crate::command::steps::name_of;
-use crate::command::{ReadSource, Reserved, invalid, lost_state, stopping, stream_error};
+use crate::command::{Page, ReadSource, Reserved, invalid, lost_state, stopping, stream_error};
 use crate::security::Right;
 use crate::service::topics::{no_such_partition, no_such_topic};
 use crate::service::write::intake::is_linearizable;
@@ -35,9 +36,11 @@ use crate::service::{Context, Cursor, Mode, NodeHandle};
 
 /// A step begins no further window after this time.
 const STEP_TIME: Duration = Duration::from_millis(100);
-/// The most records and bytes of a page. A window has a few pages, so that little is read beyond its end.
-const PAGE: (u64, u64) = (4096, 512 << 10);
-/// A window that needs more is given up for a smaller one. One that needs over a quarter of it does not grow.
+/// The most records of a page. A window has a few pages, so that little is read beyond its end.
+const PAGE_RECORDS: u64 = 4096;
+const PAGE_BYTES: u64 = 512 << 10;
+/// A window that needs more is given up for a smaller one. One that needs over a quarter of it does
+/// not grow.
 const WINDOW_EFFORT_MAX: Effort = Effort { pages: 12, matching: Duration::from_millis(40) };
 /// The sequence numbers of a partition's first window. Most keys that are asked for are recent.
 const WINDOW_FIRST: u64 = 256;
@@ -46,11 +49,13 @@ const MATCHES_DEFAULT: usize = 100;
 /// A step ends when its matches have so many bytes.
 const MATCHES_BYTES: usize = 1 << 20;
 
-/// The work for a window. Pages alone would not bound it: some bytes take far longer to match than others.
+/// The work for a window. Pages alone would not bound it: some bytes take far longer to match than
+/// others.
 #[derive(Clone, Copy, Default, Debug)]
 struct Effort {
     pages: u32,
-    /// The time in the matcher. A slow read does not count, because a smaller window would only need more of them.
+    /// The time in the matcher. A slow read does not count, because a smaller window would only
+    /// need more of them.
     matching: Duration,
 }
 
@@ -62,6 +67,13 @@ impl Effort {
     fn is_far_below(self, limit: Self) -> bool {
         4 * self.pages <= limit.pages && 4 * self.matching <= limit.matching
     }
+}
+
+/// How much more an answer takes.
+#[derive(Clone, Copy, Debug)]
+struct MatchRoom {
+    count: usize,
+    bytes: usize,
 }
 
 /// The result of a step. See `SearchResponse` in the schema.
@@ -90,27 +102,25 @@ impl Context {
             return Err(invalid("a sequence number is a place in one partition: name that"));
         }
         let progress = SearchProgress::parse(&request.cursor)?;
-        // The barrier comes before the turn, so that a search that waits for a leader holds up no other.
+        // The barrier comes before the turn, so that a search that waits for a leader holds up no
+        // other.
         let is_linearizable = is_linearizable(request.consistency)?;
         let bounds = request.from_seq.unwrap_or(0)..request.before_seq.unwrap_or(u64::MAX);
         let index = self.node.inspect(is_linearizable, deadline, Catalog::index).await?;
         if is_linearizable && progress.is_none() {
             self.await_transactions(&topic, request.partition, &bounds, deadline).await?;
         }
+
         // Searches take one core at most, and the matches of only one are outside of the budget.
-        let busy =
-            |_| ApiError::new(Reason::Overloaded, "too many clients search: try again later");
-        let turn =
-            tokio::time::timeout_at(deadline.into(), self.node.searches.take(&self.node.client));
-        let _turn = turn.await.map_err(busy)?;
-        let view = self.node.view(false, self.deadline(None)).await?;
-        if view.catalog.index() < index {
-            return Err(lost_state());
-        }
-        let partitions = view.catalog.partitions_of(topic.as_str());
-        let missing = || view.lacks_streams.clone().unwrap_or_else(|| no_such_topic(topic.clone()));
-        let topic_id = partitions.first().ok_or_else(missing)?.id;
-        drop(view);
+        let turn = self.node.searches.take(&self.node.client);
+        let Ok(_turn) = tokio::time::timeout_at(deadline.into(), turn).await else {
+            return Err(ApiError::new(
+                Reason::Overloaded,
+                "too many clients search: try again later",
+            ));
+        };
+        let partitions = self.partitions_to_search(&topic, index).await?;
+        let topic_id = partitions[0].id;
         let progress = progress.unwrap_or_else(|| SearchProgress::new(topic_id, partitions.len()));
         if progress.topic_id != topic_id {
             return Err(stream_error(&StreamError {
@@ -118,13 +128,15 @@ impl Context {
                 why: StreamRefusal::Recreated,
             }));
         }
-        let order = match request.partition {
+        let numbers = match request.partition {
             Some(number) => vec![number as usize],
             None => matcher.order(progress.partitions),
         };
-        let order = order
-            .into_iter()
-            .map(|at| partitions.get(at).ok_or_else(|| no_such_partition(&topic, at)));
+        let mut order = Vec::new();
+        for number in numbers {
+            order.push(partitions.get(number).ok_or_else(|| no_such_partition(&topic, number))?);
+        }
+
         let limit = if request.limit == 0 { MATCHES_DEFAULT } else { request.limit as usize };
         let mut search = Search {
             node: &self.node,
@@ -135,18 +147,41 @@ impl Context {
             window_effort_max: WINDOW_EFFORT_MAX,
             progress,
             matches: Vec::new(),
-            room: (limit.min(LIST_MAX), MATCHES_BYTES),
+            room: MatchRoom { count: limit.min(LIST_MAX), bytes: MATCHES_BYTES },
         };
-        let order: Vec<_> = order.collect::<Result<_, _>>()?;
         search.run(&order).await?;
         let step = search.into_step(&order);
+        self.reserve_answer(step).await
+    }
+
+    /// Returns the partitions of a topic, one at least, from a catalog that has applied `index`.
+    async fn partitions_to_search(
+        &self,
+        topic: &Name,
+        index: u64,
+    ) -> Result<Vec<StreamInfo>, ApiError> {
+        let view = self.node.view(false, self.deadline(None)).await?;
+        if view.catalog.index() < index {
+            return Err(lost_state());
+        }
+        let partitions = view.catalog.partitions_of(topic.as_str());
+        if partitions.is_empty() {
+            return Err(view.lacks_streams.clone().unwrap_or_else(|| no_such_topic(topic.clone())));
+        }
+        Ok(partitions)
+    }
+
+    /// Waits for the memory in which a step's matches are encoded.
+    async fn reserve_answer(&self, step: StepResult) -> Result<Reserved<StepResult>, ApiError> {
         // JSON needs up to six bytes for one, and has a document twice.
         let memory = step.matches.iter().map(|(_, record)| 1024 + 8 * size_of_match(record)).sum();
         let timeout = self.deadline(None).saturating_duration_since(Instant::now());
-        Ok(Reserved(step, budget::within(Some(timeout), self.node.budget.reserve(memory)).await?))
+        let taken = budget::within(Some(timeout), self.node.budget.reserve(memory)).await?;
+        Ok(Reserved(step, taken))
     }
 
-    /// Waits for the transactions that are open now, and hide records within the bounds of a search.
+    /// Waits for the transactions that are open now, and hide records within the bounds of a
+    /// search.
     async fn await_transactions(
         &self,
         topic: &Name,
@@ -171,6 +206,11 @@ fn size_of_match(record: &StreamRecord) -> usize {
     tercet_streams::Reading::memory_of(record)
 }
 
+/// One step of a search.
+///
+/// In the present round, the records from `progress.before` on are searched, and each of their
+/// matches has gone into an answer. So `before` never moves past a match for which there was no
+/// room.
 struct Search<'a> {
     node: &'a NodeHandle,
     matcher: Arc<Matcher>,
@@ -182,8 +222,7 @@ struct Search<'a> {
     window_effort_max: Effort,
     progress: SearchProgress,
     matches: Vec<(Name, StreamRecord)>,
-    /// The number of further matches that the answer takes, and their bytes.
-    room: (usize, usize),
+    room: MatchRoom,
 }
 
 impl Search<'_> {
@@ -191,7 +230,7 @@ impl Search<'_> {
     async fn run(&mut self, order: &[&StreamInfo]) -> Result<(), ApiError> {
         let begun = Instant::now();
         while let Some(stream) = order.get(self.progress.turn) {
-            if self.room.0 == 0 || self.room.1 == 0 || begun.elapsed() > STEP_TIME {
+            if self.room.count == 0 || self.room.bytes == 0 || begun.elapsed() > STEP_TIME {
                 break;
             }
             if self.progress.window == 0 {
@@ -215,6 +254,7 @@ impl Search<'_> {
         Cursor::new(self.node.clone(), ReadSource::of(stream), start)
     }
 
+    /// Begins the first round of a partition.
     async fn begin(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
         let Range { start: mut floor, end: ceiling } = self.wanted_in(stream);
         // Earlier records cannot replace the match from another partition.
@@ -233,33 +273,45 @@ impl Search<'_> {
 
     /// Goes on with the next partition, or with the records that may have replaced a match.
     async fn end_round(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
-        let SearchProgress { floor, ceiling, has_match, .. } = self.progress;
-        if !(self.wants_latest && has_match) && ceiling > 1 {
-            let view = self.node.view(false, Mode::local().deadline).await?;
-            let now = view.stream(&stream.name).filter(|now| now.id == stream.id);
-            let missing =
-                || view.lacks_streams.unwrap_or_else(|| no_such_topic(stream.name.clone()));
-            let now = now.ok_or_else(missing)?;
-            if now.next_seq < stream.next_seq {
-                return Err(lost_state());
-            }
-            let end = self.wanted_in(&now).end;
-            let is_compacted = now.compaction.is_some_and(|it| it.compacted_seq > ceiling);
-            if end > ceiling && (is_compacted || !has_match && now.first_seq >= floor) {
-                self.progress.begin_round(ceiling..end, WINDOW_FIRST);
-                return Ok(());
-            }
+        match self.further_round(stream).await? {
+            Some(seqs) => self.progress.begin_round(seqs, WINDOW_FIRST),
+            None => self.progress.end_partition(),
         }
-        self.progress.end_partition();
         Ok(())
+    }
+
+    /// Returns the records that were appended during a round, if the partition may have lost a
+    /// match meanwhile.
+    async fn further_round(&self, stream: &StreamInfo) -> Result<Option<Range<u64>>, ApiError> {
+        let SearchProgress { floor, ceiling, has_match, .. } = self.progress;
+        let has_latest = self.wants_latest && has_match;
+        let was_empty = ceiling <= 1;
+        if has_latest || was_empty {
+            return Ok(None);
+        }
+        let view = self.node.view(false, Mode::local().deadline).await?;
+        let Some(now) = view.stream(&stream.name).filter(|now| now.id == stream.id) else {
+            return Err(view.lacks_streams.unwrap_or_else(|| no_such_topic(stream.name.clone())));
+        };
+        if now.next_seq < stream.next_seq {
+            return Err(lost_state());
+        }
+        let appended = ceiling..self.wanted_in(&now).end;
+        let is_compacted =
+            now.compaction.is_some_and(|compaction| compaction.compacted_seq > ceiling);
+        let may_be_trimmed = !has_match && now.first_seq >= floor;
+        if appended.is_empty() || !(is_compacted || may_be_trimmed) {
+            return Ok(None);
+        }
+        Ok(Some(appended))
     }
 
     /// Searches the last window that is left of a partition, or makes the window smaller.
     async fn search_window(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
         let SearchProgress { floor, before, window, .. } = self.progress;
         let from = before.saturating_sub(window).max(floor);
-        let wanted = if self.wants_latest { 1 } else { self.room.0 };
-        let mut found = Newest { room: (wanted, self.room.1), ..Newest::default() };
+        let count = if self.wants_latest { 1 } else { self.room.count };
+        let mut found = Newest::new(MatchRoom { count, ..self.room });
         let mut cursor = self.cursor(stream, Start::Seq(from));
         let mut next = from;
         let mut effort = Effort::default();
@@ -268,7 +320,7 @@ impl Search<'_> {
                 self.progress.window = ((next - from) / 2).max(1);
                 return Ok(());
             }
-            cursor = cursor.with_pages(PAGE.0.min(before - next), PAGE.1);
+            cursor = cursor.with_pages(PAGE_RECORDS.min(before - next), PAGE_BYTES);
             let page = match cursor.read(Mode::local()).await {
                 Err(ApiError { reason: Reason::Trimmed, first_seq: Some(first), .. })
                     if first > floor =>
@@ -283,40 +335,64 @@ impl Search<'_> {
                 return Err(ApiError::new(Reason::Repairing, why));
             }
             next = page.resume_seq;
-            let matcher = Arc::clone(&self.matcher);
-            // The thread of the clients must not wait for this.
-            let search = tokio::task::spawn_blocking(move || {
-                let begun = Instant::now();
-                let inside = page.records.iter().take_while(|record| record.seq < before);
-                found.extend(matcher.filter(inside));
-                drop(page);
-                (found, begun.elapsed())
-            });
-            let (extended, matching) = search.await.map_err(|_| stopping())?;
-            found = extended;
-            effort.pages += 1;
-            effort.matching += matching;
+            found = self.match_page(page, found, &mut effort).await?;
         }
-        let Newest { records, has_dropped, .. } = found;
-        let reached = records.front().filter(|_| has_dropped).map_or(from, |oldest| oldest.seq);
+
+        // Older matches that found no room are left for the next window.
+        let reached = match found.records.front() {
+            Some(oldest) if found.has_dropped => oldest.seq,
+            Some(_) | None => from,
+        };
         let growth = if effort.is_far_below(self.window_effort_max) { 2 } else { 1 };
         self.progress.cover(reached, (before - reached).saturating_mul(growth));
+        self.take_matches(stream, found.records);
+        Ok(())
+    }
+
+    /// Adds the matches of a page to `found`. Another thread does it, so that the other clients
+    /// need not wait.
+    async fn match_page(
+        &self,
+        page: Page,
+        mut found: Newest,
+        effort: &mut Effort,
+    ) -> Result<Newest, ApiError> {
+        let before = self.progress.before;
+        let matcher = Arc::clone(&self.matcher);
+        let task = tokio::task::spawn_blocking(move || {
+            let begun = Instant::now();
+            let inside = page.records.iter().take_while(|record| record.seq < before);
+            found.extend(matcher.filter(inside));
+            drop(page);
+            (found, begun.elapsed())
+        });
+        let (found, matching) = task.await.map_err(|_| stopping())?;
+        effort.pages += 1;
+        effort.matching += matching;
+        Ok(found)
+    }
+
+    /// Moves the matches of a searched window into the answer, the newest first.
+    fn take_matches(&mut self, stream: &StreamInfo, records: VecDeque<StreamRecord>) {
         for record in records.into_iter().rev() {
             self.progress.has_match = true;
             if self.wants_latest {
-                self.progress.floor = reached;
+                // The earlier records of this partition do not matter any more.
+                self.progress.floor = self.progress.before;
                 if !self.becomes_latest(&record) {
                     break;
                 }
             }
-            self.room = (self.room.0 - 1, self.room.1.saturating_sub(size_of_match(&record)));
+            assert!(self.room.count > 0, "a window keeps only the matches that have room");
+            self.room.count -= 1;
+            self.room.bytes = self.room.bytes.saturating_sub(size_of_match(&record));
             self.matches.push((stream.name.clone(), record));
         }
-        Ok(())
     }
 
-    /// Returns whether the last match of a partition replaces those of the partitions before, and notes it.
-    /// A tombstone deletes its key only in its own partition, so it replaces no value, and any value replaces it.
+    /// Returns whether the last match of a partition replaces those of the partitions before, and
+    /// notes it. A tombstone deletes its key only in its own partition, so it replaces no value,
+    /// and any value replaces it.
     fn becomes_latest(&mut self, record: &StreamRecord) -> bool {
         let is_tombstone = record.value.is_none() && matches!(*self.matcher, Matcher::Keys(_));
         if is_tombstone {
@@ -331,11 +407,16 @@ impl Search<'_> {
 
     fn into_step(self, order: &[&StreamInfo]) -> StepResult {
         let SearchProgress { turn, window, floor, before, searched, held_back, .. } = self.progress;
-        let later = order.iter().skip(turn + usize::from(window > 0)).map(|it| self.wanted_in(it));
-        let left = later.chain(Some(floor..before)).map(|seqs| seqs.end.saturating_sub(seqs.start));
+        // A partition with a window has been begun, and only its round is left.
+        let first_unbegun = turn + usize::from(window > 0);
+        let mut total = searched.saturating_add(before.saturating_sub(floor));
+        for stream in order.iter().skip(first_unbegun) {
+            let seqs = self.wanted_in(stream);
+            total = total.saturating_add(seqs.end.saturating_sub(seqs.start));
+        }
         StepResult {
             cursor: (turn < order.len()).then(|| self.progress.to_string()),
-            total: left.fold(searched, u64::saturating_add),
+            total,
             searched,
             held_back,
             matches: self.matches,
@@ -344,29 +425,43 @@ impl Search<'_> {
 }
 
 /// The last matches of a window, as far as the answer has room for them.
-#[derive(Default)]
 struct Newest {
+    /// From the oldest to the newest.
     records: VecDeque<StreamRecord>,
     bytes: usize,
-    room: (usize, usize),
+    room: MatchRoom,
+    /// Whether an older match had to make room.
     has_dropped: bool,
 }
 
 impl Newest {
+    const fn new(room: MatchRoom) -> Self {
+        Self { records: VecDeque::new(), bytes: 0, room, has_dropped: false }
+    }
+
     fn extend<'a>(&mut self, matches: impl Iterator<Item = &'a StreamRecord>) {
-        let mut new = 0;
+        let mut added = 0;
         for record in matches {
-            (self.bytes, new) = (self.bytes + size_of_match(record), new + 1);
+            added += 1;
+            self.bytes += size_of_match(record);
             self.records.push_back(record.clone());
-            while self.records.len() > self.room.0
-                || self.records.len() > 1 && self.bytes > self.room.1
+            while self.is_too_full()
+                && let Some(oldest) = self.records.pop_front()
             {
-                self.bytes -= self.records.pop_front().as_ref().map_or(0, size_of_match);
+                self.bytes -= size_of_match(&oldest);
                 self.has_dropped = true;
             }
         }
         // A match would keep its whole entry in memory.
-        self.records.iter_mut().rev().take(new).for_each(StreamRecord::detach);
+        for record in self.records.iter_mut().rev().take(added) {
+            record.detach();
+        }
+    }
+
+    /// A single match may have any size.
+    fn is_too_full(&self) -> bool {
+        let count = self.records.len();
+        count > self.room.count || (count > 1 && self.bytes > self.room.bytes)
     }
 }
 
@@ -377,7 +472,7 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::{DriverCommand, Page};
+    use crate::command::DriverCommand;
 
     /// With no time for matching, each page stands for one whose bytes are slow to match.
     #[tokio::test]
@@ -406,7 +501,7 @@ mod tests {
             window_effort_max: Effort { matching: Duration::ZERO, ..WINDOW_EFFORT_MAX },
             progress: SearchProgress::new(stream.id, 1),
             matches: Vec::new(),
-            room: (LIST_MAX, usize::MAX),
+            room: MatchRoom { count: LIST_MAX, bytes: usize::MAX },
         };
         search.progress.begin_round(1..NEXT_SEQ, WINDOW_FIRST);
         while search.progress.floor < search.progress.before {

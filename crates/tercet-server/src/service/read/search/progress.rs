@@ -1,4 +1,5 @@
-//! The state of a search between two steps. The client keeps it, as a text that means nothing to it.
+//! The state of a search between two steps. The client keeps it, as a text that means nothing to
+//! it.
 
 use std::fmt;
 use std::ops::Range;
@@ -24,7 +25,8 @@ pub(super) struct SearchProgress {
     pub(super) window: u64,
     /// Whether this partition has had a match.
     pub(super) has_match: bool,
-    /// The time from which a record is later than the latest match; 0 without one. A key's tombstone sets none.
+    /// The time from which a record is later than the latest match; 0 without one. A key's
+    /// tombstone sets none.
     pub(super) later_ms: u64,
     pub(super) searched: u64,
     pub(super) held_back: u64,
@@ -37,15 +39,19 @@ impl SearchProgress {
 
     /// Reads a cursor. An empty one begins a search.
     pub(super) fn parse(cursor: &str) -> Result<Option<Self>, ApiError> {
+        if cursor.is_empty() {
+            return Ok(None);
+        }
         let why = "this is no cursor of a search: send the one from the last answer, or none";
-        (!cursor.is_empty()).then(|| Self::read(cursor).ok_or_else(|| invalid(why))).transpose()
+        let progress = Self::read(cursor).ok_or_else(|| invalid(why))?;
+        Ok(Some(progress))
     }
 
     fn read(cursor: &str) -> Option<Self> {
         let mut parts = cursor.split('-');
         let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
         let count =
-            |number| usize::try_from(number).ok().filter(|it| *it <= PARTITIONS_MAX as usize);
+            |number| usize::try_from(number).ok().filter(|count| *count <= PARTITIONS_MAX as usize);
         let progress = Self {
             topic_id: next()?,
             partitions: count(next()?).filter(|count| *count > 0)?,
@@ -59,23 +65,28 @@ impl SearchProgress {
             searched: next()?,
             held_back: next()?,
         };
+        // This refuses further parts, and any other spelling of the numbers.
         (progress.to_string() == cursor).then_some(progress)
     }
 
     pub(super) const fn begin_round(&mut self, seqs: Range<u64>, window: u64) {
-        (self.floor, self.before, self.ceiling) = (seqs.start, seqs.end, seqs.end);
+        self.floor = seqs.start;
+        self.before = seqs.end;
+        self.ceiling = seqs.end;
         self.window = window;
     }
 
     /// Notes that the numbers from `seq` on are searched.
     pub(super) const fn cover(&mut self, seq: u64, next_window: u64) {
         self.searched = self.searched.saturating_add(self.before - seq);
-        (self.before, self.window) = (seq, next_window);
+        self.before = seq;
+        self.window = next_window;
     }
 
     pub(super) const fn end_partition(&mut self) {
         self.begin_round(0..0, 0);
-        (self.turn, self.has_match) = (self.turn + 1, false);
+        self.turn += 1;
+        self.has_match = false;
     }
 }
 
