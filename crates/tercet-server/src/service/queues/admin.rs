@@ -1,5 +1,5 @@
-//! Creates, configures, resets and deletes queues. The route has checked the right to operate, which holds for all
-//! streams that the client may read.
+//! Creates, configures, resets and deletes queues. The route has checked the right to operate,
+//! which holds for all streams that the client may read.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use super::{LEASE_MIN, queue_name, time_of};
 use crate::command::steps::name_of;
 use crate::command::{CatalogView, ReadSource, Submission, invalid, quoted};
 use crate::security::Right;
+use crate::service::groups::resets::check_start_time;
 use crate::service::groups::rights_of;
 use crate::service::warnings::warn;
 use crate::service::{Context, Cursor, Mode};
@@ -35,35 +36,27 @@ impl Context {
         let step = |action| Operation::of_queue(&name, action);
         let prefixes = rights_of(self.principal()?).prefixes;
         let require_idle = |deletes| {
-            let (group, idle) = (name.clone(), Duration::ZERO);
-            Operation::new(
-                Name::default_stream(),
-                Action::RequireIdle { group, idle, deletes, prefixes },
-            )
+            let action = Action::RequireIdle {
+                group: name.clone(),
+                idle: Duration::ZERO,
+                deletes,
+                prefixes,
+            };
+            Operation::new(Name::default_stream(), action)
         };
-        let members = view.catalog.consumer(queue).and_then(|it| it.group()?.members);
-        if members.is_some() && matches!(change, Some(Change::Reset(_) | Change::Delete(true))) {
-            self.find_queue(&view, &name)?;
-            let why = "Kafka's share consumers work on the queue (tercet groups NAME): stop them first. One that was killed stays until its \
-                       session timeout";
-            return Err(ApiError::new(Reason::Conflict, why));
+        if matches!(change, Some(Change::Reset(_) | Change::Delete(true))) {
+            self.check_no_share_consumers(&view, queue, &name)?;
         }
         let (verb, operations) = match change {
             Some(Change::Create(new)) => {
                 ("create", vec![step(self.creation(&view, &name, new, deadline).await?)])
             }
             Some(Change::Configure(settings)) => {
-                let queue = self.find_queue(&view, &name)?;
-                let mut changes = self.setting_changes(settings, &queue.topics())?;
-                changes.first().ok_or_else(|| invalid("say which setting to change"))?;
-                if queue.settings().topic.is_none() {
-                    changes.push(self.change_of_reach(queue.stored_settings())?);
-                }
-                ("change the settings of", vec![step(QueueAction::Configure(changes))])
+                ("change the settings of", vec![step(self.configuration(&view, &name, settings)?)])
             }
             Some(Change::Reset(start)) => {
-                let cursors =
-                    self.cursors(self.find_queue(&view, &name)?.streams(), start, deadline).await?;
+                let streams = self.find_queue(&view, &name)?.streams();
+                let cursors = self.cursors(streams, start, deadline).await?;
                 let cursors = cursors.into_iter().map(|(id, seq)| (id, Some(seq))).collect();
                 ("reset", vec![require_idle(false), step(QueueAction::Reset(cursors))])
             }
@@ -72,7 +65,7 @@ impl Context {
                 if view.catalog.queue(queue).is_some() {
                     self.find_queue(&view, &name)?;
                 }
-                // The first step fails for a group.
+                // The empty change of settings fails if the name is that of a group.
                 ("delete", vec![step(QueueAction::Configure(Vec::new())), require_idle(true)])
             }
             Some(Change::Delete(false)) | None => {
@@ -80,12 +73,50 @@ impl Context {
             }
         };
         drop(view);
-        let request =
-            self.submit(submission_of(operations)?, self.node.budget.nothing(), Instant::now());
+        let submission = submission_of(operations)?;
+        let request = self.submit(submission, self.node.budget.nothing(), Instant::now());
         self.node.operate(format!("{verb} the queue {}", quoted(queue)), request).await?;
         Ok(v1::ChangeQueueResponse {})
     }
 
+    /// Refuses while Kafka's share consumers work on a queue. `given` is its name as the client
+    /// wrote it.
+    fn check_no_share_consumers(
+        &self,
+        view: &CatalogView,
+        given: &str,
+        name: &ConsumerName,
+    ) -> Result<(), ApiError> {
+        let members = view.catalog.consumer(given).and_then(|consumer| consumer.group()?.members);
+        if members.is_none() {
+            return Ok(());
+        }
+        // A client that cannot see the queue must not learn of its consumers.
+        self.find_queue(view, name)?;
+        let why = "Kafka's share consumers work on the queue (tercet groups NAME): stop them \
+                   first. One that was killed stays until its session timeout";
+        Err(ApiError::new(Reason::Conflict, why))
+    }
+
+    /// Checks new settings of a queue, and returns the step that stores them.
+    fn configuration(
+        &self,
+        view: &CatalogView,
+        name: &ConsumerName,
+        settings: v1::QueueSettings,
+    ) -> Result<QueueAction, ApiError> {
+        let queue = self.find_queue(view, name)?;
+        let mut changes = self.setting_changes(settings, &queue.topics())?;
+        if changes.is_empty() {
+            return Err(invalid("say which setting to change"));
+        }
+        if queue.settings().topic.is_none() {
+            changes.push(self.change_of_reach(queue.stored_settings())?);
+        }
+        Ok(QueueAction::Configure(changes))
+    }
+
+    /// Checks a new queue, and returns the step that creates it.
     async fn creation(
         &self,
         view: &CatalogView,
@@ -93,7 +124,7 @@ impl Context {
         v1::NewQueue { topic, settings, start }: v1::NewQueue,
         deadline: Instant,
     ) -> Result<QueueAction, ApiError> {
-        // Each step of each job has the name.
+        // The name is stored in each step of each job, so it must be short.
         if name.as_str().len() > NAME_BYTES_MAX {
             return Err(invalid(format!("the name of a queue has at most {NAME_BYTES_MAX} bytes")));
         }
@@ -119,10 +150,8 @@ impl Context {
         if streams.is_empty() {
             warn(format!("the topic {topic} does not exist yet: its first append creates it"));
         }
-        Ok(QueueAction::Create(
-            changes,
-            self.cursors(streams, start.unwrap_or_default(), deadline).await?,
-        ))
+        let cursors = self.cursors(streams, start.unwrap_or_default(), deadline).await?;
+        Ok(QueueAction::Create(changes, cursors))
     }
 
     /// Checks that a new queue takes neither the name nor the settings of a neighbour.
@@ -168,12 +197,16 @@ impl Context {
             (QueueSettings::DELIVERIES, count("deliveries", max_deliveries, DELIVERIES_MAX)?),
             (QueueSettings::PENDING, count("pending jobs", max_pending, PENDING_MAX)?),
         ];
-        let change = |(name, number): (&str, Option<u64>)| {
-            Some((name.to_owned(), Some(number?.to_string())))
-        };
-        let mut changes = Vec::from_iter(numbers.into_iter().filter_map(change));
+        let mut changes = Vec::new();
+        for (name, number) in numbers {
+            if let Some(number) = number {
+                changes.push((name.to_owned(), Some(number.to_string())));
+            }
+        }
+
         let Some(target) = dead_letters else { return Ok(changes) };
-        let target = Some(target).filter(|target| !target.is_empty());
+        // An empty name turns dead letters off.
+        let target = if target.is_empty() { None } else { Some(target) };
         if let Some(target) = &target {
             self.allow(Right::Append, &name_of("topic for dead letters", target)?)?;
             if topics.contains(&**target) {
@@ -197,17 +230,17 @@ impl Context {
         if start.end && start.since_ms.is_some() {
             return Err(invalid("a queue begins at the end or at a time: give only one"));
         }
-        start.since_ms.map_or(Ok(()), crate::service::groups::resets::check_start_time)?;
+        if let Some(time_ms) = start.since_ms {
+            check_start_time(time_ms)?;
+        }
         let mut cursors = Vec::new();
         for stream in streams {
             let seq = match start.since_ms {
                 Some(time_ms) => {
-                    let mut cursor = Cursor::new(
-                        self.node.clone(),
-                        ReadSource::of(&stream),
-                        Start::Since(time_ms),
-                    )
-                    .with_pages(0, 1);
+                    // A page without records says where the time begins.
+                    let source = ReadSource::of(&stream);
+                    let mut cursor = Cursor::new(self.node.clone(), source, Start::Since(time_ms))
+                        .with_pages(0, 1);
                     cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq
                 }
                 None if start.end => stream.stable_seq,

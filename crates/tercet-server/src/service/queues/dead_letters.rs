@@ -1,5 +1,5 @@
-//! Writes dead letters while this node leads. A request fails if another one has done its work meanwhile, so each
-//! dead job gets one letter.
+//! Writes dead letters while this node leads. A request fails if another one has done its work
+//! meanwhile, so each dead job gets one letter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 const BACKOFF: Duration = Duration::from_secs(5);
 /// The most partitions of one client in a round, so that the next client gets its turn.
 const PARTITIONS_MAX: usize = 16;
-/// The sizes of a dead letter to try: the whole job as far as an entry can hold it, its key, and nothing of it.
+/// The sizes of a dead letter to try: the whole job as far as an entry can hold it, its key, and
+/// nothing of it.
 const LETTER_BYTES: [usize; 3] = [14 << 20, 4096, 0];
 /// The most records that a line of the node's log names.
 const LOGGED_MAX: usize = 10;
@@ -34,14 +35,15 @@ pub(crate) async fn write_dead_letters(context: Context) {
         let find = move |catalog: &Catalog| next_round(catalog, &resting);
         let round = context.node.scan(false, context.deadline(None), find).await;
         for dead in round.unwrap_or_default() {
-            if !failed.contains_key(dead.queue())
-                && let Err(error) = context.give_up(&dead).await
-                // This node may not have applied the last round yet.
-                && error.reason != Reason::Conflict
-            {
+            if failed.contains_key(dead.queue()) {
+                continue;
+            }
+            let Err(error) = context.give_up(&dead).await else { continue };
+            // A conflict is no failure: this node may not have applied the last round yet.
+            if error.reason != Reason::Conflict {
+                let queue = quoted(dead.queue().as_str());
                 tracing::warn!(
-                    "the queue {} cannot write its dead letters: {}",
-                    quoted(dead.queue().as_str()),
+                    "the queue {queue} cannot write its dead letters: {}",
                     error.message
                 );
                 failed.insert(dead.queue().clone(), Instant::now());
@@ -77,6 +79,10 @@ fn log_dropped(dead: &DeadJobs, seqs: &[u64]) {
 }
 
 impl Context {
+    /// Ends dead jobs, and appends their letters.
+    ///
+    /// After a refusal it asks for less: fewer jobs, a smaller letter, or in no client's name. None
+    /// of these steps is undone, so the loop ends.
     async fn give_up(&self, dead: &DeadJobs) -> Result<(), ApiError> {
         let window = read_window(self.node.clone(), dead.read.clone()).await?;
         let mut limit = usize::MAX;

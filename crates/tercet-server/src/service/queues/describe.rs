@@ -1,4 +1,5 @@
-//! Queues as people see them. The catalog has the pending jobs; the ages, and counts among holes, take reads.
+//! Queues as people see them. The catalog has the pending jobs; the ages, and counts among holes,
+//! take reads.
 
 use std::time::Instant;
 
@@ -23,11 +24,18 @@ const PAGE_PARTITIONS: usize = 4000;
 
 /// Queues as far as the catalog describes them, each with its partitions.
 pub(crate) struct QueuePage {
-    queues: Vec<(v1::QueueInfo, Vec<StreamInfo>)>,
+    queues: Vec<UnmeasuredQueue>,
     /// For each of those partitions, the record that has the age of its oldest job.
     oldest: Vec<Option<Unread>>,
     more: bool,
     log_ms: u64,
+}
+
+/// A queue whose description still lacks the new jobs and the ages.
+struct UnmeasuredQueue {
+    queue: v1::QueueInfo,
+    /// The stream of each of its partitions, in the same order.
+    streams: Vec<StreamInfo>,
 }
 
 fn count_jobs(runs: &[JobRun], is_counted: fn(JobState) -> bool) -> u64 {
@@ -41,8 +49,14 @@ pub(super) fn waiting_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> u64 {
 }
 
 fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePartition {
-    let (own, (topic, partition)) = (queue.partition(stream.id), stream.name.split());
+    let own = queue.partition(stream.id);
+    let (topic, partition) = stream.name.split();
     let next_seq = own.cursor().max(stream.first_seq);
+    let oldest_seq = match own.runs().first() {
+        Some(run) => Some(run.seqs.start),
+        None if next_seq < stream.next_seq => Some(next_seq),
+        None => None,
+    };
     v1::QueuePartition {
         stream: stream.name.to_string(),
         topic: topic.to_owned(),
@@ -51,16 +65,13 @@ fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePart
         end_seq: stream.next_seq,
         waiting: count_jobs(own.runs(), |state| matches!(state, JobState::Waiting(_))),
         held: count_jobs(own.runs(), |state| state.holder().is_some()),
-        oldest_seq: own
-            .runs()
-            .first()
-            .map(|run| run.seqs.start)
-            .or((next_seq < stream.next_seq).then_some(next_seq)),
+        oldest_seq,
         oldest_age_ms: None,
     }
 }
 
-/// A job that is read from its dead letter has the age of that.
+/// Returns the record that has the age of a partition's oldest job. For a job that is read from its
+/// dead letter, it is that letter.
 pub(super) fn oldest_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> Option<Unread> {
     let own = queue.partition(stream.id);
     let Some(run) = own.runs().first() else { return Unread::of(stream, own.cursor()) };
@@ -74,7 +85,8 @@ fn message(
     streams: &[StreamInfo],
     obstacle: Option<String>,
 ) -> v1::QueueInfo {
-    let (settings, totals) = (queue.settings(), queue.totals());
+    let settings = queue.settings();
+    let totals = queue.totals();
     v1::QueueInfo {
         name: queue.name.to_string(),
         topics: queue.topics().into_iter().map(str::to_owned).collect(),
@@ -83,7 +95,9 @@ fn message(
             max_deliveries: Some(settings.deliveries_max.into()),
             retry_delay_ms: Some(millis(settings.retry_delay)),
             max_pending: Some(settings.pending_max),
-            dead_letters: Some(settings.dead_letters.map(|it| it.to_string()).unwrap_or_default()),
+            dead_letters: Some(
+                settings.dead_letters.map(|topic| topic.to_string()).unwrap_or_default(),
+            ),
         }),
         dead: queue.dead(),
         accepted: totals.accepted,
@@ -97,7 +111,8 @@ fn message(
 }
 
 impl QueuePage {
-    /// Copies the first of these queues, at a log time. `refuses_records` says that the disks are full.
+    /// Copies the first of these queues, at a log time. `refuses_records` says that the disks are
+    /// full.
     pub(crate) fn of<'a>(
         mut all: impl Iterator<Item = QueueInfo<'a>>,
         limit: usize,
@@ -111,11 +126,12 @@ impl QueuePage {
             && let Some(queue) = all.next()
         {
             let streams = queue.streams();
-            let names = streams.iter().map(|it| it.name.as_str()).chain([queue.name.as_str()]);
+            let names =
+                streams.iter().map(|stream| stream.name.as_str()).chain([queue.name.as_str()]);
             claim.add(names.map(|name| ITEM_MEMORY + text_memory(name)).sum())?;
             oldest.extend(streams.iter().map(|stream| oldest_in(queue, stream)));
             let obstacle = describe_obstacle(queue, log_ms, refuses_records);
-            queues.push((message(queue, &streams, obstacle), streams));
+            queues.push(UnmeasuredQueue { queue: message(queue, &streams, obstacle), streams });
         }
         Ok(Self { queues, oldest, more: all.next().is_some(), log_ms })
     }
@@ -127,8 +143,9 @@ impl QueuePage {
         with_partitions: bool,
     ) -> v1::ListQueuesResponse {
         let mut ages = Ages::new(node, self.log_ms).of(&self.oldest).await.into_iter();
-        let (mut counter, mut queues) = (Counter::new(node), Vec::new());
-        for (mut queue, streams) in self.queues {
+        let mut counter = Counter::new(node);
+        let mut queues = Vec::new();
+        for UnmeasuredQueue { mut queue, streams } in self.queues {
             for (partition, stream) in queue.partitions.iter_mut().zip(&streams) {
                 partition.waiting += counter.records_from(stream, partition.next_seq).await;
                 partition.oldest_age_ms = ages.next().flatten();
@@ -154,15 +171,17 @@ impl Context {
         let name = &queue_name(name)?;
         let describe = |claim: MemoryClaim, deadline| async move {
             let view = self.node.view(linearizable, deadline).await?;
-            let now = (view.log_ms, self.node.condition.borrow().refuses_records);
-            let page = QueuePage::of([self.find_queue(&view, name)?].into_iter(), 1, now, &claim)?;
+            let refuses_records = self.node.condition.borrow().refuses_records;
+            let only = std::iter::once(self.find_queue(&view, name)?);
+            let page = QueuePage::of(only, 1, (view.log_ms, refuses_records), &claim)?;
             drop(view);
             Ok(page.measure(&self.node, true).await.queues.remove(0))
         };
         self.node.reserved(deadline, describe).await
     }
 
-    /// Lists the queues that the client may see. The route has checked that it may read some stream.
+    /// Lists the queues that the client may see. The route has checked that it may read some
+    /// stream.
     pub(crate) async fn queues(
         &self,
         request: v1::ListQueuesRequest,
@@ -181,7 +200,7 @@ impl Context {
             let look = move |catalog: &Catalog, log_ms| {
                 let queues: Box<dyn Iterator<Item = _>> = match &ranking {
                     Some(names) => {
-                        Box::new(names.iter().filter_map(|it| catalog.queue(it.as_str())))
+                        Box::new(names.iter().filter_map(|name| catalog.queue(name.as_str())))
                     }
                     None => Box::new(selection.queues(catalog)),
                 };

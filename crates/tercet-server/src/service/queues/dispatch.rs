@@ -1,7 +1,14 @@
-//! Runs a [`Dispatcher`] for each queue that has workers on this node: one task does its reads and its submits.
-//! The driver wakes the task when an entry touches one of the queue's partitions.
+//! Runs a [`Dispatcher`] for each queue that has workers on this node: one task does its reads and
+//! its submits. The driver wakes the task when an entry touches one of the queue's partitions.
+//!
+//! ```text
+//!  worker ── Wait, Finish ──► task ── polls ──► dispatcher
+//!     ▲                       │  ▲
+//!     └─── jobs, or none ─────┘  └── Read, Acquired: the results of what the dispatcher asked for
+//! ```
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -27,9 +34,11 @@ use crate::service::{Context, Cursor, Mode, NodeHandle};
 
 /// The longest time between two polls. New settings, new partitions and free room wake nobody.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a view of the catalog is used again while it has jobs for all workers. A new one costs the driver a turn.
+/// How long a view of the catalog is used again while it has jobs for all workers. A new one costs
+/// the driver a turn.
 const VIEW_TIME: Duration = Duration::from_millis(10);
 
+/// The answer to a worker: `None` if no job came during its wait.
 type JobsOrTimeout = Result<Option<Reserved<Delivery>>, ApiError>;
 /// A window holds the memory of its page.
 type WindowMemory = Option<Reservation>;
@@ -40,6 +49,15 @@ pub(in crate::service) struct Dispatchers {
     node: NodeHandle,
     tickets: AtomicU64,
     inboxes: Mutex<BTreeMap<ConsumerName, mpsc::UnboundedSender<DispatchEvent>>>,
+}
+
+/// How long a worker waits.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WorkerTimes {
+    /// When it stops waiting for new jobs.
+    pub(super) until: Instant,
+    /// When it stops waiting for any answer, and fails.
+    pub(super) deadline: Instant,
 }
 
 #[derive(Clone, Debug)]
@@ -54,15 +72,19 @@ struct WaitingWorker {
 
 #[derive(Debug)]
 enum DispatchEvent {
+    /// A worker begins to wait.
     Wait(WaitTicket, Want, WaitingWorker),
     /// The wait is over, unless the catalog with this index has a job.
     Finish(WaitTicket, u64),
+    /// The read of a window has ended.
     Read(Result<Window<WindowMemory>, ApiError>),
+    /// The submit that asks for a worker's jobs has ended.
     Acquired(WaitTicket, Result<Submitted, ApiError>),
 }
 
 impl Context {
-    /// Waits for jobs of one partition, at most `until`. With a term, only this node may decide, and only in that term.
+    /// Waits for jobs of one partition, at most `until`. With a term, only this node may decide,
+    /// and only in that term.
     pub(crate) async fn acquire_jobs(
         &self,
         queue: &ConsumerName,
@@ -71,7 +93,7 @@ impl Context {
         until: Instant,
     ) -> JobsOrTimeout {
         let deadline = until.max(Instant::now()) + self.intake.limits.deadline_default;
-        self.acquire_within(queue, want, term, (until, deadline)).await
+        self.acquire_within(queue, want, term, WorkerTimes { until, deadline }).await
     }
 
     pub(super) async fn acquire_within(
@@ -79,15 +101,14 @@ impl Context {
         queue: &ConsumerName,
         want: Want,
         term: Option<u64>,
-        times @ (_, deadline): (Instant, Instant),
+        times: WorkerTimes,
     ) -> JobsOrTimeout {
         match self.wait_for_jobs(queue, want.clone(), term, times).await {
             // This node may not have applied the creation of the queue yet.
-            Err(error) if error.reason == Reason::NotFound => {
-                self.node.view(true, deadline).await?
-            }
+            Err(error) if error.reason == Reason::NotFound => {}
             answer => return answer,
-        };
+        }
+        self.node.view(true, times.deadline).await?;
         self.wait_for_jobs(queue, want, term, times).await
     }
 
@@ -96,23 +117,21 @@ impl Context {
         queue: &ConsumerName,
         want: Want,
         term: Option<u64>,
-        (until, deadline): (Instant, Instant),
+        times: WorkerTimes,
     ) -> JobsOrTimeout {
-        let (Self { node, dispatchers, .. }, (reply, mut answers)) = (self, mpsc::channel(1));
+        let Self { node, dispatchers, .. } = self;
+        let WorkerTimes { until, deadline } = times;
         node.check_reader()?;
+        let (reply, mut answers) = mpsc::channel(1);
         let ticket = WaitTicket(dispatchers.tickets.fetch_add(1, Ordering::Relaxed));
-        dispatchers.send(
-            queue,
-            DispatchEvent::Wait(
-                ticket,
-                want,
-                WaitingWorker { node: node.clone(), term, deadline, reply },
-            ),
-        );
+        let worker = WaitingWorker { node: node.clone(), term, deadline, reply };
+        dispatchers.send(queue, DispatchEvent::Wait(ticket, want, worker));
+
         let finish = async {
             sleep_until(until.into()).await;
             // A native worker hears "no job" only if that is true of all that is committed.
-            let index = node.view(term.is_none(), deadline).await?.catalog.index();
+            let is_native = term.is_none();
+            let index = node.view(is_native, deadline).await?.catalog.index();
             dispatchers.send(queue, DispatchEvent::Finish(ticket, index));
             sleep_until(deadline.into()).await;
             Err(timed_out())
@@ -157,13 +176,15 @@ impl WaitingWorker {
         let _ = self.reply.try_send(answer);
     }
 
-    /// The jobs are the worker's by now, so their answer cannot wait for memory. The next windows wait instead.
+    /// The jobs are the worker's by now, so their answer cannot wait for memory. The next windows
+    /// wait instead.
     fn deliver(&self, delivery: Delivery) {
         let bytes: usize = delivery.jobs.iter().map(|(record, _)| record.bytes()).sum();
         self.node.count(Flow::Read, &delivery.stream, bytes as u64);
         self.answer(Ok(Some(Reserved(delivery, self.node.budget.take_anyway(2 * bytes)))));
     }
 
+    /// Asks the leader for jobs. With a term, the request is neither forwarded nor repeated.
     async fn submit(self, operation: Operation) -> Result<Submitted, ApiError> {
         let Self { node, term, deadline, reply } = self;
         let submitted = async {
@@ -171,17 +192,15 @@ impl WaitingWorker {
                 let submission = Submission::of([operation], RequestName::None, deadline);
                 return submit::run(&node, submission, Instant::now(), &mut None).await;
             }
-            let (client, order) = (node.client.clone(), Order { term, place: None });
-            let request = Request { client, order, ..Request::of([operation]) };
-            node.ask(deadline, |reply| DriverCommand::Submit {
-                request,
-                handed_over: Instant::now(),
-                reply,
-            })
-            .await?
-            .result
+            let order = Order { term, place: None };
+            let request =
+                Request { client: node.client.clone(), order, ..Request::of([operation]) };
+            let command =
+                |reply| DriverCommand::Submit { request, handed_over: Instant::now(), reply };
+            node.ask(deadline, command).await?.result
         };
-        // A worker that has gone on at another node may be done with its lease, and would never see further jobs of it.
+        // A worker that has gone on at another node may be done with its lease, and would never see
+        // further jobs of it.
         tokio::select! {
             biased;
             () = reply.closed() => Err(timed_out()),
@@ -199,35 +218,38 @@ impl Dispatchers {
         self.inboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends under the lock, so that no task ends with an event in its inbox.
+    /// Sends an event to the task of a queue, and starts that if there is none.
     fn send(self: &Arc<Self>, queue: &ConsumerName, event: DispatchEvent) {
-        let start = || {
-            let (sender, inbox) = mpsc::unbounded_channel();
-            tokio::spawn(Arc::clone(self).run(queue.clone(), inbox));
-            sender
+        let mut inboxes = self.lock();
+        let sender = match inboxes.entry(queue.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(vacant) => {
+                let (sender, inbox) = mpsc::unbounded_channel();
+                tokio::spawn(Arc::clone(self).run(queue.clone(), inbox));
+                vacant.insert(sender)
+            }
         };
-        let _ = self.lock().entry(queue.clone()).or_insert_with(start).send(event);
+        let _ = sender.send(event);
     }
 
+    /// Runs the task of a queue until it is idle.
+    ///
+    /// A queue has an inbox exactly while its task runs. Events are sent, and the task ends, under
+    /// one lock. So no task ends with an event in its inbox.
     async fn run(
         self: Arc<Self>,
         queue: ConsumerName,
         mut inbox: mpsc::UnboundedReceiver<DispatchEvent>,
     ) {
-        let mut task = DispatchTask {
-            dispatcher: Dispatcher::new(queue.clone()),
-            queue,
-            open: FuturesUnordered::new(),
-            watched: Vec::new(),
-            wake: Arc::default(),
-            view: None,
-            log_ms: 0,
-        };
+        let mut task = DispatchTask::new(queue);
         loop {
-            let pause = task.poll(&self.node).await.unwrap_or_else(|error| {
-                task.dispatcher.remove_all().for_each(|worker| worker.answer(Err(error.clone())));
-                POLL_INTERVAL
-            });
+            let pause = match task.poll(&self.node).await {
+                Ok(pause) => pause,
+                Err(error) => {
+                    task.fail_all(&error);
+                    POLL_INTERVAL
+                }
+            };
             tokio::select! {
                 Some(event) = inbox.recv() => task.take(event),
                 Some(event) = task.open.next() => task.take(event),
@@ -235,20 +257,24 @@ impl Dispatchers {
                 () = tokio::time::sleep(pause) => {
                     let mut inboxes = self.lock();
                     if task.dispatcher.is_idle() && inbox.is_empty() {
-                        inboxes.remove(&task.queue);
+                        let removed = inboxes.remove(&task.queue);
+                        assert!(removed.is_some(), "a task that runs has an inbox");
                         return;
                     }
                 }
             }
-            while let Some(event) =
-                inbox.try_recv().ok().or_else(|| task.open.next().now_or_never()?)
-            {
-                task.take(event);
-            }
+            task.take_ready(&mut inbox);
         }
     }
 }
 
+/// A view of the catalog that had jobs for all workers. It is used again for [`VIEW_TIME`].
+struct RecentView {
+    view: Box<CatalogView>,
+    taken_at: Instant,
+}
+
+/// The state of one queue's task.
 struct DispatchTask {
     queue: ConsumerName,
     dispatcher: Dispatcher<WaitingWorker, WindowMemory>,
@@ -257,39 +283,67 @@ struct DispatchTask {
     /// The ids of the streams for which the driver notifies `wake`.
     watched: Vec<u64>,
     wake: Arc<Notify>,
-    /// The last view if it had jobs for all workers, and when it was taken.
-    view: Option<(Box<CatalogView>, Instant)>,
+    recent: Option<RecentView>,
     /// The log time of the last poll.
     log_ms: u64,
 }
 
 impl DispatchTask {
+    fn new(queue: ConsumerName) -> Self {
+        Self {
+            dispatcher: Dispatcher::new(queue.clone()),
+            queue,
+            open: FuturesUnordered::new(),
+            watched: Vec::new(),
+            wake: Arc::default(),
+            recent: None,
+            log_ms: 0,
+        }
+    }
+
     /// Begins all that the dispatcher asks for, and returns the time until it must be polled again.
     async fn poll(&mut self, node: &NodeHandle) -> Result<Duration, ApiError> {
-        if let Some((view, at)) = self.view.take().filter(|(_, at)| at.elapsed() < VIEW_TIME) {
-            self.begin_tasks(&view);
-            self.view = Some((view, at));
+        if let Some(recent) = self.recent.take()
+            && recent.taken_at.elapsed() < VIEW_TIME
+        {
+            self.begin_tasks(&recent.view);
+            self.recent = Some(recent);
         }
         if !self.dispatcher.has_waiters() {
             return Ok(POLL_INTERVAL);
         }
+
         let view = node.view(false, Mode::local().deadline).await?;
-        view.catalog.queue(self.queue.as_str()).ok_or_else(|| no_such_queue(&self.queue))?;
+        if view.catalog.queue(self.queue.as_str()).is_none() {
+            return Err(no_such_queue(&self.queue));
+        }
         self.begin_tasks(&view);
         if self.watched != self.dispatcher.streams() {
-            (self.watched, self.wake) = (self.dispatcher.streams().to_vec(), Arc::default());
-            let watch = DriverCommand::Watch {
-                streams: self.watched.clone(),
-                wake: Arc::downgrade(&self.wake),
-            };
-            node.commands.send(watch).map_err(|_| stopping())?;
-            // An entry may have come between the view and that command.
-            self.wake.notify_one();
+            self.watch_streams(node)?;
         }
         let due_ms = self.dispatcher.due_ms(&view.catalog).unwrap_or(u64::MAX);
         let pause = Duration::from_millis(due_ms.saturating_sub(view.log_ms));
-        self.view = (!self.dispatcher.has_waiters()).then(|| (view, Instant::now()));
+        self.recent = if self.dispatcher.has_waiters() {
+            None
+        } else {
+            Some(RecentView { view, taken_at: Instant::now() })
+        };
         Ok(pause.min(POLL_INTERVAL))
+    }
+
+    /// Asks the driver to wake this task when an entry touches one of the dispatcher's streams.
+    fn watch_streams(&mut self, node: &NodeHandle) -> Result<(), ApiError> {
+        self.watched = self.dispatcher.streams().to_vec();
+        // The driver has only a weak reference, so this ends the watch of the former streams.
+        self.wake = Arc::default();
+        let watch = DriverCommand::Watch {
+            streams: self.watched.clone(),
+            wake: Arc::downgrade(&self.wake),
+        };
+        node.commands.send(watch).map_err(|_| stopping())?;
+        // An entry may have come between the view and that command.
+        self.wake.notify_one();
+        Ok(())
     }
 
     fn begin_tasks(&mut self, view: &CatalogView) {
@@ -299,23 +353,34 @@ impl DispatchTask {
         while let Some(next) = self.dispatcher.poll(&view.catalog, view.log_ms) {
             match next {
                 QueueTask::Read(read, worker) => {
-                    self.open.push(
-                        read_window(worker.node.clone(), read).map(DispatchEvent::Read).boxed(),
-                    );
+                    let window = read_window(worker.node.clone(), read);
+                    self.open.push(window.map(DispatchEvent::Read).boxed());
                 }
                 QueueTask::Acquire(ticket, operation, worker) => {
                     let submitted = worker.clone().submit(operation);
-                    self.open.push(
-                        submitted
-                            .map(move |result| DispatchEvent::Acquired(ticket, result))
-                            .boxed(),
-                    );
+                    let event =
+                        submitted.map(move |result| DispatchEvent::Acquired(ticket, result));
+                    self.open.push(event.boxed());
                 }
                 QueueTask::Dismiss(worker) => worker.answer(Ok(None)),
             }
         }
     }
 
+    /// Takes all events that need no wait, so that one poll serves them all.
+    fn take_ready(&mut self, inbox: &mut mpsc::UnboundedReceiver<DispatchEvent>) {
+        loop {
+            if let Ok(event) = inbox.try_recv() {
+                self.take(event);
+            } else if let Some(event) = self.open.next().now_or_never().flatten() {
+                self.take(event);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Tells the dispatcher of an event, and answers the worker whose wait ends by it.
     fn take(&mut self, event: DispatchEvent) {
         match event {
             DispatchEvent::Wait(ticket, want, worker) => self.dispatcher.wait(ticket, want, worker),
@@ -342,7 +407,14 @@ impl DispatchTask {
         }
     }
 
-    /// Tells a worker of an error, unless that only means that the dispatcher's catalog was outdated.
+    fn fail_all(&mut self, error: &ApiError) {
+        for worker in self.dispatcher.remove_all() {
+            worker.answer(Err(error.clone()));
+        }
+    }
+
+    /// Tells a worker of an error, unless that only means that the dispatcher's catalog was
+    /// outdated.
     fn fail(&mut self, ticket: WaitTicket, error: ApiError) {
         let is_outdated = matches!(
             error.reason,

@@ -1,4 +1,5 @@
-//! Queues, for all protocols. This file has the requests of workers that hold jobs under a lease id.
+//! Queues, for all protocols. This file has the requests of workers that hold jobs under a lease
+//! id.
 //!
 //! ```text
 //!  acquire ─► dispatch.rs: this node's dispatcher reads records ─┐
@@ -26,6 +27,7 @@ use tercet_text::show_duration;
 
 pub(crate) use self::dead_letters::write_dead_letters;
 pub(super) use self::dispatch::Dispatchers;
+use self::dispatch::WorkerTimes;
 use super::Context;
 use super::groups::rights_of;
 use super::write::operations::ITEMS_MAX;
@@ -41,7 +43,8 @@ const WAIT_MAX: Duration = Duration::from_mins(1);
 const LEASE_MIN: Duration = Duration::from_secs(1);
 const LEASE_ID_BYTES_MAX: usize = 64;
 
-/// Returns the hash for the holder with a lease id or a member id. Another client with the same id is another holder.
+/// Returns the hash for the holder with a lease id or a member id. Another client with the same id
+/// is another holder.
 pub(crate) fn holder_hash(client: &ClientName, id: &str) -> u64 {
     let hash = digest(&SHA256, format!("{client}\0{id}").as_bytes());
     u64::from_le_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"))
@@ -70,7 +73,9 @@ fn no_such_queue(name: &ConsumerName) -> ApiError {
 fn time_of(what: &str, ms: Option<u64>, least: Duration) -> Result<Option<Duration>, ApiError> {
     match ms.map(Duration::from_millis) {
         Some(time) if !(least..=LEASE_MAX).contains(&time) => {
-            let [time, least, most] = [time, least, LEASE_MAX].map(show_duration);
+            let time = show_duration(time);
+            let least = show_duration(least);
+            let most = show_duration(LEASE_MAX);
             Err(invalid(format!("a {what} of {time} is not allowed: give {least} to {most}")))
         }
         time => Ok(time),
@@ -82,8 +87,9 @@ pub(crate) fn acknowledgements(
     client: &ClientName,
     acks: &[v1::Acknowledgement],
 ) -> Result<Vec<Operation>, ApiError> {
-    let lists = acks.iter().flat_map(|it| [&it.accept, &it.release, &it.reject, &it.renew]);
-    if acks.len() > ITEMS_MAX || lists.map(Vec::len).sum::<usize>() > PENDING_MAX as usize {
+    let lists = acks.iter().flat_map(|ack| [&ack.accept, &ack.release, &ack.reject, &ack.renew]);
+    let jobs: usize = lists.map(Vec::len).sum();
+    if acks.len() > ITEMS_MAX || jobs > PENDING_MAX as usize {
         let why = format!(
             "a request has at most {ITEMS_MAX} acknowledgements, of {PENDING_MAX} jobs together: split it"
         );
@@ -99,20 +105,26 @@ fn acknowledgement(client: &ClientName, ack: &v1::Acknowledgement) -> Result<Ope
         (&ack.reject, Verdict::Reject),
         (&ack.renew, Verdict::Renew(time_of("lease", ack.lease_ms, LEASE_MIN)?)),
     ];
-    let verdicts = Vec::from_iter(lists.into_iter().flat_map(|(seqs, verdict)| {
-        let runs = seqs.chunk_by(|seq, next| seq.checked_add(1) == Some(*next));
-        runs.map(move |run| (run[0]..run[0].saturating_add(run.len() as u64), verdict))
-    }));
+    let mut verdicts = Vec::new();
+    for (seqs, verdict) in lists {
+        // Consecutive numbers share one range.
+        for run in seqs.chunk_by(|seq, next| seq.checked_add(1) == Some(*next)) {
+            let end_seq = run[0].saturating_add(run.len() as u64);
+            verdicts.push((run[0]..end_seq, verdict));
+        }
+    }
     if verdicts.is_empty() {
         return Err(invalid("an acknowledgement names a job in accept, release, reject or renew"));
     }
     let action = QueueAction::Acknowledge(holder_of(client, &ack.lease_id)?, verdicts);
-    let (stream, stream_id) = (name_of("stream", &ack.stream)?, ack.stream_id);
-    Ok(Operation { stream, stream_id, ..Operation::of_queue(&queue_name(&ack.queue)?, action) })
+    let stream = name_of("stream", &ack.stream)?;
+    let queue = queue_name(&ack.queue)?;
+    Ok(Operation { stream, stream_id: ack.stream_id, ..Operation::of_queue(&queue, action) })
 }
 
 impl Context {
-    /// Waits for jobs, and returns them with the id of their lease. `timeout` counts from the end of the wait.
+    /// Waits for jobs, and returns them with the id of their lease. `timeout` counts from the end
+    /// of the wait.
     pub(crate) async fn acquire(
         &self,
         request: v1::AcquireRequest,
@@ -120,17 +132,18 @@ impl Context {
     ) -> Result<(String, Option<Reserved<Delivery>>), ApiError> {
         let v1::AcquireRequest { queue, mut lease_id, limit, wait_ms, lease_ms, .. } = request;
         let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
-        let (until, deadline) = (Instant::now() + wait, self.deadline(timeout) + wait);
+        let until = Instant::now() + wait;
+        let deadline = self.deadline(timeout) + wait;
         if lease_id.is_empty() {
             lease_id = format!("{:032x}", random_u128());
         }
-        let (queue, rights) = (queue_name(&queue)?, rights_of(self.principal()?));
+        let queue = queue_name(&queue)?;
+        let rights = rights_of(self.principal()?);
         self.allow_group(queue.as_str())?;
         // Otherwise a worker with the wrong token would wait for ever, in silence.
-        if !rights.may_read("")
-            && self.find_queue(&*self.node.view(false, deadline).await?, &queue).is_err()
-        {
-            self.find_queue(&*self.node.view(true, deadline).await?, &queue)?;
+        let may_read_all = rights.may_read("");
+        if !may_read_all {
+            self.check_queue_is_visible(&queue, deadline).await?;
         }
         let want = Want {
             holder: holder_of(&self.node.client, &lease_id)?,
@@ -139,7 +152,25 @@ impl Context {
             lease: time_of("lease", lease_ms, LEASE_MIN)?,
             scope: QueueScope::Prefixes(rights.prefixes.into()),
         };
-        Ok((lease_id, self.acquire_within(&queue, want, None, (until, deadline)).await?))
+        let times = WorkerTimes { until, deadline };
+        let jobs = self.acquire_within(&queue, want, None, times).await?;
+        Ok((lease_id, jobs))
+    }
+
+    /// Refuses a queue that the client cannot see. Only a refusal needs a read barrier.
+    async fn check_queue_is_visible(
+        &self,
+        name: &ConsumerName,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let local = self.node.view(false, deadline).await?;
+        if self.find_queue(&local, name).is_ok() {
+            return Ok(());
+        }
+        drop(local);
+        let current = self.node.view(true, deadline).await?;
+        self.find_queue(&current, name)?;
+        Ok(())
     }
 
     /// Returns a queue, unless it is hidden from the client.

@@ -1,4 +1,5 @@
-//! Selects the queues of a list, and orders them. Only the few that an answer has are described in full.
+//! Selects the queues of a list, and orders them. Only the few that an answer has are described in
+//! full.
 
 use std::cmp::Reverse;
 use std::ops::{Bound, Range};
@@ -10,9 +11,10 @@ use tercet_streams::{Catalog, ConsumerName, QueueInfo};
 use super::describe::{oldest_in, waiting_in};
 use crate::command::{ListOrder, Listing, MemoryClaim};
 use crate::service::Context;
-use crate::service::groups::ages::Ages;
+use crate::service::groups::ages::{Ages, Unread};
 
-/// The memory of a queue or of a partition while the queues are ranked. They share their names with the catalog.
+/// The memory of a queue or of a partition while the queues are ranked. They share their names with
+/// the catalog.
 const RANKED_MEMORY: usize = 192;
 
 /// The queues that a list has.
@@ -32,9 +34,10 @@ impl QueueSelection {
         &'a self,
         catalog: &'a Catalog,
     ) -> impl Iterator<Item = QueueInfo<'a>> {
+        // The list begins at the prefix or behind `after`, whichever is later.
         let after = self.after.as_deref().filter(|after| **after >= *self.prefix);
         let has_topic = |queue: &QueueInfo<'_>| {
-            self.topic.as_deref().is_none_or(|it| queue.topics().contains(it))
+            self.topic.as_deref().is_none_or(|topic| queue.topics().contains(topic))
         };
         catalog
             .queues_from(after.map_or(Bound::Included(&self.prefix), Bound::Excluded))
@@ -54,8 +57,42 @@ struct Figures {
     oldest: Range<usize>,
 }
 
+/// What the catalog knows for a ranking, at one log time.
+struct QueueSurvey {
+    queues: Vec<Figures>,
+    /// For each partition of those queues, the record that has the age of its oldest job.
+    oldest: Vec<Option<Unread>>,
+    log_ms: u64,
+}
+
+impl QueueSurvey {
+    fn of(
+        selection: &QueueSelection,
+        catalog: &Catalog,
+        log_ms: u64,
+        claim: &MemoryClaim,
+    ) -> Result<Self, ApiError> {
+        let mut queues = Vec::new();
+        let mut oldest = Vec::new();
+        for queue in selection.queues(catalog) {
+            let streams = queue.streams();
+            claim.add(RANKED_MEMORY * (1 + streams.len()))?;
+            let first = oldest.len();
+            oldest.extend(streams.iter().map(|stream| oldest_in(queue, stream)));
+            queues.push(Figures {
+                name: queue.name.clone(),
+                waiting: streams.iter().map(|stream| waiting_in(queue, stream)).sum(),
+                dead: queue.dead(),
+                oldest: first..oldest.len(),
+            });
+        }
+        Ok(Self { queues, oldest, log_ms })
+    }
+}
+
 impl Context {
-    /// Returns the names of the selected queues in their order, unless that is the order of their names.
+    /// Returns the names of the selected queues in their order, unless that is the order of their
+    /// names.
     pub(super) async fn rank_queues(
         &self,
         selection: &QueueSelection,
@@ -69,24 +106,9 @@ impl Context {
         }
         let selection = selection.clone();
         let claim = claim.clone();
-        let look = move |catalog: &Catalog, log_ms| {
-            let mut queues = Vec::new();
-            let mut oldest = Vec::new();
-            for queue in selection.queues(catalog) {
-                let streams = queue.streams();
-                claim.add(RANKED_MEMORY * (1 + streams.len()))?;
-                let first = oldest.len();
-                oldest.extend(streams.iter().map(|stream| oldest_in(queue, stream)));
-                queues.push(Figures {
-                    name: queue.name.clone(),
-                    waiting: streams.iter().map(|stream| waiting_in(queue, stream)).sum(),
-                    dead: queue.dead(),
-                    oldest: first..oldest.len(),
-                });
-            }
-            Ok::<_, ApiError>((queues, oldest, log_ms))
-        };
-        let (mut queues, oldest, log_ms) =
+        let look =
+            move |catalog: &Catalog, log_ms| QueueSurvey::of(&selection, catalog, log_ms, &claim);
+        let QueueSurvey { mut queues, oldest, log_ms } =
             self.node.scan_with_time(linearizable, deadline, look).await??;
         if order == ListOrder::Age {
             let ages = Ages::new(&self.node, log_ms).of(&oldest).await;

@@ -1,4 +1,5 @@
-//! Retries dead letters for an operator. [`Retry`] has the rules, and this file does its reads and its submit.
+//! Retries dead letters for an operator. [`Retry`] has the rules, and this file does its reads and
+//! its submit.
 
 use std::time::Instant;
 
@@ -38,6 +39,7 @@ impl Context {
             retry.note_read(&read_window(self.node.clone(), read).await?);
         }
 
+        // If the queue has no room for all of the letters, half of them are tried, and so on.
         loop {
             let RetryRequest { operations, retried, skipped, more } =
                 retry.request().map_err(refusal)?;
@@ -52,11 +54,12 @@ impl Context {
             let lacks_room = result.as_ref().is_err_and(|error| {
                 error.reason == Reason::TooMany && error.outcome == Outcome::NotAppended
             });
-            if !lacks_room || !retry.halve() {
-                let queue = quoted(name.as_str());
-                self.node.audit_request(&format!("retry dead letters of the queue {queue}"));
-                return result.map(|_| response);
+            if lacks_room && retry.halve() {
+                continue;
             }
+            let queue = quoted(name.as_str());
+            self.node.audit_request(&format!("retry dead letters of the queue {queue}"));
+            return result.map(|_| response);
         }
     }
 }
