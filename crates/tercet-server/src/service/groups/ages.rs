@@ -1,7 +1,8 @@
 //! The age of a lag: for how long the oldest record that a consumer has not read has waited.
 //!
-//! It counts from the append, because a writer may give a record any time. Only a read finds that record, which may
-//! follow holes. Its time never changes, so a consumer that is stuck costs one read, however often it is asked for.
+//! It counts from the append, because a writer may give a record any time. Only a read finds that
+//! record, which may follow holes. Its time never changes, so a consumer that is stuck costs one
+//! read, however often it is asked for.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -40,28 +41,44 @@ impl Unread {
     }
 }
 
-/// The generation of the log, the id of the stream, and the position.
-type AgeKey = (Option<u64>, Option<u64>, u64);
+/// A place in a stream. The first record from there on always has the same time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct AgeKey {
+    /// The generation of the log.
+    generation: Option<u64>,
+    stream_id: Option<u64>,
+    seq: u64,
+}
 
 /// The times that reads have found. The newer half replaces the older one when it is full.
 #[derive(Default, Debug)]
-pub(crate) struct AgeCache(Mutex<[BTreeMap<AgeKey, AppendTime>; 2]>);
+pub(crate) struct AgeCache(Mutex<AgeHalves>);
+
+#[derive(Default, Debug)]
+struct AgeHalves {
+    newer: BTreeMap<AgeKey, AppendTime>,
+    older: BTreeMap<AgeKey, AppendTime>,
+}
 
 impl AgeCache {
-    fn lock(&self) -> MutexGuard<'_, [BTreeMap<AgeKey, AppendTime>; 2]> {
+    fn lock(&self) -> MutexGuard<'_, AgeHalves> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns a time, and copies it to the newer half, so that those stay that are asked for.
     fn get(&self, key: AgeKey) -> Option<AppendTime> {
-        let found = self.lock().iter().find_map(|half| half.get(&key).copied());
-        found.inspect(|appended| self.insert(key, *appended))
+        let halves = self.lock();
+        let appended = *halves.newer.get(&key).or_else(|| halves.older.get(&key))?;
+        drop(halves);
+        self.insert(key, appended);
+        Some(appended)
     }
 
     fn insert(&self, key: AgeKey, appended: AppendTime) {
-        let [newer, older] = &mut *self.lock();
-        newer.insert(key, appended);
-        if newer.len() >= CACHED_MAX {
-            *older = std::mem::take(newer);
+        let mut halves = self.lock();
+        halves.newer.insert(key, appended);
+        if halves.newer.len() >= CACHED_MAX {
+            halves.older = std::mem::take(&mut halves.newer);
         }
     }
 }
@@ -87,20 +104,29 @@ impl<'a> Ages<'a> {
         let first = usize::try_from(random_u64() % lags.len().max(1) as u64).expect("an index");
         for at in (first..lags.len()).chain(0..first) {
             let Some(unread) = &lags[at] else { continue };
-            let key = (self.node.present_generation(), unread.stream.id, unread.seq);
-            let appended = match self.node.ages.get(key) {
-                Some(appended) => Some(appended),
-                None => {
-                    Box::pin(self.read(unread)).await.inspect(|it| self.node.ages.insert(key, *it))
-                }
-            };
+            let appended = self.append_time(unread).await;
             ages[at] = appended.map(|appended| age(appended, self.log_ms, now_ms()));
         }
         ages
     }
 
+    /// Returns when the oldest unread record was appended, from the cache if it can.
+    async fn append_time(&mut self, unread: &Unread) -> Option<AppendTime> {
+        let generation = self.node.present_generation();
+        let key = AgeKey { generation, stream_id: unread.stream.id, seq: unread.seq };
+        if let Some(appended) = self.node.ages.get(key) {
+            return Some(appended);
+        }
+        let appended = Box::pin(self.read(unread)).await?;
+        self.node.ages.insert(key, appended);
+        Some(appended)
+    }
+
     async fn read(&mut self, unread: &Unread) -> Option<AppendTime> {
-        self.reads_left = self.reads_left.checked_sub(1).filter(|_| !self.time_left.is_zero())?;
+        if self.reads_left == 0 || self.time_left.is_zero() {
+            return None;
+        }
+        self.reads_left -= 1;
         let mut cursor =
             Cursor::new(self.node.clone(), unread.stream.clone(), Start::Seq(unread.seq))
                 .with_pages(1, 1);
@@ -119,8 +145,8 @@ impl<'a> Ages<'a> {
     }
 }
 
-/// Returns an age as people count it: by the time of day, because log time leaves outages out. But log time never
-/// runs too fast, so it corrects a clock that is behind.
+/// Returns an age as people count it: by the time of day, because log time leaves outages out. But
+/// log time never runs too fast, so it corrects a clock that is behind.
 fn age(appended: AppendTime, log_ms: u64, time_of_day_ms: u64) -> u64 {
     let by_log = log_ms.saturating_sub(appended.log_ms);
     time_of_day_ms.saturating_sub(appended.time_of_day_ms).max(by_log)

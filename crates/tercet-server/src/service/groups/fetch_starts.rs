@@ -1,8 +1,10 @@
-//! Where Kafka's consumers have begun to fetch each partition. A group without an offset is there, as far as anyone
-//! can tell. Its latest fetch says less, because clients fetch far ahead of their programs.
+//! Where Kafka's consumers have begun to fetch each partition. A group without an offset is there,
+//! as far as anyone can tell. Its latest fetch says less, because clients fetch far ahead of their
+//! programs.
 //!
-//! A fetch names no group, so a consumer is known by its host and its client id. If several connections have
-//! the same ones, the latest place counts. So a lag may be too small, but is not made up.
+//! A fetch names no group, so a consumer is known by its host and its client id. If several
+//! connections have the same ones, the latest place counts. So a lag may be too small, but is not
+//! made up.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -15,17 +17,23 @@ const PLACES_MAX: usize = 1 << 15;
 /// The most partitions of one connection that are noted.
 const STREAMS_MAX: usize = 4096;
 
-/// The id of a stream, and who fetches it.
-type FetchKey = (u64, Arc<Caller>);
+/// A stream, and who fetches it.
+#[derive(PartialEq, Eq, Hash, Debug)]
+struct FetchKey {
+    stream_id: u64,
+    caller: Arc<Caller>,
+}
 
 #[derive(Clone, Debug)]
 struct FetchStart {
     seq: u64,
-    /// The place outlives its connection, which a consumer that is stuck may leave idle until it is closed.
+    /// The place outlives its connection, which a consumer that is stuck may leave idle until it is
+    /// closed.
     connection: Weak<()>,
 }
 
-/// The places of a node. The newer half replaces the older one when it is full, so those stay that are asked for.
+/// The places of a node. The newer half replaces the older one when it is full, so those stay that
+/// are asked for.
 #[derive(Default, Debug)]
 pub(crate) struct FetchStarts(Mutex<Halves>);
 
@@ -60,7 +68,7 @@ impl FetchStarts {
 
     /// Returns the first record that a caller has asked for in the stream with an id.
     pub(crate) fn get(&self, stream_id: u64, caller: &Arc<Caller>) -> Option<u64> {
-        let key = (stream_id, Arc::clone(caller));
+        let key = FetchKey { stream_id, caller: Arc::clone(caller) };
         let mut halves = self.lock();
         let place = halves.get(&key)?.clone();
         let seq = place.seq;
@@ -68,6 +76,7 @@ impl FetchStarts {
         Some(seq)
     }
 
+    /// Stores a place, unless an open connection of the same caller began there or later.
     fn note(&self, key: FetchKey, place: FetchStart) {
         let mut halves = self.lock();
         let is_ahead = |old: &FetchStart| old.connection.strong_count() > 0 && old.seq >= place.seq;
@@ -92,7 +101,9 @@ impl FetchedStreams {
             && let Some(caller) = &node.caller
         {
             let place = FetchStart { seq, connection: Arc::downgrade(&self.connection) };
-            node.clients.fetch_starts.note((stream_id, Arc::clone(caller)), place);
+            node.clients
+                .fetch_starts
+                .note(FetchKey { stream_id, caller: Arc::clone(caller) }, place);
             node.note_first_fetch(stream_id, seq);
         }
     }
@@ -110,7 +121,7 @@ mod tests {
         let caller = Caller::new("rdkafka", Ipv4Addr::LOCALHOST.into(), "kafka");
         let note = |stream_id, seq, connection: &Arc<()>| {
             let place = FetchStart { seq, connection: Arc::downgrade(connection) };
-            starts.note((stream_id, Arc::clone(&caller)), place);
+            starts.note(FetchKey { stream_id, caller: Arc::clone(&caller) }, place);
         };
         let at_the_end = Arc::new(());
         let at_the_beginning = Arc::new(());

@@ -1,12 +1,13 @@
-//! The record at which a group has begun to read a partition in which it has no offset. A group that fails on its
-//! first record is stuck there.
+//! The record at which a group has begun to read a partition in which it has no offset. A group
+//! that fails on its first record is stuck there.
 //!
-//! A member asks for its group's offset, gets none, and then fetches from where its settings say. Only that fetch
-//! counts. Clients fetch far ahead of their programs, so the first fetch at a new leader, or on a new connection, may
-//! lie behind the record. That is good enough for [an alert](super::uncommitted), but a skip there would lose records.
+//! A member asks for its group's offset, gets none, and then fetches from where its settings say.
+//! Only that fetch counts. Clients fetch far ahead of their programs, so the first fetch at a new
+//! leader, or on a new connection, may lie behind the record. That is good enough for
+//! [an alert](super::uncommitted), but a skip there would lose records.
 //!
-//! The place outlasts the members, because they must stop before anyone can skip. It is only a hint for people, and
-//! so is not in the log: it ends with the leader's term.
+//! The place outlasts the members, because they must stop before anyone can skip. It is only a hint
+//! for people, and so is not in the log: it ends with the leader's term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,8 +25,18 @@ const KEPT_FOR: Duration = Duration::from_hours(1);
 /// How soon after its request for the offset a member fetches.
 const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
-/// A group, and the id of a stream.
-type ReaderKey = (ConsumerName, u64);
+/// A group in one partition. The order keeps the partitions of a group together.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct ReaderKey {
+    group: ConsumerName,
+    stream_id: u64,
+}
+
+impl ReaderKey {
+    fn new(group: &ConsumerName, stream_id: u64) -> Self {
+        Self { group: group.clone(), stream_id }
+    }
+}
 
 /// The member that has last asked for an offset that is not there.
 #[derive(Debug)]
@@ -35,9 +46,11 @@ struct FirstReader {
     /// Whether it has fetched since then. Until it does, `began` is that of the member before it.
     has_fetched: bool,
     began: Option<u64>,
+    /// When its group was last seen with members.
     seen: Instant,
 }
 
+/// Invariant: `groups` lists exactly the keys of `readers`.
 #[derive(Default, Debug)]
 struct FirstReadTable {
     /// The term in which this node has learned all this as the leader.
@@ -54,9 +67,7 @@ impl FirstReadTable {
     fn note_request(&mut self, key: ReaderKey, caller: &Arc<Caller>, now: Instant) {
         let may_sweep = self.swept.is_none_or(|swept| now - swept > Duration::from_secs(1));
         if self.readers.len() >= PARTITIONS_MAX && may_sweep {
-            self.swept = Some(now);
-            let old = self.readers.iter().filter(|(_, reader)| now - reader.seen >= KEPT_FOR);
-            Vec::from_iter(old.map(|(key, _)| key.clone())).iter().for_each(|key| self.remove(key));
+            self.remove_expired(now);
         }
         let before = self.readers.get(&key);
         if before.is_none() && self.readers.len() >= PARTITIONS_MAX {
@@ -64,27 +75,40 @@ impl FirstReadTable {
         }
         let began = before.and_then(|reader| reader.began);
         let caller = Arc::clone(caller);
-        self.groups.entry(key.1).or_default().insert(key.0.clone());
+        self.groups.entry(key.stream_id).or_default().insert(key.group.clone());
         self.readers
             .insert(key, FirstReader { caller, asked: now, has_fetched: false, began, seen: now });
+        assert!(self.readers.len() <= PARTITIONS_MAX, "the table of first reads is bounded");
+    }
+
+    fn remove_expired(&mut self, now: Instant) {
+        self.swept = Some(now);
+        let expired = self.readers.iter().filter(|(_, reader)| now - reader.seen >= KEPT_FOR);
+        let keys = Vec::from_iter(expired.map(|(key, _)| key.clone()));
+        for key in &keys {
+            self.remove(key);
+        }
     }
 
     /// Notes the first fetch of a stream on a connection.
     fn note_fetch(&mut self, stream_id: u64, seq: u64, caller: &Caller, now: Instant) {
         for group in self.groups.get(&stream_id).into_iter().flatten() {
-            let reader = self.readers.get_mut(&(group.clone(), stream_id)).expect("it is listed");
+            let reader =
+                self.readers.get_mut(&ReaderKey::new(group, stream_id)).expect("it is listed");
             if *reader.caller != *caller || now - reader.asked > FETCH_WITHIN {
                 continue;
             }
-            // A fetch names no group. If several fit, the earliest counts: it passes over no record.
-            let other = reader.began.filter(|_| reader.has_fetched);
-            reader.began = Some(other.map_or(seq, |other| other.min(seq)));
+            // A fetch names no group. If several fit, the earliest counts: it skips no record.
+            reader.began = match reader.began {
+                Some(other) if reader.has_fetched => Some(other.min(seq)),
+                _ => Some(seq),
+            };
             reader.has_fetched = true;
         }
     }
 
-    /// Returns the ids of the streams in which a group has asked for an offset, each with its place if that is known.
-    /// It forgets those for which `is_over` holds.
+    /// Returns the ids of the streams in which a group has asked for an offset, each with its place
+    /// if that is known. It forgets those for which `is_over` holds.
     fn places(
         &mut self,
         group: &ConsumerName,
@@ -94,22 +118,25 @@ impl FirstReadTable {
     ) -> Vec<(u64, Option<u64>)> {
         let mut places = Vec::new();
         let mut over = Vec::new();
-        let own = (group.clone(), 0)..=(group.clone(), u64::MAX);
-        for (key @ (_, id), reader) in self.readers.range_mut(own) {
+        let own = ReaderKey::new(group, 0)..=ReaderKey::new(group, u64::MAX);
+        for (key, reader) in self.readers.range_mut(own) {
             if has_members {
                 reader.seen = now;
             }
-            if is_over(*id) || now - reader.seen >= KEPT_FOR {
+            if is_over(key.stream_id) || now - reader.seen >= KEPT_FOR {
                 over.push(key.clone());
             } else {
-                places.push((*id, reader.began));
+                places.push((key.stream_id, reader.began));
             }
         }
-        over.iter().for_each(|key| self.remove(key));
+        for key in &over {
+            self.remove(key);
+        }
         places
     }
 
-    fn remove(&mut self, key @ (group, stream_id): &ReaderKey) {
+    fn remove(&mut self, key: &ReaderKey) {
+        let ReaderKey { group, stream_id } = key;
         self.readers.remove(key);
         let groups = self.groups.get_mut(stream_id).expect("each reader is listed");
         groups.remove(group);
@@ -122,8 +149,18 @@ impl FirstReadTable {
 /// A partition that a group reads without an offset.
 pub(super) struct FirstRead {
     pub(crate) stream: StreamInfo,
-    /// The record at which it has begun. It is unknown if the member was already fetching when it asked.
+    /// The record at which it has begun. It is unknown if the member was already fetching when it
+    /// asked.
     pub(super) began: Option<u64>,
+}
+
+impl FirstRead {
+    /// Returns whether the members have moved on to other topics, and so are not stuck in this one.
+    /// `subscribed` has their topics. With `None` nobody has moved on: a member may return.
+    pub(super) fn is_abandoned(&self, subscribed: Option<&BTreeSet<&str>>) -> bool {
+        let (topic, _) = self.stream.name.split();
+        subscribed.is_some_and(|topics| !topics.contains(topic))
+    }
 }
 
 /// The table of a node.
@@ -142,7 +179,7 @@ impl NodeHandle {
         if table.term != term {
             *table = FirstReadTable { term, ..FirstReadTable::default() };
         }
-        term.map(|_| table)
+        if term.is_some() { Some(table) } else { None }
     }
 
     /// Notes that this handle's client has asked for a group's offset in a partition.
@@ -153,11 +190,12 @@ impl NodeHandle {
             && let Some(caller) = self.caller.as_ref().filter(|caller| !caller.is_tool())
             && let Some(mut table) = self.first_reads_table()
         {
-            table.note_request((group.name.clone(), id), caller, Instant::now());
+            table.note_request(ReaderKey::new(group.name, id), caller, Instant::now());
         }
     }
 
-    /// Notes that a connection of this handle's client fetches a stream for the first time, from `seq` on.
+    /// Notes that a connection of this handle's client fetches a stream for the first time, from
+    /// `seq` on.
     pub(super) fn note_first_fetch(&self, stream_id: u64, seq: u64) {
         if let Some(caller) = &self.caller
             && let Some(mut table) = self.first_reads_table()
@@ -175,7 +213,7 @@ impl NodeHandle {
     pub(super) fn first_reads(&self, catalog: &Catalog, group: ConsumerInfo<'_>) -> Vec<FirstRead> {
         let Some(mut table) = self.first_reads_table() else { return Vec::new() };
         let is_over =
-            |id| catalog.name_of(id).is_none_or(|it| group.position(it.as_str()).is_some());
+            |id| catalog.name_of(id).is_none_or(|stream| group.position(stream.as_str()).is_some());
         let places = table.places(group.name, has_members(group), Instant::now(), is_over);
         drop(table);
         let described = |(id, began)| {
@@ -213,7 +251,7 @@ mod tests {
         let began = |table: &mut FirstReadTable| table.places(&group, true, at(100), |_| false);
 
         table.note_fetch(1, 50, &member, at(0));
-        table.note_request((group.clone(), 1), &member, at(1));
+        table.note_request(ReaderKey::new(&group, 1), &member, at(1));
         table.note_fetch(1, 2, &caller("other"), at(2));
         assert_eq!(began(&mut table), [(1, None)]);
         table.note_fetch(1, 7, &member, at(2));
@@ -226,7 +264,7 @@ mod tests {
             "a new connection goes on where the old one was"
         );
 
-        table.note_request((group.clone(), 1), &member, at(70));
+        table.note_request(ReaderKey::new(&group, 1), &member, at(70));
         table.note_fetch(1, 60, &member, at(71));
         assert_eq!(began(&mut table), [(1, Some(60))], "the next member begins anew");
     }
@@ -234,17 +272,17 @@ mod tests {
     #[test]
     fn places_expire_and_the_table_is_bounded() {
         let mut table = FirstReadTable::default();
-        let [billing, flood] =
-            ["billing", "flood"].map(|name| name.parse::<ConsumerName>().unwrap());
+        let billing: ConsumerName = "billing".parse().unwrap();
+        let flood: ConsumerName = "flood".parse().unwrap();
         let member = caller("app");
         let start = Instant::now();
         for id in 0..2 * PARTITIONS_MAX as u64 {
-            table.note_request((flood.clone(), id), &member, start);
+            table.note_request(ReaderKey::new(&flood, id), &member, start);
         }
         assert_eq!([table.readers.len(), table.groups.len()], [PARTITIONS_MAX; 2]);
 
         let later = start + KEPT_FOR;
-        table.note_request((billing.clone(), 7), &member, later);
+        table.note_request(ReaderKey::new(&billing, 7), &member, later);
         table.note_fetch(7, 1, &member, later);
         assert_eq!(table.places(&billing, false, later, |_| false), [(7, Some(1))]);
         assert_eq!(table.places(&billing, false, later + KEPT_FOR, |_| false), []);

@@ -1,20 +1,22 @@
-//! Selects the groups of a list, and orders them by their lag. That takes only their offsets: their members are read
-//! for the few that an answer has.
+//! Selects the groups of a list, and orders them by their lag. That takes only their offsets: their
+//! members are read for the few that an answer has.
 
 use std::cmp::Reverse;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::time::Instant;
 
 use tercet_client::ApiError;
-use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, offset_of_seq};
+use tercet_kafka::coordinator::Rights;
+use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, StreamInfo, offset_of_seq};
 
 use super::ages::{Ages, Unread};
 use super::first_reads::FirstRead;
-use super::rights_of;
+use super::{VisibleGroup, rights_of};
 use crate::command::{ListOrder, Listing, MemoryClaim};
-use crate::service::Context;
+use crate::service::{Context, NodeHandle};
 
-/// The memory of a group or of an offset while the groups are ranked. They share their names with the catalog.
+/// The memory of a group or of an offset while the groups are ranked. They share their names with
+/// the catalog.
 const RANKED_MEMORY: usize = 192;
 
 /// The groups that a list has.
@@ -26,31 +28,103 @@ pub(super) struct GroupSelection {
 }
 
 impl GroupSelection {
-    /// Returns the groups after a name. One with members or without offsets passes the filter by topic,
-    /// because the catalog does not say what it reads.
+    /// Returns the groups after a name.
     pub(crate) fn consumers<'a>(
         &'a self,
         catalog: &'a Catalog,
         after: Option<&str>,
     ) -> impl Iterator<Item = ConsumerInfo<'a>> + use<'a> {
         let after = after.filter(|after| **after >= *self.prefix);
-        let may_read = |it: &ConsumerInfo<'_>| {
-            let has_offset = |topic| it.positions().any(|at| at.stream.split().0 == topic);
-            self.topic.as_deref().is_none_or(has_offset)
-                || it
-                    .group()
-                    .is_some_and(|group| group.members.is_some() || it.positions().len() == 0)
+        let from = match after {
+            Some(name) => Bound::Excluded(name),
+            None => Bound::Included(self.prefix.as_str()),
         };
-        (catalog.consumers_from(after.map_or(Bound::Included(&self.prefix), Bound::Excluded)))
+        catalog
+            .consumers_from(from)
             .take_while(|consumer| consumer.name.as_str().starts_with(&self.prefix))
             .filter(|consumer| self.listing.has(consumer.name.as_str()))
             .filter(|consumer| catalog.queue(consumer.name.as_str()).is_none())
-            .filter(may_read)
+            .filter(|consumer| self.may_have_topic(*consumer))
+    }
+
+    /// Filters by topic, as far as the catalog can. A group with members or without offsets passes,
+    /// because the catalog does not say what it reads.
+    fn may_have_topic(&self, consumer: ConsumerInfo<'_>) -> bool {
+        let Some(topic) = self.topic.as_deref() else { return true };
+        if consumer.positions().any(|position| position.stream.split().0 == topic) {
+            return true;
+        }
+        consumer
+            .group()
+            .is_some_and(|group| group.members.is_some() || consumer.positions().len() == 0)
+    }
+
+    /// Filters by topic, once the members of the group have been read.
+    pub(super) fn has_topic_of(&self, group: &VisibleGroup) -> bool {
+        self.topic.as_ref().is_none_or(|topic| group.topics.contains(topic))
+    }
+}
+
+/// The lag of one group, in the streams that the client may read.
+struct RankedGroup {
+    name: ConsumerName,
+    /// The records that it has not read.
+    lag: u64,
+    /// Its part of [`GroupLags::unread`].
+    unread: Range<usize>,
+}
+
+/// The lags of the selected groups.
+#[derive(Default)]
+struct GroupLags {
+    groups: Vec<RankedGroup>,
+    /// The places at which records wait. One list for all groups lets them share the reads of ages.
+    unread: Vec<Option<Unread>>,
+}
+
+impl GroupLags {
+    /// Adds a group, with the lag behind its offsets and behind its first reads.
+    fn add(
+        &mut self,
+        node: &NodeHandle,
+        catalog: &Catalog,
+        consumer: ConsumerInfo<'_>,
+        rights: &Rights,
+        claim: &MemoryClaim,
+    ) -> Result<(), ApiError> {
+        claim.add(RANKED_MEMORY * (1 + consumer.positions().len()))?;
+        let first = self.unread.len();
+        let mut lag = 0;
+        for position in consumer.positions() {
+            if rights.may_read(position.stream.split().0) && offset_of_seq(position.next_seq) >= 0 {
+                lag += self.add_place(&consumer.stream_of(position), position.next_seq);
+            }
+        }
+        for FirstRead { stream, began } in node.first_reads(catalog, consumer) {
+            if let Some(seq) = began
+                && rights.may_read(stream.name.split().0)
+            {
+                claim.add(RANKED_MEMORY)?;
+                lag += self.add_place(&stream, seq);
+            }
+        }
+        let unread = first..self.unread.len();
+        self.groups.push(RankedGroup { name: consumer.name.clone(), lag, unread });
+        Ok(())
+    }
+
+    /// Notes the place of a reader, if records wait there, and returns its lag.
+    fn add_place(&mut self, stream: &StreamInfo, seq: u64) -> u64 {
+        if let Some(unread) = Unread::of(stream, seq) {
+            self.unread.push(Some(unread));
+        }
+        stream.records_from(seq)
     }
 }
 
 impl Context {
-    /// Returns the names of the selected groups in their order, unless that is the order of their names.
+    /// Returns the names of the selected groups in their order, unless that is the order of their
+    /// names.
     pub(super) async fn rank_groups(
         &self,
         selection: &GroupSelection,
@@ -62,43 +136,27 @@ impl Context {
         if order == ListOrder::Name {
             return Ok(None);
         }
-        let (selection, claim, rights) =
-            (selection.clone(), claim.clone(), rights_of(self.principal()?));
+        let selection = selection.clone();
+        let claim = claim.clone();
+        let rights = rights_of(self.principal()?);
         let node = self.node.clone();
         let look = move |catalog: &Catalog| {
-            let (mut groups, mut unread) = (Vec::new(), Vec::new());
+            let mut lags = GroupLags::default();
             for consumer in selection.consumers(catalog, None) {
-                claim.add(RANKED_MEMORY * (1 + consumer.positions().len()))?;
-                let (mut lag, first) = (0, unread.len());
-                for at in consumer.positions() {
-                    if rights.may_read(at.stream.split().0) && offset_of_seq(at.next_seq) >= 0 {
-                        let stream = consumer.stream_of(at);
-                        lag += stream.records_from(at.next_seq);
-                        unread.extend(Unread::of(&stream, at.next_seq).map(Some));
-                    }
-                }
-                for FirstRead { stream, began } in node.first_reads(catalog, consumer) {
-                    if let Some(seq) = began
-                        && rights.may_read(stream.name.split().0)
-                    {
-                        claim.add(RANKED_MEMORY)?;
-                        lag += stream.records_from(seq);
-                        unread.extend(Unread::of(&stream, seq).map(Some));
-                    }
-                }
-                groups.push((lag, first..unread.len(), consumer.name.clone()));
+                lags.add(&node, catalog, consumer, &rights, &claim)?;
             }
-            Ok::<_, ApiError>((groups, unread))
+            Ok::<_, ApiError>(lags)
         };
-        let (mut groups, unread) = self.node.scan(false, deadline, look).await??;
+        let GroupLags { mut groups, unread } = self.node.scan(false, deadline, look).await??;
         if order == ListOrder::Age {
             let ages = ages.of(&unread).await;
-            groups.sort_by_cached_key(|(_, own, _)| {
-                Reverse(ages[own.clone()].iter().max().copied().flatten())
-            });
+            let oldest =
+                |group: &RankedGroup| ages[group.unread.clone()].iter().flatten().max().copied();
+            groups.sort_by_cached_key(|group| Reverse(oldest(group)));
         } else {
-            groups.sort_by_key(|(lag, ..)| Reverse(*lag));
+            groups.sort_by_key(|group| Reverse(group.lag));
         }
-        Ok(Some(Vec::from_iter(groups.into_iter().map(|(.., name)| name)).into_iter()))
+        let names = Vec::from_iter(groups.into_iter().map(|group| group.name));
+        Ok(Some(names.into_iter()))
     }
 }

@@ -1,5 +1,6 @@
-//! Resets and deletes groups. Each request begins with [`Action::RequireIdle`], so the log itself refuses it if a
-//! member has joined meanwhile. The members of a neighbour's group with the same name do not count.
+//! Resets and deletes groups. Each request begins with [`Action::RequireIdle`], so the log itself
+//! refuses it if a member has joined meanwhile. The members of a neighbour's group with the same
+//! name do not count.
 
 use std::time::{Duration, Instant};
 
@@ -24,10 +25,12 @@ use crate::service::{Context, Cursor, Mode};
 /// How far a client's clock may be ahead when it asks for the records from now on.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
-/// The numbers that count seconds from 2001 to 2286. As milliseconds, they are in the first months of 1970.
+/// The numbers that count seconds from 2001 to 2286. As milliseconds, they are in the first months
+/// of 1970.
 const UNIX_SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
 
-/// Checks the time to which offsets move. By a mistake they would repeat all records, or skip them all.
+/// Checks the time to which offsets move. By a mistake they would repeat all records, or skip them
+/// all.
 pub(crate) fn check_start_time(time_ms: u64) -> Result<(), ApiError> {
     if UNIX_SECONDS.contains(&time_ms) {
         return Err(invalid(format!(
@@ -42,35 +45,43 @@ pub(crate) fn check_start_time(time_ms: u64) -> Result<(), ApiError> {
     Err(invalid(format!("{} is in the future: to skip all records, say end", show_time(time_ms))))
 }
 
+/// Returns where a reset moves the group.
+fn start_of_reset(request: &v1::ResetGroupRequest) -> Result<Start, ApiError> {
+    let start = match (request.to, request.record) {
+        (Some(_), Some(_)) => return Err(invalid("give only one of to and record")),
+        (_, None) if request.skip => return Err(invalid("name the record to skip")),
+        (Some(To::First(true)), None) => Start::First,
+        (Some(To::End(true)), None) => Start::Last(0),
+        (Some(To::SinceMs(time_ms)), None) => Start::Since(time_ms),
+        (None, Some(place)) => match (&request.topic, place.seq) {
+            (None, _) => return Err(invalid("name the topic of the partition")),
+            (_, 0) => return Err(invalid("sequence numbers count from 1")),
+            (_, seq) => Start::Seq(seq),
+        },
+        (Some(To::First(false) | To::End(false)) | None, None) => {
+            return Err(invalid("say where the group goes: first, end, or since a time"));
+        }
+    };
+    if let Start::Since(time_ms) = start {
+        check_start_time(time_ms)?;
+    }
+    Ok(start)
+}
+
 impl Context {
-    /// Moves the offsets of a group. The route has checked the right to operate, which holds for all streams
-    /// that the client may read.
+    /// Moves the offsets of a group. The route has checked the right to operate, which holds for
+    /// all streams that the client may read.
     pub(crate) async fn reset_group(
         &self,
         request: v1::ResetGroupRequest,
         deadline: Instant,
     ) -> Result<v1::ResetGroupResponse, ApiError> {
-        let (place, skips) = (request.record, request.skip);
-        let start = match (request.to, place) {
-            (Some(_), Some(_)) => return Err(invalid("give only one of to and record")),
-            (_, None) if skips => return Err(invalid("name the record to skip")),
-            (Some(To::First(true)), None) => Start::First,
-            (Some(To::End(true)), None) => Start::Last(0),
-            (Some(To::SinceMs(time_ms)), None) => Start::Since(time_ms),
-            (None, Some(place)) => match (&request.topic, place.seq) {
-                (None, _) => return Err(invalid("name the topic of the partition")),
-                (_, 0) => return Err(invalid("sequence numbers count from 1")),
-                (_, seq) => Start::Seq(seq),
-            },
-            (Some(To::First(false) | To::End(false)) | None, None) => {
-                return Err(invalid("say where the group goes: first, end, or since a time"));
-            }
-        };
-        if let Start::Since(time_ms) = start {
-            check_start_time(time_ms)?;
-        }
+        let start = start_of_reset(&request)?;
+        let skips = request.skip;
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
-        topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
+        if let Some(topic) = &topic {
+            self.allow(Right::Operate, topic)?;
+        }
         let name = consumer_name(&request.group)?;
         self.allow_group(name.as_str())?;
         let group = match self.find_group(name.clone(), true, deadline).await {
@@ -80,30 +91,16 @@ impl Context {
             found => found?,
         };
         Self::check_empty(&group)?;
-        let topics =
-            topic.as_ref().map_or_else(|| group.topics.clone(), |it| [it.to_string()].into());
-        let mut partitions = self.partitions(topics, deadline).await?;
-        let Some(first) = partitions.first().map(|first| first.name.clone()) else {
-            let why = "the group has no offsets: name the topic in which it gets some";
-            return Err(topic.map_or_else(|| invalid(why), no_such_topic));
-        };
-        if let Some(v1::PartitionSeq { partition, stream_id, .. }) = place {
-            partitions.retain(|stream| stream.name.split().1 == partition);
-            let only =
-                partitions.first().ok_or_else(|| no_such_partition(&first, partition as usize))?;
-            if stream_id.is_some_and(|id| id != only.id) {
-                return Err(stream_error(&StreamError {
-                    stream: first,
-                    why: StreamRefusal::Recreated,
-                }));
-            }
-        }
-        let (mut offsets, mut operations) = (Vec::new(), Vec::new());
+        let partitions = self.partitions_to_reset(&group, topic, request.record, deadline).await?;
+
+        let mut offsets = Vec::new();
+        let mut operations = Vec::new();
         for stream in &partitions {
-            let old_seq = group.offsets.get(&stream.id).map(|(seq, _)| *seq);
+            let old_seq = group.stored_seq(stream.id);
             let next_seq = match start {
                 Start::Seq(seq) if skips => {
-                    // The first record of the partition can be skipped even if a member began later.
+                    // The first record of the partition can be skipped even if a member began
+                    // later.
                     let began = group.first_reads.get(&stream.id).filter(|began| **began <= seq);
                     self.seq_after_skip(stream, seq, old_seq, began.copied(), deadline).await?
                 }
@@ -131,12 +128,45 @@ impl Context {
         Ok(v1::ResetGroupResponse { offsets })
     }
 
+    /// Returns the partition of `record`, or else those of `topic`, or else all of the group.
+    async fn partitions_to_reset(
+        &self,
+        group: &VisibleGroup,
+        topic: Option<Name>,
+        record: Option<v1::PartitionSeq>,
+        deadline: Instant,
+    ) -> Result<Vec<StreamInfo>, ApiError> {
+        let topics = match &topic {
+            Some(topic) => [topic.to_string()].into(),
+            None => group.topics.clone(),
+        };
+        let mut partitions = self.partitions(topics, deadline).await?;
+        let Some(first) = partitions.first().map(|first| first.name.clone()) else {
+            return Err(match topic {
+                Some(topic) => no_such_topic(topic),
+                None => invalid("the group has no offsets: name the topic in which it gets some"),
+            });
+        };
+        if let Some(v1::PartitionSeq { partition, stream_id, .. }) = record {
+            partitions.retain(|stream| stream.name.split().1 == partition);
+            let Some(only) = partitions.first() else {
+                return Err(no_such_partition(&first, partition as usize));
+            };
+            if stream_id.is_some_and(|id| id != only.id) {
+                let why = StreamRefusal::Recreated;
+                return Err(stream_error(&StreamError { stream: first, why }));
+            }
+        }
+        Ok(partitions)
+    }
+
     fn cursor(&self, stream: &StreamInfo, start: Start) -> Cursor {
         Cursor::new(self.node.clone(), ReadSource::of(stream), start)
     }
 
-    /// Returns the number after `seq`, if that is the next record of a group at `stored`, or else at `began`. A record
-    /// that is gone must not stand for the one after it, which nobody has looked at.
+    /// Returns the number after `seq`, if `seq` is the group's next record. The group is at its
+    /// offset `stored`, or else where it `began`. A record that is gone must not stand for the one
+    /// after it, which nobody has looked at.
     async fn seq_after_skip(
         &self,
         stream: &StreamInfo,
@@ -145,11 +175,13 @@ impl Context {
         began: Option<u64>,
         deadline: Instant,
     ) -> Result<u64, ApiError> {
+        // The record has been skipped already.
         if let Some(after) = stored.filter(|stored| seq.checked_add(1) == Some(*stored)) {
             return Ok(after);
         }
         let from = stored.or(began).unwrap_or(0).max(stream.first_seq);
-        let (mut cursor, mut next) = (self.cursor(stream, Start::Seq(from)).with_pages(1, 1), None);
+        let mut cursor = self.cursor(stream, Start::Seq(from)).with_pages(1, 1);
+        let mut next = None;
         while next.is_none() && !cursor.is_at_end() {
             let page = cursor.read(Mode { deadline, ..Mode::local() }).await?;
             next = page.records.first().map(|record| record.seq);
@@ -208,13 +240,17 @@ impl Context {
         if group.idle.is_some_and(|so_far| so_far < idle) {
             return Err(stream_error(&StreamError::without_stream(StreamRefusal::NotIdle)));
         }
+        // If the name also has what the client may not see, only the client's offsets go.
         if group.has_foreign_offsets || group.shares_name {
             let mut partitions = self.partitions(group.topics.clone(), deadline).await?;
-            if let Some(streams) = group.kafka_streams.as_ref().filter(|_| !idle.is_zero()) {
-                partitions.retain(|it| streams.contains(&it.name));
+            if !idle.is_zero()
+                && let Some(streams) = &group.kafka_streams
+            {
+                partitions.retain(|stream| streams.contains(&stream.name));
             }
-            let deletions =
-                Vec::from_iter(partitions.iter().map(|it| position(&group, it, None, None)));
+            let deletions = Vec::from_iter(
+                partitions.iter().map(|stream| position(&group, stream, None, None)),
+            );
             self.change_offsets(&group, idle, &deletions, deadline).await?;
         } else {
             let prefixes = rights_of(self.principal()?).prefixes;
@@ -224,8 +260,8 @@ impl Context {
         Ok(v1::DeleteGroupResponse {})
     }
 
-    /// Refuses to change a position in a stream that the members of a group with this name read. The leader sees
-    /// that only once they have committed there.
+    /// Refuses to change a position in a stream that the members of a group with this name read.
+    /// The leader sees that only once they have committed there.
     pub(crate) async fn refuse_members(
         &self,
         name: ConsumerName,
@@ -260,10 +296,12 @@ impl Context {
 
     /// Refuses at once what the log would refuse, so that a dry run says it, too.
     fn check_empty(group: &VisibleGroup) -> Result<(), ApiError> {
-        let why = match (group.is_queue(), group.has_members()) {
-            (true, _) => QueueRefusal::IsQueue.into(),
-            (false, true) => StreamRefusal::HasMembers,
-            (false, false) => return Ok(()),
+        let why = if group.is_queue() {
+            QueueRefusal::IsQueue.into()
+        } else if group.has_members() {
+            StreamRefusal::HasMembers
+        } else {
+            return Ok(());
         };
         Err(stream_error(&StreamError::without_stream(why)))
     }
@@ -284,10 +322,12 @@ impl Context {
             } else {
                 self.carry_out([&[require_idle(group, idle, None)], part].concat(), deadline).await
             };
-            result.map_err(|error| match done {
-                0 => error,
-                _ => error.with_outcome(Outcome::Unknown),
-            })?;
+            match result {
+                Ok(()) => {}
+                // The parts before this one are in the log.
+                Err(error) if done > 0 => return Err(error.with_outcome(Outcome::Unknown)),
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }
@@ -300,7 +340,8 @@ impl Context {
 
 /// With the prefixes that a client may read, the operation deletes the group.
 fn require_idle(group: &VisibleGroup, idle: Duration, prefixes: Option<Vec<String>>) -> Operation {
-    let (deletes, prefixes) = (prefixes.is_some(), prefixes.unwrap_or_default());
+    let deletes = prefixes.is_some();
+    let prefixes = prefixes.unwrap_or_default();
     let action = Action::RequireIdle { group: group.name.clone(), idle, deletes, prefixes };
     Operation::new(Name::default_stream(), action)
 }
@@ -312,21 +353,25 @@ fn both_numbers(seq: u64) -> String {
 
 /// Refuses a place at which a consumer could not read. Kafka's clients would jump to an end.
 fn check_place(stream: &StreamInfo, seq: u64) -> Result<u64, ApiError> {
-    let why = match seq {
-        _ if seq < stream.first_seq => format!("it begins at {}", both_numbers(stream.first_seq)),
-        _ if seq > stream.next_seq => format!("it ends at {}", both_numbers(stream.next_seq)),
-        _ => return Ok(seq),
+    let why = if seq < stream.first_seq {
+        format!("it begins at {}", both_numbers(stream.first_seq))
+    } else if seq > stream.next_seq {
+        format!("it ends at {}", both_numbers(stream.next_seq))
+    } else {
+        return Ok(seq);
     };
     Err(of_stream(&stream.name, invalid(format!("there is no {}: {why}", both_numbers(seq)))))
 }
 
+/// Returns the operation that stores an offset, or deletes it if there is no `next_seq`.
 fn position(
     group: &VisibleGroup,
     stream: &StreamInfo,
     next_seq: Option<u64>,
     expect_seq: Option<u64>,
 ) -> Operation {
-    let (consumer, note) = (group.name.clone(), String::new());
+    let consumer = group.name.clone();
+    let note = String::new();
     let action = Action::Position { consumer, next_seq, expect_seq, note, purged_seq: None };
     Operation { stream_id: Some(stream.id), ..Operation::new(stream.name.clone(), action) }
 }

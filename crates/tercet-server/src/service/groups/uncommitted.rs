@@ -1,8 +1,9 @@
-//! Finds the partitions that a group reads, and in which it has never stored an offset. A group that is stuck on its
-//! first record has only such partitions, so the catalog shows no lag for it.
+//! Finds the partitions that a group reads, and in which it has never stored an offset. A group
+//! that is stuck on its first record has only such partitions, so the catalog shows no lag for it.
 //!
-//! A member that fails there often ends, and is started again. So [its first read](super::first_reads) counts even
-//! while it is gone. Where that is not known, the first fetch of a running member stands in.
+//! A member that fails there often ends, and is started again. So
+//! [its first read](super::first_reads) counts even while it is gone. Where that is not known, the
+//! first fetch of a running member stands in.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,9 +12,9 @@ use tercet_client::ApiError;
 use tercet_kafka::coordinator::Snapshot;
 use tercet_kafka::embedded::assigned;
 use tercet_kafka::groups::CONSUMER;
-use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, GroupKind, Name, StreamInfo};
+use tercet_streams::{Catalog, ConsumerInfo, ConsumerName, GroupKind, StreamInfo};
 
-use super::first_reads::FirstRead;
+use super::{MEMBERS_WEIGHT, assigned_streams};
 use crate::budget::Budget;
 use crate::command::MemoryClaim;
 use crate::service::NodeHandle;
@@ -23,8 +24,6 @@ use crate::service::cluster::clients::Caller;
 const FOUND_MAX: usize = 1000;
 /// How long the members of all groups may take.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// The memory for reading and decoding members, for each byte that they take in the log.
-const MEMBERS_WEIGHT: usize = 8;
 /// The memory of a partition that is found. It shares the names with the catalog.
 const FOUND_MEMORY: usize = 512;
 
@@ -63,7 +62,8 @@ impl NodeHandle {
         Ok(found)
     }
 
-    /// Returns the groups to look at. A group without any offset comes first, because nothing else reports its lag.
+    /// Returns the groups to look at. A group without any offset comes first, because nothing else
+    /// reports its lag.
     fn reading_groups<'a>(&self, catalog: &'a Catalog) -> Vec<ConsumerInfo<'a>> {
         let is_reading = |consumer: &ConsumerInfo<'_>| {
             let Some(group) = consumer.group() else { return false };
@@ -85,7 +85,8 @@ impl NodeHandle {
         let Some(stream) = group.group().and_then(|group| group.members) else { return Ok(None) };
         let bytes = usize::try_from(group.members_bytes()).expect("the size of a group is limited");
         claim.add(MEMBERS_WEIGHT * bytes)?;
-        // The claim covers this read. In the node's budget, it could wait for the memory of its own request.
+        // The claim covers this read. In the node's budget, it could wait for the memory of its own
+        // request.
         let node = Self { budget: Budget::new(Default::default(), claim.bytes()), ..self.clone() };
         let record = node.read_members(stream).await.ok().flatten();
         Ok(record.and_then(|record| Snapshot::decode(&record)).map(Snapshot::with_assignments))
@@ -98,16 +99,13 @@ impl NodeHandle {
         members: Option<&Snapshot>,
         found: &mut Vec<Uncommitted>,
     ) {
-        let topics: Option<BTreeSet<&str>> = members.map(|members| members.topics().collect());
-        for FirstRead { stream, began } in self.first_reads(catalog, group) {
-            let (topic, _) = stream.name.split();
-            // Members that have moved on to other topics are not stuck in this one.
-            let is_read = topics.as_ref().is_none_or(|topics| topics.contains(topic));
+        let subscribed: Option<BTreeSet<&str>> = members.map(|members| members.topics().collect());
+        for read in self.first_reads(catalog, group) {
             if found.len() < FOUND_MAX
-                && is_read
-                && let Some(seq) = began
+                && !read.is_abandoned(subscribed.as_ref())
+                && let Some(seq) = read.began
             {
-                found.push(Uncommitted { group: group.name.clone(), stream, seq });
+                found.push(Uncommitted { group: group.name.clone(), stream: read.stream, seq });
             }
         }
     }
@@ -124,7 +122,8 @@ impl NodeHandle {
         for (_, profile, assignment) in members.members {
             let Ok(host) = profile.host.trim_start_matches('/').parse() else { continue };
             let caller = Caller::new(&profile.client_id, host, "kafka");
-            for name in assigned(assignment).into_iter().flat_map(partitions_in) {
+            let topics = assigned(assignment).into_iter();
+            for name in topics.flat_map(|(topic, numbers)| assigned_streams(&topic, numbers)) {
                 if found.len() < FOUND_MAX
                     && consumer.position(name.as_str()).is_none()
                     && let Some(id) = catalog.id_of(name.as_str())
@@ -138,10 +137,4 @@ impl NodeHandle {
             }
         }
     }
-}
-
-/// Returns the streams of the partitions that an assignment has of one topic.
-fn partitions_in((topic, numbers): (String, Vec<i32>)) -> impl Iterator<Item = Name> {
-    let topic = topic.parse::<Name>().ok();
-    numbers.into_iter().filter_map(move |number| topic.as_ref()?.partition(number.try_into().ok()?))
 }
