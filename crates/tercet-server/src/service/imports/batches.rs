@@ -1,7 +1,8 @@
 //! Checks the batches of an import, and appends them.
 //!
-//! A request has megabytes for many partitions. It becomes entries of the size that a producer makes, so that other
-//! clients wait no longer than a producer would make them. Each entry is replicated while the next one is checked.
+//! A request has megabytes for many partitions. It becomes entries of the size that a producer
+//! makes, so that other clients wait no longer than a producer would make them. Each entry is
+//! replicated while the next one is checked.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
@@ -29,7 +30,8 @@ use crate::service::write::submit;
 /// An entry takes no further batch at this size, or this many batches.
 const ENTRY_BYTES: usize = 1 << 20;
 const ENTRY_BATCHES: usize = 2048;
-/// A request takes no further batch when its records have so many times the size of a message without compression.
+/// A request takes no further batch once it has decompressed this many times the limit of a
+/// message.
 const DECODED_FACTOR: usize = 4;
 /// The most entries with batches that a request makes.
 const ENTRIES_MAX: usize = 16;
@@ -43,16 +45,61 @@ pub(crate) fn memory_of_batches(bytes: usize, parts: usize) -> usize {
 /// A part of a request, as far as it is not in an entry yet.
 struct PendingPart {
     stream: Name,
+    /// Its batches lose each one that is checked.
     rest: v1::ImportPart,
+    /// How far the entries so far take the stream.
     result: v1::ImportResult,
 }
 
-/// The parts of a request, and the work that is left for them.
+/// The parts of a request, and the work that is left for them. `done` followed by `waiting` has all
+/// parts, in the order of the request.
 struct Parts {
     waiting: VecDeque<PendingPart>,
+    /// Those that are complete or refused, or whose rest is left to the next request.
     done: Vec<PendingPart>,
     limits: ImportLimits,
+    /// How many more bytes the request may decompress.
     plain_bytes_left: usize,
+}
+
+/// The batches that have been checked for one entry.
+#[derive(Default)]
+struct ImportEntrySize {
+    bytes: usize,
+    batches: usize,
+}
+
+impl ImportEntrySize {
+    const fn is_full(&self) -> bool {
+        self.bytes >= ENTRY_BYTES || self.batches >= ENTRY_BATCHES
+    }
+}
+
+/// What one entry appends of one part. It takes the stream from `first_seq` to `next_seq`, with
+/// holes where the source has no records.
+///
+/// Invariant: `next_seq <= seq_max`.
+struct ImportSlice {
+    first_seq: u64,
+    batches: Vec<ImportedBatch>,
+    next_seq: u64,
+    /// The furthest that one operation may take the stream.
+    seq_max: u64,
+    /// Whether this request may take more of the part.
+    goes_on: bool,
+}
+
+impl ImportSlice {
+    const fn new(first_seq: u64) -> Self {
+        let seq_max = first_seq + IMPORTED_PART_SEQS_MAX;
+        Self { first_seq, batches: Vec::new(), next_seq: first_seq, seq_max, goes_on: true }
+    }
+
+    /// Ends the part for this request, as near to `next_seq` as one operation gets.
+    fn stop_at(&mut self, next_seq: u64) {
+        self.next_seq = next_seq.min(self.seq_max);
+        self.goes_on = false;
+    }
 }
 
 impl PendingPart {
@@ -72,7 +119,25 @@ impl PendingPart {
         step(&self.stream, Some(self.rest.stream_id), ImportAction::Append(part))
     }
 
-    /// Checks the next batch, which must not begin before `offset`. Returns it, unless it has no wanted record.
+    /// Returns the operation that appends a slice, and notes its end in the result.
+    fn append_slice(&mut self, slice: ImportSlice) -> Operation {
+        let ImportSlice { first_seq, batches, next_seq, seq_max, .. } = slice;
+        assert!(next_seq <= seq_max, "a slice fits into one operation");
+        self.result.next_offset = next_seq - 1;
+        // The first time shows that the copy has begun, so that the source's later deletions count
+        // as missed.
+        let begins = self.rest.offset == 0 && next_seq > self.rest.first_offset;
+        let caught_up = match self.rest.caught_up {
+            Some(v1::CaughtUp { time_ms, tombstone_ms }) if self.result.complete || begins => {
+                Some(CaughtUp { time_ms, tombstone_ms })
+            }
+            _ => None,
+        };
+        self.append(ImportedPart { first_seq, batches, next_seq, caught_up })
+    }
+
+    /// Checks the next batch, which must not begin before `offset`. Returns it, unless it has no
+    /// wanted record.
     fn check(
         &self,
         batch: Bytes,
@@ -80,14 +145,15 @@ impl PendingPart {
         limits: &ImportLimits,
     ) -> Result<Option<ImportedBatch>, ImportError> {
         let checked = ImportedBatch::check(batch, offset.max(self.rest.first_offset), limits)?;
-        let fits = checked.iter().all(|it| it.seqs().end <= self.rest.next_offset + 1);
+        let fits = checked.iter().all(|batch| batch.seqs().end <= self.rest.next_offset + 1);
         if fits { Ok(checked) } else { Err(ImportError::Corrupt) }
     }
 
-    /// Returns the operations that follow the trim of the source, if the stream reaches that far. Like retention,
-    /// they wait for unfinished jobs.
+    /// Returns the operations that follow the trim of the source, if the stream reaches that far.
+    /// Like retention, they wait for unfinished jobs.
     fn trim(&self, catalog: &Catalog) -> Option<[Operation; 2]> {
-        let (first_offset, next_seq) = (self.rest.first_offset, self.result.next_offset + 1);
+        let first_offset = self.rest.first_offset;
+        let next_seq = self.result.next_offset + 1;
         let job_seq = catalog.awaited_job(self.rest.stream_id).map_or(u64::MAX, |(_, seq)| seq);
         let trim = Action::Trim(TrimTo::Before(job_seq.min(first_offset + 1)));
         // The source has deleted these keys, too.
@@ -102,53 +168,15 @@ impl PendingPart {
 impl Parts {
     /// Returns the operations of the next entry.
     fn next_entry(&mut self) -> Vec<Operation> {
-        let (mut operations, mut bytes, mut count) = (Vec::new(), 0, 0);
-        let is_full = |bytes, count| bytes >= ENTRY_BYTES || count >= ENTRY_BATCHES;
+        let mut operations = Vec::new();
+        let mut size = ImportEntrySize::default();
         while operations.len() < OPERATIONS_MAX
-            && !is_full(bytes, count)
+            && !size.is_full()
             && let Some(mut part) = self.waiting.pop_front()
         {
-            let first_seq = part.result.next_offset + 1;
-            let (mut batches, mut next_seq) = (Vec::new(), first_seq);
-            let (seq_max, mut goes_on) = (first_seq + IMPORTED_PART_SEQS_MAX, true);
-            while goes_on && !part.rest.batches.is_empty() && !is_full(bytes, count) {
-                let (offset, covers_seq, batch) = split_batch(&mut part.rest.batches);
-                (bytes, count) = (bytes + batch.len(), count + 1);
-                let checked = part.check(batch, next_seq - 1, &self.limits);
-                // A batch that is not kept may have cost the most that one can.
-                let kept = checked.as_ref().ok().and_then(Option::as_ref);
-                let work = kept.map_or(self.limits.plain_bytes_max, |it| it.plain_bytes);
-                self.plain_bytes_left = self.plain_bytes_left.saturating_sub(work);
-                match checked {
-                    Ok(None) => goes_on = self.plain_bytes_left > 0,
-                    Ok(Some(batch)) if batch.seqs().end > seq_max => {
-                        (next_seq, goes_on) = (batch.seqs().start.min(seq_max), false);
-                    }
-                    Ok(Some(batch)) => {
-                        next_seq = batch.seqs().end;
-                        goes_on = next_seq == covers_seq && self.plain_bytes_left > 0;
-                        batches.push(batch);
-                    }
-                    Err(why) => {
-                        part.result.refused_offset = why.offset().unwrap_or(offset);
-                        (part.result.refusal, goes_on) = (why.to_string(), false);
-                        next_seq = next_seq.max(part.rest.first_offset + 1).min(seq_max);
-                    }
-                }
-            }
-            if goes_on && part.rest.batches.is_empty() {
-                next_seq = (part.rest.next_offset + 1).min(seq_max);
-                (part.result.complete, goes_on) = (next_seq > part.rest.next_offset, false);
-            }
-            // The first time shows that the copy has begun, so that the source's later deletions count as missed.
-            let begins = part.rest.offset == 0 && next_seq > part.rest.first_offset;
-            let caught_up = part
-                .rest
-                .caught_up
-                .filter(|_| part.result.complete || begins)
-                .map(|it| CaughtUp { time_ms: it.time_ms, tombstone_ms: it.tombstone_ms });
-            operations.push(part.append(ImportedPart { first_seq, batches, next_seq, caught_up }));
-            part.result.next_offset = next_seq - 1;
+            let slice = self.next_slice(&mut part, &mut size);
+            let goes_on = slice.goes_on;
+            operations.push(part.append_slice(slice));
             if goes_on {
                 self.waiting.push_front(part);
             } else {
@@ -160,19 +188,115 @@ impl Parts {
         }
         operations
     }
+
+    /// Takes batches of a part until it ends or must stop, or the entry is full.
+    fn next_slice(&mut self, part: &mut PendingPart, size: &mut ImportEntrySize) -> ImportSlice {
+        let mut slice = ImportSlice::new(part.result.next_offset + 1);
+        while slice.goes_on && !part.rest.batches.is_empty() && !size.is_full() {
+            self.take_batch(part, &mut slice, size);
+        }
+        if slice.goes_on && part.rest.batches.is_empty() {
+            // The source has no records between the last batch and the end of the part.
+            slice.stop_at(part.rest.next_offset + 1);
+            part.result.complete = slice.next_seq > part.rest.next_offset;
+        }
+        slice
+    }
+
+    /// Checks the next batch of a part, and adds it to the slice if it is wanted and fits.
+    fn take_batch(
+        &mut self,
+        part: &mut PendingPart,
+        slice: &mut ImportSlice,
+        size: &mut ImportEntrySize,
+    ) {
+        let (claimed_offset, claimed_next_seq, batch) = split_batch(&mut part.rest.batches);
+        size.bytes += batch.len();
+        size.batches += 1;
+        let checked = part.check(batch, slice.next_seq - 1, &self.limits);
+        let plain_bytes = match &checked {
+            Ok(Some(batch)) => batch.plain_bytes,
+            // A batch that is not kept may have cost the most that one can.
+            Ok(None) | Err(_) => self.limits.plain_bytes_max,
+        };
+        self.plain_bytes_left = self.plain_bytes_left.saturating_sub(plain_bytes);
+        match checked {
+            Ok(None) => slice.goes_on = self.plain_bytes_left > 0,
+            Ok(Some(batch)) if batch.seqs().end > slice.seq_max => {
+                slice.stop_at(batch.seqs().start);
+            }
+            Ok(Some(batch)) => {
+                slice.next_seq = batch.seqs().end;
+                slice.goes_on = slice.next_seq == claimed_next_seq && self.plain_bytes_left > 0;
+                slice.batches.push(batch);
+            }
+            Err(why) => {
+                part.result.refused_offset = why.offset().unwrap_or(claimed_offset);
+                part.result.refusal = why.to_string();
+                slice.stop_at(slice.next_seq.max(part.rest.first_offset + 1));
+            }
+        }
+    }
 }
 
 impl Context {
+    /// Appends as much of a request as its limits allow. The result of each part says where the
+    /// next request goes on.
     pub(crate) async fn import_batches(
         &self,
         request: v1::ImportBatchesRequest,
         mut taken: Reservation,
         deadline: Instant,
     ) -> Result<Vec<v1::ImportResult>, ApiError> {
-        let sizes = Vec::from_iter(request.parts.iter().map(|it| it.batches.len() as u64));
+        let sizes = Vec::from_iter(request.parts.iter().map(|part| part.batches.len() as u64));
+        let mut parts = self.check_import_parts(request)?;
+
+        let submit = |operations| submit::begin_here(&self.node, Request::of(operations), deadline);
+        let mut answers = Vec::new();
+        let held = taken.bytes();
+        while !parts.waiting.is_empty() && answers.len() < ENTRIES_MAX {
+            taken.make_room(held + parts.limits.plain_bytes_max).await;
+            let input_bytes = parts.waiting.iter().map(|part| part.rest.batches.len()).sum();
+            // The work may run on another thread, so it takes the parts and gives them back.
+            let work = move || (parts.next_entry(), parts);
+            let (operations, returned) = run_decompression(&self.node, input_bytes, work).await;
+            parts = returned;
+            taken.resize_anyway(held);
+            answers.push(submit(operations));
+        }
+
+        let mut parts = Vec::from_iter(parts.done.into_iter().chain(parts.waiting));
+        let trims = self.import_trims(&parts, deadline).await;
+        for pairs in trims.chunks(OPERATIONS_MAX / 2) {
+            answers.push(submit(pairs.concat()));
+        }
+
+        let outcomes = futures_util::future::join_all(answers).await;
+        let first_failure =
+            outcomes.into_iter().enumerate().find_map(|(at, outcome)| Some((at, outcome.err()?)));
+        if let Some((at, error)) = first_failure {
+            let can_go_on = error.reason == Reason::Conflict || (at > 0 && error.is_retryable());
+            if !can_go_on {
+                return Err(error);
+            }
+            // Some entries are in the log, of this request or of an earlier one.
+            self.node.inspect(true, deadline, |catalog| note_ends(catalog, &mut parts)).await??;
+        } else {
+            for (part, bytes) in parts.iter().zip(sizes) {
+                let written = bytes - part.rest.batches.len() as u64;
+                self.node.count(Flow::Written, &part.stream, written);
+            }
+        }
+        Ok(parts.into_iter().map(|part| part.result).collect())
+    }
+
+    /// Checks the names and offsets of a request, and the client's rights. It reads no batch.
+    fn check_import_parts(&self, request: v1::ImportBatchesRequest) -> Result<Parts, ApiError> {
         let waiting =
             request.parts.into_iter().map(PendingPart::new).collect::<Result<VecDeque<_>, _>>()?;
-        waiting.iter().try_for_each(|part| self.allow(Right::Operate, &part.stream))?;
+        for part in &waiting {
+            self.allow(Right::Operate, &part.stream)?;
+        }
         if BTreeSet::from_iter(waiting.iter().map(|part| &part.stream)).len() < waiting.len() {
             return Err(invalid("a request has one part for each of its streams"));
         }
@@ -183,47 +307,19 @@ impl Context {
             zeroes_missing_times: request.zero_missing_times,
         };
         let plain_bytes_left = DECODED_FACTOR * limits.plain_bytes_max;
-        let mut parts = Parts { waiting, done: Vec::new(), limits, plain_bytes_left };
-        let submit = |operations| submit::begin_here(&self.node, Request::of(operations), deadline);
-        let (mut answers, held) = (Vec::new(), taken.bytes());
-        while !parts.waiting.is_empty() && answers.len() < ENTRIES_MAX {
-            taken.make_room(held + limits.plain_bytes_max).await;
-            let input_bytes = parts.waiting.iter().map(|part| part.rest.batches.len()).sum();
-            let operations;
-            (operations, parts) =
-                run_decompression(&self.node, input_bytes, move || (parts.next_entry(), parts))
-                    .await;
-            taken.resize_anyway(held);
-            answers.push(submit(operations));
+        Ok(Parts { waiting, done: Vec::new(), limits, plain_bytes_left })
+    }
+
+    /// Returns the operations that delete what the source has deleted.
+    async fn import_trims(&self, parts: &[PendingPart], deadline: Instant) -> Vec<[Operation; 2]> {
+        if parts.iter().all(|part| part.rest.first_offset == 0) {
+            return Vec::new();
         }
-        let mut parts = Vec::from_iter(parts.done.into_iter().chain(parts.waiting));
-        let mut trims = Vec::new();
         // Without the catalog, the trims are left to the next request.
-        if parts.iter().any(|part| part.rest.first_offset > 0)
-            && let Ok(catalog) = self.node.inspect(false, deadline, Catalog::clone).await
-        {
-            trims.extend(parts.iter().filter_map(|part| part.trim(&catalog)));
-        }
-        answers.extend(trims.chunks(OPERATIONS_MAX / 2).map(|it| submit(it.concat())));
-        let outcomes = futures_util::future::join_all(answers).await;
-        match outcomes.into_iter().enumerate().find_map(|(at, it)| Some((at, it.err()?))) {
-            None => {
-                for (part, bytes) in parts.iter().zip(sizes) {
-                    self.node.count(
-                        Flow::Written,
-                        &part.stream,
-                        bytes - part.rest.batches.len() as u64,
-                    );
-                }
-            }
-            Some((0, error)) if error.reason != Reason::Conflict => return Err(error),
-            Some((_, error)) if !error.is_retryable() && error.reason != Reason::Conflict => {
-                return Err(error);
-            }
-            // Some entries are in the log, of this request or of an earlier one.
-            Some(_) => self.node.inspect(true, deadline, |it| note_ends(it, &mut parts)).await??,
-        }
-        Ok(parts.into_iter().map(|part| part.result).collect())
+        let Ok(catalog) = self.node.inspect(false, deadline, Catalog::clone).await else {
+            return Vec::new();
+        };
+        parts.iter().filter_map(|part| part.trim(&catalog)).collect()
     }
 }
 

@@ -1,5 +1,6 @@
-//! The node's side of `tercet import`: it prepares a topic, stores offsets of groups, and opens the topic.
-//! `batches.rs` takes the records. No node dials the source, and none forwards these requests.
+//! The node's side of `tercet import`: it prepares a topic, stores offsets of groups, and opens the
+//! topic. `batches.rs` takes the records. No node dials the source, and none forwards these
+//! requests.
 
 mod batches;
 
@@ -8,13 +9,13 @@ use std::time::Instant;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::Request;
 use tercet_streams::{
-    Action, Catalog, CaughtUp, ImportAction, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
-    StreamInfo, StreamRefusal, TableKind,
+    Action, Catalog, CaughtUp, ConsumerName, ImportAction, Name, OPERATIONS_MAX, Operation,
+    PARTITIONS_MAX, StreamInfo, StreamRefusal, TableKind,
 };
 
 pub(crate) use self::batches::memory_of_batches;
 use super::Context;
-use super::topics::settings::{SettingsPlan, of_import};
+use super::topics::settings::{ImportedSettings, SettingsPlan, of_import};
 use super::write::submit;
 use crate::command::steps::{group_name, name_of};
 use crate::command::{invalid, of_stream, quoted};
@@ -40,14 +41,18 @@ fn partition_message(stream: &StreamInfo) -> Option<v1::ImportedPartition> {
         bytes: stream.bytes,
         caught_up: (time_ms > 0).then_some(v1::CaughtUp { time_ms, tombstone_ms }),
         final_offset: import.final_seq.map(|seq| seq - 1),
-        compacted_offset: stream.compaction.map_or(0, |it| it.compacted_seq.saturating_sub(1)),
+        compacted_offset: stream
+            .compaction
+            .map_or(0, |compaction| compaction.compacted_seq.saturating_sub(1)),
     })
 }
 
-/// Returns the operations that give a topic these partitions and settings, as an import from a source.
+/// Returns the operations that give a topic these partitions and settings, as an import from a
+/// source.
 fn preparation(
     catalog: &Catalog,
-    (name, source): (&Name, &str),
+    name: &Name,
+    source: &str,
     count: u32,
     plan: &SettingsPlan,
 ) -> Result<Vec<Operation>, ApiError> {
@@ -69,19 +74,28 @@ fn preparation(
         ),
         Some(import) if import.final_seq.is_some() => Ok(Vec::new()),
         Some(_) => {
-            let is_same = plan.outcome() == (topic.retention, topic.settings);
-            let settings = [Action::Configure(plan.limits)].into_iter().chain(plan.store());
-            let grows = count as usize > topic.partitions.len();
-            let actions = (settings.filter(|_| !is_same))
-                .chain(grows.then_some(Action::Partition { count, create: None }));
-            let changes = Vec::from_iter(actions.map(of_topic));
-            // The first operation fails if the import is finished meanwhile.
-            Ok(if changes.is_empty() { changes } else { [vec![begin], changes].concat() })
+            let mut changes = Vec::new();
+            if plan.outcome() != (topic.retention, topic.settings) {
+                changes.push(of_topic(Action::Configure(plan.limits)));
+                if let Some(store) = plan.store() {
+                    changes.push(of_topic(store));
+                }
+            }
+            if count as usize > topic.partitions.len() {
+                changes.push(of_topic(Action::Partition { count, create: None }));
+            }
+            if !changes.is_empty() {
+                // This operation fails if the import is finished meanwhile.
+                changes.insert(0, begin);
+            }
+            Ok(changes)
         }
     }
 }
 
 impl Context {
+    /// Creates the copy of a topic, or gives it the partitions and settings that the source has
+    /// now. The answer says how far each partition has been copied.
     pub(crate) async fn prepare_import(
         &self,
         request: v1::PrepareImportRequest,
@@ -95,17 +109,14 @@ impl Context {
                 format!("a topic has no colon in its name, and 1 to {PARTITIONS_MAX} partitions");
             return Err(of_stream(&name, invalid(why)));
         }
-        let (plan, refused_settings) = of_import(settings);
+        let ImportedSettings { plan, refused: refused_settings } = of_import(settings);
         let origin = self.node.condition.borrow().origin;
         let is_own = origin.is_some_and(|origin| source.starts_with(&format!("{origin:032x}/")));
-        let decide = |catalog: &Catalog| {
-            preparation(catalog, (&name, &source), partitions, &plan).map_err(
-                |error| match is_own {
-                    true => invalid(SAME_CLUSTER),
-                    false => error,
-                },
-            )
-        };
+        let decide =
+            |catalog: &Catalog| match preparation(catalog, &name, &source, partitions, &plan) {
+                Err(_) if is_own => Err(invalid(SAME_CLUSTER)),
+                decision => decision,
+            };
         let operations = self.node.inspect(true, deadline, decide).await??;
         let changes = !dry_run && !operations.is_empty();
         if changes {
@@ -116,7 +127,7 @@ impl Context {
                 match done {
                     Err(error) if matches!(error.reason, Reason::Exists | Reason::Invalid) => {
                         let left = self.node.inspect(true, deadline, decide).await??;
-                        left.is_empty().then_some(()).ok_or(error)
+                        if left.is_empty() { Ok(()) } else { Err(error) }
                     }
                     done => done,
                 }
@@ -139,6 +150,7 @@ impl Context {
         self.node.inspect(changes, deadline, describe).await
     }
 
+    /// Stores the offsets that a group has on the source.
     pub(crate) async fn import_offsets(
         &self,
         request: v1::ImportOffsetsRequest,
@@ -147,37 +159,14 @@ impl Context {
         let v1::ImportOffsetsRequest { group, offsets, replace } = request;
         let group = group_name(&group)?;
         self.allow_group(group.as_str())?;
-        let commit = |catalog: &Catalog, new: v1::ImportOffset| {
-            let (name, next_seq) = (name_of("stream", &new.stream)?, new.offset.saturating_add(1));
-            self.allow(Right::Operate, &name)?;
-            let Some(stream_id) = catalog.importing_id(&name, next_seq) else {
-                let why = format!("it is not being imported, or ends before offset {}", new.offset);
-                return Err(of_stream(&name, invalid(why)));
-            };
-            let old = catalog.consumer(group.as_str()).and_then(|it| it.position(name.as_str()));
-            if let Some(old) = old.filter(|old| old.next_seq != next_seq && !replace) {
-                let (group, old) =
-                    (quoted(group.as_str()), tercet_streams::offset_of_seq(old.next_seq));
-                let why = format!(
-                    "the group {group} has the offset {old} here, and {} on the source",
-                    new.offset
-                );
-                return Err(of_stream(&name, ApiError::new(Reason::Exists, why)));
-            }
-            let action = Action::Commit {
-                group: group.clone(),
-                generation: None,
-                next_seq: Some(next_seq),
-                note: new.metadata,
-                leader_epoch: None,
-            };
-            Ok(Operation { stream_id: Some(stream_id), ..Operation::new(name, action) })
-        };
         let all = |catalog: &Catalog| {
             if catalog.queue(group.as_str()).is_some() {
                 return Err(invalid("a queue has this name: delete it (tercet queue delete)"));
             }
-            offsets.into_iter().map(|new| commit(catalog, new)).collect()
+            offsets
+                .into_iter()
+                .map(|new| self.imported_commit(catalog, &group, new, replace))
+                .collect()
         };
         let commits: Vec<Operation> = self.node.inspect(true, deadline, all).await??;
         // A plan sends no offsets, to learn whether the group can get any.
@@ -187,28 +176,68 @@ impl Context {
         let what = format!("import offsets of the group {}", quoted(group.as_str()));
         let store = async {
             for part in commits.chunks(OPERATIONS_MAX) {
-                self.carry_out_here(part.to_vec(), deadline).await.map_err(|mut error| {
+                if let Err(mut error) = self.carry_out_here(part.to_vec(), deadline).await {
                     if error.reason == Reason::Conflict {
                         error.message = StreamRefusal::HasMembers.to_string();
                     }
-                    error
-                })?;
+                    return Err(error);
+                }
             }
             Ok(())
         };
         self.node.operate(what, store).await
     }
 
+    /// Returns the operation that stores one offset. Only with `replace` may it change an old one.
+    fn imported_commit(
+        &self,
+        catalog: &Catalog,
+        group: &ConsumerName,
+        new: v1::ImportOffset,
+        replace: bool,
+    ) -> Result<Operation, ApiError> {
+        let name = name_of("stream", &new.stream)?;
+        let next_seq = new.offset.saturating_add(1);
+        self.allow(Right::Operate, &name)?;
+        let Some(stream_id) = catalog.importing_id(&name, next_seq) else {
+            let why = format!("it is not being imported, or ends before offset {}", new.offset);
+            return Err(of_stream(&name, invalid(why)));
+        };
+        let old =
+            catalog.consumer(group.as_str()).and_then(|consumer| consumer.position(name.as_str()));
+        if let Some(old) = old
+            && old.next_seq != next_seq
+            && !replace
+        {
+            let group = quoted(group.as_str());
+            let old = tercet_streams::offset_of_seq(old.next_seq);
+            let why = format!(
+                "the group {group} has the offset {old} here, and {} on the source",
+                new.offset
+            );
+            return Err(of_stream(&name, ApiError::new(Reason::Exists, why)));
+        }
+        let action = Action::Commit {
+            group: group.clone(),
+            generation: None,
+            next_seq: Some(next_seq),
+            note: new.metadata,
+            leader_epoch: None,
+        };
+        Ok(Operation { stream_id: Some(stream_id), ..Operation::new(name, action) })
+    }
+
+    /// Ends the import of a topic, and so opens it for producers.
     pub(crate) async fn finish_import(
         &self,
         request: v1::FinishImportRequest,
         deadline: Instant,
     ) -> Result<(), ApiError> {
-        let v1::FinishImportRequest { topic, stream_id, mut next_offsets } = request;
+        let v1::FinishImportRequest { topic, stream_id, next_offsets } = request;
         let name = name_of("topic", &topic)?;
         self.allow(Right::Operate, &name)?;
-        next_offsets.iter_mut().for_each(|offset| *offset = offset.saturating_add(1));
-        let finish = vec![step(&name, Some(stream_id), ImportAction::Finish(next_offsets))];
+        let next_seqs = next_offsets.into_iter().map(|offset| offset.saturating_add(1)).collect();
+        let finish = vec![step(&name, Some(stream_id), ImportAction::Finish(next_seqs))];
         let what = format!("finish the import of the topic {name}");
         self.node.operate(what, self.carry_out_here(finish, deadline)).await
     }

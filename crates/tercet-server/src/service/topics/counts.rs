@@ -1,7 +1,7 @@
 //! Counts the records of streams, and the lag of their consumers.
 //!
-//! The catalog knows how many records a compaction has kept, but not where its holes are. So a position among
-//! them takes a read of one batch, which says how many records follow.
+//! The catalog knows how many records a compaction has kept, but not where its holes are. So a
+//! position among them takes a read of one batch, which says how many records follow.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,12 +17,19 @@ use crate::service::{Cursor, Mode, NodeHandle};
 /// How long the reads for one answer may take together. The counts that are left stay upper bounds.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
+/// A position in a stream.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CountedPlace {
+    stream_id: u64,
+    seq: u64,
+}
+
 /// The counts for one answer.
 pub(crate) struct Counter<'a> {
     node: &'a NodeHandle,
     deadline: Instant,
-    /// The results of the reads, by the id of the stream and the position.
-    known: BTreeMap<(u64, u64), u64>,
+    /// The results of the reads, by the place at which they began.
+    known: BTreeMap<CountedPlace, u64>,
 }
 
 impl<'a> Counter<'a> {
@@ -30,7 +37,8 @@ impl<'a> Counter<'a> {
         Self { node, deadline: Instant::now() + TIMEOUT, known: BTreeMap::new() }
     }
 
-    /// Returns the messages for streams. Offsets that no answer has room for are left out, with a warning.
+    /// Returns the messages for streams. Offsets that no answer has room for are left out, with a
+    /// warning.
     pub(crate) async fn describe_all(
         &mut self,
         mut streams: Vec<StreamInfo>,
@@ -42,7 +50,9 @@ impl<'a> Counter<'a> {
                  partition from /v1/streams"
             ));
         }
-        streams[count..].iter_mut().for_each(|stream| stream.consumers = Vec::new());
+        for stream in &mut streams[count..] {
+            stream.consumers = Vec::new();
+        }
         let mut messages = Vec::with_capacity(streams.len());
         for info in streams {
             messages.push(self.describe(info).await);
@@ -54,7 +64,8 @@ impl<'a> Counter<'a> {
     pub(crate) async fn describe(&mut self, mut info: StreamInfo) -> v1::StreamInfo {
         let mut consumers = Vec::with_capacity(info.consumers.len());
         for (name, Position { next_seq, note, purged_seq }) in std::mem::take(&mut info.consumers) {
-            let (name, lag) = (name.to_string(), self.records_from(&info, next_seq).await);
+            let name = name.to_string();
+            let lag = self.records_from(&info, next_seq).await;
             consumers.push(v1::ConsumerInfo {
                 name,
                 next_seq,
@@ -80,19 +91,28 @@ impl<'a> Counter<'a> {
         }
     }
 
+    /// Returns how many records a reader at `seq` has before it, or an upper bound if the read
+    /// fails.
     pub(crate) async fn records_from(&mut self, info: &StreamInfo, seq: u64) -> u64 {
         let bound = info.records_from(seq);
         if !info.needs_read(seq) {
             return bound;
         }
         let from = seq.max(info.first_seq);
-        if !self.known.contains_key(&(info.id, from)) && Instant::now() < self.deadline {
-            let count = Box::pin(self.read(info, from)).await;
-            self.known.extend(count.map(|count| ((info.id, from), count)));
+        let place = CountedPlace { stream_id: info.id, seq: from };
+        if !self.known.contains_key(&place)
+            && Instant::now() < self.deadline
+            && let Some(count) = Box::pin(self.read(info, from)).await
+        {
+            self.known.insert(place, count);
         }
-        self.known.get(&(info.id, from)).map_or(bound, |count| bound.min(from - seq + count))
+        match self.known.get(&place) {
+            Some(count) => bound.min(from - seq + count),
+            None => bound,
+        }
     }
 
+    /// Counts the records from `from` on, without those that are newer than `info`.
     async fn read(&self, info: &StreamInfo, from: u64) -> Option<u64> {
         let mut cursor =
             Cursor::new(self.node.clone(), ReadSource::of(info), Start::Seq(from)).with_pages(1, 1);
@@ -105,8 +125,10 @@ impl<'a> Counter<'a> {
 fn compaction_message(info: CompactionInfo) -> v1::CompactionInfo {
     v1::CompactionInfo {
         enabled: info.settings.is_some(),
-        tombstone_retention_ms: info.settings.map_or(0, |it| millis(it.tombstone_retention)),
-        min_lag_ms: info.settings.map_or(0, |it| millis(it.min_lag)),
+        tombstone_retention_ms: info
+            .settings
+            .map_or(0, |settings| millis(settings.tombstone_retention)),
+        min_lag_ms: info.settings.map_or(0, |settings| millis(settings.min_lag)),
         compacted_seq: info.compacted_seq,
         purged_seq: info.purged_seq,
         pending: info.is_pending,

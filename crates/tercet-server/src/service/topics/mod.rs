@@ -94,14 +94,14 @@ impl Context {
         };
         let Reserved(found, taken) = self.node.reserved(deadline, find).await?;
         let greatest_times_ms =
-            (found.len() > 1).then(|| found.iter().map(|it| it.greatest_ms).collect());
+            (found.len() > 1).then(|| found.iter().map(|stream| stream.greatest_ms).collect());
         let streams = Counter::new(&self.node).describe_all(found).await;
         let topic = topics_of(streams).pop().ok_or_else(|| no_such_topic(name))?;
         Ok(Reserved(Topic { greatest_times_ms, ..topic }, taken))
     }
 
-    /// Returns the stream ids of a topic's partitions. Clients ask on their own accord, so a refusal is no audit
-    /// event.
+    /// Returns the stream ids of a topic's partitions. Clients ask on their own accord, so a
+    /// refusal is no audit event.
     pub(crate) async fn partition_ids(
         &self,
         name: Name,
@@ -111,7 +111,7 @@ impl Context {
         let check = |right| self.principal()?.check(right, Scope::Stream(&name));
         check(Right::Append).or_else(|_| check(Right::Read))?;
         let ids = move |catalog: &Catalog| {
-            catalog.partitions_of(name.as_str()).iter().map(|it| it.id).collect()
+            catalog.partitions_of(name.as_str()).iter().map(|stream| stream.id).collect()
         };
         self.node.inspect(linearizable, deadline, ids).await
     }

@@ -1,8 +1,8 @@
 //! The settings of a node under Kafka's names.
 //!
-//! A setting that Tercet obeys follows from the node's configuration, so no client changes it. One that only
-//! tunes Kafka is stored and shown again, for one broker or for all. The stream `default` holds these, because
-//! it always exists and has no settings of its own.
+//! A setting that Tercet obeys follows from the node's configuration, so no client changes it. One
+//! that only tunes Kafka is stored and shown again, for one broker or for all. The stream `default`
+//! holds these, because it always exists and has no settings of its own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tercet_kafka::groups::SESSION_TIMEOUTS;
 use tercet_kafka::{Code, Refusal};
 use tercet_streams::{Action, GROUP_NOTE_BYTES_MAX};
 
-use super::known::TUNING;
+use super::known::{Known, TUNING};
 use super::{ClusterFacts, NO_LIST, StoredSettings, known, limit_text, refuse};
 use crate::command::steps::millis;
 use crate::config::KafkaOptions;
@@ -33,32 +33,56 @@ fn key(broker: Option<u8>, name: &str) -> String {
 
 /// Returns the settings that only tune Kafka, with the value of the most specific source.
 fn tuning(broker: Option<u8>, stored: &StoredSettings) -> impl Iterator<Item = Setting> {
-    TUNING.into_iter().map(move |(name, values, default)| {
-        let find = |broker, source| Some((name, stored.get(&key(broker, name))?.clone(), source));
-        let synonyms: Vec<_> = [
-            broker.and_then(|id| find(Some(id), SettingSource::Broker)),
-            find(None, SettingSource::AllBrokers),
-            Some((name, default.to_owned(), SettingSource::Default)),
-        ]
-        .into_iter()
-        .flatten()
-        .collect();
+    TUNING.into_iter().map(move |Known { name, values, default, .. }| {
+        let mut synonyms = Vec::new();
+        if broker.is_some()
+            && let Some(value) = stored.get(&key(broker, name))
+        {
+            synonyms.push((name, value.clone(), SettingSource::Broker));
+        }
+        if let Some(value) = stored.get(&key(None, name)) {
+            synonyms.push((name, value.clone(), SettingSource::AllBrokers));
+        }
+        synonyms.push((name, default.to_owned(), SettingSource::Default));
         let (_, value, source) = synonyms[0].clone();
         let value_type = values.value_type();
         Setting { name, value, value_type, source, is_read_only: false, synonyms }
     })
 }
 
+/// Explains where to change a setting that no client can change.
+fn why_read_only(name: &str) -> String {
+    match known::ALL.iter().find(|of_topic| of_topic.of_broker == name && !name.is_empty()) {
+        Some(of_topic) => {
+            format!("no client can change this default: set {} of each topic", of_topic.name)
+        }
+        None => "no client can change this: a node's settings are in its configuration file".into(),
+    }
+}
+
+/// Returns a setting that no client can change.
+fn read_only(
+    name: &'static str,
+    value_type: ValueType,
+    value: String,
+    source: SettingSource,
+) -> Setting {
+    let synonyms = vec![(name, value.clone(), source)];
+    Setting { name, synonyms, value, value_type, source, is_read_only: true }
+}
+
 impl ClusterFacts {
-    /// Checks changes of one broker, or of all. With `replaces`, its other stored settings are removed.
+    /// Checks changes of one broker, or of all. With `replaces`, its other stored settings are
+    /// removed.
     pub(crate) fn plan_of_broker(
         broker: Option<u8>,
         edits: &[SettingEdit],
         replaces: bool,
     ) -> Result<Option<Action>, Refusal> {
-        let removed = TUNING.iter().filter(|_| replaces);
-        let mut texts: BTreeMap<_, _> =
-            removed.map(|(name, ..)| (key(broker, name), None)).collect();
+        let mut texts = BTreeMap::new();
+        if replaces {
+            texts.extend(TUNING.map(|known| (key(broker, known.name), None)));
+        }
         for edit in edits {
             let value = Self::value_of_broker(edit)
                 .map_err(|why| refuse(Code::InvalidRequest, edit, &why))?;
@@ -68,16 +92,8 @@ impl ClusterFacts {
     }
 
     fn value_of_broker(edit: &SettingEdit) -> Result<Option<String>, String> {
-        let Some((_, values, _)) = TUNING.iter().find(|(name, ..)| *name == edit.name) else {
-            let of_topic =
-                known::ALL.iter().find(|it| it.of_broker == edit.name && !edit.name.is_empty());
-            return Err(of_topic.map_or_else(
-                || {
-                    "no client can change this: a node's settings are in its configuration file"
-                        .into()
-                },
-                |it| format!("no client can change this default: set {} of each topic", it.name),
-            ));
+        let Some(Known { values, .. }) = TUNING.iter().find(|known| known.name == edit.name) else {
+            return Err(why_read_only(&edit.name));
         };
         match (edit.operation, &edit.value) {
             (SettingEdit::DELETE, _) | (SettingEdit::SET, None) => Ok(None),
@@ -88,53 +104,63 @@ impl ClusterFacts {
 
     /// Returns the settings that clients have stored for all brokers.
     pub(crate) fn of_all_brokers(stored: &StoredSettings) -> Vec<Setting> {
-        tuning(None, stored).filter(|it| it.source == SettingSource::AllBrokers).collect()
+        tuning(None, stored).filter(|setting| setting.source == SettingSource::AllBrokers).collect()
     }
 
+    /// Returns all settings of a node, by name.
     pub(crate) fn of_broker(
         &self,
         node: DescribedBroker<'_>,
         stored: &StoredSettings,
     ) -> Vec<Setting> {
-        let DescribedBroker { id, options, listener } = node;
-        let setting = |name, value_type, value: String, source| Setting {
-            name,
-            synonyms: vec![(name, value.clone(), source)],
-            value,
-            value_type,
-            source,
-            is_read_only: true,
-        };
-        let int = |name, value: u64| {
-            setting(
-                name,
-                ValueType::Int,
-                value.min(i32::MAX as u64).to_string(),
+        let id = node.id;
+        let mut all = self.of_configuration(node);
+        // The defaults of topics and of groups are settings of the broker, too.
+        for known in known::ALL.iter().filter(|known| !known.of_broker.is_empty()) {
+            let value_type = known.values.value_type();
+            all.push(read_only(
+                known.of_broker,
+                value_type,
+                self.default_of(known),
+                SettingSource::Default,
+            ));
+        }
+        for known in super::group::ALL.iter().filter(|known| !known.of_broker.is_empty()) {
+            let value_type = known.values.value_type();
+            all.push(read_only(
+                known.of_broker,
+                value_type,
+                known.default.to_owned(),
                 SettingSource::Node,
-            )
+            ));
+        }
+        all.extend(tuning(Some(id), stored));
+        all.sort_by_key(|setting| setting.name);
+        all
+    }
+
+    /// Returns the settings that follow from the node's configuration.
+    fn of_configuration(&self, node: DescribedBroker<'_>) -> Vec<Setting> {
+        let DescribedBroker { id, options, listener } = node;
+        let setting =
+            |name, value_type, value| read_only(name, value_type, value, SettingSource::Node);
+        let int = |name, value: u64| {
+            setting(name, ValueType::Int, value.min(i32::MAX as u64).to_string())
         };
-        let flag = |name, value: bool| {
-            setting(name, ValueType::Boolean, value.to_string(), SettingSource::Node)
-        };
-        let limit =
-            |name, limit| setting(name, ValueType::Long, limit_text(limit), SettingSource::Node);
+        let flag = |name, value: bool| setting(name, ValueType::Boolean, value.to_string());
+        let limit = |name, limit| setting(name, ValueType::Long, limit_text(limit));
         // Kafka has no value for offsets that never expire.
         let kept = options.offsets_retention.unwrap_or(Duration::MAX);
-        let mut all = vec![
+        vec![
             Setting {
                 synonyms: Vec::new(),
-                ..setting("advertised.listeners", ValueType::String, listener, SettingSource::Node)
+                ..setting("advertised.listeners", ValueType::String, listener)
             },
             flag("auto.create.topics.enable", options.auto_create_topics),
             int("broker.id", id.into()),
             int("default.replication.factor", self.voters as u64),
             flag("delete.topic.enable", true),
-            setting(
-                "group.consumer.assignors",
-                ValueType::List,
-                "uniform,range".to_owned(),
-                SettingSource::Node,
-            ),
+            setting("group.consumer.assignors", ValueType::List, "uniform,range".to_owned()),
             int("group.initial.rebalance.delay.ms", millis(options.initial_rebalance_delay)),
             int("group.max.session.timeout.ms", millis(*SESSION_TIMEOUTS.end())),
             int("group.min.session.timeout.ms", millis(*SESSION_TIMEOUTS.start())),
@@ -146,26 +172,7 @@ impl ClusterFacts {
             int("offsets.retention.minutes", kept.as_secs().div_ceil(60)),
             int("offsets.topic.replication.factor", self.voters as u64),
             int("transaction.max.timeout.ms", millis(options.transaction_timeout_max)),
-        ];
-        all.extend(known::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
-            setting(
-                it.of_broker,
-                it.values.value_type(),
-                self.default_of(it),
-                SettingSource::Default,
-            )
-        }));
-        all.extend(super::group::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
-            setting(
-                it.of_broker,
-                it.values.value_type(),
-                it.default.to_owned(),
-                SettingSource::Node,
-            )
-        }));
-        all.extend(tuning(Some(id), stored));
-        all.sort_by_key(|setting| setting.name);
-        all
+        ]
     }
 }
 

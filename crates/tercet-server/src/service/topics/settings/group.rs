@@ -1,5 +1,5 @@
-//! The settings of a group. They apply to the members of the consumer protocol, which do not choose their timeouts, and
-//! to share groups, whose settings are those of their queues.
+//! The settings of a group. They apply to the members of the consumer protocol, which do not choose
+//! their timeouts, and to share groups, whose settings are those of their queues.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -17,7 +17,6 @@ use super::known::{Known, age_of, known};
 use super::{NO_LIST, StoredSettings, refuse};
 use crate::command::steps::millis;
 
-/// The setting that says whether the members of a share group may renew their leases.
 /// The longest session timeout, and the longest lease.
 const TIMEOUT_MS_MAX: i32 = 1_800_000;
 const LEASE_MS_MAX: i32 = 43_200_000;
@@ -43,20 +42,20 @@ pub(super) const ALL: [Known; 14] = [
 
 /// Checks changes of a group. With `replaces`, its other settings get their defaults.
 pub(crate) fn plan(edits: &[SettingEdit], replaces: bool) -> Result<SettingChanges, Refusal> {
-    let mut texts: BTreeMap<_, _> =
-        ALL.iter().filter(|_| replaces).map(|it| (it.name.to_owned(), None)).collect();
+    let mut texts = BTreeMap::new();
+    if replaces {
+        texts.extend(ALL.map(|known| (known.name.to_owned(), None)));
+    }
     for edit in edits {
-        texts.insert(
-            edit.name.clone(),
-            value_after(edit).map_err(|why| refuse(Code::InvalidConfig, edit, &why))?,
-        );
+        let value = value_after(edit).map_err(|why| refuse(Code::InvalidConfig, edit, &why))?;
+        texts.insert(edit.name.clone(), value);
     }
     Ok(texts.into_iter().collect())
 }
 
 fn value_after(edit: &SettingEdit) -> Result<Option<String>, String> {
-    let unknown = || format!("a group has only {}", ALL.map(|it| it.name).join(", "));
-    let known = ALL.iter().find(|it| it.name == edit.name).ok_or_else(unknown)?;
+    let unknown = || format!("a group has only {}", ALL.map(|known| known.name).join(", "));
+    let known = ALL.iter().find(|known| known.name == edit.name).ok_or_else(unknown)?;
     match (edit.operation, &edit.value) {
         (SettingEdit::DELETE, _) | (SettingEdit::SET, None) => Ok(None),
         (SettingEdit::SET, Some(text)) => known.values.parse(text).map(Some),
@@ -64,26 +63,20 @@ fn value_after(edit: &SettingEdit) -> Result<Option<String>, String> {
     }
 }
 
+/// Returns all settings of a group with these stored ones.
 pub(crate) fn describe(stored: &StoredSettings) -> Vec<Setting> {
-    let settings = ALL.map(|Known { name, values, default, of_broker }| {
-        let own = stored.get(name).map(|value| (name, value.clone(), SettingSource::Group));
-        let inherited = (
-            if of_broker.is_empty() { name } else { of_broker },
-            default.to_owned(),
-            SettingSource::Default,
-        );
-        let synonyms = Vec::from_iter(own.into_iter().chain([inherited]));
-        let (_, value, source) = synonyms[0].clone();
-        Setting {
-            name,
-            value,
-            value_type: values.value_type(),
-            source,
-            is_read_only: false,
-            synonyms,
+    let describe = |Known { name, values, default, of_broker }| {
+        let mut synonyms = Vec::new();
+        if let Some(value) = stored.get(name) {
+            synonyms.push((name, value.clone(), SettingSource::Group));
         }
-    });
-    settings.into()
+        let name_of_default = if of_broker.is_empty() { name } else { of_broker };
+        synonyms.push((name_of_default, default.to_owned(), SettingSource::Default));
+        let (_, value, source) = synonyms[0].clone();
+        let value_type = values.value_type();
+        Setting { name, value, value_type, source, is_read_only: false, synonyms }
+    };
+    ALL.map(describe).into()
 }
 
 /// Returns where a share group with these settings begins in a partition that it has never read.

@@ -1,5 +1,5 @@
-//! The settings that topics and brokers have in Kafka 4.4, with the values that Kafka takes for each. The settings and
-//! values that only Kafka 3.9 has are here, too.
+//! The settings that topics and brokers have in Kafka 4.4, with the values that Kafka takes for
+//! each. The settings and values that only Kafka 3.9 has are here, too.
 
 use std::time::Duration;
 
@@ -21,12 +21,13 @@ const INT_MAX: i32 = i32::MAX;
 const NEVER: &str = "9223372036854775807";
 const CODECS: &[&str] = &["uncompressed", "producer", "gzip", "snappy", "lz4", "zstd"];
 
-/// A setting of a topic or of a group.
+/// A setting of a topic, a group or a broker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known {
     pub(super) name: &'static str,
     pub(super) values: Values,
-    /// The value that describes Tercet, or else Kafka's default. It is empty if it depends on the node.
+    /// The value that describes Tercet, or else Kafka's default. It is empty if it depends on the
+    /// node.
     pub(super) default: &'static str,
     /// The setting of a broker that gives it its default; empty if there is none.
     pub(super) of_broker: &'static str,
@@ -64,6 +65,11 @@ pub(super) const fn known(
     Known { name, values, default, of_broker }
 }
 
+const fn tuning(name: &'static str, values: Values, default: &'static str) -> Known {
+    known(name, values, default, "")
+}
+
+/// The settings of a topic.
 #[rustfmt::skip]
 pub(super) const ALL: [Known; 40] = [
     known(POLICY, Policies, "delete", "log.cleanup.policy"),
@@ -108,29 +114,30 @@ pub(super) const ALL: [Known; 40] = [
     known("unclean.leader.election.enable", Bool, "false", "unclean.leader.election.enable"),
 ];
 
-/// The settings of a broker that Kafka changes at run time, and that tune only what Tercet does not have.
+/// The settings of a broker that Kafka changes at run time, and that tune only what Tercet does not
+/// have.
 #[rustfmt::skip]
-pub(super) const TUNING: [(&str, Values, &str); 20] = [
-    ("background.threads", Int(1, INT_MAX), "10"),
-    ("follower.replication.throttled.rate", Long(0), NEVER),
-    ("leader.replication.throttled.rate", Long(0), NEVER),
-    ("log.cleaner.backoff.ms", Long(0), "15000"),
-    ("log.cleaner.dedupe.buffer.size", Long(0), "134217728"),
-    ("log.cleaner.io.buffer.load.factor", Ratio, "0.9"),
-    ("log.cleaner.io.buffer.size", Int(0, INT_MAX), "524288"),
-    ("log.cleaner.threads", Int(0, INT_MAX), "1"),
-    ("num.io.threads", Int(1, INT_MAX), "8"),
-    ("num.network.threads", Int(1, INT_MAX), "3"),
-    ("num.recovery.threads.per.data.dir", Int(1, INT_MAX), "1"),
-    ("num.replica.fetchers", Int(1, INT_MAX), "1"),
-    ("replica.alter.log.dirs.io.max.bytes.per.second", Long(0), NEVER),
-    ("sasl.kerberos.min.time.before.relogin", Long(0), "60000"),
-    ("sasl.kerberos.ticket.renew.jitter", Ratio, "0.05"),
-    ("sasl.kerberos.ticket.renew.window.factor", Ratio, "0.8"),
-    ("sasl.login.refresh.buffer.seconds", Int(0, 3600), "300"),
-    ("sasl.login.refresh.min.period.seconds", Int(0, 900), "60"),
-    ("sasl.login.refresh.window.factor", Ratio, "0.8"),
-    ("sasl.login.refresh.window.jitter", Ratio, "0.05"),
+pub(super) const TUNING: [Known; 20] = [
+    tuning("background.threads", Int(1, INT_MAX), "10"),
+    tuning("follower.replication.throttled.rate", Long(0), NEVER),
+    tuning("leader.replication.throttled.rate", Long(0), NEVER),
+    tuning("log.cleaner.backoff.ms", Long(0), "15000"),
+    tuning("log.cleaner.dedupe.buffer.size", Long(0), "134217728"),
+    tuning("log.cleaner.io.buffer.load.factor", Ratio, "0.9"),
+    tuning("log.cleaner.io.buffer.size", Int(0, INT_MAX), "524288"),
+    tuning("log.cleaner.threads", Int(0, INT_MAX), "1"),
+    tuning("num.io.threads", Int(1, INT_MAX), "8"),
+    tuning("num.network.threads", Int(1, INT_MAX), "3"),
+    tuning("num.recovery.threads.per.data.dir", Int(1, INT_MAX), "1"),
+    tuning("num.replica.fetchers", Int(1, INT_MAX), "1"),
+    tuning("replica.alter.log.dirs.io.max.bytes.per.second", Long(0), NEVER),
+    tuning("sasl.kerberos.min.time.before.relogin", Long(0), "60000"),
+    tuning("sasl.kerberos.ticket.renew.jitter", Ratio, "0.05"),
+    tuning("sasl.kerberos.ticket.renew.window.factor", Ratio, "0.8"),
+    tuning("sasl.login.refresh.buffer.seconds", Int(0, 3600), "300"),
+    tuning("sasl.login.refresh.min.period.seconds", Int(0, 900), "60"),
+    tuning("sasl.login.refresh.window.factor", Ratio, "0.8"),
+    tuning("sasl.login.refresh.window.jitter", Ratio, "0.05"),
 ];
 
 /// Returns the items of a list.
@@ -141,19 +148,38 @@ pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
 /// Reads `by_duration:` with a duration of ISO 8601, from days to seconds.
 pub(super) fn age_of(text: &str) -> Option<Duration> {
     let text = text.strip_prefix("by_duration:")?.to_ascii_uppercase();
-    let (mut rest, mut seconds) = (text.strip_prefix('P').filter(|it| !it.is_empty())?, 0.0);
-    for (unit, length) in [('D', 86_400.0), ('H', 3600.0), ('M', 60.0), ('S', 1.0)] {
+    let mut rest = text.strip_prefix('P').filter(|rest| !rest.is_empty())?;
+    let mut seconds = 0.0;
+    for (unit, unit_seconds) in [('D', 86_400.0), ('H', 3600.0), ('M', 60.0), ('S', 1.0)] {
+        // A `T` stands before the parts that are shorter than a day, as in `P2DT3H`.
         if unit == 'H' && !rest.is_empty() {
-            rest = rest.strip_prefix('T').filter(|it| !it.is_empty())?;
+            rest = rest.strip_prefix('T').filter(|rest| !rest.is_empty())?;
         }
-        let after =
-            rest.trim_start_matches(|it: char| it.is_ascii_digit() || (it, unit) == ('.', 'S'));
-        if let Some(next) = after.strip_prefix(unit) {
-            seconds += length * rest[..rest.len() - after.len()].parse::<f64>().ok()?;
-            rest = next;
+        // Only seconds may have a fraction.
+        let is_of_number = |symbol: char| symbol.is_ascii_digit() || (symbol == '.' && unit == 'S');
+        let after_number = rest.trim_start_matches(is_of_number);
+        if let Some(after_unit) = after_number.strip_prefix(unit) {
+            let number = &rest[..rest.len() - after_number.len()];
+            seconds += unit_seconds * number.parse::<f64>().ok()?;
+            rest = after_unit;
         }
     }
-    Duration::try_from_secs_f64(seconds).ok().filter(|_| rest.is_empty())
+    if !rest.is_empty() {
+        return None;
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+/// Returns whether a text is a release of Kafka, such as `3.0` or `2.8-IV1`.
+fn is_release(text: &str) -> bool {
+    let release = text.split_once("-IV").map_or(text, |(release, _)| release);
+    release.contains('.') && release.split('.').all(|number| number.parse::<u8>().is_ok())
+}
+
+/// Returns whether a text is `partition:broker`.
+fn is_replica(text: &str) -> bool {
+    let Some((partition, broker)) = text.split_once(':') else { return false };
+    partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
 }
 
 impl Values {
@@ -170,61 +196,47 @@ impl Values {
 
     /// Returns a value in the form in which it is stored and shown, or says which values there are.
     pub(super) fn parse(self, text: &str) -> Result<String, String> {
-        let text = text.trim();
+        self.normalize(text.trim()).ok_or_else(|| format!("this is {}", self.wanted()))
+    }
+
+    /// Returns `None` if a text is none of these values.
+    fn normalize(self, text: &str) -> Option<String> {
         let number = |range: std::ops::RangeInclusive<i64>| {
-            text.parse().ok().filter(|it| range.contains(it)).map(|it: i64| it.to_string())
+            let number: i64 = text.parse().ok()?;
+            range.contains(&number).then(|| number.to_string())
         };
         let list = |is_item: fn(&str) -> bool| {
             items(text).all(is_item).then(|| Vec::from_iter(items(text)).join(","))
         };
-        let is_replica = |item: &str| {
-            item.split_once(':')
-                .is_some_and(|(a, b)| a.parse::<u32>().is_ok() && b.parse::<u32>().is_ok())
-        };
         let as_it_is = |is_valid: bool| is_valid.then(|| text.to_owned());
-        let (value, wanted) = match self {
-            Bool => (
-                text.to_ascii_lowercase().parse().ok().map(|it: bool| it.to_string()),
-                "true or false".into(),
-            ),
-            Int(least, most) => (
-                number(least.into()..=most.into()),
-                format!("a whole number from {least} to {most}"),
-            ),
-            Long(least @ (i64::MIN | -1)) => {
-                (number(least..=i64::MAX), "a whole number, or -1 for no limit".into())
-            }
-            Long(least) => (number(least..=i64::MAX), format!("a whole number from {least} on")),
-            Ratio => (
-                as_it_is(text.parse().is_ok_and(|it: f64| (0.0..=1.0).contains(&it))),
-                "a number from 0 to 1".into(),
-            ),
-            OneOf(words) => {
-                (as_it_is(words.contains(&text)), format!("one of {}", words.join(", ")))
-            }
-            Version => {
-                let release = text.split_once("-IV").map_or(text, |(release, _)| release);
-                let is_release =
-                    release.contains('.') && release.split('.').all(|it| it.parse::<u8>().is_ok());
-                (as_it_is(is_release), "a release of Kafka, such as 3.0".into())
-            }
-            Policies => (
-                list(|item| matches!(item, "delete" | "compact")),
-                "a list of delete and compact".into(),
-            ),
-            Replicas => (
-                as_it_is(text == "*").or_else(|| list(is_replica)),
-                "* or a list of partition:broker".into(),
-            ),
-            Start => (
-                as_it_is(matches!(text, "earliest" | "latest") || age_of(text).is_some()),
-                "earliest, latest, or an age such as by_duration:P1DT12H".into(),
-            ),
-            Topic => (
-                as_it_is(text.is_empty() || text.parse::<Name>().is_ok()),
-                "the name of a topic".into(),
-            ),
-        };
-        value.ok_or_else(|| format!("this is {wanted}"))
+        match self {
+            Bool => text.to_ascii_lowercase().parse().ok().map(|flag: bool| flag.to_string()),
+            Int(least, most) => number(least.into()..=most.into()),
+            Long(least) => number(least..=i64::MAX),
+            Ratio => as_it_is(text.parse().is_ok_and(|ratio: f64| (0.0..=1.0).contains(&ratio))),
+            OneOf(words) => as_it_is(words.contains(&text)),
+            Version => as_it_is(is_release(text)),
+            Policies => list(|item| matches!(item, "delete" | "compact")),
+            Replicas => as_it_is(text == "*").or_else(|| list(is_replica)),
+            Start => as_it_is(matches!(text, "earliest" | "latest") || age_of(text).is_some()),
+            Topic => as_it_is(text.is_empty() || text.parse::<Name>().is_ok()),
+        }
+    }
+
+    /// Describes these values, for a refusal.
+    fn wanted(self) -> String {
+        match self {
+            Bool => "true or false".into(),
+            Int(least, most) => format!("a whole number from {least} to {most}"),
+            Long(i64::MIN | -1) => "a whole number, or -1 for no limit".into(),
+            Long(least) => format!("a whole number from {least} on"),
+            Ratio => "a number from 0 to 1".into(),
+            OneOf(words) => format!("one of {}", words.join(", ")),
+            Version => "a release of Kafka, such as 3.0".into(),
+            Policies => "a list of delete and compact".into(),
+            Replicas => "* or a list of partition:broker".into(),
+            Start => "earliest, latest, or an age such as by_duration:P1DT12H".into(),
+            Topic => "the name of a topic".into(),
+        }
     }
 }

@@ -1,13 +1,14 @@
 //! The settings of a topic. They are of three kinds:
 //!
-//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes`, `message.timestamp.*`, and
-//!   `cleanup.policy` with the settings of compaction.
-//! - Those that tune Kafka's files, or that ask for less than Tercet does, are stored and shown again.
+//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes`, `message.timestamp.*`,
+//!   and `cleanup.policy` with the settings of compaction.
+//! - Those that tune Kafka's files, or that ask for less than Tercet does, are stored and shown
+//!   again.
 //! - Unknown ones are refused, and so is a promise that Tercet would not keep.
 //!
-//! The two of retention are the limits of the streams, which other clients can change. Their stored texts are
-//! shown only while they agree with these limits. Without `delete` in the policy, they are only texts, and the
-//! streams have no limits.
+//! `retention.ms` and `retention.bytes` become the limits of the streams, which other clients can
+//! change, too. So their stored texts are shown only while they agree with these limits. Without
+//! `delete` in the policy, they are only texts, and the streams have no limits.
 
 mod broker;
 pub(crate) mod group;
@@ -59,7 +60,7 @@ impl SettingsPlan {
     /// Returns the plan for a topic that is created with these limits.
     pub(crate) fn of_limits(limits: Retention) -> Self {
         // Without this text, the streams would refuse a batch that exceeds their limit.
-        let text = limits.bytes.map(|it| (RETENTION_BYTES.to_owned(), Some(it.to_string())));
+        let text = limits.bytes.map(|bytes| (RETENTION_BYTES.to_owned(), Some(bytes.to_string())));
         Self { limits, texts: text.into_iter().collect() }
     }
 
@@ -72,27 +73,32 @@ impl SettingsPlan {
     pub(crate) fn outcome(&self) -> (Retention, StoredSettings) {
         let Retention { age, bytes, records } = self.limits;
         let limits = Retention {
-            age: age.filter(|it| !it.is_zero()),
-            bytes: bytes.filter(|it| *it > 0),
-            records: records.filter(|it| *it > 0),
+            age: age.filter(|age| !age.is_zero()),
+            bytes: bytes.filter(|bytes| *bytes > 0),
+            records: records.filter(|records| *records > 0),
         };
-        (
-            limits,
-            self.texts.clone().into_iter().filter_map(|(name, text)| Some((name, text?))).collect(),
-        )
+        let stored = self.texts.clone().into_iter().filter_map(|(name, text)| Some((name, text?)));
+        (limits, stored.collect())
     }
 }
 
-/// Returns the plan that gives an imported topic these settings and no others, and the reasons for those it leaves out.
-pub(crate) fn of_import(
-    settings: Vec<v1::ImportSetting>,
-) -> (SettingsPlan, Vec<v1::RefusedSetting>) {
+/// What becomes of the settings of an imported topic.
+pub(crate) struct ImportedSettings {
+    /// Gives the topic the settings that are accepted, and no others.
+    pub(crate) plan: SettingsPlan,
+    /// Those that are left out, with the reasons.
+    pub(crate) refused: Vec<v1::RefusedSetting>,
+}
+
+/// Checks the settings of an imported topic one by one, so that a refusal does not stop the import.
+pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> ImportedSettings {
     // Only defaults depend on the two numbers.
     let facts = ClusterFacts { voters: 1, record_bytes_max: 0 };
     let plan = |edits: &[SettingEdit]| {
         facts.plan(edits, Retention::default(), &StoredSettings::new(), true)
     };
-    let (mut edits, mut refused) = (Vec::new(), Vec::new());
+    let mut edits = Vec::new();
+    let mut refused = Vec::new();
     for v1::ImportSetting { name, value } in settings {
         let edit = SettingEdit { name, operation: SettingEdit::SET, value: Some(value) };
         match plan(std::slice::from_ref(&edit)) {
@@ -100,17 +106,18 @@ pub(crate) fn of_import(
             Err(why) => refused.push(v1::RefusedSetting { name: edit.name, why: why.message }),
         }
     }
-    (plan(&edits).expect("each edit was accepted"), refused)
+    ImportedSettings { plan: plan(&edits).expect("each edit was accepted"), refused }
 }
 
-/// Returns the limit of a stream for a value of `retention.ms` or `retention.bytes`. A stream has no limit
-/// below a least one, which keeps as little.
+/// Returns the limit of a stream for a value of `retention.ms` or `retention.bytes`. A smaller
+/// value than a stream can have becomes its least limit, which keeps just as little.
 fn limit_of(name: &str, value: &str) -> Option<u64> {
     let least = if name == RETENTION_MS { 1 } else { APPEND_BYTES_MIN };
     value.parse().ok().map(|limit: u64| limit.max(least))
 }
 
-/// Returns the stored settings of a topic, with `delete` in the policy if another client has given it limits.
+/// Returns the stored settings of a topic, with `delete` in the policy if another client has given
+/// it limits.
 fn with_true_policy(limits: Retention, stored: &StoredSettings) -> StoredSettings {
     let mut stored = stored.clone();
     if limits != Retention::default() && !deletes(stored.get(POLICY)) {
@@ -137,7 +144,8 @@ fn without<'a>(list: &'a str, other: &'a str) -> impl Iterator<Item = &'a str> {
 }
 
 fn refuse(code: Code, edit: &SettingEdit, why: &str) -> Refusal {
-    let (name, value) = (quoted(&edit.name), quoted(edit.value.as_deref().unwrap_or_default()));
+    let name = quoted(&edit.name);
+    let value = quoted(edit.value.as_deref().unwrap_or_default());
     code.because(format!("{name} = {value}: {why}"))
 }
 
@@ -154,8 +162,8 @@ impl ClusterFacts {
         }
     }
 
-    /// Checks changes of a topic with these limits and stored settings. With `replaces`, all others get their
-    /// defaults.
+    /// Checks changes of a topic with these limits and stored settings. With `replaces`, all others
+    /// get their defaults.
     pub(crate) fn plan(
         &self,
         edits: &[SettingEdit],
@@ -164,35 +172,36 @@ impl ClusterFacts {
         replaces: bool,
     ) -> Result<SettingsPlan, Refusal> {
         let stored = &with_true_policy(limits, stored);
-        let unnamed = replaces.then_some(0);
-        let (mut age_ms, mut bytes) = (unnamed, unnamed);
-        let removed = known::ALL.iter().filter(|_| replaces);
-        let mut texts: BTreeMap<_, _> = removed.map(|it| (it.name.to_owned(), None)).collect();
+        // As in the plan, `None` leaves a limit as it is, and 0 removes it.
+        let mut age_ms = replaces.then_some(0);
+        let mut bytes = replaces.then_some(0);
+        let mut texts = BTreeMap::new();
+        if replaces {
+            texts.extend(known::ALL.iter().map(|known| (known.name.to_owned(), None)));
+        }
         for edit in edits {
-            if edit.value.is_none()
-                && !matches!(edit.operation, SettingEdit::SET | SettingEdit::DELETE)
-            {
-                return Err(refuse(Code::InvalidRequest, edit, "this operation needs a value"));
-            }
-            let value = Self::value_after(edit, stored)
-                .map_err(|why| refuse(Code::InvalidConfig, edit, &why))?;
+            let value = Self::check_edit(edit, stored)?;
             let limit = || value.as_ref().and_then(|value| limit_of(&edit.name, value)).or(Some(0));
             match edit.name.as_str() {
                 RETENTION_MS => age_ms = limit(),
                 RETENTION_BYTES => bytes = limit(),
                 _ => {}
             }
-            if known::ALL.iter().any(|it| it.name == edit.name) {
+            if known::ALL.iter().any(|known| known.name == edit.name) {
                 texts.insert(edit.name.clone(), value);
             }
         }
         let policy = texts.entry(POLICY.to_owned()).or_insert_with(|| stored.get(POLICY).cloned());
         let mut records = None;
         if !deletes(policy.as_ref()) {
-            (age_ms, bytes, records) = (Some(0), Some(0), Some(0));
+            age_ms = Some(0);
+            bytes = Some(0);
+            records = Some(0);
         } else if !deletes(stored.get(POLICY)) {
+            // The policy gains `delete`, so the stored texts become limits.
             let limit = |name| stored.get(name).and_then(|text| limit_of(name, text));
-            (age_ms, bytes) = (age_ms.or(limit(RETENTION_MS)), bytes.or(limit(RETENTION_BYTES)));
+            age_ms = age_ms.or(limit(RETENTION_MS));
+            bytes = bytes.or(limit(RETENTION_BYTES));
         }
         // The limits depend on the policy, so a request that races with another must store both.
         texts.retain(|name, text| name != POLICY || text.is_some() || stored.contains_key(POLICY));
@@ -200,13 +209,24 @@ impl ClusterFacts {
         Ok(SettingsPlan { limits, texts })
     }
 
+    /// Returns the value after an edit, or its refusal with Kafka's code.
+    fn check_edit(edit: &SettingEdit, stored: &StoredSettings) -> Result<Option<String>, Refusal> {
+        let needs_value = !matches!(edit.operation, SettingEdit::SET | SettingEdit::DELETE);
+        if needs_value && edit.value.is_none() {
+            return Err(refuse(Code::InvalidRequest, edit, "this operation needs a value"));
+        }
+        Self::value_after(edit, stored).map_err(|why| refuse(Code::InvalidConfig, edit, &why))
+    }
+
     /// Returns the value of a setting after an edit; `None` for its default.
     fn value_after(edit: &SettingEdit, stored: &StoredSettings) -> Result<Option<String>, String> {
-        let Some(text) = edit.value.as_deref().filter(|_| edit.operation != SettingEdit::DELETE)
-        else {
+        if edit.operation == SettingEdit::DELETE {
             return Ok(None);
-        };
-        let setting = (known::ALL.iter().find(|it| it.name == edit.name))
+        }
+        let Some(text) = edit.value.as_deref() else { return Ok(None) };
+        let setting = known::ALL
+            .iter()
+            .find(|known| known.name == edit.name)
             .ok_or("Kafka's topics have no such setting: check its name")?;
         let before = stored.get(setting.name).map_or(setting.default, String::as_str);
         let text = match edit.operation {
@@ -227,8 +247,8 @@ impl ClusterFacts {
         Ok(Some(value))
     }
 
-    /// Returns a warning for each value that asks for more than the cluster has. Programs bring such values from a
-    /// larger one. `ceiling` is the most that a record can have.
+    /// Returns a warning for each value that asks for more than the cluster has. Programs bring
+    /// such values from a larger one. `ceiling` is the most that a record can have.
     pub(crate) fn warnings(
         &self,
         plan: &SettingsPlan,
@@ -258,36 +278,44 @@ impl ClusterFacts {
     /// Returns all settings of a topic with these limits and stored settings.
     pub(crate) fn of_topic(&self, limits: Retention, stored: &StoredSettings) -> Vec<Setting> {
         let stored = with_true_policy(limits, stored);
-        let describe = |setting: &Known| {
-            let Known { name, of_broker, values, .. } = *setting;
-            let text = stored.get(name).cloned();
-            let shown = |limit: Option<u64>| {
-                let agreeing = text.clone().filter(|text| limit_of(name, text) == limit);
-                agreeing.or_else(|| limit.map(|limit| limit.to_string()))
-            };
-            let own = match name {
-                _ if !deletes(stored.get(POLICY)) => text,
-                RETENTION_MS => shown(limits.age.map(millis)),
-                RETENTION_BYTES => shown(limits.bytes),
-                _ => text,
-            };
-            let default = self.default_of(setting);
-            let synonyms = (own.clone().map(|own| (name, own, SettingSource::Topic)).into_iter())
-                .chain(
-                    (!of_broker.is_empty())
-                        .then(|| (of_broker, default.clone(), SettingSource::Default)),
-                );
-            Setting {
-                name,
-                synonyms: synonyms.collect(),
-                source: if own.is_some() { SettingSource::Topic } else { SettingSource::Default },
-                value: own.unwrap_or(default),
-                value_type: values.value_type(),
-                is_read_only: false,
-            }
-        };
-        known::ALL.iter().map(describe).collect()
+        known::ALL.iter().map(|setting| self.describe(setting, limits, &stored)).collect()
     }
+
+    fn describe(&self, setting: &Known, limits: Retention, stored: &StoredSettings) -> Setting {
+        let Known { name, of_broker, values, .. } = *setting;
+        let own = own_value(name, limits, stored);
+        let default = self.default_of(setting);
+        let mut synonyms = Vec::new();
+        if let Some(own) = &own {
+            synonyms.push((name, own.clone(), SettingSource::Topic));
+        }
+        if !of_broker.is_empty() {
+            synonyms.push((of_broker, default.clone(), SettingSource::Default));
+        }
+        Setting {
+            name,
+            synonyms,
+            source: if own.is_some() { SettingSource::Topic } else { SettingSource::Default },
+            value: own.unwrap_or(default),
+            value_type: values.value_type(),
+            is_read_only: false,
+        }
+    }
+}
+
+/// Returns the value that a topic shows for a setting, unless that is the default.
+fn own_value(name: &str, limits: Retention, stored: &StoredSettings) -> Option<String> {
+    let text = stored.get(name).cloned();
+    if !deletes(stored.get(POLICY)) {
+        return text;
+    }
+    let limit = match name {
+        RETENTION_MS => limits.age.map(millis),
+        RETENTION_BYTES => limits.bytes,
+        _ => return text,
+    };
+    let agreeing = text.filter(|text| limit_of(name, text) == limit);
+    agreeing.or_else(|| limit.map(|limit| limit.to_string()))
 }
 
 #[cfg(test)]
@@ -382,7 +410,8 @@ mod tests {
 
     #[test]
     fn the_limits_apply_only_with_delete_in_the_policy() {
-        let (mut limits, mut stored) = (Retention::default(), StoredSettings::new());
+        let mut limits = Retention::default();
+        let mut stored = StoredSettings::new();
         let mut change = |name, value| {
             let plan =
                 FACTS.plan(&edit(name, SettingEdit::SET, value), limits, &stored, false).unwrap();
