@@ -1,11 +1,13 @@
-//! Questions about the catalog. They are answered from a [`CatalogView`], and never on the driver's thread.
+//! Questions about the catalog. They are answered from a [`CatalogView`], and never on the driver's
+//! thread.
 //!
 //! | | its work grows with | runs |
 //! | --- | --- | --- |
 //! | `inspect` | the request | at once, on the client's thread |
 //! | `scan` | the catalog | on a worker thread, one at a time |
 //!
-//! So hundreds of lists take one core, and their answers reach the client's thread one by one, between writes.
+//! So hundreds of lists take one core, and their answers reach the client's thread one by one,
+//! between writes.
 
 use std::time::{Duration, Instant};
 
@@ -22,6 +24,14 @@ const TOTALS_TIME: Duration = Duration::from_millis(500);
 /// A catalog up to this size is scanned in less time than another thread needs to wake.
 const SMALL_BYTES: usize = 8 << 10;
 
+/// The totals of all streams, as they were a moment ago.
+#[derive(Debug)]
+pub(crate) struct CachedTotals {
+    totals: v1::StreamTotals,
+    /// When they were summed up.
+    at: Instant,
+}
+
 impl NodeHandle {
     /// Returns a view. A linearizable one shows all that was committed before this call.
     pub(crate) async fn view(
@@ -31,7 +41,8 @@ impl NodeHandle {
     ) -> Result<Box<CatalogView>, ApiError> {
         let view =
             self.ask_again(deadline, |reply| DriverCommand::View { linearizable, reply }).await?;
-        self.check_reader().map(|()| view)
+        self.check_reader()?;
+        Ok(view)
     }
 
     /// Returns what `look` finds in a few rows.
@@ -86,15 +97,18 @@ impl NodeHandle {
 
     async fn totals(&self) -> Option<v1::StreamTotals> {
         let mut last = self.totals.lock().await;
-        if let Some((totals, _)) = last.filter(|(_, at)| at.elapsed() < TOTALS_TIME) {
-            return Some(totals);
+        if let Some(cached) = &*last
+            && cached.at.elapsed() < TOTALS_TIME
+        {
+            return Some(cached.totals);
         }
         let view = self.view(false, Instant::now() + TOTALS_TIME).await.ok()?;
         if view.catalog.bytes() <= SMALL_BYTES {
             return Some(view.totals());
         }
         let totals = tokio::task::spawn_blocking(move || view.totals()).await.ok()?;
-        Some(last.insert((totals, Instant::now())).0)
+        *last = Some(CachedTotals { totals, at: Instant::now() });
+        Some(totals)
     }
 
     async fn scan_view<T: Send + 'static>(
@@ -109,7 +123,8 @@ impl NodeHandle {
         Ok(found.await.expect("the scan has run"))
     }
 
-    /// Is not generic, so that it is compiled once.
+    /// Runs `look` at once if the catalog is small, or else on a worker thread, in the client's
+    /// turn. It is not generic, so that it is compiled once.
     async fn run_scan(
         &self,
         linearizable: bool,
@@ -125,11 +140,11 @@ impl NodeHandle {
         let index = view.catalog.index();
         drop(view);
         let turn = tokio::time::timeout(QUEUE_TIMEOUT, self.scans.take(&self.client)).await;
-        let busy = |_| {
-            ApiError::new(Reason::Overloaded, "too many clients ask for lists: try again later")
+        let Ok(turn) = turn else {
+            let why = "too many clients ask for lists: try again later";
+            return Err(ApiError::new(Reason::Overloaded, why));
         };
-        let (turn, view) =
-            (turn.map_err(busy)?, self.view(false, Instant::now() + QUEUE_TIMEOUT).await?);
+        let view = self.view(false, Instant::now() + QUEUE_TIMEOUT).await?;
         if view.catalog.index() < index {
             return Err(lost_state());
         }

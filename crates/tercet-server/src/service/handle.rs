@@ -1,6 +1,7 @@
-//! [`NodeHandle`], through which every request reaches the driver. The driver owns the state of the node,
-//! so a call sends it a [`DriverCommand`] with a channel for the answer, and waits:
-//! `node.ask(deadline, |reply| Command::Status { reply })`. The files beside this one add further methods.
+//! [`NodeHandle`], through which every request reaches the driver. The driver owns the state of the
+//! node, so a call sends it a [`DriverCommand`] with a channel for the answer, and waits:
+//! `node.ask(deadline, |reply| DriverCommand::Status { reply })`. The files beside this one add
+//! further methods.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -12,6 +13,7 @@ use tercet_replica::{Record, Submitted};
 use tercet_streams::{ClientName, Name, Start};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::catalog::CachedTotals;
 use super::cluster::clients::{Caller, Clients};
 use super::groups::ages::AgeCache;
 use super::turns::Turns;
@@ -56,20 +58,22 @@ pub struct Shared {
     pub(crate) commands: mpsc::UnboundedSender<DriverCommand>,
     pub(crate) progress: watch::Receiver<NodeProgress>,
     pub(crate) condition: watch::Receiver<Condition>,
-    /// The index up to which this node's catalog has seen the log. All entries up to it are committed.
+    /// The index up to which this node's catalog has seen the log. All entries up to it are
+    /// committed.
     pub(crate) catalog_index: Arc<AtomicU64>,
     /// The driver notifies it while this node leads, and jobs wait for their dead letters.
     pub(crate) dead_jobs: Arc<tokio::sync::Notify>,
     /// Held during a scan of the catalog.
     pub(crate) scans: Turns,
-    /// Held for each page of a scrape. So a write waits for one page, however many scrapers there are.
+    /// Held for each page of a scrape. So a write waits for one page, however many scrapers there
+    /// are.
     pub(crate) scrapes: Arc<tokio::sync::Mutex<()>>,
     /// Held during a step of a search.
     pub(crate) searches: Turns,
     /// Held during the decompression of long input.
     pub(crate) decompressions: Turns,
-    /// The last totals of a large catalog, and their time.
-    pub(crate) totals: tokio::sync::Mutex<Option<(v1::StreamTotals, Instant)>>,
+    /// The last totals of a large catalog.
+    pub(crate) totals: tokio::sync::Mutex<Option<CachedTotals>>,
     pub(crate) ages: AgeCache,
     pub(crate) placements: Placements,
     pub(crate) clients: Clients,
@@ -99,21 +103,23 @@ impl std::ops::Deref for NodeHandle {
 impl NodeHandle {
     /// Returns the first handle to a node. Its client is anonymous.
     pub(crate) fn new(shared: Shared, budget: Budget) -> Self {
-        let (shared, client) = (Arc::new(shared), ClientName::ANONYMOUS);
+        let shared = Arc::new(shared);
+        let client = ClientName::ANONYMOUS;
         Self { shared, generation: None, client, caller: None, budget }
     }
 
-    /// Returns a handle that makes requests in the name of a client, within that client's share of the
-    /// memory.
+    /// Returns a handle that makes requests in the name of a client, within that client's share of
+    /// the memory.
     pub(crate) fn for_client(mut self, client: &ClientName) -> Self {
-        (self.client, self.budget) = (client.clone(), self.budget.share_of(client));
+        self.client = client.clone();
+        self.budget = self.budget.share_of(client);
         self
     }
 
     /// Returns the sessions in which this node numbers the client's requests that have no name. The
     /// first is for requests that wait for a majority, the second for those that wait for every
-    /// member. The second kind may wait for long. In a shared session, the log would have to remember
-    /// all later requests meanwhile.
+    /// member. The second kind may wait for long. In a shared session, the log would have to
+    /// remember all later requests meanwhile.
     pub(crate) fn sessions(&self) -> Arc<[Sessions; 2]> {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(sessions.entry(self.client.clone()).or_default())
@@ -223,7 +229,8 @@ impl NodeHandle {
         deadline: Instant,
     ) -> Result<Vec<Option<StreamBounds>>, ApiError> {
         let bounds = self.ask(deadline, |reply| DriverCommand::Bounds { streams, reply }).await??;
-        self.check_reader().map(|()| bounds)
+        self.check_reader()?;
+        Ok(bounds)
     }
 
     /// Returns a receiver that holds the node's latest progress and reports changes.
@@ -241,8 +248,8 @@ impl NodeHandle {
             .await
     }
 
-    /// Returns the members, as far as this node's log knows them. Only a leader knows how far each of
-    /// them is behind.
+    /// Returns the members, as far as this node's log knows them. Only a leader knows how far each
+    /// of them is behind.
     ///
     /// # Errors
     /// As [`Self::status`].
@@ -271,7 +278,8 @@ impl NodeHandle {
         command: impl FnOnce(oneshot::Sender<T>) -> DriverCommand,
     ) -> Result<oneshot::Receiver<T>, ApiError> {
         let (reply, answer) = oneshot::channel();
-        self.commands.send(command(reply)).map(|()| answer).map_err(|_| stopping())
+        self.commands.send(command(reply)).map_err(|_| stopping())?;
+        Ok(answer)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Carries out clients' requests, for all protocols. A protocol decodes a request, and calls this module
-//! with the [`Context`] of its client:
+//! Carries out clients' requests, for all protocols. A protocol decodes a request, and calls this
+//! module with the [`Context`] of its client:
 //!
 //! ```text
 //!  write ─► rights ─► operations ─► intake ─► submit (retries, forwards) ─┐

@@ -1,5 +1,6 @@
-//! Checks the rights of a client, and logs refusals. The port checks what a path says, such as `read` for
-//! `GET /v1/streams/orders`. A stream that only the body names is checked with [`Context::allow`].
+//! Checks the rights of a client, and logs refusals. The port checks what a path says, such as
+//! `read` for `GET /v1/streams/orders`. A stream that only the body names is checked with
+//! [`Context::allow`].
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -23,27 +24,41 @@ pub(crate) fn allow(
     scope: Scope<'_>,
     what: fmt::Arguments<'_>,
 ) -> Result<(), ApiError> {
-    principal.check(right, scope).inspect_err(|error| {
+    let result = principal.check(right, scope);
+    if let Err(error) = &result {
         audit_refusal(node, &principal.name, format_args!("{what} is refused: {}", error.message));
-    })
+    }
+    result
 }
 
 /// The most refusals that are logged in a second.
 const LOGGED_MAX: u32 = 5;
 
+/// The refusals in one second.
+#[derive(Clone, Copy)]
+struct RefusalWindow {
+    begun: Instant,
+    count: u32,
+}
+
+/// Counts a refusal, and returns how many came before it in the current second.
+fn count_refusal(client: &ClientName) -> u32 {
+    // Strangers are counted apart, so that they cannot hide the refusals of clients with names.
+    static OF_STRANGERS: Mutex<Option<RefusalWindow>> = Mutex::new(None);
+    static OF_NAMES: Mutex<Option<RefusalWindow>> = Mutex::new(None);
+    let latest = if client.is_anonymous() { &OF_STRANGERS } else { &OF_NAMES };
+    let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
+    let window = match *latest {
+        Some(window) if window.begun.elapsed() < Duration::from_secs(1) => window,
+        _ => RefusalWindow { begun: Instant::now(), count: 0 },
+    };
+    *latest = Some(RefusalWindow { count: window.count + 1, ..window });
+    window.count
+}
+
 /// Makes a refusal an audit event, unless there are many: strangers must not fill the disk.
 pub(crate) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::Arguments<'_>) {
-    /// The start of the current second, and the refusals since. Strangers are counted apart, so that
-    /// they cannot hide the refusals of clients with names.
-    static LATEST: [Mutex<Option<(Instant, u32)>>; 2] = [Mutex::new(None), Mutex::new(None)];
-    let latest = &LATEST[usize::from(client.is_anonymous())];
-    let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
-    let (begun, before) = latest
-        .filter(|(begun, _)| begun.elapsed() < Duration::from_secs(1))
-        .unwrap_or_else(|| (Instant::now(), 0));
-    *latest = Some((begun, before + 1));
-    drop(latest);
-    match before {
+    match count_refusal(client) {
         0..LOGGED_MAX => node.audit(client, what.to_string()),
         LOGGED_MAX => {
             tracing::info!(target: "audit", "further refusals in this second are not logged");
@@ -74,7 +89,11 @@ impl Context {
         Ok(Permissions {
             name: principal.name.to_string(),
             may: may.map(Right::as_str).collect(),
-            prefixes: principal.narrow("").into_iter().filter(|it| !it.is_empty()).collect(),
+            prefixes: principal
+                .narrow("")
+                .into_iter()
+                .filter(|prefix| !prefix.is_empty())
+                .collect(),
             groups: principal.groups().iter().map(ToString::to_string).collect(),
         })
     }

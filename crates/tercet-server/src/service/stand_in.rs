@@ -22,7 +22,8 @@ impl Page {
             Start::Seq(seq) => seq,
             Start::Last(count) => next_seq.saturating_sub(count).max(1),
         };
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for seq in from..next_seq.min(from.saturating_add(range.limit)) {
             if bytes >= range.bytes_max {
                 break;
@@ -37,8 +38,8 @@ impl Page {
                 headers: Vec::new(),
             });
         }
-        let (stream_id, resume_seq) =
-            (u64::from(!range.source.name.is_default()), from + records.len() as u64);
+        let stream_id = u64::from(!range.source.name.is_default());
+        let resume_seq = from + records.len() as u64;
         Self {
             records,
             stream_id,

@@ -1,5 +1,5 @@
-//! Work that only a few requests may do at a time. The names of clients take turns, so a name with many
-//! requests delays another one by a step, and not by all of them.
+//! Work that only a few requests may do at a time. The names of clients take turns, so a name with
+//! many requests delays another one by a step, and not by all of them.
 //!
 //! ```text
 //!  b b b b ─► b's line ─┐

@@ -1,5 +1,5 @@
-//! Warnings for a request that is valid, but probably not what its sender meant, such as an age of 7 ms.
-//! They are collected per task, since most arise in deserializers, which take no context.
+//! Warnings for a request that is valid, but probably not what its sender meant, such as an age of
+//! 7 ms. They are collected per task, since most arise in deserializers, which take no context.
 
 use std::cell::RefCell;
 
@@ -13,7 +13,8 @@ tokio::task_local! {
 /// outside of [`of`].
 pub(crate) fn warn(text: impl Into<String>) {
     let _ = WARNINGS.try_with(|warnings| {
-        let (mut warnings, text) = (warnings.borrow_mut(), text.into());
+        let mut warnings = warnings.borrow_mut();
+        let text = text.into();
         if warnings.len() < COUNT_MAX && !warnings.contains(&text) {
             warnings.push(text);
         }

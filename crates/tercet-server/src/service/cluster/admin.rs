@@ -18,19 +18,24 @@ use crate::service::write::submit;
 
 /// The pause between two looks at what the members have announced.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a request waits for members that the leader does not hear. A new leader has not heard all.
+/// How long a request waits for members that the leader does not hear. A new leader has not heard
+/// all.
 const HEAR_MEMBERS: Duration = Duration::from_secs(1);
 
 impl NodeHandle {
-    /// Carries out the request of an operator. It is an audit event before it begins, so that a client cannot hide
-    /// it by hanging up. Its failure is another.
+    /// Carries out the request of an operator. It is an audit event before it begins, so that a
+    /// client cannot hide it by hanging up. Its failure is another.
     pub(crate) async fn operate<T>(
         &self,
         what: String,
         request: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         self.audit_request(&what);
-        request.await.inspect_err(|error| self.audit_failure(&what, &error.message))
+        let result = request.await;
+        if let Err(error) = &result {
+            self.audit_failure(&what, &error.message);
+        }
+        result
     }
 
     pub(crate) fn audit_request(&self, what: &str) {
@@ -65,8 +70,8 @@ impl NodeHandle {
     /// # Errors
     /// - `FUTURE` if the log is to begin after the next sequence number.
     /// - `STILL_NEEDED` if a queue has not finished those records.
-    /// - `OVERLOADED` while a part of the leader's log is corrupt, or if it has to remember too many
-    ///   requests of the last ten minutes: try again later.
+    /// - `OVERLOADED` while a part of the leader's log is corrupt, or if it has to remember too
+    ///   many requests of the last ten minutes: try again later.
     /// - `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn trim(&self, what: v1::Trim, deadline: Instant) -> Result<u64, ApiError> {
         self.trim_with(what, false, deadline).await
@@ -108,8 +113,8 @@ impl NodeHandle {
     /// slot.
     ///
     /// # Errors
-    /// - `NO_LEADER` if none is known; `NOT_LEADER`, with the leader's address, if the request cannot
-    ///   be passed on to it.
+    /// - `NO_LEADER` if none is known; `NOT_LEADER`, with the leader's address, if the request
+    ///   cannot be passed on to it.
     /// - `INVALID` if `to` is not a peer or is quarantined.
     /// - `OVERLOADED` if another transfer is running.
     /// - `DEADLINE` if the target did not take over in time.
@@ -127,8 +132,8 @@ impl NodeHandle {
         if self.lab.is_none() {
             return Err(invalid("this node runs without --lab"));
         }
-        let (what, deadline) =
-            (format!("use the lab: {action:?}"), Instant::now() + crate::lab::TIMEOUT);
+        let what = format!("use the lab: {action:?}");
+        let deadline = Instant::now() + crate::lab::TIMEOUT;
         let done = self.ask(deadline, |reply| DriverCommand::Interfere { action, reply });
         // A class has no tokens, and its nodes say themselves what the lab does.
         if !self.guard.trust().clients.has_tls() {
@@ -137,8 +142,8 @@ impl NodeHandle {
         self.operate(what, async { done.await? }).await
     }
 
-    /// Raises the version of the cluster to the newest one that this program speaks, if this node leads.
-    /// Returns when every member has stored it. The call can be repeated.
+    /// Raises the version of the cluster to the newest one that this program speaks, if this node
+    /// leads. Returns when every member has stored it. The call can be repeated.
     ///
     /// # Errors
     /// - `NOT_LEADER`, with the leader's address, or `NO_LEADER`.
@@ -149,8 +154,11 @@ impl NodeHandle {
     }
 }
 
+/// Asks the driver to raise the version, again and again, until all members have confirmed it.
 async fn upgrade(node: &NodeHandle, deadline: Instant) -> Result<v1::UpgradeResponse, ApiError> {
-    let (begun, mut raised) = (Instant::now(), false);
+    let begun = Instant::now();
+    // Whether this call has raised it, and not an earlier one.
+    let mut raised = false;
     loop {
         let answer = node.ask(deadline, |reply| DriverCommand::Upgrade { reply }).await?;
         let has_time = Instant::now() + PAUSE + LEAST_TIME < deadline;
@@ -174,11 +182,12 @@ async fn upgrade(node: &NodeHandle, deadline: Instant) -> Result<v1::UpgradeResp
                 }
             }
             Err(error) if raised => return Err(error.with_outcome(Outcome::Unknown)),
-            Err(error)
-                if error.reason == Reason::UpgradeBlocked
-                    && has_time
-                    && begun.elapsed() < HEAR_MEMBERS => {}
-            Err(error) => return Err(error),
+            Err(error) => {
+                let may_hear_more = has_time && begun.elapsed() < HEAR_MEMBERS;
+                if error.reason != Reason::UpgradeBlocked || !may_hear_more {
+                    return Err(error);
+                }
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }

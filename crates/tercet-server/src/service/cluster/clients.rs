@@ -1,7 +1,8 @@
-//! Who writes and reads through this node. Each pair of a [`Caller`] and a topic has a row of counters.
+//! Who writes and reads through this node. Each pair of a [`Caller`] and a topic has a row of
+//! counters.
 //!
-//! The table is in memory, and bounded. When it is full, its smaller half is summed up by name and host, so that a
-//! client that spreads its records over many topics or ids still shows.
+//! The table is in memory, and bounded. When it is full, its smaller half is summed up by name and
+//! host, so that a client that spreads its records over many topics or ids still shows.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -47,8 +48,8 @@ impl Caller {
         Arc::new(Self { id, host, protocol })
     }
 
-    /// Returns whether this is the command line, or a tool on Java's admin client. An offset that they store is a
-    /// person's decision, whereas programs store theirs all the time.
+    /// Returns whether this is the command line, or a tool on Java's admin client. An offset that
+    /// they store is a person's decision, whereas programs store theirs all the time.
     pub(crate) fn is_tool(&self) -> bool {
         match self.protocol {
             "grpc" => self.id.starts_with("tercet"),
@@ -76,8 +77,30 @@ pub(crate) enum Flow {
 #[derive(Clone, Copy, Default, Debug)]
 struct Bytes {
     total: u64,
-    /// The bytes in two windows: the previous one, and the one in which the row was last used.
-    recent: [u64; 2],
+    /// The bytes in the window in which the row was last used.
+    current: u64,
+    /// The bytes in the window before that.
+    previous: u64,
+}
+
+impl Bytes {
+    /// Returns the counters as they are so many windows later.
+    const fn after(self, windows: u64) -> Self {
+        match windows {
+            0 => self,
+            1 => Self { total: self.total, current: 0, previous: self.current },
+            _ => Self { total: self.total, current: 0, previous: 0 },
+        }
+    }
+}
+
+/// Whose bytes a row counts.
+#[derive(Clone, Copy)]
+struct ClientRowKey<'a> {
+    /// The name in the client's token or certificate.
+    name: &'a ClientName,
+    caller: &'a Arc<Caller>,
+    topic: &'a str,
 }
 
 #[derive(Debug)]
@@ -86,6 +109,7 @@ struct ClientRow {
     caller: Arc<Caller>,
     /// It is empty in a row that sums up others.
     topic: String,
+    /// Indexed by [`Flow`].
     flows: [Bytes; 2],
     /// The times of its first and its last use, since the node has started.
     first: Duration,
@@ -99,52 +123,53 @@ const fn window_of(time: Duration) -> u64 {
 impl ClientRow {
     /// Returns the counters with the windows of a later time.
     fn flows_at(&self, now: Duration) -> [Bytes; 2] {
-        self.flows.map(|Bytes { total, recent }| {
-            let recent = match window_of(now).saturating_sub(window_of(self.last)) {
-                0 => recent,
-                1 => [recent[1], 0],
-                _ => [0; 2],
-            };
-            Bytes { total, recent }
-        })
+        let windows = window_of(now).saturating_sub(window_of(self.last));
+        self.flows.map(|bytes| bytes.after(windows))
     }
 
     /// Returns the bytes that it writes and reads in a second.
     fn rates(&self, now: Duration) -> [u64; 2] {
         let begun = Duration::from_secs(window_of(now).saturating_sub(1) * WINDOW.as_secs());
         let ms = millis(now.saturating_sub(begun.max(self.first))).max(1000);
-        self.flows_at(now).map(|it| (1000 * (it.recent[0] + it.recent[1])).div_ceil(ms))
+        self.flows_at(now).map(|bytes| (1000 * (bytes.previous + bytes.current)).div_ceil(ms))
     }
 
-    /// Returns its place in a list: the busy writers come first, then the busy readers, then the idle rows.
-    fn rank(&self, now: Duration) -> Reverse<([u64; 2], [u64; 2])> {
-        Reverse((self.rates(now), self.flows.map(|it| it.total)))
+    /// Returns its place in a list: the busy writers come first, then the busy readers, then the
+    /// idle rows.
+    fn rank(&self, now: Duration) -> impl Ord + use<> {
+        Reverse((self.rates(now), self.totals()))
     }
 
+    /// Returns the bytes that it has written and read.
+    fn totals(&self) -> [u64; 2] {
+        self.flows.map(|bytes| bytes.total)
+    }
+
+    /// Adds the counters of another row.
     fn absorb(&mut self, other: &Self) {
         let last = self.last.max(other.last);
         self.flows = self.flows_at(last);
         for (own, other) in self.flows.iter_mut().zip(other.flows_at(last)) {
             own.total += other.total;
-            own.recent = [0, 1].map(|at| own.recent[at] + other.recent[at]);
+            own.current += other.current;
+            own.previous += other.previous;
         }
-        (self.first, self.last) = (self.first.min(other.first), last);
+        self.first = self.first.min(other.first);
+        self.last = last;
     }
 }
 
 #[derive(Default, Debug)]
 struct ClientTable {
-    /// The key is a hash of the name, the caller and the topic, so that a search needs no copy of them.
+    /// The key is a hash of the name, the caller and the topic, so that a search needs no copy of
+    /// them.
     rows: HashMap<u64, ClientRow>,
     hasher: RandomState,
 }
 
 impl ClientTable {
-    fn row(
-        &mut self,
-        (name, caller, topic): (&ClientName, &Arc<Caller>, &str),
-        now: Duration,
-    ) -> &mut ClientRow {
+    fn row(&mut self, of: ClientRowKey<'_>, now: Duration) -> &mut ClientRow {
+        let ClientRowKey { name, caller, topic } = of;
         let key = self.hasher.hash_one((name.as_str(), caller, topic));
         self.rows.entry(key).or_insert_with(|| ClientRow {
             name: name.clone(),
@@ -156,26 +181,22 @@ impl ClientTable {
         })
     }
 
-    fn add(
-        &mut self,
-        of: (&ClientName, &Arc<Caller>, &str),
-        flow: Flow,
-        bytes: u64,
-        now: Duration,
-    ) {
+    fn add(&mut self, of: ClientRowKey<'_>, flow: Flow, bytes: u64, now: Duration) {
         let row = self.row(of, now);
-        (row.flows, row.last) = (row.flows_at(now), now);
+        row.flows = row.flows_at(now);
+        row.last = now;
         row.flows[flow as usize].total += bytes;
-        row.flows[flow as usize].recent[1] += bytes;
+        row.flows[flow as usize].current += bytes;
         if self.rows.len() > ROWS_MAX {
             self.shrink(now);
         }
     }
 
+    /// Keeps the busier half of the rows, and sums up the others by name, host and protocol.
     fn shrink(&mut self, now: Duration) {
         let mut rows = Vec::from_iter(self.rows.drain());
         rows.sort_by_cached_key(|(_, row)| {
-            Reverse((row.rates(now).into_iter().max(), row.flows.map(|it| it.total)))
+            Reverse((row.rates(now).into_iter().max(), row.totals()))
         });
         let small = rows.split_off(ROWS_MAX / 2);
         self.rows.extend(rows);
@@ -183,7 +204,8 @@ impl ClientTable {
             // Very many hosts would fill the table again at once.
             if self.rows.len() < ROWS_MAX / 4 * 3 {
                 let caller = Caller::new("", row.caller.host, row.caller.protocol);
-                self.row((&row.name, &caller, ""), row.last).absorb(&row);
+                let sum = ClientRowKey { name: &row.name, caller: &caller, topic: "" };
+                self.row(sum, row.last).absorb(&row);
             }
         }
     }
@@ -210,8 +232,13 @@ impl Default for Clients {
 }
 
 impl Clients {
-    fn lock(&self) -> (MutexGuard<'_, ClientTable>, Duration) {
-        (self.table.lock().unwrap_or_else(PoisonError::into_inner), self.started.elapsed())
+    fn lock(&self) -> MutexGuard<'_, ClientTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the time of the table. Callers hold the lock, so that no row sees it fall.
+    fn now(&self) -> Duration {
+        self.started.elapsed()
     }
 }
 
@@ -226,14 +253,16 @@ impl NodeHandle {
     /// Counts bytes of records for the caller of this handle, if it has one.
     pub(crate) fn count(&self, flow: Flow, stream: &Name, bytes: u64) {
         if let Some(caller) = &self.caller {
-            let (mut table, now) = self.clients.lock();
-            table.add((&self.client, caller, stream.split().0), flow, bytes, now);
+            let mut table = self.clients.lock();
+            let of = ClientRowKey { name: &self.client, caller, topic: stream.split().0 };
+            table.add(of, flow, bytes, self.clients.now());
         }
     }
 }
 
 impl Context {
-    /// Lists the rows of the topics that the client may read. The route has checked that it may read some.
+    /// Lists the rows of the topics that the client may read. The route has checked that it may
+    /// read some.
     pub(crate) async fn clients(
         &self,
         v1::ListClientsRequest { topic }: v1::ListClientsRequest,
@@ -244,10 +273,11 @@ impl Context {
         }
         let rights = rights_of(self.principal()?);
         let is_wanted = |row: &&ClientRow| {
-            rights.may_read(&row.topic) && topic.as_ref().is_none_or(|it| *it == row.topic)
+            rights.may_read(&row.topic) && topic.as_ref().is_none_or(|topic| *topic == row.topic)
         };
         let list = |claim: MemoryClaim, _| {
-            let (table, now) = self.node.clients.lock();
+            let table = self.node.clients.lock();
+            let now = self.node.clients.now();
             let mut rows = Vec::from_iter(table.rows.values().filter(is_wanted));
             rows.sort_by_cached_key(|row| row.rank(now));
             rows.truncate(LIST_MAX);
@@ -262,7 +292,8 @@ impl Context {
 }
 
 fn message_of(row: &ClientRow, now: Duration) -> v1::ClientUsage {
-    let ([written, read], [written_bytes_per_s, read_bytes_per_s]) = (row.flows, row.rates(now));
+    let [written, read] = row.flows;
+    let [written_bytes_per_s, read_bytes_per_s] = row.rates(now);
     v1::ClientUsage {
         name: row.name.to_string(),
         client_id: row.caller.id.clone(),
@@ -290,7 +321,8 @@ mod tests {
     ) {
         let caller = Caller::new(id, IpAddr::V4(host.into()), "kafka");
         let now = Duration::from_secs(second);
-        table.add((&ClientName::ANONYMOUS, &caller, topic), Flow::Written, bytes, now);
+        let name = ClientName::ANONYMOUS;
+        table.add(ClientRowKey { name: &name, caller: &caller, topic }, Flow::Written, bytes, now);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Forms a new cluster on an operator's command. `tercet-replica/src/forming/order.rs` has the rules.
+//! Forms a new cluster on an operator's command. `tercet-replica/src/forming/order.rs` has the
+//! rules.
 
 use std::time::{Duration, Instant};
 

@@ -23,13 +23,16 @@ impl NodeHandle {
         condition.stuck().or_else(|| condition.unready.clone())
     }
 
-    /// Checks that a proxy should send all clients here. A leader with a full disk passes: it serves reads, and
-    /// commits the deletions that free the disk.
+    /// Checks that a proxy should send all clients here. A leader with a full disk passes: it
+    /// serves reads, and commits the deletions that free the disk.
     pub(crate) async fn check_leader(&self) -> Result<(), String> {
         let leads = || {
-            (self.progress.borrow().leader == Some(self.id()))
-                .then_some(())
-                .ok_or_else(|| "this node does not lead".to_owned())
+            let leader = self.progress.borrow().leader;
+            if leader == Some(self.id()) {
+                Ok(())
+            } else {
+                Err("this node does not lead".to_owned())
+            }
         };
         leads()?;
         // After a pause, it may not know yet that it is deposed.
@@ -77,7 +80,8 @@ impl NodeHandle {
         &self,
         check: fn(&Self) -> Result<(), ApiError>,
     ) -> impl Future<Output = ApiError> + Send + use<> {
-        let (node, mut changes) = (self.clone(), self.condition.clone());
+        let node = self.clone();
+        let mut changes = self.condition.clone();
         async move {
             while !changes.borrow_and_update().is_stopping {
                 if let Err(error) = check(&node) {
@@ -92,8 +96,9 @@ impl NodeHandle {
     }
 }
 
-/// Notices that a node falls behind while clients follow its log. A node that is cut off, or whose disk
-/// is full or stalled, would otherwise look like a quiet log. One read barrier serves all clients.
+/// Notices that a node falls behind while clients follow its log. A node that is cut off, or whose
+/// disk is full or stalled, would otherwise look like a quiet log. One read barrier serves all
+/// clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Freshness(watch::Sender<Option<ApiError>>);
 
@@ -101,26 +106,8 @@ impl Freshness {
     /// Starts the checks. They end when the node stops.
     pub(crate) fn start(node: NodeHandle) -> Self {
         let failures = watch::Sender::new(None);
-        let (sender, stopped) = (failures.clone(), node.until(|_| Ok(())));
-        let checks = async move {
-            loop {
-                tokio::time::sleep(CHECK_EVERY).await;
-                if sender.receiver_count() == 0 {
-                    continue;
-                }
-                // A leader of the paper's Raft answers INVALID until it has committed a record.
-                if let Err(error) = node.read_barrier(Instant::now() + CHECK_TIMEOUT).await
-                    && error.reason != Reason::Invalid
-                {
-                    let why = format!(
-                        "this node does not keep up with a leader ({}): go on at another",
-                        error.message
-                    );
-                    let error = ApiError::new(Reason::NoLeader, why);
-                    sender.send_replace(Some(error.with_outcome(Outcome::NotAppended)));
-                }
-            }
-        };
+        let stopped = node.until(|_| Ok(()));
+        let checks = Self::check_for_ever(node, failures.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = checks => {}
@@ -130,15 +117,36 @@ impl Freshness {
         Self(failures)
     }
 
-    /// Completes with the error that must end a stream of this node's records. A local stream goes on
-    /// while the node is behind.
+    /// Tries a read barrier now and then, while anyone listens, and sends each failure.
+    async fn check_for_ever(node: NodeHandle, failures: watch::Sender<Option<ApiError>>) {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if failures.receiver_count() == 0 {
+                continue;
+            }
+            // A leader of the paper's Raft answers INVALID until it has committed a record.
+            if let Err(error) = node.read_barrier(Instant::now() + CHECK_TIMEOUT).await
+                && error.reason != Reason::Invalid
+            {
+                let why = format!(
+                    "this node does not keep up with a leader ({}): go on at another",
+                    error.message
+                );
+                let error = ApiError::new(Reason::NoLeader, why);
+                failures.send_replace(Some(error.with_outcome(Outcome::NotAppended)));
+            }
+        }
+    }
+
+    /// Completes with the error that must end a stream of this node's records. A local stream goes
+    /// on while the node is behind.
     pub(crate) fn end_of_stream(
         &self,
         node: &NodeHandle,
         is_local: bool,
     ) -> impl Future<Output = ApiError> + Send + use<> {
-        let (refused, failures) =
-            (node.until(NodeHandle::check_reader), (!is_local).then(|| self.0.subscribe()));
+        let refused = node.until(NodeHandle::check_reader);
+        let failures = (!is_local).then(|| self.0.subscribe());
         let behind = async move {
             let mut failures = failures?;
             failures.changed().await.ok()?;
