@@ -1,14 +1,15 @@
 //! Busy polling: before the driver thread sleeps, it polls for more inputs for a short time. The
 //! next input is often already in flight, and waking a thread takes longer than polling.
 //!
-//! That holds only while a core is free. A thread that yields to a busy program waits for whole time
-//! slices, whereas a sleeping one is woken by its input. So slow yields start a backoff.
+//! That holds only while a core is free. A thread that yields to a busy program waits for whole
+//! time slices, whereas a sleeping one is woken by its input. So slow yields start a backoff.
 
 use std::time::{Duration, Instant};
 
 /// What a yield takes beyond this time counts as a delay.
 const SLOW_YIELD: Duration = Duration::from_millis(1);
-/// So much delay within so much time starts a backoff. The node's own load causes less, and gains from polling.
+/// This much delay within one [`WINDOW`] starts a backoff. The node's own load causes less, and
+/// gains from polling.
 const DELAY_MAX: Duration = Duration::from_millis(24);
 const WINDOW: Duration = Duration::from_millis(60);
 /// How long the driver then does not poll.
@@ -19,9 +20,15 @@ const BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct BusyPoll {
     time: Duration,
     looks: PollPhase,
-    /// The start of the current window, and the delay since then.
-    delay: Option<(Instant, Duration)>,
+    window: Option<DelayWindow>,
     backoff_end: Option<Instant>,
+}
+
+/// The sum of the delays since `start`.
+#[derive(Debug)]
+struct DelayWindow {
+    start: Instant,
+    delay: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +45,7 @@ enum PollPhase {
 impl BusyPoll {
     /// Creates a policy that polls for `time` after each arrival. With zero it never polls.
     pub(crate) const fn new(time: Duration) -> Self {
-        Self { time, looks: PollPhase::Rests, delay: None, backoff_end: None }
+        Self { time, looks: PollPhase::Rests, window: None, backoff_end: None }
     }
 
     /// Notes that an input has arrived from outside the driver.
@@ -46,19 +53,26 @@ impl BusyPoll {
         self.looks = PollPhase::Begins;
     }
 
+    /// Lets other threads that are ready to run go first.
+    pub(crate) fn let_others_run(&mut self) {
+        let begun = Instant::now();
+        std::thread::yield_now();
+        self.note_yield(begun, Instant::now());
+    }
+
     /// Notes that the thread has let others run from `begun` to `now`.
     pub(crate) fn note_yield(&mut self, begun: Instant, now: Instant) {
         let Some(late) = (now - begun).checked_sub(SLOW_YIELD) else { return };
-        self.delay.take_if(|(start, _)| begun - *start >= WINDOW);
-        let (_, delay) = self.delay.get_or_insert((begun, Duration::ZERO));
-        *delay += late;
-        if *delay >= DELAY_MAX {
+        self.window.take_if(|window| begun - window.start >= WINDOW);
+        let window = self.window.get_or_insert(DelayWindow { start: begun, delay: Duration::ZERO });
+        window.delay += late;
+        if window.delay >= DELAY_MAX {
             self.backoff_end = Some(now + BACKOFF);
         }
     }
 
-    /// Returns whether to poll again at once if nothing has arrived. While a write runs, the next input is
-    /// mostly its end, so a `write_end` after the polling time makes polling useless.
+    /// Returns whether to poll again at once if nothing has arrived. While a write runs, the next
+    /// input is mostly its end, so a `write_end` after the polling time makes polling useless.
     pub(crate) fn looks_again(&mut self, now: Instant, write_end: Option<Instant>) -> bool {
         let until = match self.looks {
             PollPhase::Rests => return false,

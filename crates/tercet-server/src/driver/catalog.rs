@@ -1,4 +1,8 @@
 //! Questions about the catalog of streams, and the readers that wait for it.
+//!
+//! The catalog may lag behind the applied entries. So in each turn [`Driver::follow_catalog`]
+//! serves the requests that it has caught up with, and wakes the readers of the streams that have
+//! changed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Weak;
@@ -20,11 +24,12 @@ use crate::command::{CatalogView, StreamBounds, lost_state, read_error};
 struct Published {
     name: Name,
     ends: watch::Sender<Ends>,
-    /// It comes after `ends`, so that it wakes them when that channel is closed.
+    /// It is dropped after `ends`, so that the consumers find that channel closed when they wake.
     consumers: StreamFollowers,
 }
 
-/// The consumers of Kafka or the dispatchers that follow a stream. Each waits for all its partitions at once.
+/// The consumers of Kafka or the dispatchers that follow a stream. Each waits for all its
+/// partitions at once.
 #[derive(Default, Debug)]
 struct StreamFollowers(Vec<Weak<Notify>>);
 
@@ -34,8 +39,13 @@ impl StreamFollowers {
         self.0.push(Weak::clone(consumer));
     }
 
+    /// Wakes the followers, and forgets those that are gone.
     fn wake(&mut self) {
-        self.0.retain(|consumer| consumer.upgrade().inspect(|it| it.notify_one()).is_some());
+        self.0.retain(|consumer| {
+            let Some(consumer) = consumer.upgrade() else { return false };
+            consumer.notify_one();
+            true
+        });
     }
 }
 
@@ -48,15 +58,24 @@ impl Drop for StreamFollowers {
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A request whose barrier is confirmed, and that waits for the catalog.
+#[derive(Debug)]
+struct ConfirmedRequest {
+    /// The index that the catalog must reach.
+    index: u64,
+    deadline: Instant,
+    waiter: BarrierWaiter,
+}
+
 /// The requests and readers that wait for the catalog to change.
 #[derive(Debug, Default)]
 pub(super) struct CatalogWaiters {
-    /// Requests whose barrier is confirmed, each with the index that the catalog must reach and its
-    /// deadline. Both rise from front to back.
-    requests: VecDeque<(u64, Instant, BarrierWaiter)>,
+    /// Their indexes and their deadlines rise from front to back.
+    requests: VecDeque<ConfirmedRequest>,
     /// The ends of each stream that has followers, by its id and by what they see.
     bounds: BTreeMap<(u64, Isolation), Published>,
-    /// The dispatchers of queues, by the ids of their streams. They also wait for steps of jobs, which move no end.
+    /// The dispatchers of queues, by the ids of their streams. They also wait for steps of jobs,
+    /// which move no end.
     dispatchers: BTreeMap<u64, StreamFollowers>,
     /// Whether this node led when they were last published.
     has_led: bool,
@@ -65,7 +84,9 @@ pub(super) struct CatalogWaiters {
 
 impl CatalogWaiters {
     pub(super) fn watch(&mut self, streams: Vec<u64>, wake: &Weak<Notify>) {
-        streams.into_iter().for_each(|id| self.dispatchers.entry(id).or_default().add(wake));
+        for id in streams {
+            self.dispatchers.entry(id).or_default().add(wake);
+        }
     }
 
     /// Wakes the dispatchers of the streams with these ids, and forgets those that have ended.
@@ -79,7 +100,7 @@ impl CatalogWaiters {
 
     /// Returns when the oldest request must be refused.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.requests.front().map(|(_, deadline, _)| *deadline)
+        self.requests.front().map(|request| request.deadline)
     }
 }
 
@@ -94,33 +115,46 @@ impl Driver<'_> {
 
     /// Returns whether this node has lost its state, and so may lack any stream.
     pub(super) fn is_quarantined(&self) -> bool {
-        self.replica.raft().is_some_and(|it| it.role() == RoleKind::Quarantined)
+        self.replica.raft().is_some_and(|raft| raft.role() == RoleKind::Quarantined)
     }
 
-    /// Serves a request whose barrier is confirmed, as soon as the catalog shows all that is applied now.
+    /// Serves a request whose barrier is confirmed, as soon as the catalog shows all that is
+    /// applied now.
     pub(super) fn await_catalog(&mut self, waiter: BarrierWaiter) {
         let applied = self.replica.applied_index();
         if self.replica.catalog_index() >= applied {
             self.serve_waiter(waiter);
         } else {
-            self.catalog.requests.push_back((applied, Instant::now() + CATALOG_TIMEOUT, waiter));
+            let deadline = Instant::now() + CATALOG_TIMEOUT;
+            self.catalog.requests.push_back(ConfirmedRequest { index: applied, deadline, waiter });
         }
     }
 
-    /// Serves the requests that the catalog has caught up with, and wakes the followers of the streams
-    /// that have changed.
+    /// Serves the requests that the catalog has caught up with, and wakes the followers of the
+    /// streams that have changed.
     pub(super) fn follow_catalog(&mut self) {
         let index = self.replica.catalog_index();
-        while let Some((needed, _, waiter)) = (self.catalog.requests)
-            .pop_front_if(|(needed, deadline, _)| *needed <= index || *deadline <= Instant::now())
-        {
-            if needed <= index {
-                self.serve_waiter(waiter);
+        self.serve_confirmed(index);
+        self.desk.catalog_index.store(index, Ordering::Relaxed);
+        self.wake_followers();
+        self.follow_leadership();
+    }
+
+    /// Serves the requests that need the catalog up to `index`, and refuses those that are overdue.
+    fn serve_confirmed(&mut self, index: u64) {
+        let is_over = |request: &mut ConfirmedRequest| {
+            request.index <= index || request.deadline <= Instant::now()
+        };
+        while let Some(request) = self.catalog.requests.pop_front_if(is_over) {
+            if request.index <= index {
+                self.serve_waiter(request.waiter);
             } else {
-                waiter.fail(read_error(ReadError::Repairing));
+                request.waiter.fail(read_error(ReadError::Repairing));
             }
         }
-        self.desk.catalog_index.store(index, Ordering::Relaxed);
+    }
+
+    fn wake_followers(&mut self) {
         match self.replica.take_touched() {
             Touched::All => {
                 self.publish_ends(0, u64::MAX);
@@ -137,13 +171,20 @@ impl Driver<'_> {
                 }
             }
         }
+    }
+
+    /// Wakes those whose work depends on whether this node leads.
+    fn follow_leadership(&mut self) {
         let leads = self.leads();
         if leads && self.replica.inspect(Catalog::has_dead_jobs).unwrap_or(false) {
             self.desk.dead_jobs.notify_one();
         }
-        if std::mem::replace(&mut self.catalog.has_led, leads) && !leads {
+        let has_led = std::mem::replace(&mut self.catalog.has_led, leads);
+        if has_led && !leads {
             // Kafka's consumers must look for the next leader.
-            self.catalog.bounds.values_mut().for_each(|known| known.consumers.wake());
+            for known in self.catalog.bounds.values_mut() {
+                known.consumers.wake();
+            }
         }
     }
 
@@ -155,14 +196,16 @@ impl Driver<'_> {
             log_ms: self.replica.log_ms(self.now()),
             retention: self.config.retention,
             plain: plain.transpose().map_err(read_error)?,
-            lacks_streams: self
-                .is_quarantined()
-                .then(lost_state)
-                .or_else(|| self.check_streams().err()),
+            lacks_streams: if self.is_quarantined() {
+                Some(lost_state())
+            } else {
+                self.check_streams().err()
+            },
         }))
     }
 
-    /// Publishes the ends of the streams with these ids, and forgets those that are gone or have no reader.
+    /// Publishes the ends of the streams with these ids, and forgets those that are gone or have no
+    /// reader.
     fn publish_ends(&mut self, first: u64, last: u64) {
         let ids = (first, Isolation::Committed)..=(last, Isolation::Uncommitted);
         let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), known| {
@@ -180,23 +223,25 @@ impl Driver<'_> {
         ended.for_each(drop);
     }
 
+    /// Returns the ends of a stream, if it exists, and publishes their changes from now on.
     pub(super) fn bounds(
         &mut self,
         name: Name,
         isolation: Isolation,
         consumer: Option<&Weak<Notify>>,
     ) -> Result<Option<StreamBounds>, ApiError> {
-        Ok(self.replica.ends_of(&name).map_err(read_error)?.map(|(stream_id, ends)| {
-            let entry = self.catalog.bounds.entry((stream_id, isolation));
-            let known = entry.or_insert_with(|| Published {
-                name,
-                ends: watch::Sender::new(ends),
-                consumers: StreamFollowers::default(),
-            });
-            if let Some(consumer) = consumer {
-                known.consumers.add(consumer);
-            }
-            StreamBounds { stream_id, ends, changes: known.ends.subscribe() }
-        }))
+        let Some((stream_id, ends)) = self.replica.ends_of(&name).map_err(read_error)? else {
+            return Ok(None);
+        };
+        let entry = self.catalog.bounds.entry((stream_id, isolation));
+        let known = entry.or_insert_with(|| Published {
+            name,
+            ends: watch::Sender::new(ends),
+            consumers: StreamFollowers::default(),
+        });
+        if let Some(consumer) = consumer {
+            known.consumers.add(consumer);
+        }
+        Ok(Some(StreamBounds { stream_id, ends, changes: known.ends.subscribe() }))
     }
 }

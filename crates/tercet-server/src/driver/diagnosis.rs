@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tercet_client::explain::{BEGIN_ANEW, HEALTHY, NO_LOG_LEFT, NO_QUORUM, explain, lab_faults};
-use tercet_client::v1::ExplainResponse;
-use tercet_raft::RoleKind;
+use tercet_client::v1::{ExplainResponse, StatusResponse};
 use tercet_replica::Behind;
 use tercet_replica::report::Health;
 
@@ -14,7 +13,8 @@ use crate::command::Condition;
 
 /// The longest time between two diagnoses.
 const EVERY: Duration = Duration::from_millis(250);
-/// A node whose write to the log takes longer than this is not ready. A leader has stepped down by then.
+/// A node whose write to the log takes longer than this is not ready. A leader has stepped down by
+/// then.
 const STALLED: Duration = Duration::from_secs(12);
 /// Nodes that have all met form their cluster well within this time.
 const FORMING: Duration = Duration::from_secs(5);
@@ -27,8 +27,21 @@ pub(super) enum Standstill {
     Told,
 }
 
+/// The facts that both the readiness and the published [`Condition`] depend on.
+#[derive(Clone, Copy)]
+struct Symptoms {
+    is_stopping: bool,
+    /// Whether new records are refused because of full disks.
+    refuses_records: bool,
+    /// Whether the disk takes no writes.
+    is_stalled: bool,
+    /// Whether the node does not know yet how far it is behind.
+    is_lag_unknown: bool,
+}
+
 impl Driver<'_> {
-    /// Warns once if the cluster does not begin, because nothing else would appear in the node's log.
+    /// Warns once if the cluster does not begin, because nothing else would appear in the node's
+    /// log.
     fn tell_of_standstill(&mut self, now: Instant) {
         let status = self.replica.status();
         let awaits_named_cluster = status.raft.is_none() && self.desk.options.cluster_id.is_some();
@@ -79,37 +92,77 @@ impl Driver<'_> {
         self.tell_of_standstill(now);
         self.note_stalls(now);
         self.local.introduction.replace(self.replica.introduction());
+
         let status = self.status();
-        let (refuses_records, generation) = (status.refuses_records, status.generation);
-        let (is_unwritable, free_bytes) = (status.unwritable, status.free_bytes);
+        let StatusResponse { refuses_records, generation, unwritable, free_bytes, .. } = status;
         let faults = lab_faults(status.node, &status.lab_faults, &status.lab_remedies);
         let said = explain(&[(self.local.node.to_string(), Ok(status))]);
-        let (raft, is_stopping) = (self.replica.raft(), self.desk.progress.borrow().stopping);
-        let is_stalled = is_unwritable || self.desk.metrics.flush_running() > STALLED;
-        let is_unknown = self.replica.behind(self.now()) == Some(Behind::Unknown);
-        if is_unknown && self.leader().is_some() {
+        let is_stopping = self.desk.progress.borrow().stopping;
+        let symptoms = Symptoms {
+            is_stopping,
+            refuses_records,
+            is_stalled: unwritable || self.desk.metrics.flush_running() > STALLED,
+            is_lag_unknown: self.replica.behind(self.now()) == Some(Behind::Unknown),
+        };
+        if symptoms.is_lag_unknown && self.leader().is_some() {
             // The leader's next message ends this.
             self.diagnosis_due = Some(now + EVERY / 25);
         }
-        let unready = if is_stopping {
+        let unready = self.why_unready(&said, symptoms);
+
+        self.desk.metrics.note_health(said.level, unready.is_none());
+        self.update_metrics(free_bytes);
+        self.desk.reporter.health(health(said, faults));
+
+        let raft = self.replica.raft();
+        let next = Condition {
+            unready,
+            origin: raft.and(self.replica.origin()),
+            generation: if raft.is_some() { generation } else { 0 },
+            cluster_id: raft.and(self.replica.identity().cluster_id),
+            version: self.replica.versions().cluster,
+            led_term: self.leads().then(|| self.term()),
+            fenced: self.replica.fenced().map(str::to_owned),
+            has_disk_trouble: symptoms.is_stalled || self.replica.alarms().disk_full,
+            refuses_records: refuses_records
+                || self.leader().is_some_and(|leader| self.replica.full_peers().contains(leader)),
+            knows_revocations,
+            is_stopping,
+            at: now,
+        };
+        self.desk.condition.send_if_modified(|condition| {
+            // A new time alone wakes nobody.
+            condition.at = now;
+            let before = std::mem::replace(condition, next);
+            before != *condition
+        });
+    }
+
+    /// Returns the most important reason why clients should use another node, if there is one.
+    fn why_unready(&self, said: &ExplainResponse, symptoms: Symptoms) -> Option<String> {
+        let Symptoms { is_stopping, refuses_records, is_stalled, is_lag_unknown } = symptoms;
+        if is_stopping {
             Some("this node is shutting down".to_owned())
         } else if said.level == NO_QUORUM
             && (!refuses_records || self.stalls.unrepairable.is_some())
         {
-            // Full disks alone leave a node ready: reads and the trim that helps must still reach it.
+            // Full disks alone leave a node ready: reads and the trim that helps must still reach
+            // it.
             Some(said.summary.clone())
-        } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {
+        } else if self.is_quarantined() {
             Some("this node is not readmitted yet".to_owned())
         } else if self.are_reads_stalled() {
             Some("this node is too far behind the leader to answer reads".to_owned())
         } else if is_stalled {
             Some("the disk of this node takes no writes".to_owned())
-        } else if is_unknown {
+        } else if is_lag_unknown {
             Some("this node does not know yet how far it is behind".to_owned())
         } else {
             self.catching_up()
-        };
-        self.desk.metrics.note_health(said.level, unready.is_none());
+        }
+    }
+
+    fn update_metrics(&mut self, free_bytes: Option<u64>) {
         let remembered = self.replica.status().remembered_requests;
         self.desk.metrics.note_requests(remembered, self.replica.memory());
         self.desk.metrics.note_versions(self.replica.versions());
@@ -120,34 +173,14 @@ impl Driver<'_> {
         let cleaning = self.replica.cleaning();
         let before = std::mem::replace(&mut self.cleaning, cleaning);
         self.desk.metrics.note_space(free_bytes, &cleaning, &before);
-        self.desk.reporter.health(health(said, faults));
-        let next = Condition {
-            unready,
-            origin: raft.and(self.replica.origin()),
-            generation: raft.map_or(0, |_| generation),
-            cluster_id: raft.and(self.replica.identity().cluster_id),
-            version: self.replica.versions().cluster,
-            led_term: raft.filter(|_| self.leads()).map(|raft| raft.term().0),
-            fenced: self.replica.fenced().map(str::to_owned),
-            has_disk_trouble: is_stalled || self.replica.alarms().disk_full,
-            refuses_records: refuses_records
-                || self.leader().is_some_and(|leader| self.replica.full_peers().contains(leader)),
-            knows_revocations,
-            is_stopping,
-            at: now,
-        };
-        self.desk.condition.send_if_modified(|condition| {
-            condition.at = now;
-            std::mem::replace(condition, next) != *condition
-        });
     }
 }
 
-/// Returns the most important sentence of a diagnosis, followed by the `faults` of the lab. A summary
-/// has no full stop at its end, and a finding has one.
+/// Returns the most important sentence of a diagnosis, followed by the `faults` of the lab. A
+/// summary has no full stop at its end, and a finding has one.
 fn health(said: ExplainResponse, faults: Option<String>) -> Option<Health> {
     let ExplainResponse { level, summary, findings, .. } = said;
-    let finding = findings.into_iter().next().filter(|_| level != NO_QUORUM);
+    let finding = if level == NO_QUORUM { None } else { findings.into_iter().next() };
     let text = match (finding, faults) {
         (Some(finding), Some(faults)) if finding != faults => format!("{finding} {faults}"),
         (Some(finding), _) => finding,

@@ -1,12 +1,15 @@
 //! The answers to requests that fail, each with the next step.
 
+use std::path::Path;
+
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
 use tercet_replica::{MemberError, SubmitError};
 use tercet_streams::CleaningStatus;
 
+use super::Driver;
+use super::open::replica_config;
 use super::rooms::describe_outrun;
-use super::{Driver, replica_config};
 use crate::command::stream_error;
 
 /// The remedy for full disks.
@@ -17,8 +20,8 @@ fn or_delete(cleaning: &CleaningStatus) -> String {
     if cleaning.live_bytes < cleaning.remedy_bytes {
         return ". The streams hold so little that a deletion may not be enough".to_owned();
     }
-    let [mib, counted] =
-        [cleaning.remedy_bytes, cleaning.remedy_counted_bytes].map(|bytes| bytes.div_ceil(1 << 20));
+    let mib = cleaning.remedy_bytes.div_ceil(1 << 20);
+    let counted = cleaning.remedy_counted_bytes.div_ceil(1 << 20);
     let amount = if counted <= mib + 1 + mib / 8 {
         format!("{counted} MiB of records")
     } else {
@@ -30,15 +33,27 @@ fn or_delete(cleaning: &CleaningStatus) -> String {
     )
 }
 
+/// Returns the size of the files in a directory, as far as they can be read.
+fn bytes_in(directory: &Path) -> u64 {
+    let Ok(files) = std::fs::read_dir(directory) else { return 0 };
+    files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+}
+
+/// Returns an error that tells the client after how many milliseconds to try again.
+fn retry_after(ms: u64, reason: Reason, why: impl Into<String>) -> ApiError {
+    let mut error = ApiError::new(reason, why);
+    error.retry_after_ms = Some(ms);
+    error
+}
+
 impl Driver<'_> {
     /// Returns the remedies for full disks.
     pub(super) fn space_advice(&self) -> String {
-        let (advice, lost) = (self.deletion_advice(), self.config.data.join("lost"));
-        let files =
-            self.replica.alarms().disk_full.then(|| std::fs::read_dir(&lost).ok()).flatten();
-        let lengths =
-            files.into_iter().flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
-        match lengths.sum::<u64>() >> 20 {
+        let advice = self.deletion_advice();
+        if !self.replica.alarms().disk_full {
+            return advice;
+        }
+        match bytes_in(&self.config.data.join("lost")) >> 20 {
             0 => advice,
             mib => format!(
                 "{advice}. In the directory of {}, lost/ has {mib} MiB from before the node lost its state: \
@@ -52,7 +67,8 @@ impl Driver<'_> {
     fn deletion_advice(&self) -> String {
         let cleaning = self.replica.cleaning();
         let reserve = cleaning.reserve_bytes;
-        let (disk_reserve, free) = (self.config.disk_reserve_bytes, self.replica.free_bytes());
+        let disk_reserve = self.config.disk_reserve_bytes;
+        let free = self.replica.free_bytes();
         // Copies leave a quarter of the disk's reserve, and need a small segment.
         let cannot_copy = free.is_some_and(|free| free < disk_reserve / 4 + (1 << 20));
         if self.replica.cannot_trim() || reserve > 0 && cannot_copy {
@@ -89,9 +105,11 @@ impl Driver<'_> {
     /// A new leader can confirm reads only after it has committed an entry of its own term (thesis
     /// §6.4). In the Raft of the paper, only a client's record is such an entry.
     pub(super) fn needs_a_record(&self) -> Option<ApiError> {
-        let is_paper = || replica_config(self.config).profile == Profile::Paper;
-        let raft =
-            self.replica.raft().filter(|raft| raft.last().term < raft.term() && is_paper())?;
+        let raft = self.replica.raft()?;
+        if raft.last().term >= raft.term() || replica_config(self.config).profile != Profile::Paper
+        {
+            return None;
+        }
         let why = format!(
             "submit a value first: {} leads term {}, but has committed nothing in it yet",
             raft.leader()?,
@@ -138,23 +156,15 @@ impl Driver<'_> {
             },
             SubmitError::Quarantined => self.no_leader(),
             SubmitError::Overloaded => {
-                let mut error =
-                    ApiError::new(Reason::Overloaded, "too much is uncommitted: try again later");
-                error.retry_after_ms = Some(50);
-                error
+                retry_after(50, Reason::Overloaded, "too much is uncommitted: try again later")
             }
-            SubmitError::DiskFull => {
-                let mut error = ApiError::new(
-                    Reason::DiskFull,
-                    format!("{}. {}", self.full_disks(), self.space_advice()),
-                );
-                error.retry_after_ms = Some(1000);
-                error
-            }
+            SubmitError::DiskFull => retry_after(
+                1000,
+                Reason::DiskFull,
+                format!("{}. {}", self.full_disks(), self.space_advice()),
+            ),
             SubmitError::Outrun(stream) => {
-                let mut error = ApiError::new(Reason::Overloaded, describe_outrun(&stream));
-                error.retry_after_ms = Some(250);
-                error
+                retry_after(250, Reason::Overloaded, describe_outrun(&stream))
             }
             SubmitError::Repairing | SubmitError::CatchingUp
                 if let Some(error) = self.unrepairable_error() =>
@@ -164,9 +174,7 @@ impl Driver<'_> {
             SubmitError::Repairing => {
                 let why = "a part of the leader's log is damaged and being fetched from the others: \
                            try again later";
-                let mut error = ApiError::new(Reason::Overloaded, why);
-                error.retry_after_ms = Some(20);
-                error
+                retry_after(20, Reason::Overloaded, why)
             }
             SubmitError::Conflict { next_seq } => {
                 let why = format!("the next sequence number is {next_seq}");
@@ -178,9 +186,7 @@ impl Driver<'_> {
                 let why = "the keys and sessions of the last ten minutes fill the memory that is meant \
                            for them, or this client's share of it: try again later, or raise \
                            limits.keys on all nodes";
-                let mut error = ApiError::new(Reason::Overloaded, why);
-                error.retry_after_ms = Some(1000);
-                error
+                retry_after(1000, Reason::Overloaded, why)
             }
             SubmitError::Revoked => crate::security::revoked(None),
             SubmitError::KeyReused => ApiError::new(
@@ -209,9 +215,7 @@ impl Driver<'_> {
                      clean the log. {MAKE_SPACE}, or lower storage.segment",
                     bytes.div_ceil(1 << 20)
                 );
-                let mut error = ApiError::new(Reason::DiskFull, why);
-                error.retry_after_ms = Some(1000);
-                error
+                retry_after(1000, Reason::DiskFull, why)
             }
             // Released clients know this reason, and retry.
             SubmitError::CatchingUp => {
@@ -241,9 +245,10 @@ impl Driver<'_> {
             ),
             TransferError::TimedOut => {
                 let what = "the target did not take over in time, and may still do so";
-                let hint = match self.replica.full_peers().is_empty() {
-                    true => "see tercet status".to_owned(),
-                    false => format!("{}; see tercet explain", self.full_disks()),
+                let hint = if self.replica.full_peers().is_empty() {
+                    "see tercet status".to_owned()
+                } else {
+                    format!("{}; see tercet explain", self.full_disks())
                 };
                 ApiError::new(Reason::Deadline, format!("{what}: {hint}"))
             }
@@ -297,10 +302,10 @@ fn member_error(error: MemberError) -> ApiError {
             "another change of the members is pending: try again".to_owned(),
         ),
         MemberError::Unconfirmed => (
-Reason::ChangePending,
-"the leader is asking the voters whether they are there: try again".to_owned(),
-),
-MemberError::NoQuorumAfter { missing } => {
+            Reason::ChangePending,
+            "the leader is asking the voters whether they are there: try again".to_owned(),
+        ),
+        MemberError::NoQuorumAfter { missing } => {
             let missing: Vec<String> = missing.iter().map(|node| node.to_string()).collect();
             let missing = missing.join(", ");
             let why = format!(

@@ -1,4 +1,5 @@
-//! What a node says when its files are gone: which of them is the log, and what follows from the loss.
+//! What a node says when its files are gone: which of them is the log, and what follows from the
+//! loss.
 //!
 //! People take `values.log` for the log, and expect a node without a log to stand for election. The
 //! program looks for the first words of these sentences, and adds what a class can try instead

@@ -9,8 +9,8 @@
 //! One round of this loop is a turn. A batch is what arrived while the previous one was written.
 //! No write is delayed to make a batch bigger. The end of a flush is an input like any other.
 //!
-//! This file has the loop. The files beside it have what the loop calls: each adds methods to
-//! [`Driver`] for one subject.
+//! This file has the loop, and `open.rs` starts it. The other files beside it have what the loop
+//! calls: most add methods to [`Driver`] for one subject.
 
 mod busy_poll;
 mod catalog;
@@ -19,6 +19,7 @@ mod disk;
 mod errors;
 mod files;
 mod notes;
+mod open;
 mod partitions;
 mod peers;
 mod reads;
@@ -31,35 +32,35 @@ mod syncer;
 mod transfers;
 mod version;
 mod view;
+mod wait;
 mod worker;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use tercet_client::ApiError;
 use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    CompletedJob, CompletedRead, Effect, Fatal, Identity, Migration, Notice, OpenError, PendingJob,
-    PendingRead, Replica, ReplicaConfig, Request, Submitted,
+    CompletedJob, CompletedRead, Effect, Fatal, Notice, OpenError, PendingJob, PendingRead,
+    Replica, Request, Submitted,
 };
 use tercet_streams::Isolation;
-use tercet_wal::{FileDisk, RealFile, WalOptions};
-use tokio::net::TcpListener;
+use tercet_wal::{FileDisk, RealFile};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::busy_poll::BusyPoll;
 use self::catalog::CatalogWaiters;
+pub(crate) use self::open::run;
 use self::peers::{ForwardedSubmit, PeerLink};
-use self::reads::{BarrierWaiter, DECODERS, READERS, ReadJob};
+use self::reads::{BarrierWaiter, ReadJob};
 use self::stopwatch::Stopwatch;
 use self::syncer::Syncer;
-use self::transfers::TransferWaiter;
+use self::transfers::{ForwardedTransfer, TransferWaiter};
+use self::wait::{Wakeup, WakeupSources};
 use self::worker::Worker;
 use crate::budget::{Budget, Reservation};
 use crate::command::{Answered, Condition, DriverCommand, NodeProgress, SubmitMemory, read_error};
@@ -76,14 +77,11 @@ const DRAIN_MAX: usize = 1024;
 /// No further inputs are taken once this many bytes are staged for the disk. This bounds the size
 /// of a write, and so the time that every submit in it waits.
 const DRAIN_BYTES: usize = 1 << 20;
-/// After this time, a turn takes no further command of a client. Then come heartbeats, commits and writes.
+/// After this time, a turn takes no further command of a client, so that heartbeats, commits and
+/// writes are not late.
 const TURN_TIME: Duration = Duration::from_millis(2);
 /// How long a leader that is asked to stop waits for another node to take over.
 const HANDOVER: Duration = Duration::from_millis(1500);
-
-/// How long an empty node listens for a running cluster before it forms one: on loopback, and on a
-/// network. A peer dials again after 250 ms, and there an attempt may first take 1,250 ms to fail.
-const LISTENS: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(2));
 
 /// The driver's channels to the rest of the process, and what must survive when the driver is
 /// restarted.
@@ -155,6 +153,24 @@ enum ReplyTo {
     Peer { node: NodeId, id: u64, _taken: Reservation },
 }
 
+/// A submit that the replica has not answered yet.
+struct AwaitedSubmit {
+    reply: ReplyTo,
+    /// The number of its records, for the metrics.
+    records: usize,
+}
+
+/// A stop that was asked for, and is under way.
+#[derive(Clone, Copy)]
+struct PlannedStop {
+    /// When the node stops at the latest.
+    at: Instant,
+    /// Whether it led, and stops as soon as another node has taken over.
+    hands_over: bool,
+}
+
+/// All state of a running node. A *tag* is a number by which the replica's answer names its
+/// request.
 struct Driver<'a> {
     config: &'a ServerConfig,
     desk: &'a mut DriverChannels,
@@ -169,7 +185,8 @@ struct Driver<'a> {
     record_readers: Worker<Vec<ReadJob>, Vec<ReadJob>>,
     /// The reads that go to `record_readers` together, at the end of the turn at the latest.
     small_reads: RefCell<Vec<ReadJob>>,
-    /// Decompresses records in memory, so that a live reader does not wait behind reads of the disk.
+    /// Decompresses records in memory, so that a live reader does not wait behind reads of the
+    /// disk.
     decoders: Worker<Vec<ReadJob>, Vec<ReadJob>>,
     replica: Replica<FileDisk>,
     links: Links,
@@ -180,8 +197,8 @@ struct Driver<'a> {
     /// Whether the cluster fails to begin, although all nodes have met.
     standstill: diagnosis::Standstill,
     stalls: stalls::Stalls,
-    /// The receivers of the answers to submits, by tag, each with the number of its records.
-    replies: BTreeMap<u64, (ReplyTo, usize)>,
+    /// The receivers of the answers to submits, by tag.
+    replies: BTreeMap<u64, AwaitedSubmit>,
     /// The receivers of the answers to read barriers, by tag.
     barriers: BTreeMap<u64, BarrierWaiter>,
     catalog: CatalogWaiters,
@@ -189,11 +206,11 @@ struct Driver<'a> {
     cleaning: tercet_streams::CleaningStatus,
     /// The callers that wait for a transfer of leadership to end.
     transfers: Vec<TransferWaiter>,
-    /// The transfers that were forwarded and are not answered yet, by id, each with the leader.
-    forwarded_transfers: BTreeMap<u64, (NodeId, oneshot::Sender<Result<u8, ApiError>>)>,
+    /// The transfers that were forwarded and are not answered yet, by id.
+    forwarded_transfers: BTreeMap<u64, ForwardedTransfer>,
     /// The submits that were forwarded to peers and are not answered yet, by id.
     forwarded: BTreeMap<u64, ForwardedSubmit>,
-    /// The submits that have arrived. They are appended together at the end of a turn.
+    /// The submits that have arrived, each with its tag. The end of a turn appends them together.
     submits: Vec<(u64, Request)>,
     stopwatch: Stopwatch,
     /// When `values.log` is written next; `None` if there is nothing to write.
@@ -209,155 +226,6 @@ struct Driver<'a> {
     role: Option<RoleKind>,
 }
 
-/// Runs a node until it is stopped or loses its state. Must run inside a `LocalSet`.
-///
-/// If the node lost its state before, `lost` says why. The node then starts quarantined, with a new
-/// incarnation. `on_open` is called when the data directory is open and known to be this node's.
-pub(crate) async fn run(
-    config: &ServerConfig,
-    desk: &mut DriverChannels,
-    listener: Rc<TcpListener>,
-    lost: Option<String>,
-    random: &mut dyn FnMut() -> u128,
-    on_open: impl FnOnce(),
-) -> Result<DriverEnd, DriverError> {
-    let data = || config.data.display().to_string();
-    let mut disk = FileDisk::open(config.data.clone())
-        .map_err(|source| DriverError::Disk { data: data(), source })?;
-    if disk.is_writable_by_others().unwrap_or(false) {
-        tracing::warn!(
-            "{0}: other users may write to this directory, and so change what this node holds: \
-             chmod go-w {0}",
-            data()
-        );
-    }
-    if Identity::load_from(&config.data).is_ok_and(|found| found.migration != Migration::Done) {
-        tracing::info!(
-            "{}: migrating this directory of release 0.1.0: its log is written anew",
-            data()
-        );
-    }
-    let had_values = config.data.join("values.log").exists();
-    let now = clock(desk.started);
-    let mut of_replica = replica_config(config);
-    of_replica.cluster_id = desk.options.cluster_id;
-    of_replica.forms_unasked = desk.options.forms_unasked(config);
-    of_replica.group_retention = desk.options.kafka.offsets_retention;
-    let replica = Replica::open(disk.clone(), of_replica, lost, random, now)
-        .map_err(|source| DriverError::Open { data: data(), source })?;
-    if let Some(revoked) = replica.revoked() {
-        desk.guard.note_revoked(revoked);
-    }
-    on_open();
-    let node = NodeId::new(config.node).expect("the config was checked");
-    let local = Rc::new(Local {
-        node,
-        cluster_name: config.cluster_name.clone(),
-        members: config
-            .members
-            .iter()
-            .map(|(slot, address)| (NodeId::new(*slot).expect("checked"), address.clone()))
-            .collect(),
-        incarnation: replica.identity().incarnation,
-        introduction: RefCell::new(replica.introduction()),
-        has_cluster_id: desk.options.cluster_id.is_some(),
-        version: Cell::new(replica.versions().cluster),
-        client_address: config.client_address(),
-        kafka: desk.options.kafka_addresses(config),
-        profile: replica.config().profile,
-        guard: desk.guard.clone(),
-    });
-    let (links, mailbox) = Links::start(&local, listener);
-    let failed = |error: io::Error| DriverError::Failed { data: data(), what: error.to_string() };
-    let mut driver = Driver {
-        config,
-        desk,
-        syncer: Syncer::start(disk.clone()).map_err(failed)?,
-        jobs: Worker::start("tercet-files", move |job: PendingJob<RealFile>| job.run(&mut disk))
-            .map_err(failed)?,
-        reader: Worker::start("tercet-read", PendingRead::read).map_err(failed)?,
-        record_readers: Worker::start_all("tercet-records", [ReadJob::run_all; READERS])
-            .map_err(failed)?,
-        small_reads: RefCell::default(),
-        decoders: Worker::start_all("tercet-decode", [ReadJob::run_all; DECODERS])
-            .map_err(failed)?,
-        replica,
-        links,
-        peers: BTreeMap::new(),
-        diagnosis_due: None,
-        standstill: diagnosis::Standstill::No,
-        stalls: stalls::Stalls::default(),
-        forwarded_transfers: BTreeMap::new(),
-        local,
-        replies: BTreeMap::new(),
-        barriers: BTreeMap::new(),
-        catalog: CatalogWaiters::default(),
-        cleaning: Default::default(),
-        transfers: Vec::new(),
-        forwarded: BTreeMap::new(),
-        submits: Vec::new(),
-        stopwatch: Stopwatch::new(),
-        values_due: None,
-        job_began: None,
-        next_tag: 1,
-        refusals: BTreeMap::new(),
-        room_refusals: rooms::RoomRefusals::default(),
-        role: None,
-    };
-    driver.desk.lab.on_open(config, &driver.replica);
-    if !had_values && driver.replica.raft().is_some_and(|raft| raft.last().index.0 > 0) {
-        driver.explain_loss(tercet_replica::NoticeKind::ValuesRepaired);
-    }
-    driver.desk.reporter.opened();
-    // The driver before may have ended in a write.
-    driver.desk.metrics.end_flush();
-    match driver.serve(mailbox).await {
-        Ok(()) => {
-            driver.desk.lab.on_stop(driver.term());
-            Ok(DriverEnd::Stopped)
-        }
-        Err(Fatal::StateLost(why)) => Ok(DriverEnd::StateLost(why)),
-        Err(Fatal::Removed(why)) => Ok(DriverEnd::Removed(why)),
-        Err(Fatal::Fenced(_)) => Ok(DriverEnd::Fenced),
-        Err(Fatal::Unsupported(what)) => {
-            Err(DriverError::Open { data: data(), source: what.into() })
-        }
-        Err(Fatal::Inconsistent(entry)) => {
-            Err(DriverError::Inconsistent { data: data(), what: Fatal::Inconsistent(entry) })
-        }
-        Err(Fatal::Disk(what)) => Err(DriverError::Failed { data: data(), what }),
-    }
-}
-
-fn replica_config(config: &ServerConfig) -> ReplicaConfig {
-    let node = |slot: &u8| NodeId::new(*slot).expect("the config was checked");
-    let members = config.members.keys().map(node).collect();
-    let mut replica = ReplicaConfig::new(node(&config.node), members, config.cluster_name.clone());
-    let address = |(slot, address): (&u8, &String)| (node(slot), address.clone());
-    replica.addresses = config.members.iter().map(address).collect();
-    replica.heartbeat_interval = config.timing.heartbeat;
-    replica.election_timeout_min = config.timing.election_min;
-    replica.election_timeout_max = config.timing.election_max;
-    replica.seed = config.seed;
-    replica.listens = if config.has_local_peers() { LISTENS.0 } else { LISTENS.1 };
-    replica.request_bytes_max = config.limits.key_memory_bytes;
-    #[cfg(feature = "lab")]
-    if let Some(lab) = &config.lab {
-        // The lab may show why a cluster should not have an even number of nodes.
-        replica.forms_any_size = true;
-        replica.profile = lab.profile;
-        replica.rules = lab.rules;
-        replica.election_timer_frozen = lab.timers_frozen;
-    }
-    replica.retention = config.retention;
-    replica.wal = WalOptions {
-        segment_bytes: config.segment_bytes,
-        reserve_bytes: config.disk_reserve_bytes,
-        ..WalOptions::default()
-    };
-    replica
-}
-
 /// Returns the time since the node was started, as the replica counts it.
 fn clock(started: Instant) -> Time {
     Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX))
@@ -370,72 +238,47 @@ fn wall_ms() -> u64 {
 }
 
 impl Driver<'_> {
+    /// Runs turns until the node has stopped, or cannot go on.
     async fn serve(&mut self, mut mailbox: Mailbox) -> Result<(), Fatal> {
-        let mut stop = self.desk.stop.clone();
-        let mut stop_at: Option<Instant> = None;
-        let mut hands_over = false;
         self.settle()?;
-        // The timer is only reset to an earlier time. A reset costs more than waking up once for
-        // nothing, and most deadlines are postponed again and again.
-        let timer = tokio::time::sleep_until(Instant::now().into());
-        tokio::pin!(timer);
-        let (sync_ended, job_ended) = (self.syncer.ended(), self.jobs.ended());
-        let (read_ended, records_ended) = (self.reader.ended(), self.record_readers.ended());
-        let decoding_ended = self.decoders.ended();
+        let mut sources = WakeupSources::of(self);
         let mut busy_poll = BusyPoll::new(self.config.busy_poll);
+        let mut stop: Option<PlannedStop> = None;
         loop {
             // Let the links read what has arrived, so that it joins this turn's batch.
             tokio::task::yield_now().await;
             let mut first = None;
-            if (self.syncer.is_busy() || !self.replica.needs_flush())
-                && !self.has_submits()
-                && !self.catalog.partitions.has_ready()
-            {
-                let due = self.due(stop_at).into();
-                if due < timer.deadline() || timer.is_elapsed() {
-                    timer.as_mut().reset(due);
-                }
-                let looks_again = busy_poll.looks_again(Instant::now(), self.syncer.expected_end());
-                // A timer does not mean that more inputs will follow, so it starts no busy polling.
-                let mut is_arrival = true;
-                tokio::select! {
-                    biased;
-                    Some(arrived) = mailbox.control.recv() => first = Some(DriverInput::Peer(arrived)),
-                    Some(event) = mailbox.events.recv() => first = Some(DriverInput::Link(event)),
-                    Some(arrived) = mailbox.bulk.recv() => first = Some(DriverInput::Peer(arrived)),
-                    Some(command) = self.desk.commands.recv() => first = Some(DriverInput::Client(command)),
-                    () = sync_ended.notified() => {}
-                    () = job_ended.notified() => is_arrival = false,
-                    () = read_ended.notified() => {}
-                    () = records_ended.notified() => is_arrival = false,
-                    () = decoding_ended.notified() => is_arrival = false,
-                    () = &mut timer => is_arrival = false,
-                    changed = stop.changed(), if stop_at.is_none() => {
-                        if changed.is_err() || *stop.borrow() {
-                            hands_over = self.can_hand_over();
-                            stop_at = Some(Instant::now() + self.begin_stop()?);
-                        }
+            if !self.has_work() {
+                sources.wake_by(self.due(stop));
+                let is_polling = busy_poll.looks_again(Instant::now(), self.syncer.expected_end());
+                let commands = &mut self.desk.commands;
+                match sources.wait(&mut mailbox, commands, stop.is_some(), is_polling).await {
+                    Wakeup::Arrival(input) => {
+                        first = input;
+                        busy_poll.note_arrival();
                     }
-                    () = std::future::ready(()), if looks_again => {
-                        // Other threads that are ready to run go first.
-                        let begun = Instant::now();
-                        std::thread::yield_now();
-                        busy_poll.note_yield(begun, Instant::now());
+                    Wakeup::Background => {}
+                    Wakeup::Stop => {
+                        stop = Some(self.plan_stop()?);
+                        busy_poll.note_arrival();
+                    }
+                    Wakeup::Nothing => {
+                        busy_poll.let_others_run();
                         continue;
                     }
                 }
-                if is_arrival {
-                    busy_poll.note_arrival();
-                }
             }
             self.turn(first, &mut mailbox)?;
-            // Stop when the time is up, or as soon as another node has taken over.
-            if stop_at
-                .is_some_and(|at| Instant::now() >= at || (hands_over && !self.can_hand_over()))
-            {
+            if stop.is_some_and(|stop| self.may_stop(stop)) {
                 return self.finish_disk_work();
             }
         }
+    }
+
+    /// Returns whether a turn would do something even without a new input.
+    fn has_work(&self) -> bool {
+        let can_flush = !self.syncer.is_busy() && self.replica.needs_flush();
+        can_flush || self.has_submits() || self.catalog.partitions.has_ready()
     }
 
     /// Handles the input that has ended the wait, and those that have arrived with it.
@@ -484,18 +327,19 @@ impl Driver<'_> {
     }
 
     /// Returns when the loop must run again even if nothing arrives.
-    fn due(&self, stop_at: Option<Instant>) -> Instant {
-        let due = self.desk.started + Duration::from_micros(self.replica.poll_timeout().0);
-        let lab = self.desk.lab.due(&self.replica);
-
-        let unreported = self.desk.reporter.due();
-        lab.into_iter()
-            .chain(unreported)
-            .chain(self.catalog.due())
-            .chain(stop_at)
-            .chain(self.batch_due())
-            .chain(self.values_due.filter(|_| self.job_began.is_none()))
-            .fold(due, Instant::min)
+    fn due(&self, stop: Option<PlannedStop>) -> Instant {
+        let of_replica = self.desk.started + Duration::from_micros(self.replica.poll_timeout().0);
+        // The end of a running job wakes the loop anyway.
+        let of_values = if self.job_began.is_none() { self.values_due } else { None };
+        let others = [
+            self.desk.lab.due(&self.replica),
+            self.desk.reporter.due(),
+            self.catalog.due(),
+            stop.map(|stop| stop.at),
+            self.batch_due(),
+            of_values,
+        ];
+        others.into_iter().flatten().fold(of_replica, Instant::min)
     }
 
     fn now(&self) -> Time {
@@ -504,6 +348,17 @@ impl Driver<'_> {
 
     fn term(&self) -> u64 {
         self.replica.raft().map_or(0, |raft| raft.term().0)
+    }
+
+    fn plan_stop(&mut self) -> Result<PlannedStop, Fatal> {
+        let hands_over = self.can_hand_over();
+        let at = Instant::now() + self.begin_stop()?;
+        Ok(PlannedStop { at, hands_over })
+    }
+
+    /// Returns whether the time is up, or another node has taken over.
+    fn may_stop(&self, stop: PlannedStop) -> bool {
+        Instant::now() >= stop.at || (stop.hands_over && !self.can_hand_over())
     }
 
     /// Begins a planned stop and returns how long it may take.
@@ -553,25 +408,28 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Returns a new tag.
     fn tag(&mut self) -> u64 {
         self.next_tag += 1;
         self.next_tag
     }
 
+    /// Keeps a submit until [`Self::append_submits`] hands it to the replica, with the others.
     fn enqueue(&mut self, request: Request, reply: ReplyTo) {
         let tag = self.tag();
-        self.replies.insert(tag, (reply, request.record_count()));
+        self.replies.insert(tag, AwaitedSubmit { reply, records: request.record_count() });
         self.submits.push((tag, request));
     }
 
+    /// Answers a command of the service, or begins the work that leads to its answer.
     fn on_command(&mut self, command: DriverCommand) -> Result<(), Fatal> {
         match command {
             DriverCommand::Submit { request, handed_over, reply } => {
-                self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
+                self.stopwatch.queued(self.next_tag + 1, handed_over);
                 self.enqueue(request, ReplyTo::Api(reply));
             }
             DriverCommand::SubmitHere { request, memory, handed_over, reply } => {
-                self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
+                self.stopwatch.queued(self.next_tag + 1, handed_over);
                 self.enqueue(request, ReplyTo::Kafka { reply, _memory: memory });
             }
             DriverCommand::Forward { to, request, deadline, reply } => {
@@ -595,12 +453,8 @@ impl Driver<'_> {
             }
             DriverCommand::View { linearizable: false, reply } => drop(reply.send(self.view())),
             DriverCommand::Bounds { streams, reply } => {
-                let _ = reply.send(
-                    streams
-                        .into_iter()
-                        .map(|name| self.bounds(name, Isolation::Committed, None))
-                        .collect(),
-                );
+                let bounds = |name| self.bounds(name, Isolation::Committed, None);
+                let _ = reply.send(streams.into_iter().map(bounds).collect());
             }
             DriverCommand::Watch { streams, wake } => self.catalog.watch(streams, &wake),
             DriverCommand::Partitions { query, reply } => self.find_partitions(query, reply)?,
@@ -619,12 +473,14 @@ impl Driver<'_> {
             DriverCommand::Members { reply } => drop(reply.send(self.members())),
             #[cfg(feature = "lab")]
             DriverCommand::Look { events_from, reply } => {
-                let (status, members) = (self.status(), self.members().members);
+                let status = self.status();
+                let members = self.members().members;
                 let _ = reply.send(self.desk.lab.look(events_from, &self.replica, status, members));
             }
             #[cfg(feature = "lab")]
             DriverCommand::Interfere { action, reply } => {
-                let (now, lab) = (self.now(), &mut self.desk.lab);
+                let now = self.now();
+                let lab = &mut self.desk.lab;
                 let done = lab.interfere(action, now, self.config, &mut self.replica, &self.links);
                 self.diagnosis_due = None;
                 let _ = reply.send(done?);
@@ -639,8 +495,8 @@ impl Driver<'_> {
         self.follow_routes();
         self.follow_version();
         self.links.free_space = self.replica.free_space();
-        // Publish before the answers. A client that reads after its answer must find its records, if
-        // this node has them on disk.
+        // Publish before the answers. A client that reads after its answer must find its records,
+        // if this node has them on disk.
         self.publish();
         self.follow_catalog();
         while let Some(unread) = self.replica.poll_unread() {
@@ -652,8 +508,11 @@ impl Driver<'_> {
                 Effect::SendOut { to, home, message } => self.links.send_to(to, home, &message),
                 Effect::Submitted { tag, result } => self.answer_submit(tag, result),
                 Effect::BarrierDone { tag, confirmed } => {
-                    let error = || self.needs_a_record().unwrap_or_else(|| self.no_leader());
-                    let done = if confirmed { Ok(()) } else { Err(error()) };
+                    let done = if confirmed {
+                        Ok(())
+                    } else {
+                        Err(self.needs_a_record().unwrap_or_else(|| self.no_leader()))
+                    };
                     if let Some(waiter) = self.barriers.remove(&tag) {
                         self.end_barrier(waiter, done);
                     }

@@ -44,30 +44,32 @@ impl Driver<'_> {
         self.desk.reporter.state(status.as_ref(), cut, read);
     }
 
+    fn progress(&self) -> NodeProgress {
+        NodeProgress {
+            first_seq: self.replica.first_seq(),
+            next_seq: self.replica.next_seq(),
+            term: self.term(),
+            leader: self.leader().map(NodeId::slot),
+            serving: self.replica.raft().is_some_and(|raft| raft.role() != RoleKind::Quarantined),
+            stopping: self.desk.progress.borrow().stopping,
+        }
+    }
+
     /// Publishes the node's progress, role and metrics.
     pub(super) fn publish(&mut self) {
         if let Some(revoked) = self.replica.revoked() {
             self.desk.guard.note_revoked(revoked);
         }
-        let next = {
-            let raft = self.replica.raft();
-            NodeProgress {
-                first_seq: self.replica.first_seq(),
-                next_seq: self.replica.next_seq(),
-                term: raft.map_or(0, |raft| raft.term().0),
-                leader: self.leader().map(NodeId::slot),
-                serving: raft.is_some_and(|raft| raft.role() != RoleKind::Quarantined),
-                stopping: self.desk.progress.borrow().stopping,
-            }
-        };
+        let next = self.progress();
+        let leader_before = self.desk.progress.borrow().leader;
+        let has_other_leader = leader_before != next.leader;
         // Fail the submits that were forwarded to a deposed leader, so that their callers retry at
         // the new one.
-        let led = self.desk.progress.borrow().leader.filter(|led| Some(*led) != next.leader);
-        if let Some(led) = led.and_then(NodeId::new) {
-            self.fail_forwarded(led);
+        if has_other_leader && let Some(deposed) = leader_before.and_then(NodeId::new) {
+            self.fail_forwarded(deposed);
         }
         let role = self.replica.raft().map(|raft| raft.role());
-        if role != self.role || self.desk.progress.borrow().leader != next.leader {
+        if role != self.role || has_other_leader {
             self.diagnosis_due = None;
         }
         self.desk.progress.send_if_modified(|progress| std::mem::replace(progress, next) != next);
@@ -79,8 +81,13 @@ impl Driver<'_> {
             tracing::info!(term = next.term, leader = next.leader, "{name}");
             self.desk.metrics.note_role(name, next.term);
         }
+        self.publish_gauges(next);
+    }
+
+    fn publish_gauges(&self, next: NodeProgress) {
         self.desk.metrics.note_alarms(self.replica.alarms());
-        let (queued, unfinished) = (self.links.queued_bytes(), self.links.unfinished_bytes());
+        let queued = self.links.queued_bytes();
+        let unfinished = self.links.unfinished_bytes();
         self.desk.metrics.note_memory(self.replica.memory(), queued, unfinished);
         if let Some(raft) = self.replica.raft() {
             self.desk.metrics.note_log(

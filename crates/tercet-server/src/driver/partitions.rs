@@ -1,7 +1,8 @@
 //! The partitions that Kafka's consumers ask a leader for.
 //!
-//! Two followers are a majority, so a leader can acknowledge a record before its own disk has it and its readers
-//! see it. An answer therefore waits until the catalog has reached the commit index of the moment of the question.
+//! Two followers are a majority, so a leader can acknowledge a record before its own disk has it
+//! and its readers see it. An answer therefore waits until the catalog has reached the commit index
+//! of the moment of the question.
 
 use std::collections::VecDeque;
 use std::sync::Weak;
@@ -9,7 +10,7 @@ use std::time::Instant;
 
 use tercet_client::ApiError;
 use tercet_replica::{Fatal, SubmitError};
-use tercet_streams::{Isolation, Name};
+use tercet_streams::Isolation;
 use tokio::sync::Notify;
 
 use super::reads::BarrierWaiter;
@@ -20,8 +21,8 @@ use crate::command::{
 
 #[derive(Default, Debug)]
 pub(super) struct PartitionWaiters {
-    /// Each question has the index that the catalog must reach. It rises from front to back.
-    waiting: VecDeque<(u64, PartitionsQuestion)>,
+    /// These wait for the catalog. Their `index` rises from front to back.
+    waiting: VecDeque<PartitionsQuestion>,
     /// These take turns, one topic at a time, so that a long question delays no short one.
     ready: VecDeque<PartitionsQuestion>,
 }
@@ -34,9 +35,13 @@ impl PartitionWaiters {
 
 #[derive(Debug)]
 struct PartitionsQuestion {
+    /// The index that the catalog must reach.
+    index: u64,
+    /// The topics that are not looked up yet.
     topics: std::vec::IntoIter<TopicQuery>,
     isolation: Isolation,
     wake: Weak<Notify>,
+    /// The answers for the topics before them.
     found: Vec<Option<TopicBounds>>,
     reply: PartitionsReply,
 }
@@ -47,67 +52,93 @@ impl Driver<'_> {
         query: PartitionsQuery,
         reply: PartitionsReply,
     ) -> Result<(), Fatal> {
-        match self.replica.raft() {
-            // Until then, a new leader does not know all that the one before has acknowledged.
-            Some(raft) if self.leads() && !raft.committed_own_term() => {
-                return self.read_barrier(BarrierWaiter::Partitions(query, reply));
-            }
-            Some(_) | None => self.await_commit_index(query, reply),
+        // Until its first commit, a new leader does not know all that the one before has
+        // acknowledged.
+        if self.leads() && self.replica.raft().is_some_and(|raft| !raft.committed_own_term()) {
+            return self.read_barrier(BarrierWaiter::Partitions(query, reply));
         }
+        self.await_commit_index(query, reply);
         Ok(())
     }
 
     pub(super) fn await_commit_index(&mut self, query: PartitionsQuery, reply: PartitionsReply) {
         let commit = self.replica.raft().map_or(0, |raft| raft.commit().0);
-        let (topics, isolation) = (query.topics.into_iter(), query.isolation);
-        let question =
-            PartitionsQuestion { topics, isolation, wake: query.wake, found: Vec::new(), reply };
-        self.catalog.partitions.waiting.push_back((commit, question));
+        self.catalog.partitions.waiting.push_back(PartitionsQuestion {
+            index: commit,
+            topics: query.topics.into_iter(),
+            isolation: query.isolation,
+            wake: query.wake,
+            found: Vec::new(),
+            reply,
+        });
     }
 
-    /// Works for a short time on the questions that the catalog has caught up with, or on all if this node does not lead.
+    /// Works for a short time on the questions that the catalog has caught up with, or on all if
+    /// this node does not lead.
     pub(super) fn serve_partitions(&mut self) {
-        let (index, leads) = (self.replica.catalog_index(), self.leads());
+        let index = self.replica.catalog_index();
+        let leads = self.leads();
         let PartitionWaiters { waiting, ready } = &mut self.catalog.partitions;
-        while let Some((_, question)) =
-            waiting.pop_front_if(|(needed, it)| *needed <= index || !leads || it.reply.is_closed())
-        {
+        let is_ready = |question: &mut PartitionsQuestion| {
+            question.index <= index || !leads || question.reply.is_closed()
+        };
+        while let Some(question) = waiting.pop_front_if(is_ready) {
             ready.push_back(question);
         }
-        let mut begun = None;
-        while let Some(mut question) = (self.catalog.partitions.ready)
-            .pop_front_if(|_| begun.get_or_insert_with(Instant::now).elapsed() < TURN_TIME)
+        if ready.is_empty() {
+            return;
+        }
+        let begun = Instant::now();
+        while begun.elapsed() < TURN_TIME
+            && let Some(question) = self.catalog.partitions.ready.pop_front()
         {
-            let next = match leads {
-                true => {
-                    question.topics.next().map(|it| self.topic_bounds(it, &question)).transpose()
-                }
-                false => Err(self.submit_error(SubmitError::NotLeader)),
-            };
-            match next.map(|next| question.found.extend(next)) {
-                Ok(()) if question.topics.len() > 0 => {
-                    self.catalog.partitions.ready.push_back(question);
-                }
-                done => drop(question.reply.send(done.map(|()| question.found))),
+            if leads {
+                self.look_up_next_topic(question);
+            } else {
+                let _ = question.reply.send(Err(self.submit_error(SubmitError::NotLeader)));
             }
         }
     }
 
+    /// Looks up one topic. Then the question is answered, or goes to the end of the queue.
+    fn look_up_next_topic(&mut self, mut question: PartitionsQuestion) {
+        if let Some((topic, numbers)) = question.topics.next() {
+            match self.topic_bounds(topic, numbers, &question) {
+                Ok(bounds) => question.found.push(bounds),
+                Err(error) => {
+                    let _ = question.reply.send(Err(error));
+                    return;
+                }
+            }
+        }
+        if question.topics.len() > 0 {
+            self.catalog.partitions.ready.push_back(question);
+        } else {
+            let _ = question.reply.send(Ok(question.found));
+        }
+    }
+
+    /// Returns the ends of the partitions with these numbers, or `None` if the topic is unknown.
     fn topic_bounds(
         &mut self,
-        (topic, numbers): TopicQuery,
-        PartitionsQuestion { isolation, wake, .. }: &PartitionsQuestion,
+        topic: Option<TopicKey>,
+        numbers: Vec<i32>,
+        question: &PartitionsQuestion,
     ) -> Result<Option<TopicBounds>, ApiError> {
         let found = self.replica.inspect(|catalog| match topic? {
             TopicKey::Name(name) => Some(name),
             TopicKey::Id(id) => catalog.topic_name(id).cloned(),
         });
         let Some(name) = found.map_err(read_error)? else { return Ok(None) };
-        let stream = |number| -> Option<Name> { name.partition(u32::try_from(number).ok()?) };
-        let bounds = |number| {
-            stream(number).map_or(Ok(None), |stream| self.bounds(stream, *isolation, Some(wake)))
-        };
-        let partitions = numbers.into_iter().map(bounds).collect::<Result<_, _>>()?;
+        let mut partitions = Vec::new();
+        for number in numbers {
+            let stream = u32::try_from(number).ok().and_then(|number| name.partition(number));
+            let bounds = match stream {
+                Some(stream) => self.bounds(stream, question.isolation, Some(&question.wake))?,
+                None => None,
+            };
+            partitions.push(bounds);
+        }
         Ok(Some(TopicBounds { name, partitions }))
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, Profile};
-use tercet_replica::{Fatal, Request, Submitted};
+use tercet_replica::{Fatal, Request, SubmitError, Submitted};
 use tokio::sync::oneshot;
 
 use super::view::profile_name;
@@ -13,7 +13,7 @@ use crate::command::Answered;
 use crate::command::forward::{self, ForwardReply};
 use crate::config::KafkaAddresses;
 use crate::peer::frame::{Frame, FrameKind};
-use crate::peer::hello::{CallingPeer, Channel};
+use crate::peer::hello::{CallingPeer, Channel, Remote};
 use crate::peer::link::{LinkEvent, MessageBody, ReceivedMessage};
 
 /// How long a reason for refusing connections is not logged again.
@@ -121,6 +121,7 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Sends a submit to the peer that is believed to lead, or refuses it at once.
     pub(super) fn forward(
         &mut self,
         to: u8,
@@ -132,10 +133,23 @@ impl Driver<'_> {
             let _ = reply.send(Err(self.no_leader()).into());
             return;
         };
+        match self.send_submit(peer, request, deadline) {
+            Ok(id) => {
+                self.forwarded.insert(id, ForwardedSubmit { to: peer, reply });
+            }
+            Err(error) => drop(reply.send(Err(error).into())),
+        }
+    }
+
+    /// Queues a submit for a peer. Returns the id that its answer will have.
+    fn send_submit(
+        &mut self,
+        peer: NodeId,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<u64, ApiError> {
         if request.is_local() {
-            let _ =
-                reply.send(Err(self.submit_error(tercet_replica::SubmitError::NotLeader)).into());
-            return;
+            return Err(self.submit_error(SubmitError::NotLeader));
         }
         let id = self.tag();
         let message =
@@ -145,18 +159,15 @@ impl Driver<'_> {
             && let Ok(Some(error)) =
                 self.replica.inspect(|catalog| forward::beyond_first_partition(request, catalog))
         {
-            let _ = reply.send(Err(error).into());
-            return;
+            return Err(error);
         }
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
-        let is_cut = self.desk.lab.is_cut(peer);
-        if !is_cut && self.links.send_frame(peer, FrameKind::Forward, &message) {
-            self.forwarded.insert(id, ForwardedSubmit { to: peer, reply });
-        } else {
-            let why = format!("the leader is node {to}, which this node cannot reach");
-            let error = ApiError::new(Reason::NoLeader, why).with_leader(self.leader_address());
-            let _ = reply.send(Err(error).into());
+        if self.desk.lab.is_cut(peer) || !self.links.send_frame(peer, FrameKind::Forward, &message)
+        {
+            let why = format!("the leader is node {}, which this node cannot reach", peer.slot());
+            return Err(ApiError::new(Reason::NoLeader, why).with_leader(self.leader_address()));
         }
+        Ok(id)
     }
 
     pub(super) fn answer_forwarded(
@@ -170,10 +181,7 @@ impl Driver<'_> {
 
     /// Fails all unanswered submits that were forwarded to this peer, so that their callers retry.
     pub(super) fn fail_forwarded(&mut self, peer: NodeId) {
-        let lost: Vec<u64> =
-            self.forwarded.iter().filter(|(_, f)| f.to == peer).map(|(id, _)| *id).collect();
-        for id in lost {
-            let forwarded = self.forwarded.remove(&id).expect("listed above");
+        for (_, forwarded) in self.forwarded.extract_if(.., |_, forwarded| forwarded.to == peer) {
             let why = format!("{peer} was lost as the leader with the request in flight");
             let _ = forwarded.reply.send(Err(ApiError::new(Reason::LeadershipLost, why)).into());
         }
@@ -208,50 +216,57 @@ impl Driver<'_> {
     pub(super) fn on_link(&mut self, event: LinkEvent) -> Result<(), Fatal> {
         match event {
             LinkEvent::Called(caller) => self.on_call(caller)?,
-            LinkEvent::Up(remote) => {
-                self.diagnosis_due = None;
-                let link = self.peers.entry(remote.node).or_default();
-                link.up += 1;
-                link.client_address = remote.client_address;
-                link.kafka = remote.kafka;
-                link.since = Some(Instant::now());
-                link.profile = remote.profile;
-                if link.is_up() {
-                    link.error.clear();
-                    self.replica.link_up(remote.node);
-                    tracing::debug!(peer = %remote.node, "connected");
-                    self.desk.lab.on_link_up(remote.node);
-                    self.compare_profile(remote.node, remote.profile);
-                }
-            }
-            LinkEvent::Down { peer, was_up, why } => {
-                // The modern core reports the loss of its leader itself.
-                let is_modern = self.local.profile == Profile::Modern;
-                if !(was_up && is_modern && self.leader() == Some(peer)) {
-                    self.desk.lab.on_link_down(peer, was_up, &why);
-                }
-                let link = self.peers.entry(peer).or_default();
-                let is_news = link.error != why;
-                link.error.clone_from(&why);
-                if was_up {
-                    link.up = link.up.saturating_sub(1);
-                    self.diagnosis_due = None;
-                    self.on_link_lost(peer)?;
-                }
-                if is_news {
-                    tracing::info!(%peer, "{why}");
-                }
-            }
-            LinkEvent::Refused { address, why } => {
-                // A refused peer retries again and again. The same reason is not logged each time.
-                let now = Instant::now();
-                self.refusals.retain(|_, said| now - *said < REFUSAL_EVERY);
-                if self.refusals.len() < REFUSALS_MAX && !self.refusals.contains_key(&why) {
-                    self.warn(format!("a connection from {address} was refused: {why}"));
-                    self.refusals.insert(why, now);
-                }
-            }
+            LinkEvent::Up(remote) => self.on_link_up(remote),
+            LinkEvent::Down { peer, was_up, why } => self.on_link_down(peer, was_up, why)?,
+            LinkEvent::Refused { address, why } => self.log_refusal(&address, why),
         }
         Ok(())
+    }
+
+    fn on_link_up(&mut self, remote: Remote) {
+        self.diagnosis_due = None;
+        let link = self.peers.entry(remote.node).or_default();
+        link.up += 1;
+        link.client_address = remote.client_address;
+        link.kafka = remote.kafka;
+        link.since = Some(Instant::now());
+        link.profile = remote.profile;
+        if link.is_up() {
+            link.error.clear();
+            self.replica.link_up(remote.node);
+            tracing::debug!(peer = %remote.node, "connected");
+            self.desk.lab.on_link_up(remote.node);
+            self.compare_profile(remote.node, remote.profile);
+        }
+    }
+
+    fn on_link_down(&mut self, peer: NodeId, was_up: bool, why: String) -> Result<(), Fatal> {
+        // The modern core reports the loss of its leader itself.
+        let is_modern = self.local.profile == Profile::Modern;
+        if !(was_up && is_modern && self.leader() == Some(peer)) {
+            self.desk.lab.on_link_down(peer, was_up, &why);
+        }
+        let link = self.peers.entry(peer).or_default();
+        let is_news = link.error != why;
+        link.error.clone_from(&why);
+        if was_up {
+            link.up = link.up.saturating_sub(1);
+            self.diagnosis_due = None;
+            self.on_link_lost(peer)?;
+        }
+        if is_news {
+            tracing::info!(%peer, "{why}");
+        }
+        Ok(())
+    }
+
+    fn log_refusal(&mut self, address: &str, why: String) {
+        // A refused peer retries again and again. The same reason is not logged each time.
+        let now = Instant::now();
+        self.refusals.retain(|_, said| now - *said < REFUSAL_EVERY);
+        if self.refusals.len() < REFUSALS_MAX && !self.refusals.contains_key(&why) {
+            self.warn(format!("a connection from {address} was refused: {why}"));
+            self.refusals.insert(why, now);
+        }
     }
 }

@@ -1,4 +1,7 @@
 //! Reads of records for clients, and the barriers that make them linearizable.
+//!
+//! A read is a [`ReadJob`] that goes back and forth: the driver finds where its records are, and a
+//! worker thread reads or decompresses them. [`Driver::go_on_reading`] decides each step.
 
 use std::time::{Duration, Instant};
 
@@ -19,11 +22,13 @@ pub(super) const READERS: usize = 4;
 pub(super) const DECODERS: usize = 2;
 /// After this time on a thread, a read goes to the end of the queue.
 const TIME_SLICE: Duration = Duration::from_millis(10);
-/// After this time, a read lets other threads run. On a busy machine, a write would otherwise wait for it at each hop.
+/// After this time, a read lets other threads run. On a busy machine, a write would otherwise wait
+/// for it at each hop.
 const YIELD_TIME: Duration = Duration::from_micros(250);
 /// After this time on threads, a read of many streams ends with the records that it has.
 const READ_TIME: Duration = Duration::from_millis(100);
-/// Up to so many reads of at most so much memory go to a thread together. Waking it takes longer than such a read.
+/// Up to this many reads of at most [`SMALL_READ_BYTES`] go to a thread together. Waking it takes
+/// longer than such a read.
 const BATCH_READS: usize = 32;
 const SMALL_READ_BYTES: usize = 16 << 10;
 
@@ -32,16 +37,20 @@ const SMALL_READ_BYTES: usize = 16 << 10;
 pub(super) struct ReadJob {
     plan: ReadPlan<RealFile>,
     reply: ReadReply,
+    /// Whether it reads one range, whose error is then the whole answer.
     is_single: bool,
     /// Whether it may share a thread's wake-up with other reads.
     joins_batch: bool,
+    /// Its time on worker threads so far.
     took: Duration,
 }
 
 impl ReadJob {
-    /// Runs a batch. Once that has been slow, its other reads return as they are, and each then goes to any thread.
+    /// Runs a batch. Once that has been slow, its other reads return as they are, and each then
+    /// goes to any thread.
     pub(super) fn run_all(mut jobs: Vec<Self>) -> Vec<Self> {
-        let (begun, mut is_slow) = (Instant::now(), false);
+        let begun = Instant::now();
+        let mut is_slow = false;
         for job in &mut jobs {
             if !is_slow {
                 job.run();
@@ -52,13 +61,26 @@ impl ReadJob {
         jobs
     }
 
+    /// Sends the pages of a read that is complete.
+    fn answer(mut self) {
+        let mut pages =
+            self.plan.take_pages().map(|(_, page)| page.map(Page::from).map_err(read_error));
+        if self.is_single {
+            self.reply.send(pages.next().expect("it has one read"));
+        } else {
+            self.reply.send_all(pages.collect());
+        }
+    }
+
+    /// Takes steps until the read needs the driver again, or its time slice is over.
     fn run(&mut self) {
         let begun = Instant::now();
         let mut yield_at = YIELD_TIME;
-        while self.plan.step()
-            && let took = begun.elapsed()
-            && took < TIME_SLICE
-        {
+        while self.plan.step() {
+            let took = begun.elapsed();
+            if took >= TIME_SLICE {
+                break;
+            }
             if took >= yield_at {
                 std::thread::yield_now();
                 yield_at = begun.elapsed() + YIELD_TIME;
@@ -75,7 +97,8 @@ fn reading_of(range: Range) -> Reading {
     let Range {
         source, start, limit, bytes_max, up_to_damage, undecoded, encoder, isolation, ..
     } = range;
-    let [limit, bytes_max] = [limit, bytes_max].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     let reading = Reading::of(source.name, source.id, start, limit, bytes_max)
         .leaving(undecoded)
         .with_encoder(encoder)
@@ -194,15 +217,17 @@ impl Driver<'_> {
     /// Begins reads that share `bytes_max`, or a single one.
     pub(super) fn read_many(&self, ranges: Vec<Range>, bytes_max: Option<usize>, reply: ReadReply) {
         // A reader that knows the id of a stream would take `NOT_FOUND` for its deletion.
-        let is_unknown =
-            |it: &Range| it.source.id.is_some_and(|id| self.replica.next_seq_of(id).is_none());
+        let is_unknown = |range: &Range| {
+            range.source.id.is_some_and(|id| self.replica.next_seq_of(id).is_none())
+        };
         if self.is_quarantined() && ranges.iter().any(is_unknown) {
             return reply.send(Err(lost_state()));
         }
+        if let Some(error) = self.blocked_by_damage() {
+            return reply.send(Err(error));
+        }
         let is_named = ranges.iter().any(|range| !range.source.name.is_default());
-        if let Some(error) =
-            self.blocked_by_damage().or_else(|| is_named.then(|| self.check_streams())?.err())
-        {
+        if is_named && let Err(error) = self.check_streams() {
             return reply.send(Err(error));
         }
         let plan = ReadPlan::new(
@@ -224,8 +249,11 @@ impl Driver<'_> {
             let mut begun = None;
             while let Some(jobs) = workers.take() {
                 let begun = begun.get_or_insert_with(Instant::now);
-                jobs.into_iter().for_each(|job| self.go_on_reading(job));
+                for job in jobs {
+                    self.go_on_reading(job);
+                }
                 if begun.elapsed() >= TURN_TIME {
+                    // The next turn takes the rest.
                     workers.ended().notify_one();
                     break;
                 }
@@ -239,14 +267,7 @@ impl Driver<'_> {
         let workers = match needs {
             Needs::Disk => &self.record_readers,
             Needs::Processor => &self.decoders,
-            Needs::Nothing => {
-                let mut pages =
-                    job.plan.take_pages().map(|(_, page)| page.map(Page::from).map_err(read_error));
-                return match job.is_single {
-                    true => job.reply.send(pages.next().expect("it has one read")),
-                    false => job.reply.send_all(pages.collect()),
-                };
-            }
+            Needs::Nothing => return job.answer(),
         };
         let memory = job.plan.memory();
         if job.reply.is_closed() {
@@ -254,7 +275,8 @@ impl Driver<'_> {
         }
         let Some(reply) = job.reply.reserve(memory) else { return };
         let job = ReadJob { reply, ..job };
-        if !(job.joins_batch && needs == Needs::Disk && memory <= SMALL_READ_BYTES) {
+        let is_small = job.joins_batch && needs == Needs::Disk && memory <= SMALL_READ_BYTES;
+        if !is_small {
             return workers.begin(vec![job]);
         }
         self.small_reads.borrow_mut().push(job);

@@ -1,5 +1,8 @@
-//! Warns when a table of the catalog is nearly full, when it refuses a client, when compaction lacks room, and
-//! when a transaction holds readers back, or a queue is blocked or holds retention back.
+//! The cautions in a node's status and log, which come before a lack of room becomes an outage.
+//!
+//! Each is a sentence with its remedy. The causes are a table of the catalog that is nearly full,
+//! compaction that lacks room, a transaction that holds readers back, and a queue that is blocked
+//! or holds retention back.
 
 use std::cell::RefCell;
 use std::ops::Bound;
@@ -25,7 +28,8 @@ const WARNING_PERCENT: usize = 80;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The age from which a transaction that holds readers back is named, in milliseconds.
 const LONG_TRANSACTION_MS: u64 = 10_000;
-/// A status looks at so many queues, and at further ones for so long. The next status goes on from there.
+/// A status looks at this many queues, and at further ones until [`QUEUES_TIME`] is over. The next
+/// status goes on from there.
 const QUEUES_MIN: usize = 8;
 const QUEUES_TIME: Duration = Duration::from_millis(1);
 
@@ -34,10 +38,21 @@ const QUEUES_TIME: Duration = Duration::from_millis(1);
 pub(super) struct RoomRefusals {
     by_table: [Option<Instant>; 4],
     by_throttle: Option<Instant>,
-    /// The stream that the throttle has refused last, and when.
-    outrun: Option<(Name, Instant)>,
+    /// The stream that the throttle has refused last.
+    outrun: Option<OutrunStream>,
     /// The queue at which the search for a blocked one goes on.
     next_queue: RefCell<String>,
+}
+
+#[derive(Debug)]
+struct OutrunStream {
+    stream: Name,
+    refused_at: Instant,
+}
+
+/// Returns the words that follow the first of several names.
+fn and_more(others: usize) -> String {
+    if others == 0 { String::new() } else { format!(" (and {others} more)") }
 }
 
 /// Says how full a table is, who fills it, and what frees it.
@@ -60,12 +75,14 @@ fn describe(Room { table, used, limit, largest }: &Room) -> String {
     let most = largest.as_ref().filter(|(_, bytes)| 2 * bytes > *used);
     let most =
         most.map_or_else(String::new, |(client, _)| format!(", most of it by the client {client}"));
-    let (what, percent, limit) = (table.name(), used * 100 / limit, show_size(*limit as u64));
+    let what = table.name();
+    let percent = used * 100 / limit;
+    let limit = show_size(*limit as u64);
     format!("the catalog's room for {what} ({limit}) is {percent} % used{most}: {remedy}")
 }
 
-/// Says why a stream is not compacted, and so many others.
-fn describe_obstacle((stream, obstacle): &(Name, Obstacle), others: usize) -> String {
+/// Says why a stream is not compacted. `others` counts the further streams that are not.
+fn describe_obstacle(stream: &Name, obstacle: &Obstacle, others: usize) -> String {
     let why = match obstacle {
         Obstacle::Disk(bytes) => format!(
             "a pass needs about {} of free space besides the reserves, and the leader's disk or those of a \
@@ -77,41 +94,48 @@ fn describe_obstacle((stream, obstacle): &(Name, Obstacle), others: usize) -> St
         }
         Obstacle::Unreadable => "the leader cannot read all its records yet, and tries again".into(),
     };
-    let others = if others == 0 { String::new() } else { format!(" (and {others} more)") };
+    let others = and_more(others);
     format!("the stream {stream}{others} is not being compacted, because {why}")
 }
 
 /// Names the oldest of these transactions that has held readers back for long.
 fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
-    let mut holding = open.iter().filter(|it| it.age_ms >= LONG_TRANSACTION_MS).filter_map(|it| {
-        Some((it, it.streams.iter().find_map(|stream| Some((&stream.name, stream.first_seq?)))?))
+    let mut holding = open.iter().filter(|transaction| {
+        transaction.age_ms >= LONG_TRANSACTION_MS
+            && transaction.streams.iter().any(|stream| stream.first_seq.is_some())
     });
-    let (oldest, (stream, seq)) = holding.next()?;
-    let others = Some(holding.count()).filter(|count| *count > 0);
+    let oldest = holding.next()?;
+    let held = oldest.streams.iter().find(|stream| stream.first_seq.is_some())?;
+    let stream = &held.name;
+    let seq = held.first_seq?;
     Some(format!(
         "the transaction of {}{} has been open for {} s, so readers of committed records wait at record {seq} of \
          {stream}: it is aborted after {} s, or see tercet transactions",
         quoted(&oldest.id),
-        others.map_or_else(String::new, |count| format!(" (and {count} more)")),
+        and_more(holding.count()),
         oldest.age_ms / 1000,
         oldest.timeout_ms.div_ceil(1000),
     ))
 }
 
-/// Names a queue that cannot go on. The search begins at `first`, and leaves there the queue at which it has ended.
+/// Names a queue that cannot go on. The search begins at `first`, and leaves there the queue at
+/// which it has ended.
 fn describe_queues(
     catalog: &Catalog,
     log_ms: u64,
     is_full: bool,
     first: &mut String,
 ) -> Option<String> {
-    let (begun, from) = (Instant::now(), first.clone());
-    let before = catalog.queues_from(Bound::Unbounded).take_while(|it| *it.name.as_str() < *from);
+    let begun = Instant::now();
+    let from = first.clone();
+    let before =
+        catalog.queues_from(Bound::Unbounded).take_while(|queue| *queue.name.as_str() < *from);
     for (count, queue) in catalog.queues_from(Bound::Included(&from)).chain(before).enumerate() {
         queue.name.as_str().clone_into(first);
         if count >= QUEUES_MIN && begun.elapsed() > QUEUES_TIME {
             break;
-        } else if let Some(why) = crate::command::describe_obstacle(queue, log_ms, is_full) {
+        }
+        if let Some(why) = crate::command::describe_obstacle(queue, log_ms, is_full) {
             return Some(format!("the queue {} is blocked: {why}", quoted(first)));
         }
     }
@@ -130,43 +154,59 @@ impl Driver<'_> {
         self.replica.inspect(|catalog| catalog.rooms()).into_iter().flatten()
     }
 
-    /// Returns a sentence for each table that is nearly full, and one each for blocked compaction, long
-    /// transactions and blocked queues.
+    /// Returns a sentence for each table that is nearly full, and one each for blocked compaction,
+    /// long transactions and blocked queues.
     pub(super) fn room_cautions(&self, refuses_records: bool) -> impl Iterator<Item = String> {
         let full = self.rooms().filter(|room| room.used * 100 >= room.limit * WARNING_PERCENT);
         let obstacles = self.replica.obstacles();
-        let obstacle = obstacles.first().map(|first| describe_obstacle(first, obstacles.len() - 1));
-        // A node that is behind could name one that has ended.
-        let log_ms = self.leads().then(|| self.replica.log_ms(self.now()));
-        let open =
-            log_ms.and_then(|log_ms| self.replica.inspect(|it| open_transactions(it, log_ms)).ok());
-        let long = open.and_then(|open| describe_transactions(&open));
-        let first = &mut *self.room_refusals.next_queue.borrow_mut();
-        let blocked = log_ms.and_then(|log_ms| {
-            self.replica.inspect(|it| describe_queues(it, log_ms, refuses_records, first)).ok()?
-        });
-        let outrun =
-            self.room_refusals.outrun.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_SHOWN);
+        let obstacle = obstacles
+            .first()
+            .map(|(stream, obstacle)| describe_obstacle(stream, obstacle, obstacles.len() - 1));
+        let mut long = None;
+        let mut blocked = None;
+        // A node that is behind could name a transaction or an obstacle that has ended.
+        if self.leads() {
+            let log_ms = self.replica.log_ms(self.now());
+            long = self.describe_long_transaction(log_ms);
+            blocked = self.describe_blocked_queue(log_ms, refuses_records);
+        }
+        let outrun = self.describe_recent_outrun();
+        let mut slowed = None;
+        let mut backlog = None;
         // A topic that is held back counts as throttled, but it is reported as a problem.
-        let is_held = self.holds_back_writers();
-        let throttled = if is_held { Vec::new() } else { self.replica.throttled() };
-        let slowed = throttled.first().map(|stream| {
-            let others = if throttled.len() > 1 {
-                format!(" (and {} more)", throttled.len() - 1)
-            } else {
-                String::new()
-            };
-            format!(
-                "the writers of {stream}{others} are slowed until indexing, compaction and cleaning catch up"
-            )
-        });
-        full.map(|room| describe(&room))
-            .chain(obstacle)
-            .chain(outrun.map(|(stream, _)| describe_outrun(stream)))
-            .chain(slowed)
-            .chain(self.describe_backlog().filter(|_| !is_held))
-            .chain(long)
-            .chain(blocked)
+        if !self.holds_back_writers() {
+            slowed = self.describe_throttled();
+            backlog = self.describe_backlog();
+        }
+        let others = [obstacle, outrun, slowed, backlog, long, blocked];
+        full.map(|room| describe(&room)).chain(others.into_iter().flatten())
+    }
+
+    fn describe_long_transaction(&self, log_ms: u64) -> Option<String> {
+        let open = self.replica.inspect(|catalog| open_transactions(catalog, log_ms)).ok()?;
+        describe_transactions(&open)
+    }
+
+    fn describe_blocked_queue(&self, log_ms: u64, refuses_records: bool) -> Option<String> {
+        let first = &mut *self.room_refusals.next_queue.borrow_mut();
+        self.replica
+            .inspect(|catalog| describe_queues(catalog, log_ms, refuses_records, first))
+            .ok()?
+    }
+
+    fn describe_recent_outrun(&self) -> Option<String> {
+        let outrun = self.room_refusals.outrun.as_ref()?;
+        (outrun.refused_at.elapsed() < REFUSAL_SHOWN).then(|| describe_outrun(&outrun.stream))
+    }
+
+    fn describe_throttled(&self) -> Option<String> {
+        let throttled = self.replica.throttled();
+        let stream = throttled.first()?;
+        let others = and_more(throttled.len() - 1);
+        Some(format!(
+            "the writers of {stream}{others} are slowed until indexing, compaction and cleaning \
+             catch up"
+        ))
     }
 
     pub(super) fn holds_back_writers(&self) -> bool {
@@ -176,9 +216,10 @@ impl Driver<'_> {
     /// Names the queue for which a topic cannot shrink, and the remedies.
     pub(super) fn describe_backlog(&self) -> Option<String> {
         let backlog = self.cleaning.backlog?;
-        let effect = match backlog.is_held {
-            true => "Its writers are held back, so that it does not fill the disk",
-            false => "Its writers will be held back before it fills the disk",
+        let effect = if backlog.is_held {
+            "Its writers are held back, so that it does not fill the disk"
+        } else {
+            "Its writers will be held back before it fills the disk"
         };
         let describe = |catalog: &Catalog| {
             let (queue, seq) = catalog.awaited_job(backlog.stream_id)?;
@@ -205,20 +246,31 @@ impl Driver<'_> {
                 show_size(from),
                 show_size(to)
             ),
-            Err(obstacle) => self.warn(describe_obstacle(&(stream, obstacle), 0)),
+            Err(obstacle) => self.warn(describe_obstacle(&stream, &obstacle, 0)),
         }
     }
 
-    /// Logs that a full table or the throttle has refused a request. Kafka's responses cannot carry the cause.
+    /// Logs that a full table or the throttle has refused a request. Kafka's responses cannot carry
+    /// the cause.
     pub(super) fn log_lack_of_room(&mut self, error: &SubmitError) {
         if let SubmitError::Outrun(stream) = error {
-            self.room_refusals.outrun = Some((stream.clone(), Instant::now()));
-            if self.room_refusals.by_throttle.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                self.room_refusals.by_throttle = Some(Instant::now());
-                self.warn(describe_outrun(stream));
-            }
+            self.log_outrun(stream);
+        } else if let SubmitError::Stream(StreamError { why, .. }) = error {
+            self.log_full_table(why);
         }
-        let SubmitError::Stream(StreamError { why, .. }) = error else { return };
+    }
+
+    fn log_outrun(&mut self, stream: &Name) {
+        self.room_refusals.outrun =
+            Some(OutrunStream { stream: stream.clone(), refused_at: Instant::now() });
+        if self.room_refusals.by_throttle.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            self.room_refusals.by_throttle = Some(Instant::now());
+            self.warn(describe_outrun(stream));
+        }
+    }
+
+    /// Logs a refusal if its cause is a full table.
+    fn log_full_table(&mut self, why: &StreamRefusal) {
         let table = [
             (StreamRefusal::TooManyStreams, TableKind::Streams),
             (StreamRefusal::TooManyPositions, TableKind::Offsets),

@@ -8,7 +8,10 @@ use crate::command::invalid;
 
 impl Driver<'_> {
     pub(super) fn space(&self) -> Option<v1::SpaceStatus> {
-        let sizes = self.replica.uses_streams().then(|| self.replica.cleaning())?;
+        if !self.replica.uses_streams() {
+            return None;
+        }
+        let sizes = self.replica.cleaning();
         Some(v1::SpaceStatus {
             live_bytes: sizes.live_bytes.min(sizes.used_bytes),
             dead_bytes: sizes.used_bytes.saturating_sub(sizes.live_bytes),
@@ -18,12 +21,14 @@ impl Driver<'_> {
         })
     }
 
+    /// Makes a step of `tercet clean`. A request without an index asks for the index to clean up
+    /// to.
     pub(super) fn clean(
         &mut self,
         request: v1::CleanRequest,
     ) -> Result<Result<v1::CleanResponse, ApiError>, Fatal> {
-        let (v1::CleanRequest { index, trim_index, needs_entry }, node) =
-            (request, self.local.node.slot().into());
+        let v1::CleanRequest { index, trim_index, needs_entry } = request;
+        let node = self.local.node.slot().into();
         if index == 0 {
             return Ok(self.index_to_clean().map(|index| v1::CleanResponse {
                 index,
@@ -32,16 +37,15 @@ impl Driver<'_> {
             }));
         }
         let cleaned = self.replica.clean(self.now(), index, trim_index, needs_entry)?;
-        Ok(cleaned.ok_or_else(|| self.no_leader()).map(|it| v1::CleanResponse {
+        let Some(cleaned) = cleaned else { return Ok(Err(self.no_leader())) };
+        let partly_deleted =
+            cleaned.partly_deleted.into_iter().map(|(name, seq)| (name.to_string(), seq));
+        Ok(Ok(v1::CleanResponse {
             index,
             node,
-            left_bytes: it.left_bytes,
-            trim_index: it.trim_index,
-            partly_deleted: it
-                .partly_deleted
-                .into_iter()
-                .map(|(name, seq)| (name.to_string(), seq))
-                .collect(),
+            left_bytes: cleaned.left_bytes,
+            trim_index: cleaned.trim_index,
+            partly_deleted: partly_deleted.collect(),
         }))
     }
 

@@ -1,5 +1,5 @@
-//! Notices that a node waits in vain although it has a leader: for the copy of a corrupt entry, for a
-//! commit, or for the entries that a read needs. Heartbeats pass in all these cases.
+//! Notices that a node waits in vain although it has a leader: for the copy of a corrupt entry, for
+//! a commit, or for the entries that a read needs. Heartbeats pass in all these cases.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -16,20 +16,27 @@ const STALL: Duration = Duration::from_secs(5);
 /// The most streams whose lost records a status names.
 const LOST_STREAMS_MAX: usize = 10;
 
-/// The index that is waited at, and for how long.
+/// A wait that does not advance.
 #[derive(Debug, Default)]
-struct Stall(Option<(u64, Duration)>);
+struct Stall {
+    /// The index that is waited at; `None` if nothing waits.
+    index: Option<u64>,
+    /// For how long it has been that index.
+    waited: Duration,
+}
 
 impl Stall {
     fn note(&mut self, index: Option<u64>, elapsed: Duration) {
-        let same = self.0.filter(|(old, _)| Some(*old) == index);
-        self.0 =
-            index.map(|index| (index, same.map_or(Duration::ZERO, |(_, waited)| waited + elapsed)));
+        if index.is_some() && index == self.index {
+            self.waited += elapsed;
+        } else {
+            *self = Self { index, waited: Duration::ZERO };
+        }
     }
 
     /// Returns how long the wait has lasted, if it is still at this index and is a stall.
     fn stalled_at(&self, index: u64) -> Option<Duration> {
-        self.0.filter(|(at, waited)| *at == index && *waited >= STALL).map(|(_, waited)| waited)
+        (self.index == Some(index) && self.waited >= STALL).then_some(self.waited)
     }
 }
 
@@ -66,11 +73,15 @@ impl Driver<'_> {
             }
         };
         // Neither the time without a leader counts, nor a long pause of this process.
-        let before = self.stalls.noted_at.replace(now).filter(|_| raft.live_leader().is_some());
-        let elapsed =
-            before.map_or(Duration::ZERO, |before| now.duration_since(before).min(STALL / 5));
+        let elapsed = match self.stalls.noted_at.replace(now) {
+            Some(before) if raft.live_leader().is_some() => {
+                now.duration_since(before).min(STALL / 5)
+            }
+            Some(_) | None => Duration::ZERO,
+        };
         self.stalls.commit.note((waits && has_space).then_some(raft.commit().0), elapsed);
-        self.stalls.reads.note(self.replica.awaited_by_reads().filter(|_| has_space), elapsed);
+        let awaited = if has_space { self.replica.awaited_by_reads() } else { None };
+        self.stalls.reads.note(awaited, elapsed);
     }
 
     /// Returns for how many milliseconds commits have been stalled, or 0.
@@ -86,10 +97,13 @@ impl Driver<'_> {
             .is_some_and(|index| self.stalls.reads.stalled_at(index).is_some())
     }
 
-    /// Names the live records in such an entry, with the commands that delete them.
+    /// Names the live records in an entry without an intact copy, with the commands that delete
+    /// them.
     pub(super) fn lost_records(&self) -> Vec<String> {
-        let lost =
-            self.stalls.unrepairable.map(|_| self.replica.lost_records()).unwrap_or_default();
+        if self.stalls.unrepairable.is_none() {
+            return Vec::new();
+        }
+        let lost = self.replica.lost_records();
         let describe = |(stream, Range { start, end }): (Name, Range<u64>)| {
             let last = end - 1;
             let records = if start == last {
@@ -117,7 +131,7 @@ impl Driver<'_> {
     /// ever, or find an empty log.
     pub(super) fn blocked_by_damage(&self) -> Option<ApiError> {
         let is_blocked = self.stalls.unrepairable?.0 > self.replica.catalog_index();
-        self.unrepairable_error().filter(|_| is_blocked)
+        if is_blocked { self.unrepairable_error() } else { None }
     }
 }
 

@@ -8,18 +8,24 @@ use std::time::Instant;
 
 use crate::metrics::{Metrics, SubmitStage};
 
+/// A measured submit, and when its current stage began.
+#[derive(Clone, Copy, Debug)]
+struct TimedSubmit {
+    tag: u64,
+    since: Instant,
+}
+
 /// The submits whose stages are being measured.
 #[derive(Debug)]
 pub(crate) struct Stopwatch {
-    /// The tag of this turn's first submit, and when the API handed it to the driver.
-    pub(crate) queued: Option<(u64, Instant)>,
+    /// This turn's first submit, since the API handed it to the driver.
+    queued: Option<TimedSubmit>,
     /// When the driver last began to handle inputs, or the end of its own disk write.
     turn: Instant,
-    /// The tag of a submit that was taken but not sent yet, and when it was taken.
-    taken: Option<(u64, Instant)>,
-    /// The tags of the submits that were sent and not answered yet, in order, and when they were
-    /// sent.
-    sent: VecDeque<(u64, Instant)>,
+    /// A submit that was taken but not sent yet.
+    taken: Option<TimedSubmit>,
+    /// The submits that were sent and not answered yet, in order.
+    sent: VecDeque<TimedSubmit>,
 }
 
 impl Stopwatch {
@@ -33,33 +39,38 @@ impl Stopwatch {
         self.turn
     }
 
+    /// Notes a submit that the API has handed to the driver. Only the first of a batch is kept.
+    pub(crate) fn queued(&mut self, tag: u64, handed_over: Instant) {
+        self.queued.get_or_insert(TimedSubmit { tag, since: handed_over });
+    }
+
     /// Notes that the submits of this turn are being appended to the log.
     pub(crate) fn taken(&mut self, metrics: &Metrics) {
-        if let Some((tag, arrived)) = self.queued.take() {
+        if let Some(TimedSubmit { tag, since }) = self.queued.take() {
             let now = Instant::now();
-            metrics.observe_stage(SubmitStage::Queue, now.saturating_duration_since(arrived));
-            self.taken = Some((tag, now));
+            metrics.observe_stage(SubmitStage::Queue, now.saturating_duration_since(since));
+            self.taken = Some(TimedSubmit { tag, since: now });
         }
     }
 
     /// Notes that the messages of this turn were handed to the links.
     pub(crate) fn sent(&mut self, metrics: &Metrics) {
-        if let Some((tag, since)) = self.taken.take() {
+        if let Some(TimedSubmit { tag, since }) = self.taken.take() {
             let now = Instant::now();
             metrics.observe_stage(SubmitStage::Append, now.saturating_duration_since(since));
-            self.sent.push_back((tag, now));
+            self.sent.push_back(TimedSubmit { tag, since: now });
         }
     }
 
     /// Notes that a submit is answered. Returns the current time if this submit is measured.
     pub(crate) fn answered(&mut self, tag: u64, metrics: &Metrics) -> Option<Instant> {
-        if self.taken.is_some_and(|(taken, _)| taken == tag) {
+        if self.taken.is_some_and(|taken| taken.tag == tag) {
             // The submit was refused, or repeats one that is in the log. Nothing was sent for it.
             self.taken = None;
             return None;
         }
-        let at = self.sent.iter().position(|(sent, _)| *sent == tag)?;
-        let (_, since) = self.sent.remove(at)?;
+        let at = self.sent.iter().position(|sent| sent.tag == tag)?;
+        let since = self.sent.remove(at)?.since;
         let now = Instant::now();
         metrics.observe_stage(SubmitStage::Quorum, self.turn.saturating_duration_since(since));
         metrics.observe_stage(SubmitStage::Apply, now.saturating_duration_since(self.turn));

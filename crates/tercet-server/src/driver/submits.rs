@@ -6,7 +6,7 @@ use tercet_kafka::Failure;
 use tercet_replica::{Fatal, Request, SubmitError, Submitted};
 use tercet_streams::{Action, NewRecord, Operation, PARTITIONS_MAX};
 
-use super::{DRAIN_BYTES, Driver, ReplyTo};
+use super::{AwaitedSubmit, DRAIN_BYTES, Driver, ReplyTo};
 use crate::command::Answered;
 
 /// A leader takes no more submits once this many bytes are staged. If its followers are faster,
@@ -16,8 +16,9 @@ const STAGED_BYTES_MAX: usize = 4 << 20;
 /// A change of one partition takes about as long as so many bytes of records.
 const CHANGE_BYTES: usize = 1024;
 
-/// Submits stop waiting for the running write when they are so many, have so many bytes, or it has taken so long. A
-/// large batch is better prepared and sent during the write, and followers can commit without a slow leader.
+/// Submits stop waiting for the running write at this count, at [`BATCH_BYTES`], or when the write
+/// has taken [`BATCH_TIMEOUT`]. A large batch is better prepared and sent during the write, and
+/// followers can commit without a slow leader.
 const BATCH_COUNT: usize = 32;
 const BATCH_BYTES: usize = 64 << 10;
 const BATCH_TIMEOUT: Duration = Duration::from_millis(5);
@@ -25,10 +26,11 @@ const BATCH_TIMEOUT: Duration = Duration::from_millis(5);
 impl Driver<'_> {
     /// Returns until when the submits wait for the running write, if they do (group commit).
     ///
-    /// No node could write them sooner, because the followers are writing the same entries. Together they need one
-    /// message, and one sync on each follower.
+    /// No node could write them sooner, because the followers are writing the same entries.
+    /// Together they need one message, and one sync on each follower.
     pub(super) fn batch_due(&self) -> Option<Instant> {
-        let (raft, due) = (self.replica.raft()?, self.syncer.begun()? + BATCH_TIMEOUT);
+        let raft = self.replica.raft()?;
+        let due = self.syncer.begun()? + BATCH_TIMEOUT;
         let is_replicating = self.leads() && raft.commit() < raft.last().index;
         (is_replicating && is_small_batch(&self.submits) && !self.is_outrun()).then_some(due)
     }
@@ -40,6 +42,7 @@ impl Driver<'_> {
             && self.batch_due().is_none_or(|due| due <= Instant::now())
     }
 
+    /// Returns whether this leader must write what it has before it takes more.
     fn is_outrun(&self) -> bool {
         self.leads()
             && (self.replica.is_draining()
@@ -48,8 +51,11 @@ impl Driver<'_> {
 
     /// Gives the replica's answer to whoever waits for it.
     pub(super) fn answer_submit(&mut self, tag: u64, result: Result<Submitted, SubmitError>) {
-        let Some((reply, records)) = self.replies.remove(&tag) else { return };
-        let refusal = result.as_ref().err().cloned().inspect(|why| self.log_lack_of_room(why));
+        let Some(AwaitedSubmit { reply, records }) = self.replies.remove(&tag) else { return };
+        let refusal = result.as_ref().err().cloned();
+        if let Some(why) = &refusal {
+            self.log_lack_of_room(why);
+        }
         let result = result.map_err(|why| self.submit_error(why));
         self.desk.metrics.count_submit(&result, records);
         match reply {
@@ -59,17 +65,20 @@ impl Driver<'_> {
             }
             ReplyTo::Kafka { reply, .. } => {
                 self.stopwatch.answered(tag, &self.desk.metrics);
-                let _ = reply.send(result.map_err(|error| {
-                    let why = refusal.expect("it is an error");
-                    // A leader does not catch up past an entry of which no copy is left.
-                    let is_stuck =
-                        why == SubmitError::CatchingUp && self.unrepairable_error().is_some();
-                    let why = if is_stuck { SubmitError::Repairing } else { why };
-                    Failure::Refused { why, message: error.message }
-                }));
+                let result = result.map_err(|error| {
+                    self.kafka_failure(refusal.expect("it is an error"), error.message)
+                });
+                let _ = reply.send(result);
             }
             ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),
         }
+    }
+
+    fn kafka_failure(&self, why: SubmitError, message: String) -> Failure {
+        // A leader does not catch up past an entry of which no copy is left.
+        let is_stuck = why == SubmitError::CatchingUp && self.unrepairable_error().is_some();
+        let why = if is_stuck { SubmitError::Repairing } else { why };
+        Failure::Refused { why, message }
     }
 
     /// Hands the oldest submits to the replica.
@@ -79,7 +88,8 @@ impl Driver<'_> {
         }
         let submits = take_for_turn(&mut self.submits);
         self.stopwatch.taken(&self.desk.metrics);
-        let (now, wall_ms) = (self.now(), self.wall_ms());
+        let now = self.now();
+        let wall_ms = self.wall_ms();
         self.replica.request(now, wall_ms, submits)
     }
 }
@@ -93,14 +103,17 @@ fn is_small_batch(submits: &[(u64, Request)]) -> bool {
 /// Removes the first submits, up to the one with which they have [`DRAIN_BYTES`].
 fn take_for_turn(submits: &mut Vec<(u64, Request)>) -> Vec<(u64, Request)> {
     let mut bytes = 0;
-    let last = submits.iter().position(|(_, request)| {
+    let mut count = 0;
+    while count < submits.len() && bytes < DRAIN_BYTES {
+        let (_, request) = &submits[count];
         bytes += request.operations().iter().map(bytes_of).sum::<usize>();
-        bytes >= DRAIN_BYTES
-    });
-    let later = last.map_or_else(Vec::new, |last| submits.split_off(last + 1));
+        count += 1;
+    }
+    let later = submits.split_off(count);
     std::mem::replace(submits, later)
 }
 
+/// Estimates the work for an operation, in bytes of records.
 fn bytes_of(operation: &Operation) -> usize {
     if let Action::Produce { batch, .. } = &operation.action {
         return batch.bytes();
@@ -111,7 +124,10 @@ fn bytes_of(operation: &Operation) -> usize {
     );
     match operation.records() {
         [] if has_all_partitions => CHANGE_BYTES * PARTITIONS_MAX as usize,
-        [] => CHANGE_BYTES + operation.imported().iter().map(|it| it.bytes()).sum::<usize>(),
+        [] => {
+            CHANGE_BYTES
+                + operation.imported().iter().map(|imported| imported.bytes()).sum::<usize>()
+        }
         records => records.iter().map(NewRecord::bytes).sum(),
     }
 }

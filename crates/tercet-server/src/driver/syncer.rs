@@ -17,10 +17,19 @@ pub(crate) struct SyncedWrite {
     pub(crate) took: Option<Duration>,
 }
 
+/// A write on its way to the worker thread.
+#[derive(Debug)]
+struct SyncOrder {
+    pending: PlannedWrite<RealFile>,
+    begun: Instant,
+    /// The time that the lab adds to the sync.
+    delay: Duration,
+}
+
 /// The worker thread and the write that it is running.
 #[derive(Debug)]
 pub(crate) struct Syncer {
-    thread: Worker<(PlannedWrite<RealFile>, Instant, Duration), SyncedWrite>,
+    thread: Worker<SyncOrder, SyncedWrite>,
     /// When the running write was begun.
     begun: Option<Instant>,
     /// The time that the last frame took.
@@ -33,7 +42,7 @@ impl Syncer {
     /// # Errors
     /// Fails if the system cannot start a thread.
     pub(crate) fn start(mut disk: FileDisk) -> io::Result<Self> {
-        let sync = move |(pending, begun, delay): (PlannedWrite<RealFile>, Instant, Duration)| {
+        let sync = move |SyncOrder { pending, begun, delay }| {
             let is_frame = pending.is_frame();
             let unsynced = pending.write(&mut disk);
             std::thread::sleep(delay);
@@ -67,7 +76,8 @@ impl Syncer {
         begun: Instant,
         delay: Duration,
     ) {
-        self.thread.begin((pending, begun, delay));
+        assert!(!self.is_busy(), "one write runs at a time");
+        self.thread.begin(SyncOrder { pending, begun, delay });
         self.begun = Some(begun);
     }
 
@@ -79,13 +89,17 @@ impl Syncer {
 
     /// Returns the running write if it has ended.
     pub(crate) fn take(&mut self) -> Option<SyncedWrite> {
-        self.thread
-            .take()
-            .inspect(|it| (self.begun, self.latest) = (None, it.took.unwrap_or(self.latest)))
+        let synced = self.thread.take()?;
+        self.begun = None;
+        if let Some(took) = synced.took {
+            self.latest = took;
+        }
+        Some(synced)
     }
 
     /// Blocks until the running write has ended, if there is one.
     pub(crate) fn wait(&mut self) -> Option<SyncedWrite> {
-        self.begun.take().map(|_| self.thread.wait())
+        self.begun.take()?;
+        Some(self.thread.wait())
     }
 }

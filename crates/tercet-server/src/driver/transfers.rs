@@ -21,6 +21,13 @@ pub(super) enum TransferWaiter {
     Peer { node: NodeId, id: u64 },
 }
 
+/// A transfer that was forwarded to the leader and is not answered yet.
+#[derive(Debug)]
+pub(super) struct ForwardedTransfer {
+    leader: NodeId,
+    reply: oneshot::Sender<Result<u8, ApiError>>,
+}
+
 /// A forwarded transfer, or the answer to it, on the wire.
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireTransfer {
@@ -50,12 +57,16 @@ impl Driver<'_> {
             .leader()
             .filter(|leader| self.peers.contains_key(leader))
             .filter(|peer| !self.desk.lab.is_cut(*peer));
-        if let Some(leader) = leader.filter(|_| to != Some(0)) {
-            let (id, client) = (self.tag(), client.to_string());
+        // No node has the slot 0, and on the wire it would mean any peer.
+        if let Some(leader) = leader
+            && to != Some(0)
+        {
+            let id = self.tag();
+            let client = client.to_string();
             let request = WireTransfer { id, leader: to.map_or(0, u32::from), client, error: None };
             if self.links.send_frame(leader, FrameKind::Transfer, &request) {
-                self.forwarded_transfers.retain(|_, (_, reply)| !reply.is_closed());
-                self.forwarded_transfers.insert(id, (leader, reply));
+                self.forwarded_transfers.retain(|_, transfer| !transfer.reply.is_closed());
+                self.forwarded_transfers.insert(id, ForwardedTransfer { leader, reply });
                 return Ok(());
             }
         }
@@ -104,14 +115,15 @@ impl Driver<'_> {
         is_answer: bool,
         message: Bytes,
     ) -> Result<(), Fatal> {
-        // The number comes first on the wire, so a message that cannot be read still ends the wait for it.
+        // The number comes first on the wire, so a message that cannot be read still ends the wait
+        // for it.
         let mut wire = WireTransfer::default();
         let decoded = wire.merge(message);
         let WireTransfer { id, leader, client, error } = wire;
         let leader = u8::try_from(leader).unwrap_or(u8::MAX);
         if is_answer {
             let error = decoded.err().map(unreadable_answer).or_else(|| error.map(from_detail));
-            if let Some((_, reply)) = self.forwarded_transfers.remove(&id) {
+            if let Some(ForwardedTransfer { reply, .. }) = self.forwarded_transfers.remove(&id) {
                 let _ = reply.send(error.map_or(Ok(leader), Err));
             }
             return Ok(());
@@ -122,8 +134,10 @@ impl Driver<'_> {
             return Ok(());
         }
         // The node that took the request may not know of a revocation.
-        let revoked = self.replica.revoked().zip(ClientName::new(&client));
-        if let Some((_, name)) = revoked.filter(|(revoked, name)| revoked.contains_key(name)) {
+        if let Some(revoked) = self.replica.revoked()
+            && let Some(name) = ClientName::new(&client)
+            && revoked.contains_key(&name)
+        {
             self.answer_transfer(waiter, Err(crate::security::revoked(Some(&name))));
             return Ok(());
         }
@@ -132,7 +146,8 @@ impl Driver<'_> {
 
     /// Fails the transfers that were forwarded on a link that has ended.
     pub(super) fn fail_transfers(&mut self, peer: NodeId) {
-        for (_, (_, reply)) in self.forwarded_transfers.extract_if(.., |_, (to, _)| *to == peer) {
+        let lost = self.forwarded_transfers.extract_if(.., |_, transfer| transfer.leader == peer);
+        for (_, ForwardedTransfer { reply, .. }) in lost {
             let why = format!("{peer} was lost with the request in flight: see tercet status");
             let _ = reply.send(Err(ApiError::new(Reason::LeadershipLost, why)));
         }

@@ -90,15 +90,18 @@ impl Driver<'_> {
     }
 
     fn origin_id(&self) -> String {
-        let origin = self.replica.origin().filter(|_| self.replica.fenced().is_none());
-        origin.map_or(String::new(), |id| format!("{id:032x}"))
+        if self.replica.fenced().is_some() {
+            return String::new();
+        }
+        self.replica.origin().map_or(String::new(), |id| format!("{id:032x}"))
     }
 
     fn home(&self) -> String {
         self.config.members.get(&self.config.node).cloned().unwrap_or_default()
     }
 
-    /// Only a node of `tercet serve` waits for `tercet form`. The others are for trying, testing or teaching.
+    /// Only a node of `tercet serve` waits for `tercet form`. The others are for trying, testing or
+    /// teaching.
     fn production(&self) -> Option<v1::ProductionStatus> {
         (!self.replica.config().forms_unasked).then(|| v1::ProductionStatus {
             requires_tls: self.desk.guard.trust().clients.requires_tls,
@@ -109,7 +112,8 @@ impl Driver<'_> {
 
     /// Says how far this node is behind, if it is.
     pub(super) fn catching_up(&self) -> Option<String> {
-        match self.replica.behind(self.now()).filter(|_| self.leader().is_some())? {
+        self.leader()?;
+        match self.replica.behind(self.now())? {
             Behind::Unknown => None,
             Behind::Receiving(count) => {
                 Some(format!("this node is behind (entries left: {count}): read at another one"))
@@ -121,6 +125,25 @@ impl Driver<'_> {
         }
     }
 
+    /// Describes the worst effect of full disks, if there is one.
+    fn space_problem(&self, status: &ReplicaStatus) -> Option<String> {
+        if status.is_unwritable {
+            let why = "the disk is full to the last byte: this node can neither vote nor trim. \
+                       Make space there; values.log may be deleted, because it is made again from \
+                       the log";
+            Some(why.to_owned())
+        } else if status.refuses_records {
+            Some(format!("{}: new records are refused. {}", self.full_disks(), self.space_advice()))
+        } else if status.disk_full || self.replica.cannot_trim() {
+            let advice = self.space_advice();
+            Some(format!("the disk is full: this node stores no new records. {advice}"))
+        } else if self.leads() && !self.replica.full_peers().is_empty() {
+            Some(format!("{}: the others take the records", self.full_disks()))
+        } else {
+            None
+        }
+    }
+
     /// Describes everything that keeps this node from working normally.
     fn problems(&self, status: &ReplicaStatus) -> Vec<String> {
         if let Some(why) = self.replica.fenced() {
@@ -129,7 +152,8 @@ impl Driver<'_> {
         let Some(raft) = &status.raft else { return vec![unformed(status)] };
         let mut problems = Vec::from_iter(status.recovery.clone());
         if status.is_outsider {
-            let (slot, home) = (self.local.node.slot(), self.home());
+            let slot = self.local.node.slot();
+            let home = self.home();
             problems.push(format!(
                 "n{slot} is not a member yet: tercet member add {slot} --peer {home}"
             ));
@@ -144,23 +168,8 @@ impl Driver<'_> {
         if writing >= 3 {
             problems.push(format!("the disk is stalled: a write has taken {writing} s so far"));
         }
-        if status.is_unwritable {
-            let why = "the disk is full to the last byte: this node can neither vote nor trim. Make space there; \
-                       values.log may be deleted, because it is made again from the log";
-            problems.push(why.to_owned());
-        } else if status.refuses_records {
-            problems.push(format!(
-                "{}: new records are refused. {}",
-                self.full_disks(),
-                self.space_advice()
-            ));
-        } else if status.disk_full || self.replica.cannot_trim() {
-            problems.push(format!(
-                "the disk is full: this node stores no new records. {}",
-                self.space_advice()
-            ));
-        } else if self.leads() && !self.replica.full_peers().is_empty() {
-            problems.push(format!("{}: the others take the records", self.full_disks()));
+        if let Some(problem) = self.space_problem(status) {
+            problems.push(problem);
         }
         if self.holds_back_writers() {
             problems.extend(self.describe_backlog());
@@ -169,8 +178,8 @@ impl Driver<'_> {
         problems.extend(damage(&raft.faulty, has_no_copy || self.stalls.unrepairable.is_some()));
         problems.extend(self.lost_records());
         problems.extend(self.replica.rejection());
-        let behind =
-            self.catching_up().filter(|_| status.identity.state != IdentityState::Quarantined);
+        let is_quarantined = status.identity.state == IdentityState::Quarantined;
+        let behind = if is_quarantined { None } else { self.catching_up() };
         problems.extend(self.replica.streams_problem().or(behind));
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(
@@ -188,8 +197,8 @@ impl Driver<'_> {
         problems
     }
 
-    pub(super) fn status(&self) -> v1::StatusResponse {
-        let status = self.replica.status();
+    /// Describes the peers, with their progress if this node leads.
+    fn peer_statuses(&self, status: &ReplicaStatus) -> Vec<v1::PeerStatus> {
         let raft = status.raft.as_ref();
         let is_member = raft.is_none_or(|raft| raft.table.slots.contains_key(&self.local.node));
         let responsive = self.replica.raft().filter(|raft| raft.heartbeat_override().is_none());
@@ -203,36 +212,43 @@ impl Driver<'_> {
             let progress = raft.and_then(|raft| raft.peers.iter().find(|peer| peer.node == *node));
             let last = raft.map_or(0, |raft| raft.last.index.0);
             let lag = lags.iter().find(|(peer, ..)| peer == node);
+            let is_inactive =
+                progress.is_some_and(|progress| !progress.active && !progress.quarantined);
+            let had_time = link.since.is_some_and(|since| since.elapsed() > FIRST_ANSWER);
+            let is_unheard = responsive
+                .is_some_and(|(voters, heard)| voters.contains(*node) && !heard.contains(*node));
             v1::PeerStatus {
                 lag_bytes: lag.map(|(_, bytes, _)| *bytes),
                 behind: lag.is_some_and(|(.., is_behind)| *is_behind),
                 id: u32::from(node.slot()),
-                match_index: progress.map(|p| p.matched.0),
-                next_index: progress.map(|p| p.next.0),
+                match_index: progress.map(|progress| progress.matched.0),
+                next_index: progress.map(|progress| progress.next.0),
                 // A new leader does not know what a peer has before the peer answers.
                 lag: progress
-                    .filter(|p| p.matched > Index::ZERO || p.quarantined)
-                    .map(|p| last.saturating_sub(p.matched.0)),
+                    .filter(|progress| progress.matched > Index::ZERO || progress.quarantined)
+                    .map(|progress| last.saturating_sub(progress.matched.0)),
                 reachable: link.is_up(),
                 state: match progress {
-                    Some(p) if p.quarantined => "quarantined",
-                    Some(p) if p.kind == ProgressKind::Replicate => "replicate",
+                    Some(progress) if progress.quarantined => "quarantined",
+                    Some(progress) if progress.kind == ProgressKind::Replicate => "replicate",
                     Some(_) => "probe",
                     None => "unknown",
                 }
                 .to_owned(),
                 peer_address: self.links.address(*node).unwrap_or_default(),
-                silent: progress.is_some_and(|p| !p.active && !p.quarantined)
-                    && link.since.is_some_and(|since| since.elapsed() > FIRST_ANSWER)
-                    && responsive.is_some_and(|(voters, heard)| {
-                        voters.contains(*node) && !heard.contains(*node)
-                    }),
+                silent: is_inactive && had_time && is_unheard,
                 client_address: link.client_address.clone(),
                 error: link.error.clone(),
                 plain: self.links.is_plain(*node),
                 profile: link.profile.map_or("", profile_name).to_owned(),
             }
         };
+        self.peers.iter().filter(is_peer).map(peer).collect()
+    }
+
+    pub(super) fn status(&self) -> v1::StatusResponse {
+        let status = self.replica.status();
+        let raft = status.raft.as_ref();
         let voters = raft.map_or(self.config.members.len(), |raft| raft.table.voters().len());
         let (lab_faults, lab_remedies) = self.desk.lab.faults(&self.replica);
         let trust = self.desk.guard.trust();
@@ -261,7 +277,7 @@ impl Driver<'_> {
             incarnation: status.identity.incarnation.to_string(),
             cluster_id: status.identity.cluster_id.map_or(String::new(), |id| format!("{id:032x}")),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            peers: self.peers.iter().filter(is_peer).map(peer).collect(),
+            peers: self.peer_statuses(&status),
             cluster_name: self.config.cluster_name.clone(),
             leader_address: self.leader_address().unwrap_or_default(),
             voted_for: raft

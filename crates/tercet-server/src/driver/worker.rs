@@ -8,7 +8,8 @@ use std::thread::JoinHandle;
 
 use tokio::sync::Notify;
 
-/// A handle to worker threads that turn each job `T` into a result `R`. They begin the jobs in FIFO order.
+/// A handle to worker threads that turn each job `T` into a result `R`. They begin the jobs in FIFO
+/// order.
 #[derive(Debug)]
 pub(crate) struct Worker<T, R> {
     /// The queue of jobs. It is `None` once the thread must end.
@@ -34,20 +35,19 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
         name: &str,
         functions: impl IntoIterator<Item = impl FnMut(T) -> R + Send + 'static>,
     ) -> io::Result<Self> {
-        let ((work, works), (dones, done)) = (channel(), channel());
-        let (works, ended) = (Arc::new(Mutex::new(works)), Arc::new(Notify::new()));
-        let threads = functions.into_iter().map(|mut does| {
-            let (works, dones, tells) = (Arc::clone(&works), dones.clone(), Arc::clone(&ended));
-            std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-                for next in std::iter::from_fn(|| works.lock().ok()?.recv().ok()) {
-                    if dones.send(catch_unwind(AssertUnwindSafe(|| does(next)))).is_err() {
-                        return;
-                    }
-                    tells.notify_one();
-                }
-            })
-        });
-        Ok(Self { work: Some(work), done, threads: threads.collect::<io::Result<_>>()?, ended })
+        let (work, jobs) = channel();
+        let (results, done) = channel();
+        let jobs = Arc::new(Mutex::new(jobs));
+        let ended = Arc::new(Notify::new());
+        let mut threads = Vec::new();
+        for does in functions {
+            let jobs = Arc::clone(&jobs);
+            let results = results.clone();
+            let ended = Arc::clone(&ended);
+            let builder = std::thread::Builder::new().name(name.to_owned());
+            threads.push(builder.spawn(move || run_jobs(does, &jobs, &results, &ended))?);
+        }
+        Ok(Self { work: Some(work), done, ended, threads })
     }
 
     /// Queues a job.
@@ -73,6 +73,24 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
             .recv()
             .expect("the thread answers whatever it was given")
             .unwrap_or_else(|panic| resume_unwind(panic))
+    }
+}
+
+/// The loop of one thread. It ends when its [`Worker`] is dropped.
+fn run_jobs<T, R>(
+    mut does: impl FnMut(T) -> R,
+    jobs: &Mutex<Receiver<T>>,
+    results: &Sender<std::thread::Result<R>>,
+    ended: &Notify,
+) {
+    // The lock is held only within this call, so that the other threads can take jobs meanwhile.
+    let next_job = || jobs.lock().ok()?.recv().ok();
+    while let Some(job) = next_job() {
+        let result = catch_unwind(AssertUnwindSafe(|| does(job)));
+        if results.send(result).is_err() {
+            return;
+        }
+        ended.notify_one();
     }
 }
 
