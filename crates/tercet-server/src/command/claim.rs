@@ -1,7 +1,9 @@
-//! The memory of a list or a description, whose size follows from the catalog and not from the request.
+//! The memory of a list or a description, whose size follows from the catalog and not from the
+//! request.
 //!
-//! Each step that builds the answer first adds its bytes to a [`MemoryClaim`], on whichever thread it runs. Without
-//! room, the attempt ends and frees everything. The request then waits for that much memory, and begins again.
+//! Each step that builds the answer first adds its bytes to a [`MemoryClaim`], on whichever thread
+//! it runs. Without room, the attempt ends and frees everything. The request then waits for that
+//! much memory, and begins again.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,21 +18,34 @@ pub(crate) struct Reserved<T>(pub(crate) T, pub(crate) Reservation);
 
 /// The bytes that an attempt needs, and its reservation. Clones share both.
 #[derive(Clone, Debug)]
-pub(crate) struct MemoryClaim(Arc<Mutex<(usize, Reservation)>>);
+pub(crate) struct MemoryClaim(Arc<Mutex<ClaimState>>);
+
+#[derive(Debug)]
+struct ClaimState {
+    /// It exceeds `taken` if the attempt has found no room.
+    needed: usize,
+    taken: Reservation,
+}
 
 impl MemoryClaim {
-    /// Repeats an attempt until it has had room. The waits take at most `timeout`, and postpone its deadline.
+    /// Repeats an attempt until it has had room. The waits take at most `timeout`, and postpone its
+    /// deadline.
     pub(crate) async fn run<T, F: Future<Output = Result<T, ApiError>>>(
         budget: &Budget,
         timeout: Duration,
         deadline: Instant,
         attempt: impl Fn(Self, Instant) -> F,
     ) -> Result<Reserved<T>, ApiError> {
-        let (begun, mut waited, mut taken) = (Instant::now(), Duration::ZERO, budget.nothing());
+        let begun = Instant::now();
+        let mut waited = Duration::ZERO;
+        let mut taken = budget.nothing();
         loop {
-            let (granted, claim) = (taken.bytes(), Self(Arc::new(Mutex::new((0, taken)))));
+            let granted = taken.bytes();
+            let claim = Self(Arc::new(Mutex::new(ClaimState { needed: 0, taken })));
             let result = attempt(claim.clone(), deadline + waited).await;
-            let (needed, mut held) = std::mem::replace(&mut *claim.lock(), (0, budget.nothing()));
+            let empty = ClaimState { needed: 0, taken: budget.nothing() };
+            let ClaimState { needed, taken: mut held } =
+                std::mem::replace(&mut *claim.lock(), empty);
             if result.is_ok() || needed <= held.bytes() {
                 held.resize_anyway(needed);
                 return result.map(|answer| Reserved(answer, held));
@@ -43,21 +58,24 @@ impl MemoryClaim {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, (usize, Reservation)> {
+    fn lock(&self) -> MutexGuard<'_, ClaimState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.lock().0
+        self.lock().needed
     }
 
-    /// Says how many bytes the attempt needs from now on. The attempt must end with an error of this.
+    /// Says how many bytes the attempt needs from now on. If this fails, the attempt must end with
+    /// the error.
     pub(crate) fn set(&self, bytes: usize) -> Result<(), ApiError> {
-        let (needed, taken) = &mut *self.lock();
+        let ClaimState { needed, taken } = &mut *self.lock();
         *needed = bytes;
-        (bytes <= taken.bytes() || taken.resize_in_turn(bytes))
-            .then_some(())
-            .ok_or_else(budget::no_room)
+        if bytes <= taken.bytes() || taken.resize_in_turn(bytes) {
+            Ok(())
+        } else {
+            Err(budget::no_room())
+        }
     }
 
     /// Does the same for further bytes.
@@ -66,8 +84,8 @@ impl MemoryClaim {
     }
 }
 
-/// Returns the most memory that a text takes in a message and in its encoding. JSON needs up to six bytes
-/// for one, and a look at each would take too long.
+/// Returns the most memory that a text takes in a message and in its encoding. JSON needs up to six
+/// bytes for one, and a look at each would take too long.
 pub(crate) const fn text_memory(text: &str) -> usize {
     7 * text.len()
 }

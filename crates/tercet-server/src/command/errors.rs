@@ -37,71 +37,73 @@ pub(crate) fn require_one_partition(catalog: &Catalog, topic: &Name) -> Result<(
     Err(stream_error(&StreamError { stream: topic.clone(), why: why.into() }))
 }
 
+/// Returns the answer to a client whose request the streams have refused.
 pub(crate) fn stream_error(error: &StreamError) -> ApiError {
-    let (reason, next_seq, first_seq) = match error.why {
-        StreamRefusal::NotFound => (Reason::NotFound, None, None),
-        StreamRefusal::Recreated => (Reason::Recreated, None, None),
-        StreamRefusal::Exists => (Reason::Exists, None, None),
-        StreamRefusal::Reconfigured => (Reason::Conflict, None, None),
-        StreamRefusal::Conflict { next_seq } => (Reason::Conflict, Some(next_seq), None),
-        StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
-        StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),
-        StreamRefusal::Trimmed { first_seq } => (Reason::Trimmed, None, Some(first_seq)),
-        StreamRefusal::StillNeeded { first_seq, .. } => {
-            (Reason::StillNeeded, None, Some(first_seq))
-        }
-        StreamRefusal::TooManyStreams
-        | StreamRefusal::TooManyPositions
-        | StreamRefusal::Transaction(TransactionRefusal::TooMany) => (Reason::TooMany, None, None),
-        StreamRefusal::OutOfOrder { .. } | StreamRefusal::SequenceReused => {
-            (Reason::Conflict, None, None)
-        }
-        StreamRefusal::Queue(ref why) => {
-            let reason = match why {
-                QueueRefusal::NotFound => Reason::NotFound,
-                QueueRefusal::Exists | QueueRefusal::IsGroup => Reason::Exists,
-                // A consumer takes `CONFLICT` for a position that has moved, and would try again.
-                QueueRefusal::IsQueue | QueueRefusal::CompactedLetters => Reason::Invalid,
-                QueueRefusal::NotHeld(_) | QueueRefusal::Outdated => Reason::Conflict,
-                QueueRefusal::Full => Reason::TooMany,
-            };
-            (reason, None, None)
-        }
-        StreamRefusal::Partition(_) => (Reason::Partitioned, None, None),
-        StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
-        StreamRefusal::TooManyProducers | StreamRefusal::Backlog(_) => {
-            (Reason::Overloaded, None, None)
-        }
-        StreamRefusal::OtherGeneration
-        | StreamRefusal::HasMembers
-        | StreamRefusal::NotIdle
-        | StreamRefusal::Transaction(TransactionRefusal::Ended) => (Reason::Conflict, None, None),
-        StreamRefusal::UpgradeNeeded => (Reason::UpgradeNeeded, None, None),
-        StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => {
-            (Reason::TooLarge, None, None)
-        }
-        StreamRefusal::Invalid(_)
-        | StreamRefusal::Untimely { .. }
-        | StreamRefusal::KeyMissing
-        | StreamRefusal::Importing
-        | StreamRefusal::Transaction(_) => (Reason::Invalid, None, None),
-    };
-    let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
-    (answer.next_seq, answer.first_seq) = (next_seq, first_seq);
-    if matches!(error.why, StreamRefusal::Backlog(_)) {
+    let why = &error.why;
+    let mut answer =
+        ApiError::new(reason_of(why), error.to_string()).with_outcome(Outcome::NotAppended);
+    if let StreamRefusal::Conflict { next_seq }
+    | StreamRefusal::Future { next_seq }
+    | StreamRefusal::Moved { position: next_seq, .. } = why
+    {
+        answer.next_seq = Some(*next_seq);
+    }
+    if let StreamRefusal::Trimmed { first_seq } | StreamRefusal::StillNeeded { first_seq, .. } = why
+    {
+        answer.first_seq = Some(*first_seq);
+    }
+    if matches!(why, StreamRefusal::Backlog(_)) {
         answer.retry_after_ms = Some(1000);
     }
-    let consumer = if let StreamRefusal::Moved { consumer, .. } = &error.why {
+    if matches!(why, StreamRefusal::HasMembers | StreamRefusal::NotIdle) || !error.has_stream() {
+        return answer;
+    }
+    let consumer = if let StreamRefusal::Moved { consumer, .. } = why {
         Some(consumer.as_str())
     } else {
         None
     };
-    if matches!(error.why, StreamRefusal::HasMembers | StreamRefusal::NotIdle)
-        || !error.has_stream()
-    {
-        answer
-    } else {
-        answer.with_stream(error.stream.as_str(), consumer)
+    answer.with_stream(error.stream.as_str(), consumer)
+}
+
+fn reason_of(why: &StreamRefusal) -> Reason {
+    match why {
+        StreamRefusal::NotFound => Reason::NotFound,
+        StreamRefusal::Recreated => Reason::Recreated,
+        StreamRefusal::Exists => Reason::Exists,
+        StreamRefusal::Reconfigured
+        | StreamRefusal::Conflict { .. }
+        | StreamRefusal::Moved { .. }
+        | StreamRefusal::OutOfOrder { .. }
+        | StreamRefusal::SequenceReused
+        | StreamRefusal::OtherGeneration
+        | StreamRefusal::HasMembers
+        | StreamRefusal::NotIdle
+        | StreamRefusal::Transaction(TransactionRefusal::Ended) => Reason::Conflict,
+        StreamRefusal::Future { .. } => Reason::Future,
+        StreamRefusal::Trimmed { .. } => Reason::Trimmed,
+        StreamRefusal::StillNeeded { .. } => Reason::StillNeeded,
+        StreamRefusal::TooManyStreams
+        | StreamRefusal::TooManyPositions
+        | StreamRefusal::Transaction(TransactionRefusal::TooMany) => Reason::TooMany,
+        StreamRefusal::Queue(why) => match why {
+            QueueRefusal::NotFound => Reason::NotFound,
+            QueueRefusal::Exists | QueueRefusal::IsGroup => Reason::Exists,
+            // A consumer takes `CONFLICT` for a position that has moved, and would try again.
+            QueueRefusal::IsQueue | QueueRefusal::CompactedLetters => Reason::Invalid,
+            QueueRefusal::NotHeld(_) | QueueRefusal::Outdated => Reason::Conflict,
+            QueueRefusal::Full => Reason::TooMany,
+        },
+        StreamRefusal::Partition(_) => Reason::Partitioned,
+        StreamRefusal::StaleEpoch => Reason::KeyReused,
+        StreamRefusal::TooManyProducers | StreamRefusal::Backlog(_) => Reason::Overloaded,
+        StreamRefusal::UpgradeNeeded => Reason::UpgradeNeeded,
+        StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => Reason::TooLarge,
+        StreamRefusal::Invalid(_)
+        | StreamRefusal::Untimely { .. }
+        | StreamRefusal::KeyMissing
+        | StreamRefusal::Importing
+        | StreamRefusal::Transaction(_) => Reason::Invalid,
     }
 }
 
@@ -142,18 +144,18 @@ pub(crate) fn describe_obstacle(
 
 /// Returns the answer to a client whose read failed.
 pub(crate) fn read_error(error: ReadError) -> ApiError {
-    let (reason, first_seq) = match error {
+    let reason = match error {
         ReadError::Stream(error) => return stream_error(&error),
-        ReadError::Repairing => (Reason::Repairing, None),
-        ReadError::Damaged { .. } => (Reason::Overloaded, None),
-        ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
-        ReadError::Wal(WalError::Lost { .. }) => (Reason::Quarantined, None),
-        ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
-            (Reason::Internal, None)
-        }
+        ReadError::Repairing => Reason::Repairing,
+        ReadError::Damaged { .. } => Reason::Overloaded,
+        ReadError::Trimmed { .. } => Reason::Trimmed,
+        ReadError::Wal(WalError::Lost { .. }) => Reason::Quarantined,
+        ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => Reason::Internal,
     };
     let mut answer = ApiError::new(reason, error.to_string());
-    answer.first_seq = first_seq;
+    if let ReadError::Trimmed { first_seq } = error {
+        answer.first_seq = Some(first_seq);
+    }
     answer.retry_after_ms = matches!(reason, Reason::Overloaded | Reason::Repairing).then_some(50);
     answer.with_outcome(Outcome::NotAppended)
 }

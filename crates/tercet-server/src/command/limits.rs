@@ -1,5 +1,5 @@
-//! Checks a [`Request`] against the configured limits, and says how much memory it takes. The service
-//! checks the requests of clients with it, and the driver those that peers forward.
+//! Checks a [`Request`] against the configured limits, and says how much memory it takes. The
+//! service checks the requests of clients with it, and the driver those that peers forward.
 
 use tercet_client::{ApiError, Reason};
 use tercet_replica::Request;
@@ -13,15 +13,21 @@ use crate::config::Limits;
 /// The memory that a request uses in addition to its values, in bytes.
 const REQUEST_BYTES: usize = 256;
 
-/// The most bytes that an operation, a record and a header add to their content in a frame or an entry.
-const FRAMING_BYTES: (usize, usize, usize) = (1024, 32, 8);
+/// The most bytes that an operation adds to its content in a frame or an entry.
+const OPERATION_FRAMING: usize = 1024;
+/// The same for a record.
+const RECORD_FRAMING: usize = 32;
+/// The same for a header.
+const HEADER_FRAMING: usize = 8;
 
-/// The most bytes of operations with their framing. They then fit into a frame, whatever the limits are.
+/// The most bytes of operations with their framing. They then fit into a frame, whatever the limits
+/// are.
 const FRAMED_BYTES_MAX: usize = 15 << 20;
 
 /// The memory of a value of a submit, without its bytes.
 const VALUE_BYTES: usize = size_of::<NewRecord>();
-/// The same for a record of an operation, with its framing. A header takes less, while it is decoded.
+/// The same for a record of an operation, with its framing. A header takes less, while it is
+/// decoded.
 const PART_BYTES: usize = 256;
 
 /// Returns the memory of a submit with so many bytes and values.
@@ -29,9 +35,10 @@ pub(crate) const fn memory_of_values(bytes: usize, values: usize) -> usize {
     REQUEST_BYTES + bytes + values * VALUE_BYTES
 }
 
-/// Returns the memory of a request with so many bytes, operations, and records and headers in these.
+/// Returns the memory of a request with so many bytes, operations, and records and headers in
+/// these.
 pub(crate) const fn memory_of_operations(bytes: usize, operations: usize, parts: usize) -> usize {
-    REQUEST_BYTES + bytes + operations * FRAMING_BYTES.0 + parts * PART_BYTES
+    REQUEST_BYTES + bytes + operations * OPERATION_FRAMING + parts * PART_BYTES
 }
 
 fn check_framed(bytes: usize) -> Result<(), ApiError> {
@@ -55,28 +62,36 @@ pub(super) fn check_parts(count: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The records of a request that are checked so far, and their bytes without framing.
+#[derive(Default)]
+struct RequestSize {
+    records: usize,
+    bytes: usize,
+}
+
 impl Limits {
     /// Checks records against the limits. Returns the sum of their lengths in bytes.
     fn check_values(&self, records: &[NewRecord]) -> Result<usize, ApiError> {
-        let mut total = (0, 0);
+        let mut total = RequestSize::default();
         self.add(&mut total, "value", records.iter().map(NewRecord::bytes))?;
-        Ok(total.1)
+        Ok(total.bytes)
     }
 
     /// Checks operations against the limits. Returns their size with their framing, in bytes.
     pub(crate) fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
         check_parts(operations.len())?;
-        let (of_operation, of_record, of_header) = FRAMING_BYTES;
-        let (mut total, mut framing) = ((0, 0), 0);
+        let mut total = RequestSize::default();
+        let mut framing = 0;
         for operation in operations {
-            let (records, name) =
-                (operation.records(), |error| of_stream(&operation.stream, error));
+            let records = operation.records();
+            let name = |error| of_stream(&operation.stream, error);
             self.add(&mut total, "record", records.iter().map(NewRecord::bytes)).map_err(name)?;
-            let framed = |record: &NewRecord| of_record + of_header * record.headers.count();
-            framing += of_operation + records.iter().map(framed).sum::<usize>();
-            check_framed(total.1 + framing).map_err(name)?;
+            let framed =
+                |record: &NewRecord| RECORD_FRAMING + HEADER_FRAMING * record.headers.count();
+            framing += OPERATION_FRAMING + records.iter().map(framed).sum::<usize>();
+            check_framed(total.bytes + framing).map_err(name)?;
         }
-        Ok(total.1 + framing)
+        Ok(total.bytes + framing)
     }
 
     /// Returns the size of the largest record that a topic's own limit can allow.
@@ -89,8 +104,9 @@ impl Limits {
     pub(crate) fn check_batch(&self, batch: &RecordBatch) -> Result<(), ApiError> {
         self.check_size("record", batch.largest_bytes)?;
         self.check_total(batch.content_bytes)?;
-        let (of_operation, of_record, of_header) = FRAMING_BYTES;
-        let framing = of_operation + of_record * batch.count() + of_header * batch.header_count;
+        let framing = OPERATION_FRAMING
+            + RECORD_FRAMING * batch.count()
+            + HEADER_FRAMING * batch.header_count;
         check_framed(batch.bytes().max(batch.content_bytes + framing))
     }
 
@@ -107,17 +123,17 @@ impl Limits {
     /// Adds records of these sizes to the count and the bytes of a request, within the limits.
     fn add(
         &self,
-        (count, bytes): &mut (usize, usize),
+        total: &mut RequestSize,
         kind: &str,
         sizes: impl ExactSizeIterator<Item = usize>,
     ) -> Result<(), ApiError> {
-        *count += sizes.len();
-        self.check_count(*count)?;
+        total.records += sizes.len();
+        self.check_count(total.records)?;
         for size in sizes {
             self.check_size(kind, size)?;
-            *bytes += size;
+            total.bytes += size;
         }
-        self.check_total(*bytes)
+        self.check_total(total.bytes)
     }
 
     #[inline]
@@ -159,7 +175,7 @@ impl Limits {
         }
         let bytes = self.check_operations(operations)?;
         // The framing is in `bytes` already.
-        Ok(REQUEST_BYTES + bytes + request.record_count() * (PART_BYTES - FRAMING_BYTES.1))
+        Ok(REQUEST_BYTES + bytes + request.record_count() * (PART_BYTES - RECORD_FRAMING))
     }
 }
 

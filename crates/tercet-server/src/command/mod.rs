@@ -56,7 +56,8 @@ pub(crate) use self::view::{CatalogView, ViewReply};
 pub(crate) enum DriverCommand {
     /// Carry out a request, if this node leads. `handed_over` is when the command was sent.
     Submit { request: Request, handed_over: Instant, reply: oneshot::Sender<Answered> },
-    /// Do the same, and answer with the replica's own reason. Kafka has more codes than the API has reasons.
+    /// Do the same, and answer with the replica's own reason. Kafka has more codes than the API has
+    /// reasons.
     SubmitHere {
         request: Request,
         memory: Option<Arc<SubmitMemory>>,
@@ -80,7 +81,8 @@ pub(crate) enum DriverCommand {
     },
     /// Find the bounds of partitions with all that this node has acknowledged, if it leads.
     Partitions { query: PartitionsQuery, reply: PartitionsReply },
-    /// Notify `wake` whenever an entry changes the records or the jobs of the streams with these ids.
+    /// Notify `wake` whenever an entry changes the records or the jobs of the streams with these
+    /// ids.
     Watch { streams: Vec<u64>, wake: Weak<Notify> },
     /// Say which nodes there are, and where they listen.
     Topology { reply: oneshot::Sender<Topology> },

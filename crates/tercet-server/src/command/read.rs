@@ -1,7 +1,8 @@
 //! A read on its way to the driver: a [`Range`] is answered with a [`Page`].
 //!
-//! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation that the
-//! driver enlarges. Without room it answers [`ReadAnswer::Needs`], and the reader waits and asks again.
+//! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation
+//! that the driver enlarges. Without room it answers [`ReadAnswer::Needs`], and the reader waits
+//! and asks again.
 
 use std::sync::{LazyLock, Weak};
 
@@ -42,14 +43,15 @@ impl Default for ReadSource {
 #[derive(Clone, Debug)]
 pub(crate) struct Range {
     pub(crate) source: ReadSource,
-    /// Whether the client has named the whole topic, which it can read here only if that is one stream.
+    /// Whether the client has named the whole topic, which it can read here only if that is one
+    /// stream.
     pub(crate) is_for_topic: bool,
     pub(crate) start: Start,
     pub(crate) limit: u64,
     /// The most bytes of records to return, approximately. At least one record is returned.
     pub(crate) bytes_max: u64,
-    /// Whether the page may end before a corrupt entry. A client that reads only one page gets an error
-    /// instead, because it could take a short page for the end of the stream.
+    /// Whether the page may end before a corrupt entry. A client that reads only one page gets an
+    /// error instead, because it could take a short page for the end of the stream.
     pub(crate) up_to_damage: bool,
     pub(crate) undecoded: Undecoded,
     pub(crate) encoder: Option<RecordEncoder>,
@@ -67,7 +69,8 @@ pub(crate) struct Page {
     pub(crate) generation_id: Option<u128>,
     pub(crate) ends: Ends,
     pub(crate) isolation: Isolation,
-    /// The sequence number after this page. It exceeds [`Self::end_seq`] if the read began beyond that.
+    /// The sequence number after this page. It exceeds [`Self::end_seq`] if the read began beyond
+    /// that.
     pub(crate) resume_seq: u64,
     pub(crate) records_left: Option<u64>,
     pub(crate) compacted_seq: u64,
@@ -97,8 +100,9 @@ impl Page {
 
     /// Returns the numbers and the size of each record, and then those of each batch.
     fn items(&self) -> impl Iterator<Item = (std::ops::Range<u64>, u64)> {
-        let records = self.records.iter().map(|it| (it.seq..it.seq + 1, it.bytes() as u64));
-        records.chain(self.batches.iter().map(|it| (it.seqs(), it.sent().len() as u64)))
+        let records =
+            self.records.iter().map(|record| (record.seq..record.seq + 1, record.bytes() as u64));
+        records.chain(self.batches.iter().map(|batch| (batch.seqs(), batch.sent().len() as u64)))
     }
 
     /// Returns the number of its last record, or the last one of its last batch, or 0.
@@ -112,7 +116,7 @@ impl Page {
             .records
             .iter()
             .map(Reading::memory_of)
-            .chain(self.encoded.pieces.iter().map(|it| it.len()));
+            .chain(self.encoded.pieces.iter().map(|piece| piece.len()));
         records.chain(self.batches.iter().map(StoredBatch::memory)).sum()
     }
 
@@ -127,24 +131,37 @@ impl Page {
         }
     }
 
-    /// Returns the page that a read from `seq` on would get within its limits, unless that is inside a batch.
+    /// Returns the page that a read from `seq` on would get within its limits, unless that is
+    /// inside a batch.
     pub(crate) fn part(&self, seq: u64, range: &Range) -> Option<Self> {
         let mut items: Vec<_> = self.items().filter(|(seqs, _)| seqs.end > seq).collect();
         items.sort_by_key(|(seqs, _)| seqs.start);
         if items.first().is_some_and(|(seqs, _)| seqs.start < seq) {
             return None;
         }
-        let (mut resume_seq, mut size) = (seq, (0, 0));
+        let mut resume_seq = seq;
+        let mut count = 0;
+        let mut total_bytes = 0;
         for (seqs, bytes) in &items {
-            if size.0 < range.limit && size.1 < range.bytes_max {
-                (resume_seq, size) = (seqs.end, (size.0 + 1, size.1 + bytes));
+            if count >= range.limit || total_bytes >= range.bytes_max {
+                break;
             }
+            resume_seq = seqs.end;
+            count += 1;
+            total_bytes += bytes;
         }
-        let resume_seq = if size.0 == items.len() as u64 { self.resume_seq } else { resume_seq };
+        if count == items.len() as u64 {
+            resume_seq = self.resume_seq;
+        }
         let is_wanted = |first: u64| (seq..resume_seq).contains(&first);
         Some(Self {
-            records: self.records.iter().filter(|it| is_wanted(it.seq)).cloned().collect(),
-            batches: self.batches.iter().filter(|it| is_wanted(it.seqs().start)).cloned().collect(),
+            records: self.records.iter().filter(|record| is_wanted(record.seq)).cloned().collect(),
+            batches: self
+                .batches
+                .iter()
+                .filter(|batch| is_wanted(batch.seqs().start))
+                .cloned()
+                .collect(),
             resume_seq,
             records_left: None,
             first_appended: None,
@@ -239,8 +256,8 @@ pub(crate) enum Query {
     /// The partitions of a topic, if it exists.
     Topic(Name, MemoryClaim),
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are
-    /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`]. With `by_topic`, only
-    /// first partitions count, and each is followed by the further ones.
+    /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`]. With
+    /// `by_topic`, only first partitions count, and each is followed by the further ones.
     List {
         prefixes: Vec<String>,
         after: String,
@@ -261,17 +278,19 @@ pub(crate) fn listed_bytes(stream: &StreamInfo) -> usize {
     100 + stream.name.as_str().len() + offsets.sum::<usize>()
 }
 
-/// The memory of a stream and of an offset in a description, apart from their texts: the copy from the catalog,
-/// the message, and its JSON.
+/// The memory of a stream and of an offset in a description, apart from their texts: the copy from
+/// the catalog, the message, and its JSON.
 const STREAM_MEMORY: usize = 1024;
 const OFFSET_MEMORY: usize = 224;
-/// The most memory for the offsets in one description. A full catalog with usual names fits. But it stores a
-/// consumer's name once, and a topic's description repeats it in each partition.
+/// The most memory for the offsets in one description. A full catalog with usual names fits. But it
+/// stores a consumer's name once, and a topic's description repeats it in each partition.
 const OFFSETS_MEMORY_MAX: usize = 256 << 20;
 
-/// Returns the memory for describing these streams, and how many of them have room for their offsets.
+/// Returns the memory for describing these streams, and how many of them have room for their
+/// offsets.
 pub(crate) fn described_memory(streams: &[StreamInfo]) -> (usize, usize) {
-    let (mut bytes, mut count) = (0, 0);
+    let mut bytes = 0;
+    let mut count = 0;
     for stream in streams {
         let offsets = stream
             .consumers
@@ -281,7 +300,8 @@ pub(crate) fn described_memory(streams: &[StreamInfo]) -> (usize, usize) {
         if total > OFFSETS_MEMORY_MAX {
             break;
         }
-        (bytes, count) = (total, count + 1);
+        bytes = total;
+        count += 1;
     }
     let own = streams.iter().map(|stream| STREAM_MEMORY + 2 * stream.name.as_str().len());
     (bytes + own.sum::<usize>(), count)

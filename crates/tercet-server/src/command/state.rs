@@ -1,4 +1,5 @@
-//! The state of the node, as the driver publishes it. [`NodeProgress`] changes with every commit, and [`Condition`] rarely.
+//! The state of the node, as the driver publishes it. [`NodeProgress`] changes with every commit,
+//! and [`Condition`] rarely.
 
 use std::time::{Duration, Instant};
 

@@ -132,36 +132,37 @@ pub(super) fn change_action(request: &v1::ChangeStreamRequest) -> Result<Action,
     }
 }
 
-/// Checks the change of a stream that a client asks for. A compaction and partitions take further operations.
+/// Checks the change of a stream that a client asks for. A compaction and partitions take further
+/// operations.
 pub(crate) fn operations_of_change(
     mut request: v1::ChangeStreamRequest,
 ) -> Result<Vec<Operation>, ApiError> {
-    let (compaction, partitions) = (request.compaction.take(), request.partitions.take());
+    let compaction = request.compaction.take();
+    let partitions = request.partitions.take();
     let operation = operation_of_change(&request)?;
     let invalid = |why| Err(of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)));
     let is_setting = matches!(operation.action, Action::Create(_) | Action::Configure(_));
-    let (first, settings) = match (compaction, &operation.action) {
-        (None, _) if partitions.is_some() && !is_setting => {
-            return invalid("partitions go with create or configure");
-        }
-        (None, action) => (action.clone(), None),
-        (Some(_), _) if operation.stream.is_default() => {
-            return invalid("it cannot be compacted: use a named stream");
-        }
-        (Some(_), _) if !is_setting => {
-            return invalid("a compaction goes with create or configure");
-        }
-        (Some(compaction), Action::Create(limits)) => {
+    if compaction.is_some() && operation.stream.is_default() {
+        return invalid("it cannot be compacted: use a named stream");
+    }
+    if compaction.is_some() && !is_setting {
+        return invalid("a compaction goes with create or configure");
+    }
+    if partitions.is_some() && !is_setting {
+        return invalid("partitions go with create or configure");
+    }
+
+    let mut first = operation.action.clone();
+    let mut settings = None;
+    if let Some(compaction) = compaction {
+        if let Action::Create(limits) = operation.action {
             let enabled = compaction.enabled.or(Some(true));
-            (
-                Action::CreateWith(*limits, settings_of(v1::Compaction { enabled, ..compaction })),
-                None,
-            )
+            first =
+                Action::CreateWith(limits, settings_of(v1::Compaction { enabled, ..compaction }));
+        } else {
+            settings = Some(Action::Settings(settings_of(compaction)));
         }
-        (Some(compaction), action) => {
-            (action.clone(), Some(Action::Settings(settings_of(compaction))))
-        }
-    };
+    }
     let partitions = partitions.map(|count| Action::Partition { count, create: None });
     let actions = [Some(first), partitions, settings].into_iter().flatten();
     Ok(actions.map(|action| Operation { action, ..operation.clone() }).collect())
@@ -195,7 +196,8 @@ pub(crate) fn consumer_name(text: &str) -> Result<ConsumerName, ApiError> {
     name.map_err(|why| super::invalid(format!("consumer {}: {why}", super::quoted(text))))
 }
 
-/// Checks the name of a consumer that may exist. A Kafka client may have committed under the empty name.
+/// Checks the name of a consumer that may exist. A Kafka client may have committed under the empty
+/// name.
 pub(crate) fn group_name(text: &str) -> Result<ConsumerName, ApiError> {
     text.parse().or_else(|_| consumer_name(text))
 }
@@ -246,7 +248,8 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
     let full =
         NewRecord { value: bytes(""), key: bytes("k"), headers: headers.into(), time_ms: Some(0) };
     let age = Duration::from_millis(1500);
-    let (consumer, note) = ("a.b".parse().expect("it is a name"), "ä".to_owned());
+    let consumer = "a.b".parse().expect("it is a name");
+    let note = "ä".to_owned();
     [
         Action::Trim(TrimTo::Before(2)),
         Action::Trim(TrimTo::Keep(0)),

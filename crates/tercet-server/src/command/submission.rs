@@ -1,5 +1,6 @@
-//! A [`Request`] on its way to the driver, and the answer to it. Every protocol makes the same request, and
-//! the replica takes it as it is. A [`Submission`] only adds what the service needs for its retries.
+//! A [`Request`] on its way to the driver, and the answer to it. Every protocol makes the same
+//! request, and the replica takes it as it is. A [`Submission`] only adds what the service needs
+//! for its retries.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -56,7 +57,8 @@ impl Submission {
     }
 
     pub(crate) const fn with(mut self, wait_all: bool, never_forward: bool) -> Self {
-        (self.request.wait_all, self.never_forward) = (wait_all, never_forward);
+        self.request.wait_all = wait_all;
+        self.never_forward = never_forward;
         self
     }
 }
@@ -85,8 +87,8 @@ impl From<Result<Submitted, ApiError>> for Answered {
     }
 }
 
-/// The memory of requests whose sender does not wait for them. It is released with the driver's last answer,
-/// whether the client reads its response or not.
+/// The memory of requests whose sender does not wait for them. It is released with the driver's
+/// last answer, whether the client reads its response or not.
 #[derive(Debug)]
 pub(crate) struct SubmitMemory {
     pub(crate) _taken: Reservation,

@@ -1,4 +1,5 @@
-//! The name of a stream as a client writes it: `orders` is the whole topic, and `orders:0` its first partition.
+//! The name of a stream as a client writes it: `orders` is the whole topic, and `orders:0` its
+//! first partition.
 //!
 //! The log, the peers and all answers call that partition `orders`.
 
@@ -35,7 +36,8 @@ impl Target {
         }
     }
 
-    /// Returns whether a request means the whole topic. With an id, it means the partition that has it.
+    /// Returns whether a request means the whole topic. With an id, it means the partition that has
+    /// it.
     pub(crate) fn is_topic(&self, stream_id: Option<u64>) -> bool {
         !self.has_number && stream_id.is_none() && !self.name.is_default()
     }

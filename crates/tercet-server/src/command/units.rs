@@ -1,5 +1,6 @@
-//! Refuses a bare number that looks as if its sender meant another unit: an age of 3600 milliseconds, a record from
-//! January 1970, or a limit of 500 bytes. A sender that means it says so with `exact_units`.
+//! Refuses a bare number that looks as if its sender meant another unit: an age of 3600
+//! milliseconds, a record from January 1970, or a limit of 500 bytes. A sender that means it says
+//! so with `exact_units`.
 
 use tercet_client::{ApiError, v1};
 use tercet_streams::{Action, Operation, TrimTo};
@@ -10,7 +11,10 @@ use super::{invalid, of_stream};
 
 /// Checks the limits, the ages and the times of the records in a request.
 pub(crate) fn check(operations: &[Operation], exact_units: bool) -> Result<(), ApiError> {
-    for operation in operations.iter().filter(|_| !exact_units) {
+    if exact_units {
+        return Ok(());
+    }
+    for operation in operations {
         let suspect = suspects(&operation.action).next().or_else(|| suspect_time(operation));
         if let Some(why) = suspect {
             return Err(of_stream(&operation.stream, doubtful(&why)));
@@ -21,9 +25,10 @@ pub(crate) fn check(operations: &[Operation], exact_units: bool) -> Result<(), A
 
 /// Checks how long a compaction keeps tombstones and new records.
 pub(crate) fn check_compaction(request: &v1::ChangeStreamRequest) -> Result<(), ApiError> {
-    let Some(compaction) = request.compaction.filter(|_| !request.exact_units) else {
+    if request.exact_units {
         return Ok(());
-    };
+    }
+    let Some(compaction) = request.compaction else { return Ok(()) };
     let fields = [
         ("tombstone_retention_ms", compaction.tombstone_retention_ms),
         ("min_lag_ms", compaction.min_lag_ms),

@@ -9,8 +9,8 @@ use tercet_streams::{
 use tokio::sync::oneshot;
 
 use super::{
-    LIST_BYTES, ListOrder, Listing, Query, described_memory, listed_bytes, require_one_partition,
-    stream_error,
+    LIST_BYTES, ListOrder, Listing, Query, Target, described_memory, listed_bytes,
+    require_one_partition, stream_error,
 };
 
 /// The channel on which a caller waits for a view.
@@ -34,19 +34,23 @@ impl CatalogView {
     /// Returns the view of a log that has only `default`, for tests.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn of_stand_in(next_seq: u64, plain: Option<StreamInfo>) -> Box<Self> {
-        let (catalog, retention) = (Catalog::plain(0, next_seq), Default::default());
+        let catalog = Catalog::plain(0, next_seq);
+        let retention = Default::default();
         Box::new(Self { catalog, log_ms: 0, retention, plain, lacks_streams: None })
     }
 
     fn streams(&self, from: &str) -> impl Iterator<Item = StreamInfo> + use<'_> {
-        self.catalog.list(from).map(|info| match info.name.is_default() {
-            true => StreamInfo { retention: self.retention, ..self.plain.clone().unwrap_or(info) },
-            false => info,
+        self.catalog.list(from).map(|info| {
+            if !info.name.is_default() {
+                return info;
+            }
+            StreamInfo { retention: self.retention, ..self.plain.clone().unwrap_or(info) }
         })
     }
 
     pub(crate) fn stream(&self, name: &Name) -> Option<StreamInfo> {
-        self.catalog.id_of(name.as_str()).and_then(|_| self.streams(name.as_str()).next())
+        self.catalog.id_of(name.as_str())?;
+        self.streams(name.as_str()).next()
     }
 
     fn further_partitions(&self, topic: &Name, wanted: bool) -> Vec<StreamInfo> {
@@ -88,49 +92,64 @@ impl CatalogView {
         Box::new(ranks.into_iter().filter_map(|(_, name)| self.stream(&name)))
     }
 
+    /// Returns the streams that a query asks for, and adds their memory to its claim.
     pub(crate) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
-        let mut found = Vec::new();
-        let claim = match query {
-            Query::One(target, claim) => {
-                let name = &target.name;
-                if target.is_topic(None) {
-                    require_one_partition(&self.catalog, name)?;
-                }
-                let missing = StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
-                let missing =
-                    || self.lacks_streams.clone().unwrap_or_else(|| stream_error(&missing));
-                found.push(self.stream(name).ok_or_else(missing)?);
-                claim
+        let found = match query {
+            Query::One(target, _) => vec![self.one(target)?],
+            Query::Topic(name, _) => {
+                self.stream(name).into_iter().chain(self.further_partitions(name, true)).collect()
             }
-            Query::Topic(name, claim) => {
-                found.extend(self.stream(name));
-                found.extend(self.further_partitions(name, true));
-                claim
-            }
-            Query::List { prefixes, after, limit, by_topic, listing, claim } => {
-                let streams = prefixes.iter().flat_map(|prefix| {
-                    self.streams(prefix.max(after))
-                        .skip_while(move |stream| stream.name.as_str() == after)
-                        .take_while(move |stream| stream.name.as_str().starts_with(prefix))
-                        .filter(|stream| !*by_topic || stream.name.split().1 == 0)
-                        .filter(|stream| listing.has(stream.name.as_str()))
-                });
-                let mut bytes = 0;
-                for stream in self.ordered(streams, listing).skip(listing.skip).take(*limit) {
-                    if bytes > LIST_BYTES {
-                        break;
-                    }
-                    let further = self.further_partitions(&stream.name, *by_topic);
-                    bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
-                    found.push(stream);
-                    found.extend(further);
-                }
-                claim
+            Query::List { prefixes, after, limit, by_topic, listing, .. } => {
+                self.list(prefixes, after, *limit, *by_topic, listing)
             }
         };
+        let (Query::One(_, claim) | Query::Topic(_, claim) | Query::List { claim, .. }) = query;
         // Each thread has at most one copy that is not counted yet.
-        claim.add(described_memory(&found).0)?;
+        let (memory, _) = described_memory(&found);
+        claim.add(memory)?;
         Ok(found)
+    }
+
+    fn one(&self, target: &Target) -> Result<StreamInfo, ApiError> {
+        let name = &target.name;
+        if target.is_topic(None) {
+            require_one_partition(&self.catalog, name)?;
+        }
+        if let Some(stream) = self.stream(name) {
+            return Ok(stream);
+        }
+        let missing = StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
+        Err(self.lacks_streams.clone().unwrap_or_else(|| stream_error(&missing)))
+    }
+
+    /// Answers a [`Query::List`].
+    fn list(
+        &self,
+        prefixes: &[String],
+        after: &str,
+        limit: usize,
+        by_topic: bool,
+        listing: &Listing,
+    ) -> Vec<StreamInfo> {
+        let mut found = Vec::new();
+        let streams = prefixes.iter().flat_map(|prefix| {
+            self.streams(prefix.as_str().max(after))
+                .skip_while(move |stream| stream.name.as_str() == after)
+                .take_while(move |stream| stream.name.as_str().starts_with(prefix))
+                .filter(|stream| !by_topic || stream.name.split().1 == 0)
+                .filter(|stream| listing.has(stream.name.as_str()))
+        });
+        let mut bytes = 0;
+        for stream in self.ordered(streams, listing).skip(listing.skip).take(limit) {
+            if bytes > LIST_BYTES {
+                break;
+            }
+            let further = self.further_partitions(&stream.name, by_topic);
+            bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
+            found.push(stream);
+            found.extend(further);
+        }
+        found
     }
 }
 

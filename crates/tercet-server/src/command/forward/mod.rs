@@ -73,7 +73,8 @@ pub(crate) struct ForwardReply {
 /// The first version whose programs know that a bare name means the whole topic.
 pub(crate) const VERSION_WHOLE_TOPICS: u32 = 6;
 
-/// Refuses a request that a leader with an older program would carry out on the first partition alone.
+/// Refuses a request that a leader with an older program would carry out on the first partition
+/// alone.
 pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Option<ApiError> {
     let needs_routing = |operation: &&Operation| {
         let records = operation.records();
@@ -143,8 +144,8 @@ pub(crate) fn unreadable_answer(why: impl Display) -> ApiError {
     ApiError::new(Reason::Internal, why).with_outcome(Outcome::Unknown)
 }
 
-/// Returns the number for the answer, and the request or its refusal. The number comes first on the wire, so it
-/// is known whatever follows, and the sender never waits in vain.
+/// Returns the number for the answer, and the request or its refusal. The number comes first on the
+/// wire, so it is known whatever follows, and the sender never waits in vain.
 pub(crate) fn decode_submit(message: Bytes) -> (u64, Result<Request, ApiError>) {
     let mut wire = WireSubmit::default();
     let decoded = wire.merge(message).map_err(unreadable);

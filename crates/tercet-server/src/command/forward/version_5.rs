@@ -29,8 +29,8 @@ pub(super) struct WireOperation {
     /// A leader of release 0.4.0 skips this field, and makes the change anyway.
     #[prost(message, optional, tag = "13")]
     expected: Option<WireExpectedSettings>,
-    /// Whether its name stands for the whole topic. A leader of release 0.4.0 skips this field and the next,
-    /// and takes the first partition.
+    /// Whether its name stands for the whole topic. A leader of release 0.4.0 skips this field and
+    /// the next, and takes the first partition.
     #[prost(bool, tag = "14")]
     is_for_topic: bool,
     #[prost(message, optional, tag = "15")]
@@ -110,7 +110,8 @@ enum WireStep {
     Queue(QueueStep),
 }
 
-/// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
+/// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a
+/// list.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Appending {
     #[prost(string, tag = "1")]
@@ -233,7 +234,8 @@ impl WireStep {
                 Action::Partition { count, create: create.map(retention_of) }
             }
             Self::Settings(WireSetting { changes, create, group, .. }) => {
-                let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
+                let changes =
+                    changes.into_iter().map(|change| (change.name, change.value)).collect();
                 match create {
                     Some(limits) => Action::CreateWith(retention_of(limits), changes),
                     None if let Some(group) = group => {
@@ -262,11 +264,13 @@ impl WireStep {
 
 impl From<&Operation> for WireStep {
     fn from(operation: &Operation) -> Self {
-        let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
+        let stream = operation.stream.to_string();
+        let stream_id = operation.stream_id;
         let accept_loss = operation.accepts_loss;
         let setting = |changes: &SettingChanges, create, group| {
             let changes = changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
-            let (stream, changes) = (operation.stream.to_string(), changes.collect());
+            let stream = operation.stream.to_string();
+            let changes = changes.collect();
             Self::Settings(WireSetting { stream, stream_id, changes, create, group })
         };
         let change = match &operation.action {
@@ -277,8 +281,9 @@ impl From<&Operation> for WireStep {
                     headers: record.headers.to_vec().into_iter().map(header_message).collect(),
                     time_ms: record.time_ms,
                 };
-                let records = records.iter().map(|it| record(it).encode_to_vec().into());
-                let (records, expect_next) = (records.collect(), *expect_next);
+                let records = records.iter().map(|new| record(new).encode_to_vec().into());
+                let records = records.collect();
+                let expect_next = *expect_next;
                 return Self::Append(Appending { stream, records, expect_next, stream_id });
             }
             Action::Position { consumer, next_seq, expect_seq, note, purged_seq } => {
@@ -302,11 +307,14 @@ impl From<&Operation> for WireStep {
                 return Self::Trim(v1::StreamTrim { stream, stream_id, what, accept_loss });
             }
             Action::Partition { count, create } => {
-                let (count, create) = (*count, create.map(retention_message));
+                let count = *count;
+                let create = create.map(retention_message);
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
             Action::RequireIdle { group, idle, deletes, prefixes } => {
-                let (group, idle_ms, deletes) = (group.to_string(), millis(*idle), *deletes);
+                let group = group.to_string();
+                let idle_ms = millis(*idle);
+                let deletes = *deletes;
                 return Self::RequiringIdle(RequiringIdle {
                     stream,
                     stream_id,
@@ -317,7 +325,8 @@ impl From<&Operation> for WireStep {
                 });
             }
             Action::Queue(queue, step) => {
-                let (queue, mut action) = (queue.to_string(), Vec::new());
+                let queue = queue.to_string();
+                let mut action = Vec::new();
                 step.encode(&mut action);
                 return Self::Queue(QueueStep { stream, stream_id, queue, action });
             }
