@@ -56,8 +56,8 @@ impl ClassicPrinter {
         }
     }
 
-    /// Prints an event and returns its sentence, if the wording has one. A follower that rejects the
-    /// same entries again is mentioned once. `read` is as in [`LatestValues::name`].
+    /// Prints an event and returns its sentence, if the wording has one. A follower that rejects
+    /// the same entries again is mentioned once. `read` is as in [`LatestValues::name`].
     pub(crate) fn event(
         &mut self,
         node: NodeId,

@@ -51,8 +51,10 @@ impl Hooks {
 
     /// Returns when there is a delayed message to send, or a record to print.
     pub(crate) fn due(&self, replica: &Replica<FileDisk>) -> Option<Instant> {
-        let classic = self.classic.as_ref().filter(|_| !replica.compares_values());
-        let print = classic.and_then(|classic| classic.due(applied(replica)));
+        let print = match &self.classic {
+            Some(classic) if !replica.compares_values() => classic.due(applied(replica)),
+            Some(_) | None => None,
+        };
         self.faults.as_ref().and_then(Faults::due).into_iter().chain(print).min()
     }
 
@@ -106,10 +108,11 @@ impl Hooks {
     pub(crate) fn on_event(&mut self, replica: &Replica<FileDisk>, event: &Event) {
         // The replica handles a log that cannot be read when it needs the entries itself.
         let read = |from, count| replica.logged(from, count).unwrap_or_default();
-        let printed = self.classic.as_mut().and_then(|it| it.event(self.node, event, read));
+        let printed =
+            self.classic.as_mut().and_then(|classic| classic.event(self.node, event, read));
         if let Some(faults) = &mut self.faults {
-            let (fields, classic) =
-                (event.fields(self.node), printed.or_else(|| event.classic(self.node)));
+            let fields = event.fields(self.node);
+            let classic = printed.or_else(|| event.classic(self.node));
             faults.note(term(replica), event.kind(), fields, event.to_string(), classic);
         }
     }

@@ -13,7 +13,8 @@ const REASONS_MAX: usize = 4;
 pub(super) struct Outages(BTreeMap<NodeId, BTreeSet<String>>);
 
 impl Outages {
-    /// Returns the sentence for a link that has ended (`was_up`) or cannot be opened, if it is news.
+    /// Returns the sentence for a link that has ended (`was_up`) or cannot be opened, if it is
+    /// news.
     pub(super) fn down(
         &mut self,
         node: NodeId,
@@ -23,12 +24,16 @@ impl Outages {
     ) -> Option<String> {
         let is_first = !self.0.contains_key(&peer);
         let told = self.0.entry(peer).or_default();
-        let (node, peer) = (node.slot(), peer.slot());
+        let node = node.slot();
+        let peer = peer.slot();
         if was_up {
             return is_first.then(|| format!("node{node} lost the connection to node{peer}."));
         }
-        (told.len() < REASONS_MAX && told.insert(why.to_owned()))
-            .then(|| format!("node{node} cannot reach node{peer}: {why}"))
+        if told.len() >= REASONS_MAX {
+            return None;
+        }
+        let is_new = told.insert(why.to_owned());
+        is_new.then(|| format!("node{node} cannot reach node{peer}: {why}"))
     }
 
     /// Returns the sentence for a peer to which all links are up, if an outage ends with that.

@@ -238,7 +238,8 @@ impl Local {
         (reply, remote)
     }
 
-    /// Returns the sender of a HELLO, if it is meant for this node. `certified` is as in [`Self::answer`].
+    /// Returns the sender of a HELLO, if it is meant for this node. `certified` is as in
+    /// [`Self::answer`].
     pub(crate) fn caller(&self, hello: &Hello, certified: Option<NodeId>) -> Option<CallingPeer> {
         let introduction = Introduction {
             origin: id_of(&hello.origin).ok(),
@@ -395,7 +396,9 @@ impl Local {
             },
             home: address.to_owned(),
             version_max: reply.version_max,
-            profile: reply.is_paper.map(|is| if is { Profile::Paper } else { Profile::Modern }),
+            profile: reply
+                .is_paper
+                .map(|is_paper| if is_paper { Profile::Paper } else { Profile::Modern }),
         })
     }
 }

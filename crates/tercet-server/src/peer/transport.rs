@@ -29,8 +29,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PeerSocket for S {}
 
 /// The first byte on a connection with TLS.
 pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
-/// The buffer in which the first bytes of a connection are looked at. It takes a whole HELLO without TLS: bytes that
-/// are left unread would reset the connection, and its sender would miss the alert.
+/// The buffer in which the first bytes of a connection are looked at. It takes a whole HELLO
+/// without TLS: bytes that are left unread would reset the connection, and its sender would miss
+/// the alert.
 const BUFFER_BYTES: usize = 4 << 10;
 
 /// The keys and certificates of the peer port. The default has none, and accepts everybody.
@@ -58,14 +59,14 @@ impl PeerTrust {
         Ok(Self { tls: vec![tls], requires_tls: true })
     }
 
-    /// Returns the ways to dial a peer, in the order in which to try them. `None` is the way without
-    /// TLS.
+    /// Returns the ways to dial a peer, in the order in which to try them. `None` is the way
+    /// without TLS.
     pub(crate) fn ways(&self) -> impl Iterator<Item = Option<&Tls>> {
         self.tls.iter().map(Some).chain((!self.requires_tls).then_some(None))
     }
 
-    /// Secures an accepted connection. Returns it, and the node whose certificate the other side has,
-    /// or `None` without TLS.
+    /// Secures an accepted connection. Returns it, and the node whose certificate the other side
+    /// has, or `None` without TLS.
     ///
     /// # Errors
     /// Returns the reason for a refusal, or `None` if it is not worth reporting.
@@ -81,34 +82,32 @@ impl PeerTrust {
         if !self.requires_tls && !first.starts_with(&[TLS_HANDSHAKE]) {
             return Ok((Box::new(stream), None));
         }
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|error| {
-            if let Some(other) = protocol.filter(|found| ![Protocol::Peer, Protocol::Tls].contains(found)) {
-                return Some(other.instead_of(Protocol::Peer));
-            }
-            let why = "it does not use TLS. If it is a node, start it with the same configuration \
-                       file as this one";
-            // Otherwise somebody only checked whether the port is open.
-            tls_error(&error).map(|_| why.to_owned())
-        })?;
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await;
+        let begun = begun.map_err(|error| explain_missing_tls(protocol, &error))?;
         // The name that the other side asks for contains the fingerprint of its own secret.
         let theirs = begun.client_hello().server_name().and_then(fingerprint_in).map(str::to_owned);
         let tls = self.tls.iter().find(|tls| tls.fingerprint == theirs).unwrap_or(preferred);
-        let stream = begun.into_stream(Arc::clone(&tls.accepting)).await.map_err(|error| {
-            let why = tls_error(&error).map_or_else(|| error.to_string(), tls_advice);
-            match (&theirs, &tls.fingerprint) {
-                (Some(theirs), Some(ours)) if theirs != ours => format!(
-                    "it has another secret, with the fingerprint {theirs}; that of this node has \
-                     {ours}: {}",
-                    tls.remedy
-                ),
-                _ => format!("it is not known as a node of this cluster, because {why}"),
-            }
-        })?;
+        let stream = begun.into_stream(Arc::clone(&tls.accepting)).await;
+        let stream = stream.map_err(|error| tls.explain_refusal(theirs.as_deref(), &error))?;
         let node = tls.node_of(stream.get_ref().1.peer_certificates()).ok_or_else(|| {
             "its certificate is not that of a node: the subject needs OU=tercet-node-N".to_owned()
         })?;
         Ok((Box::new(stream), Some(node)))
     }
+}
+
+/// Says why a connection that begins with `protocol` is no TLS handshake. Returns `None` if
+/// somebody only checked whether the port is open.
+fn explain_missing_tls(protocol: Option<Protocol>, error: &io::Error) -> Option<String> {
+    if let Some(other) = protocol
+        && !matches!(other, Protocol::Peer | Protocol::Tls)
+    {
+        return Some(other.instead_of(Protocol::Peer));
+    }
+    tls_error(error)?;
+    let why = "it does not use TLS. If it is a node, start it with the same configuration file as \
+               this one";
+    Some(why.to_owned())
 }
 
 /// TLS between nodes that have certificates of one authority.
@@ -141,6 +140,22 @@ impl Tls {
             fingerprint,
             remedy,
         })
+    }
+
+    /// Says why a caller's handshake has failed. `theirs` is the fingerprint of its secret.
+    fn explain_refusal(&self, theirs: Option<&str>, error: &io::Error) -> String {
+        if let Some(theirs) = theirs
+            && let Some(ours) = &self.fingerprint
+            && theirs != ours
+        {
+            return format!(
+                "it has another secret, with the fingerprint {theirs}; that of this node has \
+                 {ours}: {}",
+                self.remedy
+            );
+        }
+        let why = tls_error(error).map_or_else(|| error.to_string(), tls_advice);
+        format!("it is not known as a node of this cluster, because {why}")
     }
 
     /// Returns the node that a verified chain of certificates is for.
@@ -189,8 +204,10 @@ impl Tls {
                 ),
             }
         })?;
-        let is_peer = self.node_of(stream.get_ref().1.peer_certificates()) == Some(peer);
-        is_peer.then_some(stream).ok_or_else(other)
+        if self.node_of(stream.get_ref().1.peer_certificates()) != Some(peer) {
+            return Err(other());
+        }
+        Ok(stream)
     }
 }
 
@@ -228,8 +245,8 @@ impl Transport {
         self.tls.is_some()
     }
 
-    /// Takes as many of these bytes as possible without waiting, and returns how many. With TLS, the
-    /// last of them may stay here until the next call: see [`Self::is_waiting`].
+    /// Takes as many of these bytes as possible without waiting, and returns how many. With TLS,
+    /// the last of them may stay here until the next call: see [`Self::is_waiting`].
     pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut socket = Unblocked(&self.socket);
         let Some(tls) = &self.tls else {

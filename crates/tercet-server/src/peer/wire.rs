@@ -471,11 +471,14 @@ fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
             wire.members = members_to_wire(members);
             wire.voters = u32::try_from(*voters).expect("at most 63");
             wire.slots = slots.bits();
-            (wire.consent, wire.ahead) = match consent {
-                Consent::Lives => (1, 0),
-                Consent::Waits => (2, 0),
-                Consent::Ahead { entries } => (3, *entries),
-                Consent::Agrees => (4, 0),
+            wire.consent = match consent {
+                Consent::Lives => 1,
+                Consent::Waits => 2,
+                Consent::Ahead { entries } => {
+                    wire.ahead = *entries;
+                    3
+                }
+                Consent::Agrees => 4,
             };
             3
         }

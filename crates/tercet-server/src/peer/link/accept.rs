@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{
-    HELLO_TIMEOUT, Inbox, LinkEvent, MessageBody, RETRY, ReceivedMessage, SILENCE, outdated,
+    HELLO_TIMEOUT, Inbox, LinkEvent, MessageBody, RETRY_MAX, ReceivedMessage, SILENCE, outdated,
     set_options, write,
 };
 use crate::peer::frame::{self, FrameKind, FrameReader, Received};
@@ -85,11 +85,13 @@ pub(super) async fn accept(
     loop {
         let Ok((stream, address)) = listener.accept().await else {
             // The process is probably out of file descriptors, which passes.
-            sleep(RETRY.1).await;
+            sleep(RETRY_MAX).await;
             continue;
         };
         while tasks.try_join_next().is_some() {}
-        let (local, inbox, accepted) = (Rc::clone(&local), inbox.clone(), Rc::clone(&accepted));
+        let local = Rc::clone(&local);
+        let inbox = inbox.clone();
+        let accepted = Rc::clone(&accepted);
         tasks.spawn_local(async move {
             let address = address.to_string();
             if set_options(&stream).is_ok()
@@ -98,7 +100,8 @@ pub(super) async fn accept(
                 let _ = inbox.events.send(event);
             }
         });
-        // Handshakes run on the driver's thread. With one for each turn, many cannot delay a heartbeat.
+        // Handshakes run on the driver's thread. With one for each turn, many cannot delay a
+        // heartbeat.
         tokio::task::yield_now().await;
     }
 }
@@ -120,7 +123,9 @@ pub(super) async fn receive(
             Ok(met) => met,
             Err(why) => return why.map(refused),
         };
-    let (peer, channel, remote) = (remote.node, remote.channel, Rc::new(remote));
+    let peer = remote.node;
+    let channel = remote.channel;
+    let remote = Rc::new(remote);
     let sender = match channel {
         Channel::Control => &inbox.control,
         Channel::Bulk => {
@@ -141,8 +146,8 @@ pub(super) async fn receive(
     why.map(|why| refused(format!("{peer}: {why}")))
 }
 
-/// Performs the handshakes on an accepted connection within a limited time. Its bytes are counted in
-/// `received`.
+/// Performs the handshakes on an accepted connection within a limited time. Its bytes are counted
+/// in `received`.
 ///
 /// # Errors
 /// Returns the reason for a refusal, or `None` if it is not worth reporting.

@@ -16,7 +16,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
-use super::{HELLO_TIMEOUT, LinkEvent, RETRY, outdated, set_options, write};
+use super::{HELLO_TIMEOUT, LinkEvent, RETRY_FIRST, RETRY_MAX, outdated, set_options, write};
 use crate::peer::frame::{self, FrameKind, FrameReader};
 use crate::peer::hello::{Channel, HELLO_BYTES_MAX, HelloReply, Local, Remote};
 use crate::peer::transport::{PeerSocket, Tls, Transport};
@@ -24,8 +24,8 @@ use crate::peer::transport::{PeerSocket, Tls, Transport};
 /// The most bytes that wait for one link. Further frames are dropped, and the protocol repeats
 /// them.
 const QUEUE_BYTES_MAX: usize = 96 << 20;
-/// How long a TCP connection may take to open. With the pause after it, this bounds the time between
-/// two calls, for which an empty node listens.
+/// How long a TCP connection may take to open. With the pause after it, this bounds the time
+/// between two calls, for which an empty node listens.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1250);
 /// The time between the first attempts on two routes.
 const NEXT_ROUTE: Duration = Duration::from_millis(50);
@@ -47,6 +47,7 @@ pub(super) struct DialledState {
     pub(super) stream: Option<Rc<Transport>>,
     /// The bytes that the connection has not taken yet.
     queue: VecDeque<Bytes>,
+    /// The sum of the lengths in `queue`.
     pub(super) queue_bytes: usize,
     /// The error for which the link's task must close the connection.
     broken: Option<io::Error>,
@@ -62,11 +63,13 @@ impl DialledLink {
         }
     }
 
-    /// Takes other routes. The connection stays unless it has lost its route, or there is a new best one.
+    /// Takes other routes. The connection stays unless it has lost its route, or there is a new
+    /// best one.
     pub(super) fn reroute(&self, routes: &[Route]) {
         let before = self.routes.replace(routes.to_vec());
         let stays = |remote: &Remote| {
-            let kept = if before.first() == routes.first() { routes.len() } else { 1 };
+            let has_new_best = before.first() != routes.first();
+            let kept = if has_new_best { 1 } else { routes.len() };
             routes.iter().take(kept).any(|route| route.leads_to(&remote.home, remote.incarnation))
         };
         if before != routes && !self.reached.borrow().as_ref().is_some_and(stays) {
@@ -77,15 +80,13 @@ impl DialledLink {
     /// Queues a frame, which [`Self::pump`] then writes. Returns `false` if the frame is lost,
     /// because the link is down or its queue is full.
     pub(crate) fn send(&self, pieces: Vec<Bytes>) -> bool {
-        {
-            let mut state = self.state.borrow_mut();
-            let bytes: usize = pieces.iter().map(Bytes::len).sum();
-            if state.stream.is_none() || state.queue_bytes + bytes > QUEUE_BYTES_MAX {
-                return false;
-            }
-            state.queue_bytes += bytes;
-            state.queue.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
+        let mut state = self.state.borrow_mut();
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        if state.stream.is_none() || state.queue_bytes + bytes > QUEUE_BYTES_MAX {
+            return false;
         }
+        state.queue_bytes += bytes;
+        state.queue.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         true
     }
 
@@ -166,7 +167,7 @@ pub(super) async fn dial(
     local: Rc<Local>,
     events: mpsc::UnboundedSender<LinkEvent>,
 ) {
-    let mut pause = RETRY.0;
+    let mut pause = RETRY_FIRST;
     loop {
         let routes = link.routes.borrow().clone();
         if routes.is_empty() {
@@ -179,9 +180,10 @@ pub(super) async fn dial(
             () = link.wake.notified() => continue,
             attempt = connect(peer, channel, &routes, &local) => attempt,
         };
+        let was_up = attempt.is_ok();
         let why = match attempt {
             Ok((stream, remote)) => {
-                pause = RETRY.0;
+                pause = RETRY_FIRST;
                 let stream = Rc::new(stream);
                 link.install(Some(Rc::clone(&stream)));
                 let address = remote.home.clone();
@@ -197,15 +199,15 @@ pub(super) async fn dial(
                 };
                 link.install(None);
                 link.reached.take();
-                (true, format!("the connection to {address} ended: {error}"))
+                format!("the connection to {address} ended: {error}")
             }
-            Err(why) => (false, why),
+            Err(why) => why,
         };
-        if events.send(LinkEvent::Down { peer, was_up: why.0, why: why.1 }).is_err() {
+        if events.send(LinkEvent::Down { peer, was_up, why }).is_err() {
             return;
         }
         let _ = timeout(pause, link.wake.notified()).await;
-        pause = (pause * 2).min(RETRY.1);
+        pause = (pause * 2).min(RETRY_MAX);
     }
 }
 
@@ -230,16 +232,14 @@ pub(super) async fn connect(
     let mut errors = BTreeMap::new();
     while let Some((rank, stream, Route { address, disk })) = opened.next().await {
         let greeted = async { shake_hands(stream?, peer, channel, &address, local).await };
-        errors.insert(
-            rank,
-            match greeted.await {
-                Ok((_, remote)) if disk.is_some_and(|disk| disk != remote.incarnation) => {
-                    format!("{address} has another disk than that of {peer}")
-                }
-                Ok(link) => return Ok(link),
-                Err(why) => why,
-            },
-        );
+        let why = match greeted.await {
+            Ok((_, remote)) if disk.is_some_and(|disk| disk != remote.incarnation) => {
+                format!("{address} has another disk than that of {peer}")
+            }
+            Ok(link) => return Ok(link),
+            Err(why) => why,
+        };
+        errors.insert(rank, why);
     }
     Err(errors.into_values().collect::<Vec<_>>().join("; "))
 }
@@ -274,7 +274,8 @@ async fn shake_hands(
         Ok((stream.into(), remote))
     };
     let attempts = async {
-        let (mut refusals, mut first) = (Vec::new(), Some(stream));
+        let mut refusals = Vec::new();
+        let mut first = Some(stream);
         for tls in local.guard.trust().peers.ways() {
             let stream = match first.take() {
                 Some(stream) => stream,

@@ -40,8 +40,9 @@ use super::wire;
 
 /// How long the handshakes may take, and the look-up of a name.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
-/// The first pause between two attempts to connect, and the longest one.
-const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// The first pause between two attempts to connect. It doubles up to [`RETRY_MAX`].
+const RETRY_FIRST: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_millis(250);
 /// How long sent bytes may stay unacknowledged before the operating system closes the connection.
 const SILENCE: Duration = Duration::from_secs(5);
 /// The time between the ends of the links to two peers, when the trust of this node was replaced.
@@ -123,7 +124,8 @@ impl Links {
         let accepted = Rc::default();
         tasks.spawn_local(accept(listener, Rc::clone(local), inbox, Rc::clone(&accepted)));
         let mailbox = Mailbox { control: control_rx, bulk: bulk_rx, events: events_rx };
-        let (local, outgoing) = (Rc::clone(local), BTreeMap::new());
+        let local = Rc::clone(local);
+        let outgoing = BTreeMap::new();
         (Self { free_space: None, local, events, outgoing, accepted, tasks }, mailbox)
     }
 
@@ -137,7 +139,8 @@ impl Links {
             for channel in Channel::ALL {
                 self.outgoing.entry((*peer, channel)).or_insert_with(|| {
                     let link = Rc::new(DialledLink::new(routes.clone()));
-                    let (local, events) = (Rc::clone(&self.local), self.events.clone());
+                    let local = Rc::clone(&self.local);
+                    let events = self.events.clone();
                     self.tasks.spawn_local(dial(Rc::clone(&link), *peer, channel, local, events));
                     link
                 });
@@ -145,7 +148,8 @@ impl Links {
         }
     }
 
-    /// Returns the address at which a peer is reached, or else the first one at which it is dialled.
+    /// Returns the address at which a peer is reached, or else the first one at which it is
+    /// dialled.
     pub(crate) fn address(&self, peer: NodeId) -> Option<String> {
         let link = self.outgoing.get(&(peer, Channel::Control))?;
         let reached = link.reached.borrow().as_ref().map(|remote| remote.home.clone());
@@ -179,7 +183,9 @@ impl Links {
 
     /// Closes the links to such programs. The next handshake refuses them.
     pub(crate) fn reset_older(&self) {
-        self.outgoing.values().filter(|link| self.is_older(link)).for_each(|link| link.reset());
+        for link in self.outgoing.values().filter(|link| self.is_older(link)) {
+            link.reset();
+        }
     }
 
     /// Queues a message of the replica. Returns `false` if it is lost.
@@ -249,8 +255,8 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// Completes when a link must end, because the trust with which it was made is `replaced`. Each pair
-/// of a node has its own delay. If a leader lost all links at once, the others would elect another.
+/// Completes when a link must end, because the trust with which it was made is `replaced`. The
+/// delay differs for each peer: if a leader lost all links at once, the others would elect another.
 async fn outdated(replaced: impl Future<Output = ()>, node: NodeId, peer: NodeId) {
     replaced.await;
     sleep(RENEWAL_STEP * u32::from(node.slot() + peer.slot())).await;
