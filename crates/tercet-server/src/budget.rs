@@ -10,16 +10,17 @@
 //!    reads ahead   those that have waited   small ones, and the growth of large ones
 //! ```
 //! Nothing can deadlock. While large reservations hold at most a quarter, the next in the queue is
-//! admitted whatever its size. A reader waits without memory. A request that has arrived must keep its
-//! memory while it waits for more, so one at a time gets the *overdraft*: the right to exceed the limit.
-//! Small reservations never queue, and have an eighth of the limit whatever the large ones hold.
+//! admitted whatever its size. A reader waits without memory. A request that has arrived must keep
+//! its memory while it waits for more, so one at a time gets the *overdraft*: the right to exceed
+//! the limit. Small reservations never queue, and have an eighth of the limit whatever the large
+//! ones hold.
 //!
-//! Slow clients can keep their memory for minutes. While the queue is stalled, a waiter may *overtake* it if
-//! it leaves as much free as it takes. These waiters get at most a quarter together, so they cannot keep the
-//! queue stalled.
+//! Slow clients can keep their memory for minutes. While the queue is stalled, a waiter may
+//! *overtake* it if it leaves as much free as it takes. These waiters get at most a quarter
+//! together, so they cannot keep the queue stalled.
 //!
-//! A client with a name gets at most half of the room that the others leave. So it cannot use up the
-//! budget, and nobody has to configure a quota.
+//! A client with a name gets at most half of the room that the others leave. So it cannot use up
+//! the budget, and nobody has to configure a quota.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -33,7 +34,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The largest reservation that counts as small, in bytes.
 pub(crate) const SMALL_BYTES: usize = 128 << 10;
-/// How long a request without a timeout of its own waits for memory. Stalled clients are closed sooner.
+/// How long a request without a timeout of its own waits for memory. Stalled clients are closed
+/// sooner.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The pause between two attempts of those who wait outside of the queue.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -64,8 +66,8 @@ struct Total {
     shares: Mutex<BTreeMap<ClientName, Arc<AtomicU64>>>,
 }
 
-/// A place in the queue. Whoever frees memory reserves it for the waiter: a task whose client does not
-/// read is not polled, and must not block the others.
+/// A place in the queue. Whoever frees memory reserves it for the waiter: a task whose client does
+/// not read is not polled, and must not block the others.
 #[derive(Debug)]
 struct MemoryWaiter {
     own: Option<Arc<AtomicU64>>,
@@ -73,6 +75,7 @@ struct MemoryWaiter {
     grant: oneshot::Sender<Reservation>,
 }
 
+/// Returns what a reservation of this size adds to [`Total::large`].
 const fn large_part(bytes: u64) -> u64 {
     if bytes > SMALL_BYTES as u64 { bytes } else { 0 }
 }
@@ -124,7 +127,8 @@ impl Budget {
         taken
     }
 
-    /// Waits for room, and reserves it. The caller must hold no large reservation but of reads ahead.
+    /// Waits for room, and reserves it. The caller must hold no large reservation but of reads
+    /// ahead.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         let mut taken = self.nothing();
         while !taken.resize_in_turn(bytes) {
@@ -159,12 +163,14 @@ impl Budget {
         self.all.taken.get() > self.all.bytes_max
     }
 
+    /// Reserves room past the stalled queue, if as much then stays free.
     fn overtake(&self, bytes: usize) -> Option<Reservation> {
         let permits = u32::try_from(bytes >> 10).ok()?;
         let permit = Arc::clone(&self.all.overtaking).try_acquire_many_owned(permits).ok()?;
         let mut taken = self.nothing();
         taken._overtaking = Some(permit);
-        taken.change(bytes, |it, bytes, _| it.budget.fits(0, 2 * bytes)).then_some(taken)
+        let leaves_as_much = |taken: &Reservation, bytes, _| taken.budget.fits(0, 2 * bytes);
+        if taken.change(bytes, leaves_as_much) { Some(taken) } else { None }
     }
 
     fn enqueue(&self, waiter: MemoryWaiter) {
@@ -179,9 +185,14 @@ impl Budget {
 
     /// Admits waiters in order. Only those of a client that has its share are overtaken.
     fn serve(&self, mut queue: MutexGuard<'_, VecDeque<MemoryWaiter>>) {
-        let (mut at, mut at_share, mut granted) = (0, Vec::new(), Vec::new());
+        // Invariant: each waiter before `at` belongs to a client in `at_share`, which has used up
+        // its share. Its later waiters are passed over, too, so each client keeps its order.
+        let mut at = 0;
+        let mut at_share = Vec::new();
+        let mut granted = Vec::new();
         while let Some(MemoryWaiter { own, bytes, grant }) = queue.get(at) {
-            let (client, bytes) = (own.as_ref().map(Arc::as_ptr), *bytes);
+            let client = own.as_ref().map(Arc::as_ptr);
+            let bytes = *bytes;
             if grant.is_closed() {
                 queue.remove(at);
                 continue;
@@ -191,11 +202,13 @@ impl Budget {
                 continue;
             }
             let budget = Self { all: Arc::clone(&self.all), own: own.clone() };
+            assert!(at == 0 || !at_share.is_empty(), "only a client at its share is overtaken");
             if budget.admits(0, bytes) {
                 budget.count(0, bytes);
                 self.all.admitted_count.fetch_add(1, Relaxed);
                 let taken = Reservation { budget, bytes, overdraft: None, _overtaking: None };
-                granted.push((queue.remove(at).expect("it was found").grant, taken));
+                let waiter = queue.remove(at).expect("it was found");
+                granted.push((waiter.grant, taken));
             } else if budget.leaves_headroom(0, bytes) {
                 at_share.push(client);
             } else {
@@ -224,7 +237,8 @@ impl Budget {
 
     /// Returns whether such a change stays within the limit and the client's share.
     fn fits(&self, before: u64, bytes: u64) -> bool {
-        let (all, is_small) = (&self.all, large_part(bytes) == 0);
+        let all = &self.all;
+        let is_small = large_part(bytes) == 0;
         let others = all.taken.get() - before;
         if is_small && others.saturating_sub(all.large.load(Relaxed)) + bytes <= all.bytes_max / 8 {
             return true;
@@ -237,6 +251,7 @@ impl Budget {
         others + bytes + kept_free <= all.bytes_max
     }
 
+    /// Returns whether such a change leaves the last quarter of the limit free.
     fn leaves_headroom(&self, before: u64, bytes: u64) -> bool {
         self.all.taken.get() - before + bytes <= self.all.bytes_max / 4 * 3
     }
@@ -283,14 +298,17 @@ impl Reservation {
         if bytes <= SMALL_BYTES || self.bytes() > SMALL_BYTES {
             return self.resize(bytes).is_ok();
         }
-        self.change(bytes, |it, bytes, is_next| is_next && it.budget.admits(it.bytes, bytes))
+        self.change(bytes, |taken, bytes, is_next| {
+            is_next && taken.budget.admits(taken.bytes, bytes)
+        })
     }
 
-    /// Changes the size for a read ahead, whose holder may wait for other memory later. So small ones get
-    /// only half of the room that small reservations always have.
+    /// Changes the size for a read ahead, whose holder may wait for other memory later. So small
+    /// ones get only half of the room that small reservations always have.
     pub(crate) fn resize_ahead(&mut self, bytes: usize) -> bool {
         self.change(bytes, |Self { budget: Budget { all, .. }, bytes: before, .. }, bytes, _| {
-            let (taken, large) = (all.taken.get() - before, all.large.load(Relaxed));
+            let taken = all.taken.get() - before;
+            let large = all.large.load(Relaxed);
             if large_part(bytes) == 0 {
                 taken.saturating_sub(large) + bytes <= all.bytes_max / 16
             } else {
@@ -312,8 +330,8 @@ impl Reservation {
         }
     }
 
-    /// Waits for room, and grows to this size. The caller must keep the reservation until the memory is free,
-    /// because it may have the overdraft.
+    /// Waits for room, and grows to this size. The caller must keep the reservation until the
+    /// memory is free, because it may have the overdraft.
     pub(crate) async fn grow(&mut self, bytes: usize) {
         if self.bytes() > SMALL_BYTES || bytes <= SMALL_BYTES {
             self.make_room(bytes).await;
@@ -323,7 +341,8 @@ impl Reservation {
         }
     }
 
-    /// Makes room for decoding a request. A small one does not wait: its submit is refused if need be.
+    /// Makes room for decoding a request. A small one does not wait: its submit is refused if need
+    /// be.
     ///
     /// # Errors
     /// `OVERLOADED` after the timeout.
@@ -339,6 +358,7 @@ impl Reservation {
         Box::pin(within(timeout, self.make_room(bytes))).await
     }
 
+    /// Returns whether a resize to this size is certain to succeed. It grows now if there is room.
     fn has_room(&mut self, bytes: usize) -> bool {
         // The size is a worst case, which must not take the room of those who cannot wait.
         let may_grow = |Self { budget, bytes: before, .. }: &Self, bytes, _| {
@@ -350,7 +370,9 @@ impl Reservation {
 
     /// Shrinks, or grows if `may_grow` agrees. That gets the new size, and whether nobody waits.
     fn change(&mut self, bytes: usize, may_grow: impl FnOnce(&Self, u64, bool) -> bool) -> bool {
-        let (budget, before, bytes) = (&self.budget, self.bytes, bytes as u64);
+        let budget = &self.budget;
+        let before = self.bytes;
+        let bytes = bytes as u64;
         if bytes != before {
             // Small reservations take no lock, so each thread can exceed the limit by one of them.
             let queue = (large_part(before.max(bytes)) > 0).then(|| budget.queue());
@@ -360,11 +382,16 @@ impl Reservation {
             }
             budget.count(before, bytes);
             self.bytes = bytes;
-            if let Some(queue) = queue.filter(|_| bytes < before) {
+            if bytes < before
+                && let Some(queue) = queue
+            {
                 budget.serve(queue);
             }
         }
-        self.overdraft.take_if(|_| budget.fits(bytes, bytes));
+        // The overdraft is given back as soon as this size is within the limits.
+        if self.overdraft.is_some() && budget.fits(bytes, bytes) {
+            self.overdraft = None;
+        }
         true
     }
 }
@@ -394,8 +421,8 @@ impl Drop for Reservation {
     }
 }
 
-/// Frees large spare capacity of a response, because the budget counts only its length. With mimalloc,
-/// `shrink_to_fit` keeps an allocation that is at least half full.
+/// Frees large spare capacity of a response, because the budget counts only its length. With
+/// mimalloc, `shrink_to_fit` keeps an allocation that is at least half full.
 pub(crate) fn shrink(body: Vec<u8>) -> Vec<u8> {
     if body.capacity() - body.len() > SMALL_BYTES { body.as_slice().to_vec() } else { body }
 }

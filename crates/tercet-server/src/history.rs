@@ -96,7 +96,8 @@ pub(crate) struct History {
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// The reports, each with its number. A report that was replaced leaves a gap.
+    /// The reports, each with its number. The numbers rise, which readers search by. A report that
+    /// was replaced leaves a gap.
     reports: VecDeque<(u64, Report)>,
     /// The number of the next report.
     next: u64,
@@ -215,7 +216,8 @@ fn after(before: Option<ReportedState>, mut state: ReportedState) -> ReportedSta
         log.extend(state.log.take().into_iter().flatten());
         let surplus = log.len().saturating_sub(ENTRIES_MAX);
         log.drain(..surplus);
-        (state.from, state.log) = (Some(first + surplus as u64), Some(log));
+        state.from = Some(first + surplus as u64);
+        state.log = Some(log);
     }
     state
 }
@@ -402,24 +404,7 @@ impl Reporter {
             ReportedState { cut, sync, health, first: self.first, ..self.state_of(at, status) };
         let shown = self.shown.replace(state.clone());
         if self.changed_from <= last || last < self.shown_last {
-            let from = if self.is_busy {
-                // The values would be out of date before anybody has read them. The next calm state
-                // has the whole end of the log.
-                state.log =
-                    Some(vec![ReportedEntry { term: state.term, ..ReportedEntry::default() }]);
-                self.changed_from = 0;
-                last
-            } else {
-                let first = (last + 1).saturating_sub(ENTRIES_MAX as u64).max(1);
-                let from = self.changed_from.clamp(first, last + 1);
-                let log = read(from);
-                state.log = Some(log.iter().map(ReportedEntry::from).collect());
-                self.changed_from = last + 1;
-                // Earlier entries may have been trimmed.
-                log.first().map_or(from, |entry| entry.index)
-            };
-            state.from = Some(from);
-            self.shown_last = last;
+            self.add_log(&mut state, last, read);
         }
         // A follower's deadline moves with every heartbeat.
         let deadline = state.deadline;
@@ -428,6 +413,32 @@ impl Reporter {
         if !is_idle || was != deadline {
             self.history.push(Report::State(state), is_idle);
         }
+    }
+
+    /// Adds the end of the log to a state, as far as it has changed. `last` is its last index.
+    fn add_log(
+        &mut self,
+        state: &mut ReportedState,
+        last: u64,
+        read: impl FnOnce(u64) -> Vec<LoggedEntry>,
+    ) {
+        let from = if self.is_busy {
+            // The values would be out of date before anybody has read them. The next calm state
+            // has the whole end of the log.
+            state.log = Some(vec![ReportedEntry { term: state.term, ..ReportedEntry::default() }]);
+            self.changed_from = 0;
+            last
+        } else {
+            let first = (last + 1).saturating_sub(ENTRIES_MAX as u64).max(1);
+            let from = self.changed_from.clamp(first, last + 1);
+            let log = read(from);
+            state.log = Some(log.iter().map(ReportedEntry::from).collect());
+            self.changed_from = last + 1;
+            // Earlier entries may have been trimmed.
+            log.first().map_or(from, |entry| entry.index)
+        };
+        state.from = Some(from);
+        self.shown_last = last;
     }
 
     /// Describes the node without its log. A node whose cluster is not formed yet has no status.

@@ -129,24 +129,18 @@ pub fn run_with(
     run_boxed(config, options, Box::pin(shutdown), Box::new(on_ready))
 }
 
-/// Is not generic, so that the node is compiled once, here, and not in every crate that calls it.
+/// Opens the ports, starts the threads for clients, and runs the driver on this thread.
+///
+/// It is not generic, so that the node is compiled once, here, and not in every crate that calls
+/// it.
 fn run_boxed(
     config: ServerConfig,
     options: ServerOptions,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     on_ready: Box<dyn FnOnce(Listening) + Send>,
 ) -> Result<(), ServeError> {
-    let mistakes: Vec<String> = config
-        .check()
-        .into_iter()
-        .chain(options.check(&config))
-        .map(|mistake| mistake.why)
-        .collect();
-    if !mistakes.is_empty() {
-        return Err(ServeError::Config(mistakes.join("\n")));
-    }
+    check_settings(&config, &options)?;
     let descriptors_max = raise_descriptors();
-    let internal = |error: std::io::Error| ServeError::Internal(error.to_string());
     let api_threads: Vec<ApiThread> = (0..api_thread_count())
         .map(|_| ApiThread::start())
         .collect::<Result<_, _>>()
@@ -156,14 +150,14 @@ fn run_boxed(
     let owner_runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?;
 
-    let (client_listener, kafka_sockets) = {
+    let client_listener;
+    let kafka_sockets;
+    {
         let _inside = api_runtime.enter();
+        client_listener = bind(&config.listen.to_string(), "clients")?;
         let for_kafka = |address: SocketAddr| bind(&address.to_string(), "Kafka's clients");
-        (
-            bind(&config.listen.to_string(), "clients")?,
-            options.kafka_sockets().map(for_kafka).collect::<Result<Vec<_>, _>>()?,
-        )
-    };
+        kafka_sockets = options.kafka_sockets().map(for_kafka).collect::<Result<Vec<_>, _>>()?;
+    }
     let peer_address = config
         .peer_listen
         .map_or_else(|| config.members[&config.node].clone(), |address| address.to_string());
@@ -182,56 +176,8 @@ fn run_boxed(
         data: config.data.clone(),
     };
 
-    let (commands_tx, commands) = mpsc::unbounded_channel();
-    let (progress, progress_rx) =
-        watch::channel(NodeProgress { first_seq: 1, next_seq: 1, ..NodeProgress::default() });
-    let (condition, condition_rx) = watch::channel(Condition::starting());
-    let started = Instant::now();
-    let history = Arc::new(History::new(started));
-    let metrics = Arc::new(Metrics::default());
-    let budget = metrics.budget(config.limits.inflight_bytes_max);
     let (stop_tx, stop) = watch::channel(false);
-    let guard = Guard::new(Trust::new(&config, &options).map_err(ServeError::Config)?);
-    api_runtime.spawn(guard.clone().follow_changes(config.clone(), options.clone()));
-    let shared = Shared {
-        commands: commands_tx,
-        progress: progress_rx.clone(),
-        condition: condition_rx,
-        catalog_index: Arc::default(),
-        dead_jobs: Arc::default(),
-        scans: Default::default(),
-        scrapes: Arc::default(),
-        searches: Default::default(),
-        decompressions: crate::service::write::intake::decompressions(),
-        totals: Default::default(),
-        ages: Default::default(),
-        placements: Default::default(),
-        clients: Default::default(),
-        history: Arc::clone(&history),
-        metrics: Arc::clone(&metrics),
-        sessions: Mutex::default(),
-        id: config.node,
-        #[cfg(feature = "lab")]
-        lab: config.lab.as_ref().map(|lab| lab::LabAccess { token: lab.token.as_str().into() }),
-        guard: guard.clone(),
-    };
-    let handle = NodeHandle::new(shared, budget.clone());
-    let mut desk = DriverChannels {
-        commands,
-        progress,
-        condition,
-        budget,
-        guard,
-        metrics,
-        stop,
-        started,
-        catalog_index: Arc::clone(&handle.catalog_index),
-        dead_jobs: Arc::clone(&handle.dead_jobs),
-        reporter: Reporter::new(NodeId::new(config.node).expect("the config was checked"), history),
-        lab: lab::Hooks::new(&config),
-        options,
-    };
-
+    let NodeWiring { handle, mut desk } = wire_up(&config, options, stop, api_runtime)?;
     api_runtime.spawn(async move {
         shutdown.await;
         let _ = stop_tx.send(true);
@@ -280,6 +226,81 @@ fn run_boxed(
     }
     drop(api_threads);
     outcome
+}
+
+fn check_settings(config: &ServerConfig, options: &ServerOptions) -> Result<(), ServeError> {
+    let mistakes = config.check().into_iter().chain(options.check(config));
+    let mistakes: Vec<String> = mistakes.map(|mistake| mistake.why).collect();
+    if mistakes.is_empty() { Ok(()) } else { Err(ServeError::Config(mistakes.join("\n"))) }
+}
+
+fn internal(error: std::io::Error) -> ServeError {
+    ServeError::Internal(error.to_string())
+}
+
+/// The two ends of the channels between the service and the driver.
+struct NodeWiring {
+    handle: NodeHandle,
+    desk: DriverChannels,
+}
+
+/// Makes these channels, and the state that both sides share. Starts the task that follows changes
+/// of the node's secrets and certificates.
+fn wire_up(
+    config: &ServerConfig,
+    options: ServerOptions,
+    stop: watch::Receiver<bool>,
+    api_runtime: &tokio::runtime::Handle,
+) -> Result<NodeWiring, ServeError> {
+    let (commands_tx, commands) = mpsc::unbounded_channel();
+    let (progress, progress_rx) =
+        watch::channel(NodeProgress { first_seq: 1, next_seq: 1, ..NodeProgress::default() });
+    let (condition, condition_rx) = watch::channel(Condition::starting());
+    let started = Instant::now();
+    let history = Arc::new(History::new(started));
+    let metrics = Arc::new(Metrics::default());
+    let budget = metrics.budget(config.limits.inflight_bytes_max);
+    let guard = Guard::new(Trust::new(config, &options).map_err(ServeError::Config)?);
+    api_runtime.spawn(guard.clone().follow_changes(config.clone(), options.clone()));
+    let shared = Shared {
+        commands: commands_tx,
+        progress: progress_rx,
+        condition: condition_rx,
+        catalog_index: Arc::default(),
+        dead_jobs: Arc::default(),
+        scans: Default::default(),
+        scrapes: Arc::default(),
+        searches: Default::default(),
+        decompressions: crate::service::write::intake::decompressions(),
+        totals: Default::default(),
+        ages: Default::default(),
+        placements: Default::default(),
+        clients: Default::default(),
+        history: Arc::clone(&history),
+        metrics: Arc::clone(&metrics),
+        sessions: Mutex::default(),
+        id: config.node,
+        #[cfg(feature = "lab")]
+        lab: config.lab.as_ref().map(|lab| lab::LabAccess { token: lab.token.as_str().into() }),
+        guard: guard.clone(),
+    };
+    let handle = NodeHandle::new(shared, budget.clone());
+    let desk = DriverChannels {
+        commands,
+        progress,
+        condition,
+        budget,
+        guard,
+        metrics,
+        stop,
+        started,
+        catalog_index: Arc::clone(&handle.catalog_index),
+        dead_jobs: Arc::clone(&handle.dead_jobs),
+        reporter: Reporter::new(NodeId::new(config.node).expect("the config was checked"), history),
+        lab: lab::Hooks::new(config),
+        options,
+    };
+    Ok(NodeWiring { handle, desk })
 }
 
 /// Returns how many threads serve clients. Half of the cores are left to the driver and the disk.
@@ -345,7 +366,8 @@ async fn own(
                 losses.retain(|at| at.elapsed() < LOSSES_IN);
                 losses.push(Instant::now());
             }
-            // The log may be right, and the checkpoint wrong: release 0.3.0 could apply an entry only in part.
+            // The log may be right, and the checkpoint wrong: release 0.3.0 could apply an entry
+            // only in part.
             Err(DriverError::Inconsistent { data, what }) if !has_rebuilt => {
                 has_rebuilt = true;
                 tracing::warn!(
