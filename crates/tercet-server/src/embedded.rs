@@ -41,8 +41,9 @@ impl Node {
         let (stop, stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
         let access = config.security.accesses("embedded").remove(0);
+        // A certificate of a PKI names the advertised host, and perhaps not the IP address.
         let is_by_name = matches!(access, Some(Access::Certificate(_)));
-        let name = config.advertise.clone().filter(|_| is_by_name);
+        let name = if is_by_name { config.advertise.clone() } else { None };
         let serve = move || {
             let shutdown = async {
                 let _ = stopped.await;

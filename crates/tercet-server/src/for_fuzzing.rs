@@ -126,8 +126,8 @@ impl ClientPort {
             let _entered = runtime.enter();
             // A compressed body may grow up to this limit.
             let limits = Limits { request_bytes_max: 256 << 10, ..Limits::default() };
-            let routes = PortRoutes::new(&Context::new(node, limits), Origins::default());
-            let [routes, _] = routes.expect("the schema is whole");
+            let routes = PortRoutes::by_place(&Context::new(node, limits), Origins::default());
+            let routes = routes.expect("the schema is whole").for_all;
             axum::Router::new().fallback(move |request| routes.call(request))
         };
         Self { runtime, router, _progress: progress }
@@ -166,7 +166,8 @@ pub(crate) fn answer(command: DriverCommand) {
     match command {
         DriverCommand::Submit { request, reply, .. }
         | DriverCommand::Forward { request, reply, .. } => {
-            let result = match plain::as_append(request.operations()).and_then(|(_, it)| it) {
+            let append = plain::as_append(request.operations());
+            let result = match append.and_then(|(_, expect_next)| expect_next) {
                 Some(seq) if seq != NEXT_SEQ => {
                     let mut error = ApiError::new(Reason::Conflict, "another number is next");
                     error.next_seq = Some(NEXT_SEQ);
@@ -197,41 +198,10 @@ pub(crate) fn answer(command: DriverCommand) {
             reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
         }
         DriverCommand::View { reply, .. } => {
-            let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned(), purged_seq: None };
-            let default = StreamInfo {
-                stable_seq: NEXT_SEQ,
-                aborted_seq: 0,
-                import: None,
-                greatest_ms: 0,
-                id: 0,
-                name: Name::default_stream(),
-                first_seq: 1,
-                next_seq: NEXT_SEQ,
-                bytes: 300,
-                retention: tercet_streams::Retention::default(),
-                consumers: vec![("c".parse().expect("it is a name"), position)],
-                compaction: None,
-            };
-            let _ = reply.send(Ok(CatalogView::of_stand_in(NEXT_SEQ, Some(default))));
+            let _ = reply.send(Ok(CatalogView::of_stand_in(NEXT_SEQ, Some(stand_in_stream()))));
         }
         DriverCommand::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
-        DriverCommand::Status { reply } => {
-            let status = v1::StatusResponse {
-                node: 1,
-                role: "leader".to_owned(),
-                leader: Some(1),
-                leader_address: "127.0.0.1:1".to_owned(),
-                term: 2,
-                next_seq: NEXT_SEQ,
-                peers: vec![v1::PeerStatus {
-                    id: 2,
-                    client_address: "127.0.0.1:7102".to_owned(),
-                    ..v1::PeerStatus::default()
-                }],
-                ..v1::StatusResponse::default()
-            };
-            let _ = reply.send(status);
-        }
+        DriverCommand::Status { reply } => drop(reply.send(stand_in_status())),
         DriverCommand::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
         DriverCommand::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
         DriverCommand::Interfere { reply, .. } => drop(reply.send(Ok(()))),
@@ -248,6 +218,43 @@ pub(crate) fn answer(command: DriverCommand) {
         | DriverCommand::ReadMany { .. }
         | DriverCommand::Partitions { .. } => {}
         DriverCommand::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
+    }
+}
+
+/// Returns the stream `default` of the stand-in, which has one consumer.
+fn stand_in_stream() -> StreamInfo {
+    let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned(), purged_seq: None };
+    StreamInfo {
+        stable_seq: NEXT_SEQ,
+        aborted_seq: 0,
+        import: None,
+        greatest_ms: 0,
+        id: 0,
+        name: Name::default_stream(),
+        first_seq: 1,
+        next_seq: NEXT_SEQ,
+        bytes: 300,
+        retention: tercet_streams::Retention::default(),
+        consumers: vec![("c".parse().expect("it is a name"), position)],
+        compaction: None,
+    }
+}
+
+/// Returns the status of the stand-in: it leads, and has one peer.
+fn stand_in_status() -> v1::StatusResponse {
+    v1::StatusResponse {
+        node: 1,
+        role: "leader".to_owned(),
+        leader: Some(1),
+        leader_address: "127.0.0.1:1".to_owned(),
+        term: 2,
+        next_seq: NEXT_SEQ,
+        peers: vec![v1::PeerStatus {
+            id: 2,
+            client_address: "127.0.0.1:7102".to_owned(),
+            ..v1::PeerStatus::default()
+        }],
+        ..v1::StatusResponse::default()
     }
 }
 

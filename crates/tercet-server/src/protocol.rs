@@ -1,5 +1,5 @@
-//! Tells a protocol by its first bytes. A port that gets another one than its own names it, and says where it
-//! belongs.
+//! Tells a protocol by its first bytes. A port that gets another one than its own names it, and
+//! says where it belongs.
 
 use std::fmt;
 
@@ -11,7 +11,8 @@ pub(crate) enum Protocol {
     Kafka,
     Peer,
     Tls,
-    /// The header by which a proxy names its client: a line of text in version 1, and binary in version 2.
+    /// The header by which a proxy names its client: a line of text in version 1, and binary in
+    /// version 2.
     Proxy {
         version: u8,
     },
@@ -20,7 +21,8 @@ pub(crate) enum Protocol {
 /// The number of bytes that are enough to tell each protocol.
 pub(crate) const FIRST_BYTES: usize = 8;
 
-/// The methods of requests, the preface of HTTP/2, and an answer. Each is cut to the length of Kafka's first field.
+/// The methods of requests, the preface of HTTP/2, and an answer. Each is cut to the length of
+/// Kafka's first field.
 const HTTP: [&[u8; 4]; 11] = [
     b"GET ", b"HEAD", b"POST", b"PUT ", b"PATC", b"DELE", b"OPTI", b"CONN", b"TRAC", b"PRI ",
     b"HTTP",

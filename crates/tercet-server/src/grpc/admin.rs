@@ -1,7 +1,8 @@
 //! The gRPC services `tercet.v1.Setup`, `tercet.v1.Admin` and `tercet.v1.Storage`.
 //!
-//! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends where the log ended then. So a node
-//! that is cut off ends the stream, and never passes for one with a quiet log.
+//! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends
+//! where the log ended then. So a node that is cut off ends the stream, and never passes for one
+//! with a quiet log.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,8 @@ use crate::service::{Context, NodeHandle};
 /// How long a node may take for a barrier or a page, after the first ones.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest and the longest pause between two rounds.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_hours(24));
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_hours(24);
 
 pub(super) fn routes(context: &Context) -> Router {
     Router::new()
@@ -37,12 +39,14 @@ async fn form(mut call: GrpcCall) -> CallResult {
 
 async fn read_entries(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadEntriesRequest = call.request().await?;
-    let (deadline, node) = (call.deadline(), call.context.node);
+    let deadline = call.deadline();
+    let node = call.context.node;
     if request.report_stored {
         node.metrics().note_backup_stored();
         return answers::<v1::ReadEntriesResponse>(stream::empty());
     }
-    answers(read(&node, request, deadline).await?.map(|page| page.map_err(status)))
+    let pages = read(&node, request, deadline).await?;
+    answers(pages.map(|page| page.map_err(status)))
 }
 
 async fn upgrade(mut call: GrpcCall) -> CallResult {
@@ -52,7 +56,8 @@ async fn upgrade(mut call: GrpcCall) -> CallResult {
 
 async fn clean(mut call: GrpcCall) -> CallResult {
     let request: v1::CleanRequest = call.request().await?;
-    let (deadline, node) = (call.deadline(), &call.context.node);
+    let deadline = call.deadline();
+    let node = &call.context.node;
     if request.index == 0 {
         // A deposed leader could name an index from before the last deletion.
         node.operate("clean the log".to_owned(), node.view(true, deadline)).await?;
@@ -60,8 +65,10 @@ async fn clean(mut call: GrpcCall) -> CallResult {
     answer(node.ask(deadline, |reply| DriverCommand::Clean { request, reply }).await??)
 }
 
+/// Reads the committed entries for a backup, a page at a time.
 struct LogReader {
     node: NodeHandle,
+    /// The index of the first entry that was not sent yet.
     next: u64,
     /// The index at which the round ends; `None` between two rounds.
     end: Option<u64>,
@@ -69,23 +76,27 @@ struct LogReader {
     pause: Option<Duration>,
 }
 
-/// Begins a read. The first message is read here, so that a client which cannot get it asks another node.
+/// Begins a read. The first message is read here, so that a client which cannot get it asks another
+/// node.
 async fn read(
     node: &NodeHandle,
     request: v1::ReadEntriesRequest,
     deadline: Instant,
 ) -> Result<impl Stream<Item = Result<v1::ReadEntriesResponse, ApiError>> + use<>, ApiError> {
-    let pause = request.follow_ms.map(|ms| Duration::from_millis(ms).clamp(PAUSE.0, PAUSE.1));
-    let (handle, next) = (node.clone().in_this_generation(), request.from_index.max(1));
+    let pause = request.follow_ms.map(|ms| Duration::from_millis(ms).clamp(PAUSE_MIN, PAUSE_MAX));
+    let handle = node.clone().in_this_generation();
+    let next = request.from_index.max(1);
     let mut reader = LogReader { node: handle, next, end: None, pause };
     let first = node.operate(format!("back up from entry {next}"), reader.page(deadline)).await?;
     let rest = stream::try_unfold(reader, async |mut reader| {
-        Ok(reader.next().await.transpose()?.map(|page| (page, reader)))
+        let Some(page) = reader.next().await else { return Ok(None) };
+        Ok(Some((page?, reader)))
     });
     Ok(stream::iter([Ok(first)]).chain(rest))
 }
 
 impl LogReader {
+    /// Returns the next page, after a pause if it begins a round; `None` after the only round.
     async fn next(&mut self) -> Option<Result<v1::ReadEntriesResponse, ApiError>> {
         let ended = self.node.until(NodeHandle::check_reader);
         let pause = if self.end.is_none() { Some(self.pause?) } else { None };
@@ -102,55 +113,69 @@ impl LogReader {
         })
     }
 
+    /// Reads a page. It begins a round if none is under way, and may end it.
     async fn page(&mut self, deadline: Instant) -> Result<v1::ReadEntriesResponse, ApiError> {
-        let Self { node, next: from, .. } = self;
-        let from = *from;
+        let node = &self.node;
+        let from = self.next;
         if self.end.is_none() {
             node.read_barrier(deadline).await?;
         }
         let EntriesPage { history, found } =
             node.ask(deadline, |reply| DriverCommand::Entries { from, reply }).await??;
         let CommittedEntries { head, entries, applied } = found;
-        // A head that cleaning has stored during the round relies on copies that came after its beginning.
-        self.end.take_if(|end| head.is_some() && *end < applied);
+        // Cleaning may have stored a new head during the round. That relies on records which were
+        // copied after the round began, so the round must go on to the present end of the log.
+        if head.is_some() && self.end.is_some_and(|end| end < applied) {
+            self.end = Some(applied);
+        }
         let end = *self.end.get_or_insert(applied);
         if applied < end {
             return Err(lost_state());
         }
         let bytes = usize::try_from(entries.size().1).unwrap_or(usize::MAX);
-        // The entries are read, and then joined.
+        // The entries are in memory twice: as they are read, and joined.
         let _taken = node.budget.reserve(bytes.saturating_mul(2)).await;
-        let (last, entries) = load(node, entries).await?;
+        let JoinedEntries { last, frames } = load(node, entries).await?;
         node.check_reader()?;
         let last = last.unwrap_or(applied);
         self.next = from.max(last + 1);
-        self.end.take_if(|end| last >= *end);
+        if last >= end {
+            self.end = None;
+        }
         Ok(v1::ReadEntriesResponse {
             history: Some(history),
             head: head.map(|head| head.frame).unwrap_or_default(),
-            entries: entries.into(),
+            entries: frames.into(),
             end_index: end,
             caught_up: self.end.is_none(),
         })
     }
 }
 
-/// Returns the index of the last entry, and the bytes of all.
+/// The entries of one page.
+struct JoinedEntries {
+    /// The index of the last one; `None` if there are none.
+    last: Option<u64>,
+    /// Their frames, one after another.
+    frames: Vec<u8>,
+}
+
+/// Reads entries from the disk, and reports a damaged one to the driver.
 async fn load(
     node: &NodeHandle,
     entries: StoredEntries<RealFile>,
-) -> Result<(Option<u64>, Vec<u8>), ApiError> {
+) -> Result<JoinedEntries, ApiError> {
     let read = tokio::task::spawn_blocking(|| {
         let entries = entries.read().map_err(ReadError::from)?;
         let frames: Vec<&[u8]> = entries.iter().map(|entry| &entry.frame[..]).collect();
-        Ok((entries.last().map(|entry| entry.header.index), frames.concat()))
+        let last = entries.last().map(|entry| entry.header.index);
+        Ok(JoinedEntries { last, frames: frames.concat() })
     });
     let stopped = |_| stopping().with_outcome(Outcome::NotAppended);
-    read.await.map_err(stopped)?.map_err(|error| {
-        if let ReadError::Damaged { index } = error {
-            // A node that stops repairs nothing.
-            let _ = node.commands.send(DriverCommand::Suspect { index });
-        }
-        read_error(error)
-    })
+    let loaded = read.await.map_err(stopped)?;
+    if let Err(ReadError::Damaged { index }) = loaded {
+        // The send fails only if the node stops, and then it repairs nothing.
+        let _ = node.commands.send(DriverCommand::Suspect { index });
+    }
+    loaded.map_err(read_error)
 }

@@ -1,8 +1,11 @@
-//! The messages of gRPC calls, for the services that carry records. Each has a flag, a length of four
-//! bytes, and so many bytes.
+//! Reads and writes the messages of gRPC calls within the memory budget.
 //!
-//! The library's servers keep two buffers for each call, which stay as large as its largest message.
-//! Here memory is reserved before a request arrives and before it is decoded, and an idle call has none.
+//! ```text
+//!  │ compressed? (1 byte) │ length (4 bytes, big-endian) │ message │
+//! ```
+//! tonic's servers keep two buffers for each call, which stay as large as its largest message.
+//! Here memory is reserved before a request arrives and before it is decoded, and an idle call
+//! holds none.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -23,7 +26,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use super::{BoxStream, status, timeout_of};
-use crate::budget::{Reservation, SMALL_BYTES};
+use crate::budget::SMALL_BYTES;
 use crate::command::Reserved;
 use crate::config::Limits;
 use crate::net::connection::{ClientConnection, PeerWait};
@@ -32,8 +35,8 @@ use crate::service::Context;
 use crate::service::write::intake::too_large;
 
 const HEADER_BYTES: usize = 5;
-/// Messages up to this length are decoded even if the configured limits are lower. A longer one ends its
-/// whole call, while a submit that exceeds its limits fails alone.
+/// Messages up to this length are decoded even if the configured limits are lower. A longer one
+/// ends its whole call, while a submit that exceeds its limits fails alone.
 const MESSAGE_BYTES_MIN: usize = 1 << 20;
 /// Answers that are ready together share a frame of about so many bytes.
 const FRAME_BYTES: usize = 32 << 10;
@@ -83,7 +86,7 @@ pub(super) struct GrpcCall {
     body: BodyDataStream,
     /// Set if the call takes many requests, and must itself mark when it waits for the client.
     connection: Option<Arc<ClientConnection>>,
-    /// The bytes that have arrived, and belong to no message yet.
+    /// The bytes that have arrived, and were not read yet.
     piece: Bytes,
 }
 
@@ -97,8 +100,10 @@ impl GrpcCall {
             refusal.metadata_mut().insert("grpc-accept-encoding", accepted);
             return Err(refusal);
         }
-        let (context, timeout) = (shared.of(&head.extensions), timeout_of(&head.headers)?);
-        let (metadata, body) = (head.headers, body.into_data_stream());
+        let context = shared.of(&head.extensions);
+        let timeout = timeout_of(&head.headers)?;
+        let metadata = head.headers;
+        let body = body.into_data_stream();
         let connection = head.extensions.get().cloned();
         Ok(Self { context, metadata, timeout, body, connection, piece: Bytes::new() })
     }
@@ -110,16 +115,18 @@ impl GrpcCall {
 
     /// Reads the only request, which has no records.
     pub(super) async fn request<R: Message + Default>(&mut self) -> Result<R, Status> {
-        Ok(self.reserved(FLAT).await?.0)
+        let Reserved(request, _) = self.reserved(FLAT).await?;
+        Ok(request)
     }
 
     /// Reads the only request, and returns it with its memory.
     pub(super) async fn reserved<R: Message + Default>(
         &mut self,
         weigh: Weigh,
-    ) -> Result<(R, Reservation), Status> {
+    ) -> Result<Reserved<R>, Status> {
         let arrived = self.next().await?;
         let arrived = arrived.ok_or_else(|| Status::internal("the call has no request"))?;
+        // Whatever follows the request is discarded.
         while self.has_more().await? {
             self.piece.clear();
         }
@@ -130,17 +137,18 @@ impl GrpcCall {
     pub(super) fn requests<R: Message + Default + 'static>(
         mut self,
         weigh: Weigh,
-    ) -> BoxStream<(R, Reservation)> {
+    ) -> BoxStream<Reserved<R>> {
         self.metadata = HeaderMap::new();
         // Boxed, because the state is moved for each message.
         Box::pin(stream::try_unfold(Box::new(self), move |mut call| async move {
             let Some(arrived) = call.next().await? else { return Ok(None) };
-            Ok(Some((call.decode(arrived, weigh).await?, call)))
+            let request = call.decode(arrived, weigh).await?;
+            Ok(Some((request, call)))
         }))
     }
 
     /// Returns the next message without its header, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<(Bytes, Reservation)>, Status> {
+    async fn next(&mut self) -> Result<Option<Reserved<Bytes>>, Status> {
         if !self.has_more().await? {
             return Ok(None);
         }
@@ -154,28 +162,36 @@ impl GrpcCall {
         if length > bytes_max.max(MESSAGE_BYTES_MIN) {
             return Err(status(too_large(&format!("a request of {length} bytes"), bytes_max)));
         }
-        // A refusal here ends the call. That of a submit which has arrived whole need not.
-        let awaited = if length <= self.piece.len().min(SMALL_BYTES) { 0 } else { length };
+        // A refusal here would end the whole call. So a short message that has arrived whole
+        // reserves nothing yet: if its submit is refused later, that fails alone.
+        let is_short_and_whole = length <= self.piece.len().min(SMALL_BYTES);
+        let awaited = if is_short_and_whole { 0 } else { length };
         let taken = self.context.admit(awaited, self.timeout).await.map_err(status)?;
         let mut message = Vec::with_capacity(length);
         self.copy(length, &mut message).await?;
-        Ok(Some((message.into(), taken)))
+        Ok(Some(Reserved(message.into(), taken)))
     }
 
+    /// Grows the reservation to the decoded size of a message, and decodes it.
     async fn decode<R: Message + Default>(
         &mut self,
-        (message, mut taken): (Bytes, Reservation),
+        Reserved(message, mut taken): Reserved<Bytes>,
         weigh: Weigh,
-    ) -> Result<(R, Reservation), Status> {
+    ) -> Result<Reserved<R>, Status> {
         let bytes = weigh(&self.context.intake.limits, &message).map_err(status)?;
         taken.prepare(bytes, self.timeout).await.map_err(status)?;
-        Ok((R::decode(message).map_err(|error| Status::internal(error.to_string()))?, taken))
+        let request = R::decode(message).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Reserved(request, taken))
     }
 
+    /// Moves the next `left` bytes of the call to `to`.
     async fn copy(&mut self, mut left: usize, to: &mut impl bytes::BufMut) -> Result<(), Status> {
         while left > 0 {
-            let _awaited =
-                self.connection.as_ref().filter(|_| self.piece.is_empty()).map(PeerWait::new);
+            // A client may be idle between two messages, but within one it counts as stalled.
+            let _awaited = match &self.connection {
+                Some(connection) if self.piece.is_empty() => Some(PeerWait::new(connection)),
+                Some(_) | None => None,
+            };
             if !self.has_more().await? {
                 return Err(Status::internal("the call ends within a message"));
             }
@@ -278,6 +294,7 @@ impl<A: ResponseMessage> hyper::body::Body for ResponsePart<A> {
         mut self: Pin<&mut Self>,
         task: &mut task::Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        // Collects the answers that are ready, so that they share a frame.
         let mut frame = Vec::new();
         while let Self::Answers(answers) = &mut *self
             && frame.len() < FRAME_BYTES
@@ -293,18 +310,19 @@ impl<A: ResponseMessage> hyper::body::Body for ResponsePart<A> {
                 None => *self = Self::Trailers(Status::ok("")),
             }
         }
-        let frame = match &*self {
-            _ if !frame.is_empty() => Frame::data(frame.into()),
-            Self::Answers(_) => return Poll::Pending,
-            Self::End => return Poll::Ready(None),
+        if !frame.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(frame.into()))));
+        }
+        match &*self {
+            Self::Answers(_) => Poll::Pending,
+            Self::End => Poll::Ready(None),
             Self::Trailers(status) => {
                 let mut trailers = HeaderMap::new();
                 status.add_header(&mut trailers).expect("the library escapes the texts");
                 *self = Self::End;
-                Frame::trailers(trailers)
+                Poll::Ready(Some(Ok(Frame::trailers(trailers))))
             }
-        };
-        Poll::Ready(Some(Ok(frame)))
+        }
     }
 
     fn is_end_stream(&self) -> bool {
@@ -335,14 +353,16 @@ mod tests {
     /// Returns the requests in a body that arrives in pieces of this size.
     #[tokio::main(flavor = "current_thread")]
     async fn requests_in(body: &[u8], size: usize) -> Vec<Result<Vec<u8>, ApiError>> {
-        let (commands, progress) =
-            (mpsc::unbounded_channel(), watch::channel(NodeProgress::default()));
+        let commands = mpsc::unbounded_channel();
+        let progress = watch::channel(NodeProgress::default());
         let context =
             Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default());
-        let pieces: Vec<_> = body.chunks(size).map(|it| Ok::<_, Infallible>(it.to_vec())).collect();
+        let pieces: Vec<_> =
+            body.chunks(size).map(|piece| Ok::<_, Infallible>(piece.to_vec())).collect();
         let request = axum::extract::Request::new(Body::from_stream(stream::iter(pieces)));
         let requests = GrpcCall::new(&context, request).unwrap().requests(FLAT);
-        requests.map(|it| it.map(|it| it.0).map_err(|error| from_status(&error))).collect().await
+        let requests = requests.map(|next| next.map(|Reserved(request, _)| request));
+        requests.map(|next| next.map_err(|error| from_status(&error))).collect().await
     }
 
     #[test]
@@ -358,8 +378,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_may_be_idle_between_messages_but_not_within_one() {
-        let (commands, progress) =
-            (mpsc::unbounded_channel(), watch::channel(NodeProgress::default()));
+        let commands = mpsc::unbounded_channel();
+        let progress = watch::channel(NodeProgress::default());
         let context =
             Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default());
         for (sent, stalls) in

@@ -41,9 +41,8 @@ impl v1::cluster_server::Cluster for ClusterService {
         if let Some(client) = client_behind(request.metadata()).map_err(status)? {
             node = node.for_client(&client);
         }
-        node.check_revocations()
-            .and_then(|()| node.guard.check_name(&node.client))
-            .map_err(status)?;
+        node.check_revocations().map_err(status)?;
+        node.guard.check_name(&node.client).map_err(status)?;
         Ok(Response::new(reports(&node, &request.into_inner())))
     }
 
@@ -95,15 +94,18 @@ impl v1::cluster_server::Cluster for ClusterService {
 
 /// Keeps the status in `grpc.health.v1.Health` up to date; it is that of `/readyz`.
 pub(crate) async fn report_health(reporter: HealthReporter, node: NodeHandle) {
-    let (mut changes, mut reported) = (node.condition.clone(), None);
+    let mut changes = node.condition.clone();
+    let mut reported = None;
     loop {
-        let status = node.unready().map_or(ServingStatus::Serving, |_| ServingStatus::NotServing);
-        if reported.replace(status) != Some(status) {
+        let is_ready = node.unready().is_none();
+        let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
+        if reported != Some(status) {
+            reported = Some(status);
             reporter.set_service_status("", status).await;
             reporter.set_service_status("tercet.v1.Log", status).await;
             reporter.set_service_status("tercet.v1.Streams", status).await;
         }
-        // A driver that is stuck announces nothing.
+        // A driver that is stuck announces nothing, so the status is also read every second.
         if let Ok(Err(_)) = tokio::time::timeout(Duration::from_secs(1), changes.changed()).await {
             return;
         }

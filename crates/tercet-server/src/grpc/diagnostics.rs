@@ -26,7 +26,8 @@ async fn search(mut call: GrpcCall) -> CallResult {
         record: Some(record_message(record)),
     };
     let matches = matches.into_iter().map(message).collect();
-    let (finished, cursor) = (cursor.is_none(), cursor.unwrap_or_default());
+    let finished = cursor.is_none();
+    let cursor = cursor.unwrap_or_default();
     let response = v1::SearchResponse { matches, finished, cursor, searched, total, held_back };
     description(Reserved(response, taken))
 }

@@ -25,7 +25,8 @@ async fn list(mut call: GrpcCall) -> CallResult {
 
 async fn describe(mut call: GrpcCall) -> CallResult {
     let request: v1::GetGroupRequest = call.request().await?;
-    let (name, linearizable) = (group_name(&request.group)?, is_linearizable(request.consistency)?);
+    let name = group_name(&request.group)?;
+    let linearizable = is_linearizable(request.consistency)?;
     description(call.context.group(name, linearizable, call.deadline()).await?)
 }
 
@@ -41,7 +42,8 @@ async fn delete(mut call: GrpcCall) -> CallResult {
 
 async fn count_partitions(mut call: GrpcCall) -> CallResult {
     let request: v1::CountPartitionsRequest = call.request().await?;
-    let ids = call.context.partition_ids(name_of("topic", &request.topic)?, false, call.deadline());
-    let partitions = ids.await?.len().try_into().expect("a topic has few partitions");
+    let topic = name_of("topic", &request.topic)?;
+    let ids = call.context.partition_ids(topic, false, call.deadline()).await?;
+    let partitions = ids.len().try_into().expect("a topic has few partitions");
     answer(v1::CountPartitionsResponse { partitions })
 }

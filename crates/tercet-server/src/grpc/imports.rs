@@ -4,6 +4,7 @@ use axum::Router;
 use tercet_client::{ApiError, Reason, count_fields, v1};
 
 use super::calls::{CallResult, GrpcCall, answer, method};
+use crate::command::Reserved;
 use crate::service::Context;
 use crate::service::imports::{ITEMS_MAX, memory_of_batches};
 
@@ -15,7 +16,8 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Imports/FinishImport", method(context, finish))
 }
 
-/// Returns the memory of a message whose field with this number is a list.
+/// Returns the most memory that a message takes when it is decoded. `list` is the protobuf number
+/// of its repeated field.
 fn weigh(message: &[u8], list: u32) -> Result<usize, ApiError> {
     let count = count_fields(message, list);
     if count > ITEMS_MAX {
@@ -26,25 +28,25 @@ fn weigh(message: &[u8], list: u32) -> Result<usize, ApiError> {
 }
 
 async fn prepare(mut call: GrpcCall) -> CallResult {
-    let (request, _taken) = call.reserved(|_, message| weigh(message, 4)).await?;
+    let Reserved(request, _taken) = call.reserved(|_, message| weigh(message, 4)).await?;
     answer(call.context.prepare_import(request, call.deadline()).await?)
 }
 
 async fn batches(mut call: GrpcCall) -> CallResult {
-    let (request, taken) = call.reserved(|_, message| weigh(message, 1)).await?;
+    let Reserved(request, taken) = call.reserved(|_, message| weigh(message, 1)).await?;
     let results = call.context.import_batches(request, taken, call.deadline()).await?;
     answer(v1::ImportBatchesResponse { results })
 }
 
 async fn offsets(mut call: GrpcCall) -> CallResult {
-    let (request, _taken) = call.reserved(|_, message| weigh(message, 2)).await?;
+    let Reserved(request, _taken) = call.reserved(|_, message| weigh(message, 2)).await?;
     call.context.import_offsets(request, call.deadline()).await?;
     answer(v1::ImportOffsetsResponse {})
 }
 
 async fn finish(mut call: GrpcCall) -> CallResult {
     // Each byte may become a number of eight.
-    let (request, _taken) = call.reserved(|_, message| Ok(8 * message.len())).await?;
+    let Reserved(request, _taken) = call.reserved(|_, message| Ok(8 * message.len())).await?;
     call.context.finish_import(request, call.deadline()).await?;
     answer(v1::FinishImportResponse {})
 }

@@ -26,14 +26,15 @@ struct LabService {
 }
 
 impl LabService {
-    fn check<T>(&self, request: Request<T>) -> Result<(NodeHandle, T), Status> {
+    /// Returns the node for the client of a request, if that may use the lab.
+    fn check<T>(&self, request: &Request<T>) -> Result<NodeHandle, Status> {
         let node = self.context.of(request.extensions()).node;
         let given = request.metadata().get(TOKEN).map_or(&[][..], |value| value.as_bytes());
         // The rights of a client with a name have been checked.
         if node.client.is_anonymous() && !self.access.allows(given) {
             return Err(Status::unauthenticated("the lab's token is missing or wrong"));
         }
-        Ok((node, request.into_inner()))
+        Ok(node)
     }
 }
 
@@ -43,7 +44,8 @@ impl v1::lab_server::Lab for LabService {
         &self,
         request: Request<v1::LookRequest>,
     ) -> Result<Response<v1::LookResponse>, Status> {
-        let (node, v1::LookRequest { events_from }) = self.check(request)?;
+        let node = self.check(&request)?;
+        let v1::LookRequest { events_from } = request.into_inner();
         let deadline = Instant::now() + TIMEOUT;
         let look = node.ask(deadline, |reply| DriverCommand::Look { events_from, reply }).await;
         look.and_then(|answer| answer).map(Response::new).map_err(status)
@@ -53,8 +55,8 @@ impl v1::lab_server::Lab for LabService {
         &self,
         request: Request<v1::InterfereRequest>,
     ) -> Result<Response<v1::InterfereResponse>, Status> {
-        let (node, asked) = self.check(request)?;
-        let action = LabAction::of(asked).map_err(status)?;
+        let node = self.check(&request)?;
+        let action = LabAction::of(request.into_inner()).map_err(status)?;
         node.interfere(action).await.map_err(status)?;
         Ok(Response::new(v1::InterfereResponse {}))
     }

@@ -1,7 +1,7 @@
 //! The gRPC service `tercet.v1.Log`: the values of the stream `default`.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use bytes::Bytes;
@@ -13,25 +13,32 @@ use tercet_streams::Start;
 use tonic::Status;
 
 use super::calls::{CallResult, FLAT, GrpcCall, answer, answers, framed, method, pages};
-use super::pipeline::{STREAM_WINDOW, pipeline, request_of, take_key, until_stop};
+use super::pipeline::{
+    PipelinedSubmit, RequestsUntilStop, STREAM_WINDOW, pipeline, request_of, take_key, until_stop,
+};
 use super::status;
-use crate::budget::{Reservation, no_room};
+use crate::budget::no_room;
 use crate::command::forward::response_of;
-use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, memory_of_values};
+use crate::command::{
+    NodeProgress, Page, ReadSource, Reserved, Submission, invalid, memory_of_values,
+};
 use crate::config::Limits;
 use crate::service::write::intake::{is_linearizable, known};
 use crate::service::{Context, Cursor, Mode, NodeHandle, PageFormat};
 
 /// A submit with more values is checked before it is decoded. Its refusal then ends the whole call.
 const DECODED_VALUES_MAX: usize = 1 << 20;
+
+/// Returns the most memory that an encoded submit takes when it is decoded.
 fn weigh(limits: &Limits, submit: &[u8]) -> Result<usize, ApiError> {
     let count = v1::SubmitRequest::count_values(submit);
     if count > DECODED_VALUES_MAX {
         limits.check_count(count)?;
     }
     // Values beyond the limit are only decoded, and then refused.
-    let taken = count.min(limits.request_records_max);
-    Ok(memory_of_values(submit.len() + (count - taken) * size_of::<Bytes>(), taken))
+    let accepted = count.min(limits.request_records_max);
+    let excess_bytes = (count - accepted) * size_of::<Bytes>();
+    Ok(memory_of_values(submit.len() + excess_bytes, accepted))
 }
 
 fn submit_of(
@@ -57,11 +64,12 @@ pub(super) fn routes(context: &Context) -> Router {
 }
 
 async fn submit(mut call: GrpcCall) -> CallResult {
-    let (mut request, taken) = call.reserved::<v1::SubmitRequest>(weigh).await?;
+    let Reserved(mut request, taken) = call.reserved::<v1::SubmitRequest>(weigh).await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let submit = submit_of(&call.context, request, call.deadline())?;
-    answer(response_of(&call.context.submit(submit, taken, begun).await?))
+    let done = call.context.submit(submit, taken, begun).await?;
+    answer(response_of(&done))
 }
 
 async fn open_session(mut call: GrpcCall) -> CallResult {
@@ -72,16 +80,24 @@ async fn open_session(mut call: GrpcCall) -> CallResult {
 
 async fn submit_stream(call: GrpcCall) -> CallResult {
     let timeout_ms = |request: &v1::SubmitRequest| request.timeout_ms;
-    pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
-        let id = request.id;
-        let done =
-            async { context.submit(submit_of(&context, request, deadline)?, taken, begun).await };
-        let result = Some(match done.await {
-            Ok(done) => Answer::Done(response_of(&done)),
-            Err(error) => Answer::Error(to_detail(&error)),
-        });
-        v1::SubmitStreamResponse { id, result }
-    })
+    pipeline(call, weigh, timeout_ms, submit_one)
+}
+
+/// Answers one request of `SubmitStream`. Its failure does not end the call.
+async fn submit_one(
+    context: Arc<Context>,
+    submit: PipelinedSubmit<v1::SubmitRequest>,
+) -> v1::SubmitStreamResponse {
+    let id = submit.request.id;
+    let done = match submit_of(&context, submit.request, submit.deadline) {
+        Ok(submission) => context.submit(submission, submit.taken, submit.begun).await,
+        Err(error) => Err(error),
+    };
+    let result = match done {
+        Ok(done) => Answer::Done(response_of(&done)),
+        Err(error) => Answer::Error(to_detail(&error)),
+    };
+    v1::SubmitStreamResponse { id, result: Some(result) }
 }
 
 fn cursor_of(node: &NodeHandle, request: &v1::ReadRequest) -> Cursor {
@@ -108,36 +124,57 @@ async fn read(mut call: GrpcCall) -> CallResult {
     pages(is_sent.then(|| (format.encode)(first)), rest)
 }
 
+/// Answers many reads in their order. Each begins when it arrives, ahead of its turn.
 async fn read_stream(call: GrpcCall) -> CallResult {
-    let (mut context, timeout) = (call.context.clone(), call.timeout);
+    let timeout = call.timeout;
+    let mut context = call.context.clone();
     context.node = context.node.in_this_generation();
-    let (requests, end) = until_stop(&context.node, call.requests(FLAT));
+    let RequestsUntilStop { requests, end } = until_stop(&context.node, call.requests(FLAT));
     let context = Arc::new(context);
-    let read = move |context: Arc<Context>, request: v1::ReadRequest, is_ahead| async move {
-        if request.follow {
-            return Err(invalid("a stream of reads follows nothing: use Read for that"));
-        }
-        let deadline = context.deadline(timeout);
-        let mode = Mode { is_ahead, ..Mode::new(is_linearizable(request.consistency)?, deadline) };
-        let mut cursor = cursor_of(&context.node, &request);
-        let page = cursor.read(mode).await?;
-        cursor.check_start().map(|()| page)
-    };
-    let read_ahead = move |request: Result<(v1::ReadRequest, Reservation), Status>| {
-        let (context, request) = (Arc::clone(&context), request.map(|(request, _)| request));
+    let read_ahead = move |next: Result<Reserved<v1::ReadRequest>, Status>| {
+        let context = Arc::clone(&context);
+        let request = next.map(|Reserved(request, _)| request);
         async move {
             let request = request?;
-            let mut page = read(Arc::clone(&context), request, true).await;
-            // Only the read whose turn has come waits for memory. A later one would keep it.
-            Ok(async move {
-                if page.as_ref().is_err_and(|error| *error == no_room()) {
-                    page = Box::pin(read(context, request, false)).await;
-                }
-                page.map(message_of).map_err(status)
-            })
+            let page = read_page(&context, request, timeout, true).await;
+            Ok(finish_read(context, request, timeout, page))
         }
     };
-    answers(requests.map(read_ahead).buffered(STREAM_WINDOW).and_then(|finish| finish).chain(end))
+    // `buffered` runs many reads ahead at once, and `and_then` finishes one at a time.
+    let pages = requests.map(read_ahead).buffered(STREAM_WINDOW).and_then(|finish| finish);
+    answers(pages.chain(end))
+}
+
+/// Completes a read whose turn has come. Only now may it wait for memory: a later read would hold
+/// on to that memory while an earlier one needs it.
+async fn finish_read(
+    context: Arc<Context>,
+    request: v1::ReadRequest,
+    timeout: Option<Duration>,
+    mut page: Result<Page, ApiError>,
+) -> Result<v1::ReadResponse, Status> {
+    if page.as_ref().is_err_and(|error| *error == no_room()) {
+        page = Box::pin(read_page(&context, request, timeout, false)).await;
+    }
+    page.map(message_of).map_err(status)
+}
+
+/// Reads the page for one request of `ReadStream`. With `is_ahead`, it does not wait for memory.
+async fn read_page(
+    context: &Context,
+    request: v1::ReadRequest,
+    timeout: Option<Duration>,
+    is_ahead: bool,
+) -> Result<Page, ApiError> {
+    if request.follow {
+        return Err(invalid("a stream of reads follows nothing: use Read for that"));
+    }
+    let deadline = context.deadline(timeout);
+    let mode = Mode { is_ahead, ..Mode::new(is_linearizable(request.consistency)?, deadline) };
+    let mut cursor = cursor_of(&context.node, &request);
+    let page = cursor.read(mode).await?;
+    cursor.check_start()?;
+    Ok(page)
 }
 
 async fn tail(mut call: GrpcCall) -> CallResult {
@@ -152,8 +189,9 @@ async fn tail(mut call: GrpcCall) -> CallResult {
 }
 
 async fn trim(mut call: GrpcCall) -> CallResult {
-    // A request without a field is the number 0 of an early client: it removes nothing.
-    let what = call.request::<v1::TrimRequest>().await?.what.unwrap_or(v1::Trim::Before(0));
+    let request: v1::TrimRequest = call.request().await?;
+    // An early client sends no field for `Before(0)`, which removes nothing.
+    let what = request.what.unwrap_or(v1::Trim::Before(0));
     if let v1::Trim::OlderThanMs(ms) = what
         && let Some(why) = tercet_text::suspect_age_millis(ms)
     {
@@ -161,5 +199,6 @@ async fn trim(mut call: GrpcCall) -> CallResult {
             "If the number is meant as it is, trim default in an atomic request with exact_units";
         return Err(invalid(format!("the age {why}. {advice}")).into());
     }
-    answer(v1::TrimResponse { first_seq: call.context.node.trim(what, call.deadline()).await? })
+    let first_seq = call.context.node.trim(what, call.deadline()).await?;
+    answer(v1::TrimResponse { first_seq })
 }

@@ -1,10 +1,12 @@
-//! The gRPC services, one in each file. A handler translates, and leaves the rest to [`crate::service`]:
+//! The gRPC services, one in each file. A handler translates, and leaves the rest to
+//! [`crate::service`]:
 //!
 //! ```text
-//!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
+//!  Log.Submit ─► calls.rs ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
-//! `Log`, `Streams`, `Groups`, `Queues`, `Diagnostics`, `Admin`, `Imports` and `Transactions` carry records or long lists,
-//! so they are framed within the memory budget (`calls.rs`). The others use tonic's generated servers.
+//! `Log`, `Streams`, `Groups`, `Queues`, `Diagnostics`, `Admin`, `Imports` and `Transactions` carry
+//! records or long lists, so they are framed within the memory budget (`calls.rs`). The others use
+//! tonic's generated servers.
 
 mod admin;
 mod calls;
@@ -66,7 +68,8 @@ fn duration_of(text: &str) -> Option<Duration> {
     })
 }
 
-/// Gives a reason and an outcome to the status with which the library refuses a message that is too long.
+/// Gives a reason and an outcome to the status with which the library refuses a message that is too
+/// long.
 pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::response::Response {
     let headers = response.headers();
     if headers.get("grpc-status").is_none_or(|code| code != "11") {
@@ -94,34 +97,27 @@ const SERVICES: [&str; 12] = [
     "grpc.health.v1.Health",
 ];
 
-/// Returns the routes for all clients, and those that operators need when something is wrong.
-pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
+/// The routes of the gRPC services.
+pub(crate) struct GrpcRouters {
+    pub(crate) for_all: axum::Router,
+    /// Only those that operators need when something is wrong.
+    pub(crate) for_operators: axum::Router,
+}
+
+/// Returns the routes of all services, and starts the task that reports the node's health.
+pub(crate) fn routers(context: &Context) -> std::io::Result<GrpcRouters> {
     let (reporter, health) = tonic_health::server::health_reporter();
     tokio::spawn(cluster::report_health(reporter, context.node.clone()));
     let cluster = ClusterServer::new(cluster::ClusterService(context.clone()));
     let for_operators =
         Routes::new(cluster.max_decoding_message_size(64 << 10)).add_service(health);
-    #[cfg(feature = "lab")]
-    let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
-    #[cfg(not(feature = "lab"))]
-    let lab = None;
-    let reflection = |version: &str| {
-        // The schema also has services that this node does not offer.
-        SERVICES
-            .into_iter()
-            .chain(lab)
-            .fold(Reflection::configure(), Reflection::with_service_name)
-            .with_service_name(format!("grpc.reflection.{version}.ServerReflection"))
-            .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
     let other = std::io::Error::other;
     let routes = for_operators.clone();
     #[cfg(feature = "lab")]
     let routes = lab::add_service(routes, context);
     let for_all = routes
-        .add_service(reflection("v1").build_v1().map_err(other)?)
-        .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)
+        .add_service(reflection(context, "v1").build_v1().map_err(other)?)
+        .add_service(reflection(context, "v1alpha").build_v1alpha().map_err(other)?)
         .into_axum_router()
         .merge(log::routes(context))
         .merge(streams::routes(context))
@@ -131,5 +127,23 @@ pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
         .merge(imports::routes(context))
         .merge(admin::routes(context))
         .merge(transactions::routes(context));
-    Ok([for_all, for_operators.into_axum_router()])
+    Ok(GrpcRouters { for_all, for_operators: for_operators.into_axum_router() })
+}
+
+/// Prepares one version of the reflection service. It names each service, because the schema also
+/// has some that this node does not offer.
+#[cfg_attr(not(feature = "lab"), allow(unused_variables, reason = "only the lab needs it"))]
+fn reflection(context: &Context, version: &str) -> Reflection<'static> {
+    let mut builder = Reflection::configure();
+    for service in SERVICES {
+        builder = builder.with_service_name(service);
+    }
+    #[cfg(feature = "lab")]
+    if context.node.lab.is_some() {
+        builder = builder.with_service_name("tercet.v1.Lab");
+    }
+    builder
+        .with_service_name(format!("grpc.reflection.{version}.ServerReflection"))
+        .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }

@@ -9,7 +9,7 @@ use tercet_client::v1;
 use tonic::Status;
 
 use super::calls::{CallResult, FLAT, GrpcCall, answer, answers, description, method};
-use super::pipeline::{request_of, take_key, until_stop};
+use super::pipeline::{RequestsUntilStop, request_of, request_timeout, take_key, until_stop};
 use super::status;
 use super::streams::record_message;
 use crate::command::steps::millis;
@@ -29,11 +29,13 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Queues/RetryDeadLetters", method(context, retry))
 }
 
+/// Answers the requests of a call one after another. They share the call's timeout.
 async fn acquire(call: GrpcCall) -> CallResult {
-    let (context, timeout) = (Arc::new(call.context.clone()), call.timeout);
-    let (requests, end) = until_stop(&context.node, call.requests(FLAT));
+    let context = Arc::new(call.context.clone());
+    let timeout = call.timeout;
+    let RequestsUntilStop { requests, end } = until_stop(&context.node, call.requests(FLAT));
     let begun = Instant::now();
-    let serve = move |(request, _)| {
+    let serve = move |Reserved(request, _)| {
         let left = timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
         acquire_one(Arc::clone(&context), request, left)
     };
@@ -45,10 +47,11 @@ async fn acquire_one(
     mut request: v1::AcquireRequest,
     of_call: Option<Duration>,
 ) -> Result<v1::AcquireResponse, Status> {
-    let own = Duration::from_millis(request.timeout_ms.into());
-    let timeout = Some(own).filter(|own| !own.is_zero()).or(of_call);
-    let longest = timeout.map_or(Duration::MAX, |timeout| timeout - ANSWER_TIME.min(timeout / 2));
-    request.wait_ms = request.wait_ms.min(millis(longest).try_into().unwrap_or(u32::MAX));
+    let timeout = request_timeout(request.timeout_ms, of_call);
+    // The timeout is split: first the wait for jobs, and the rest for the acquisition.
+    let longest_wait =
+        timeout.map_or(Duration::MAX, |timeout| timeout - ANSWER_TIME.min(timeout / 2));
+    request.wait_ms = request.wait_ms.min(millis(longest_wait).try_into().unwrap_or(u32::MAX));
     let timeout = timeout.map(|timeout| timeout - Duration::from_millis(request.wait_ms.into()));
     let (lease_id, found) = context.acquire(request, timeout).await.map_err(status)?;
     // The answer is encoded at once, and from then on the connection counts its memory.
@@ -81,7 +84,8 @@ async fn describe(mut call: GrpcCall) -> CallResult {
 async fn change(mut call: GrpcCall) -> CallResult {
     let v1::ChangeQueueRequest { queue, change, mut key, in_session } = call.request().await?;
     take_key(&call.metadata, &mut key, in_session.is_some())?;
-    let (name, deadline) = (request_of(&key, in_session.as_ref())?, call.deadline());
+    let name = request_of(&key, in_session.as_ref())?;
+    let deadline = call.deadline();
     let submission = |operations: Vec<_>| Ok(Submission::of(operations, name.clone(), deadline));
     answer(call.context.change_queue((&queue, change), deadline, &submission).await?)
 }

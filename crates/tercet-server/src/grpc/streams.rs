@@ -1,5 +1,6 @@
-//! The gRPC service `tercet.v1.Streams`.
+//! The gRPC service `tercet.v1.Streams`: appends to named streams, reads, and their settings.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
@@ -9,9 +10,9 @@ use tercet_client::{ApiError, to_detail, v1};
 use tercet_streams::{Start, StreamRecord};
 
 use super::calls::{CallResult, GrpcCall, answer, description, framed, method, pages};
-use super::pipeline::{pipeline, request_of, take_key};
+use super::pipeline::{PipelinedSubmit, pipeline, request_of, take_key};
 use crate::command::steps::{header_message, operations_of_change};
-use crate::command::{Page, ReadSource, Submission, Target, memory_of_operations, units};
+use crate::command::{Page, ReadSource, Reserved, Submission, Target, memory_of_operations, units};
 use crate::config::Limits;
 use crate::security::Right;
 use crate::service::queues::acknowledgements;
@@ -19,6 +20,7 @@ use crate::service::write::intake::{is_linearizable, known};
 use crate::service::write::operations::operations_of;
 use crate::service::{Context, Cursor, Mode, PageFormat};
 
+/// Returns the most memory that an encoded append takes when it is decoded.
 fn weigh(_: &Limits, append: &[u8]) -> Result<usize, ApiError> {
     let (operations, parts) = v1::AppendRequest::count_parts(append)?;
     Ok(memory_of_operations(append.len(), operations, parts))
@@ -49,7 +51,7 @@ pub(super) fn routes(context: &Context) -> Router {
 }
 
 async fn append(mut call: GrpcCall) -> CallResult {
-    let (mut request, taken) = call.reserved::<v1::AppendRequest>(weigh).await?;
+    let Reserved(mut request, taken) = call.reserved::<v1::AppendRequest>(weigh).await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let submission = submission_of(&call.context, request, call.deadline())?;
@@ -58,23 +60,31 @@ async fn append(mut call: GrpcCall) -> CallResult {
 
 async fn append_many(call: GrpcCall) -> CallResult {
     let timeout_ms = |request: &v1::AppendRequest| request.timeout_ms;
-    pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
-        let id = request.id;
-        let done = async {
-            context.append(submission_of(&context, request, deadline)?, taken, begun).await
-        };
-        let result = Some(match done.await {
-            Ok(done) => Answer::Done(done),
-            Err(error) => Answer::Error(to_detail(&error)),
-        });
-        v1::AppendManyResponse { id, result }
-    })
+    pipeline(call, weigh, timeout_ms, append_one)
+}
+
+/// Answers one request of `AppendMany`. Its failure does not end the call.
+async fn append_one(
+    context: Arc<Context>,
+    submit: PipelinedSubmit<v1::AppendRequest>,
+) -> v1::AppendManyResponse {
+    let id = submit.request.id;
+    let done = match submission_of(&context, submit.request, submit.deadline) {
+        Ok(submission) => context.append(submission, submit.taken, submit.begun).await,
+        Err(error) => Err(error),
+    };
+    let result = match done {
+        Ok(done) => Answer::Done(done),
+        Err(error) => Answer::Error(to_detail(&error)),
+    };
+    v1::AppendManyResponse { id, result: Some(result) }
 }
 
 async fn read_records(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadRecordsRequest = call.request().await?;
     let target = Target::parse(&request.stream)?;
-    let is_for_topic = target.is_topic(request.stream_id.filter(|_| !request.whole_topic));
+    let partition_id = if request.whole_topic { None } else { request.stream_id };
+    let is_for_topic = target.is_topic(partition_id);
     let source = ReadSource { name: target.name, id: request.stream_id };
     call.context.allow(Right::Read, &source.name)?;
     let mode = Mode::new(is_linearizable(request.consistency)?, call.deadline());
@@ -86,8 +96,7 @@ async fn read_records(mut call: GrpcCall) -> CallResult {
     };
     let format =
         PageFormat { name: "Streams.ReadRecords", encode: |page| framed(&message_of(page)) };
-    let cursor = Cursor::of_client(call.context.node.clone(), source, start);
-    let cursor = cursor
+    let cursor = Cursor::of_client(call.context.node.clone(), source, start)
         .with_purged_seq(request.purged_seq)
         .for_topic(is_for_topic)
         .with_limits(request.limit, request.max_bytes)
@@ -120,8 +129,9 @@ async fn change_stream(mut call: GrpcCall) -> CallResult {
     let exact_units = request.exact_units;
     let operations = operations_of_change(request)?;
     units::check(&operations, exact_units)?;
-    let stream_id = call.context.change(Submission::of(operations, name, call.deadline()), begun);
-    answer(v1::ChangeStreamResponse { stream_id: stream_id.await?, knows_compaction: true })
+    let submission = Submission::of(operations, name, call.deadline());
+    let stream_id = call.context.change(submission, begun).await?;
+    answer(v1::ChangeStreamResponse { stream_id, knows_compaction: true })
 }
 
 pub(super) fn record_message(record: StreamRecord) -> v1::StreamRecord {
@@ -131,7 +141,8 @@ pub(super) fn record_message(record: StreamRecord) -> v1::StreamRecord {
 }
 
 fn message_of(page: Page) -> v1::ReadRecordsResponse {
-    let (first_seq, next_seq) = (page.ends.first_seq(), page.end_seq());
+    let first_seq = page.ends.first_seq();
+    let next_seq = page.end_seq();
     let Page { records, resume_seq, stream_id, compacted_seq, purged_seq, aborted_seq, .. } = page;
     let records = records.into_iter().map(record_message).collect();
     v1::ReadRecordsResponse {

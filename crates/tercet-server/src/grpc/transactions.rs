@@ -1,7 +1,7 @@
 //! The gRPC service `tercet.v1.Transactions`.
 
 use axum::Router;
-use tercet_client::v1;
+use tercet_client::{ApiError, v1};
 
 use super::calls::{CallResult, GrpcCall, answer, description, method};
 use crate::command::MemoryClaim;
@@ -19,7 +19,8 @@ async fn list(mut call: GrpcCall) -> CallResult {
     let node = &call.context.node;
     let list = |claim: MemoryClaim, deadline| async move {
         let open = node.scan_with_time(true, deadline, move |catalog, log_ms| {
-            claim.add(transactions_memory(catalog)).map(|()| open_transactions(catalog, log_ms))
+            claim.add(transactions_memory(catalog))?;
+            Ok::<_, ApiError>(open_transactions(catalog, log_ms))
         });
         Ok(v1::ListTransactionsResponse { transactions: open.await?? })
     };

@@ -28,12 +28,12 @@ pub(crate) fn unsupported(why: impl Into<String>) -> Problem {
     Problem::with_status(invalid(why), StatusCode::UNSUPPORTED_MEDIA_TYPE)
 }
 
-/// Reads the body of a request that carries values, and decompresses it. The reservation has room for
-/// decoding it: resize or drop that before anything waits for the client, or for memory.
+/// Reads the body of a request that carries values, and decompresses it. The reservation has room
+/// for decoding it: resize or drop that before anything waits for the client, or for memory.
 ///
 /// # Errors
-/// `TOO_LARGE` if the body is too long, `OVERLOADED` if the budget has no room in time, and `INVALID` if
-/// it is broken.
+/// `TOO_LARGE` if the body is too long, `OVERLOADED` if the budget has no room in time, and
+/// `INVALID` if it is broken.
 pub(crate) async fn whole_body(
     context: &Context,
     headers: &HeaderMap,
@@ -47,16 +47,19 @@ pub(crate) async fn whole_body(
         return Err(too_large("the body", bytes_max).into());
     }
     let mut taken = context.admit(announced, timeout).await?;
-    let (mut body, mut whole) = (body.into_data_stream(), Vec::with_capacity(announced));
-    while let Some(piece) = body.next().await {
+    let mut pieces = body.into_data_stream();
+    let mut whole = Vec::with_capacity(announced);
+    while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| broken_off(&error))?;
         let bytes = whole.len() + piece.len();
         if bytes > bytes_max {
             return Err(too_large("the body", bytes_max).into());
         }
-        // A body without a length is counted as it arrives. Over HTTP/2, a wait would block the connection.
+        // A body without a length is counted as it arrives.
         if bytes > taken.bytes() {
-            if context.wait_slot.is_none() {
+            // Over HTTP/2, a wait for memory would block the whole connection.
+            let is_http2 = context.wait_slot.is_some();
+            if !is_http2 {
                 Box::pin(within(timeout, taken.make_room(bytes))).await?;
             }
             taken.resize(bytes)?;
@@ -65,8 +68,8 @@ pub(crate) async fn whole_body(
     }
     let mut body = Bytes::from(whole.into_boxed_slice());
     if !matches!(coding, Coding::None) {
-        let plain = body.len().saturating_mul(INFLATION_MAX).min(bytes_max);
-        taken.prepare(body.len() + plain, timeout).await?;
+        let plain_max = body.len().saturating_mul(INFLATION_MAX).min(bytes_max);
+        taken.prepare(body.len() + plain_max, timeout).await?;
         body = run_decompression(&context.node, body.len(), move || {
             coding.decompress(body, bytes_max)
         })
@@ -87,9 +90,12 @@ fn decoded_max(body: &[u8]) -> usize {
     memory_of_operations(2 * body.len(), parts.min(3 * ITEMS_MAX), parts)
 }
 
+/// Returns the error for a body that broke off, with the innermost cause.
 fn broken_off(error: &dyn std::error::Error) -> ApiError {
-    let here = || invalid(format!("the body did not arrive whole: {error}"));
-    error.source().map_or_else(here, broken_off)
+    match error.source() {
+        Some(cause) => broken_off(cause),
+        None => invalid(format!("the body did not arrive whole: {error}")),
+    }
 }
 
 /// The compression of a body.

@@ -29,8 +29,8 @@ const OF_LIBRARY: [&str; 3] = ["/grpc.", "/tercet.v1.Cluster/", "/tercet.v1.Lab/
 /// An answer of so many bytes is sent to a stranger even if strangers have used up their memory.
 const SHORT_ANSWER_BYTES: usize = 512;
 
-/// How many unsent bytes the system takes for a client. With its default, a socket is writable again only after
-/// more than a megabyte was received, and a slow client would seem to stall.
+/// How many unsent bytes the system takes for a client. With its default, a socket is writable
+/// again only after more than a megabyte was received, and a slow client would seem to stall.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
@@ -51,8 +51,8 @@ pub(crate) struct ClientConnection {
     proof: Mutex<Proof>,
     /// The number of connections that clients with names may have.
     shares: Budget,
-    /// The memory of the first client that proved its name here, and this connection in its share.
-    owner: OnceLock<(Budget, Reservation)>,
+    /// The first client that proved its name here.
+    owner: OnceLock<ConnectionOwner>,
     /// The place of the connection; `None` beyond the limit.
     place: Mutex<Option<OwnedSemaphorePermit>>,
     wait_slot: WaitSlot,
@@ -62,6 +62,15 @@ pub(crate) struct ClientConnection {
     moves: AtomicUsize,
     /// Notified when another connection needs the place of this one.
     pub(crate) displaced: Notify,
+}
+
+/// The client for which a connection and its data are counted.
+#[derive(Debug)]
+struct ConnectionOwner {
+    /// Its share of the memory.
+    budget: Budget,
+    /// This connection, in its share of the connections.
+    _counted: Reservation,
 }
 
 impl ClientConnection {
@@ -115,19 +124,23 @@ impl ClientConnection {
     /// # Errors
     /// `OVERLOADED` if the client has its share of the connections.
     pub(crate) fn assign(&self, client: &ClientName) -> Result<(), ApiError> {
-        if self.owner.get().is_none() && !client.is_anonymous() {
-            let counted = self.shares.share_of(client).take(1).map_err(|mut error| {
-                error.message =
-                    format!("\"{client}\" has its share of limits.connections: close some");
-                error
-            })?;
-            self.owner.get_or_init(|| (self.budget.share_of(client), counted));
+        if self.owner.get().is_some() || client.is_anonymous() {
+            return Ok(());
         }
+        let counted = self.shares.share_of(client).take(1).map_err(|mut error| {
+            error.message = format!("\"{client}\" has its share of limits.connections: close some");
+            error
+        })?;
+        self.owner.get_or_init(|| ConnectionOwner {
+            budget: self.budget.share_of(client),
+            _counted: counted,
+        });
         Ok(())
     }
 
+    /// Returns the memory in which the data of this connection is counted.
     pub(crate) fn budget(&self) -> &Budget {
-        let own = self.owner.get().map(|(budget, _)| budget);
+        let own = self.owner.get().map(|owner| &owner.budget);
         own.or(self.of_strangers.as_ref()).unwrap_or(&self.budget)
     }
 
@@ -139,6 +152,7 @@ impl ClientConnection {
     /// nothing for `patience`, or up to twice as long. A new connection waits for its first
     /// request.
     pub(crate) async fn stalled(&self, patience: Duration) {
+        // The count of moves at the last look, if this node waited for the client then.
         let mut before = None;
         loop {
             let moves = self.moves.load(Ordering::Relaxed);
@@ -171,8 +185,15 @@ impl ClientConnection {
         if takes_many {
             request.extensions_mut().insert(Arc::clone(self));
         }
-        let (connection, taken, awaited) = (Arc::clone(self), None, None);
-        request.map(|body| RequestBody { body, connection, is_counted, takes_many, taken, awaited })
+        let connection = Arc::clone(self);
+        request.map(|body| RequestBody {
+            body,
+            connection,
+            is_counted,
+            takes_many,
+            taken: None,
+            awaited: None,
+        })
     }
 
     /// Wraps the body of an answer, so that its bytes are counted.
@@ -211,8 +232,8 @@ pub(crate) struct RequestBody {
     connection: Arc<ClientConnection>,
     /// Whether its bytes are counted in the budget here; see [`OF_LIBRARY`].
     is_counted: bool,
-    /// Whether the body is a stream of messages. Its client may be idle between two, so the handler marks the
-    /// waits: it finds the connection among the extensions.
+    /// Whether the body is a stream of messages. Its client may be idle between two, so the handler
+    /// marks the waits: it finds the connection among the extensions.
     takes_many: bool,
     /// `None` before the first bytes: only then is it known whose they are.
     taken: Option<Reservation>,
@@ -271,7 +292,8 @@ pub(crate) struct ResponseBody {
     reserved: Option<Arc<Reservation>>,
 }
 
-/// Bytes that are counted until they are dropped. Every part that is sent shows that the client has not stalled.
+/// Bytes that are counted until they are dropped. Every part that is sent shows that the client has
+/// not stalled.
 #[derive(Debug)]
 pub(crate) struct CountedBytes {
     data: Bytes,
@@ -290,7 +312,9 @@ impl Buf for CountedBytes {
 
     fn advance(&mut self, count: usize) {
         self.data.advance(count);
-        if let Some((_, PeerWait(connection))) = self.counted.as_ref().filter(|_| count > 0) {
+        if count > 0
+            && let Some((_, PeerWait(connection))) = &self.counted
+        {
             connection.note_move();
         }
     }
@@ -302,14 +326,15 @@ impl ResponseBody {
             return CountedBytes { data, counted: None };
         }
         // A stranger must not pile up refusals that it does not read.
-        let to = &self.connection;
-        let is_much = data.len() > SHORT_ANSWER_BYTES || to.awaited.load(Ordering::Relaxed) > 0;
-        if to.is_stranger() && is_much && to.budget().take(data.len()).is_err() {
-            to.displace();
+        let connection = &self.connection;
+        let is_much =
+            data.len() > SHORT_ANSWER_BYTES || connection.awaited.load(Ordering::Relaxed) > 0;
+        if connection.is_stranger() && is_much && connection.budget().take(data.len()).is_err() {
+            connection.displace();
         }
         // The bytes are already in memory. The handler that made them has checked the budget.
-        let taken = to.budget().take_anyway(data.len());
-        CountedBytes { data, counted: Some((taken, PeerWait::new(to))) }
+        let taken = connection.budget().take_anyway(data.len());
+        CountedBytes { data, counted: Some((taken, PeerWait::new(connection))) }
     }
 }
 
@@ -342,8 +367,8 @@ mod tests {
 
     #[test]
     fn a_stranger_that_reads_no_answers_is_closed_and_takes_nothing_from_clients() {
-        let [of_clients, of_strangers] =
-            [1000, 1000].map(|max| Budget::new(Default::default(), max));
+        let of_clients = Budget::new(Default::default(), 1000);
+        let of_strangers = Budget::new(Default::default(), 1000);
         let is_closed_after = |count: usize, bytes: usize| {
             let connection = ClientConnection::new(
                 of_clients.clone(),

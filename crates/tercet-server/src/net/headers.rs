@@ -74,8 +74,8 @@ pub(crate) fn codings(headers: &HeaderMap) -> Vec<String> {
 pub(crate) struct ContentType {
     /// The type without its parameters, in lower case. It is empty if the request has none.
     pub(crate) essence: String,
-    /// Whether the parameter `charset` names UTF-16. No body is converted for its `charset`, because
-    /// some libraries call all text Latin-1.
+    /// Whether the parameter `charset` names UTF-16. No body is converted for its `charset`,
+    /// because some libraries call all text Latin-1.
     pub(crate) is_utf16: bool,
 }
 
@@ -96,8 +96,8 @@ impl ContentType {
     }
 }
 
-/// Returns the offered type that `Accept` ranks highest; of equal ones, that which it names first. If it
-/// names none of them, that is the first offer. Returns `None` if it rules that one out, too.
+/// Returns the offered type that `Accept` ranks highest; of equal ones, that which it names first.
+/// If it names none of them, that is the first offer. Returns `None` if it rules that one out, too.
 ///
 /// # Errors
 /// `INVALID` if the header has no media type.
@@ -112,19 +112,46 @@ pub(crate) fn negotiate(
     if ranges.is_empty() && !matches!(text.trim(), "" | "*") {
         return Err(bad());
     }
-    let mut best: Option<(f32, usize, &'static str)> = None;
+    let mut best: Option<RankedOffer> = None;
     let mut fallback = Some(offers[0]);
-    for offer in offers {
+    for &offer in offers {
         let Some((place, range)) = closest(&ranges, offer) else { continue };
-        let weight = range.get_param(Q).map_or(Some(1.0), |q| q.unquoted_str().parse().ok());
-        let weight: f32 = weight.filter(|weight| (0.0..=1.0).contains(weight)).ok_or_else(bad)?;
+        let weight = weight_of(range).ok_or_else(bad)?;
         if weight == 0.0 {
-            fallback = fallback.filter(|first| first != offer);
-        } else if best.is_none_or(|(most, at, _)| (weight, at) > (most, place)) {
-            best = Some((weight, place, offer));
+            if fallback == Some(offer) {
+                fallback = None;
+            }
+            continue;
+        }
+        let ranked = RankedOffer { offer, weight, place };
+        if best.is_none_or(|best| ranked.beats(best)) {
+            best = Some(ranked);
         }
     }
-    Ok(best.map(|(.., offer)| offer).or(fallback))
+    Ok(best.map(|best| best.offer).or(fallback))
+}
+
+/// An offered type that `Accept` allows.
+#[derive(Clone, Copy)]
+struct RankedOffer {
+    offer: &'static str,
+    /// The `q` of the range that covers it.
+    weight: f32,
+    /// The place of that range in the header.
+    place: usize,
+}
+
+impl RankedOffer {
+    fn beats(self, other: Self) -> bool {
+        self.weight > other.weight || (self.weight == other.weight && self.place < other.place)
+    }
+}
+
+/// Returns the `q` of a range, or `None` if that is not a number from 0 to 1.
+fn weight_of(range: &MediaType<'_>) -> Option<f32> {
+    let Some(q) = range.get_param(Q) else { return Some(1.0) };
+    let weight: f32 = q.unquoted_str().parse().ok()?;
+    (0.0..=1.0).contains(&weight).then_some(weight)
 }
 
 /// Returns the most specific range that covers a type, with its place in the list.
@@ -145,8 +172,8 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     kind.starts_with(b"application/grpc")
 }
 
-/// Returns the token of a request. Programs that only know names and passwords, such as browsers, send
-/// it as the password.
+/// Returns the token of a request. Programs that only know names and passwords, such as browsers,
+/// send it as the password.
 ///
 /// # Errors
 /// Says what is wrong with the header, without quoting it.
@@ -165,7 +192,9 @@ pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<String>, &'static s
         value.to_owned()
     } else if kind.eq_ignore_ascii_case("basic") {
         let pair = BASE64_STANDARD.decode(value.trim()).map_err(|_| FORM)?;
-        String::from_utf8_lossy(&pair).split_once(':').ok_or(FORM)?.1.to_owned()
+        let pair = String::from_utf8_lossy(&pair);
+        let (_name, password) = pair.split_once(':').ok_or(FORM)?;
+        password.to_owned()
     } else {
         return Err(FORM);
     };

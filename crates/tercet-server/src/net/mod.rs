@@ -1,8 +1,8 @@
-//! The protocols share this code for HTTP and sockets. gRPC and XML-RPC are carried by HTTP, so they need its
-//! headers and bodies, too; Kafka needs only a [`ClientConnection`].
+//! The protocols share this code for HTTP and sockets. gRPC and XML-RPC are carried by HTTP, so
+//! they need its headers and bodies, too; Kafka needs only a [`ClientConnection`].
 //!
-//! The checks of the port leave what they find among the extensions of a request: the client, and the
-//! generation that it names. [`Context::of`] collects that for a handler.
+//! The checks of the port leave what they find among the extensions of a request: the client, and
+//! the generation that it names. [`Context::of`] collects that for a handler.
 
 pub(crate) mod body;
 pub(crate) mod connection;

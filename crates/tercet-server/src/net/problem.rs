@@ -80,8 +80,8 @@ impl IntoResponse for Problem {
         let mut response = (status, body).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
-        let passes = matches!(status.as_u16(), 429 | 503);
-        if let Some(ms) = error.retry_after_ms.or(passes.then_some(1000)) {
+        let is_transient = matches!(status.as_u16(), 429 | 503);
+        if let Some(ms) = error.retry_after_ms.or(is_transient.then_some(1000)) {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(ms.div_ceil(1000)));
         }
         if status == StatusCode::TEMPORARY_REDIRECT

@@ -1,7 +1,7 @@
 //! Responses that do not end, and the memory and the warnings of a response.
 //!
-//! Each warning is a `Tercet-Warning` header, which is metadata in gRPC. curl shows no headers, so a JSON
-//! object gets them, too: `{"first_seq":1}` becomes `{"first_seq":1,"warnings":["…"]}`.
+//! Each warning is a `Tercet-Warning` header, which is metadata in gRPC. curl shows no headers, so
+//! a JSON object gets them, too: `{"first_seq":1}` becomes `{"first_seq":1,"warnings":["…"]}`.
 
 use std::convert::Infallible;
 use std::sync::Arc;

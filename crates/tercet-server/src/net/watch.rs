@@ -35,50 +35,29 @@ const MEMBERS_EVERY: Duration = Duration::from_millis(500);
 /// answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The header in which a node names the client for which it asks. The other node checks that name, too:
-/// the first one may not know of a revocation.
+/// The header in which a node names the client for which it asks. The other node checks that name,
+/// too: the first one may not know of a revocation.
 const FOR_CLIENT: &str = "tercet-for-bin";
 
 /// The reports of one node.
 pub type Reports = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
-/// Returns the reports of this node. They end with an error when it stops, or when the handle's client
-/// may not have them any more.
+/// Returns the reports of this node. They end with an error when it stops, or when the handle's
+/// client may not have them any more.
 pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
     let back = wanted.back_ms.map_or(KEPT_FOR, Duration::from_millis);
-    let kinds = wanted.kinds.clone();
     let ended = node.until(NodeHandle::check_revocations);
     let revoked = node.guard.clone().until_revoked(node.client.clone());
-    let from = (node.clone(), HistoryPlace::Back(back), None, true);
-    let read = stream::unfold(from, move |(node, mut place, mut last, is_first)| {
-        let kinds = kinds.clone();
-        async move {
-            if !is_first {
-                tokio::time::sleep(COLLECTED_FOR).await;
-            }
-            let reports = node.history.read(&mut place).await;
-            let missed = missed(&reports, &mut last);
-            let wanted = |report: &&Report| {
-                kinds.is_empty() || kinds.iter().any(|kind| kind == report.kind())
-            };
-            let reports: Vec<&Report> = reports.iter().filter(wanted).collect();
-            let mut messages: Vec<v1::WatchResponse> = Vec::new();
-            for part in reports.chunks(REPORTS_MAX) {
-                let lines = part.iter().map(|report| {
-                    serde_json::to_string(report).expect("a report has only text as keys") + "\n"
-                });
-                messages.push(v1::WatchResponse { lines: lines.collect(), ..Default::default() });
-            }
-            if is_first && messages.is_empty() {
-                // The first message shows that the node answers.
-                messages.push(v1::WatchResponse::default());
-            }
-            if let Some(first) = messages.first_mut() {
-                (first.boot_us, first.now_us) = (node.history.boot, node.history.now());
-                first.missed = missed;
-            }
-            Some((stream::iter(messages.into_iter().map(Ok)), (node, place, last, false)))
-        }
+    let reader = OwnReportReader {
+        node: node.clone(),
+        kinds: wanted.kinds.clone(),
+        place: HistoryPlace::Back(back),
+        last: None,
+        is_first: true,
+    };
+    let read = stream::unfold(reader, |mut reader| async move {
+        let messages = reader.next().await;
+        Some((stream::iter(messages.into_iter().map(Ok)), reader))
     });
     let end = async move {
         let error = tokio::select! {
@@ -88,6 +67,53 @@ pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
         Err(to_status(&error))
     };
     end_with(read.flatten(), end).boxed()
+}
+
+/// Turns the history of this node into messages.
+struct OwnReportReader {
+    node: NodeHandle,
+    /// The kinds of reports that are wanted; empty for all.
+    kinds: Vec<String>,
+    place: HistoryPlace,
+    /// The number of the last event or message that was read.
+    last: Option<u64>,
+    is_first: bool,
+}
+
+impl OwnReportReader {
+    /// Waits for reports, and returns the wanted ones.
+    async fn next(&mut self) -> Vec<v1::WatchResponse> {
+        if !self.is_first {
+            tokio::time::sleep(COLLECTED_FOR).await;
+        }
+        let reports = self.node.history.read(&mut self.place).await;
+        let missed = missed(&reports, &mut self.last);
+        let wanted: Vec<&Report> = reports.iter().filter(|report| self.wants(report)).collect();
+        let mut messages: Vec<_> = wanted.chunks(REPORTS_MAX).map(message_of).collect();
+        if self.is_first && messages.is_empty() {
+            // The first message shows that the node answers.
+            messages.push(v1::WatchResponse::default());
+        }
+        self.is_first = false;
+        if let Some(first) = messages.first_mut() {
+            first.boot_us = self.node.history.boot;
+            first.now_us = self.node.history.now();
+            first.missed = missed;
+        }
+        messages
+    }
+
+    fn wants(&self, report: &Report) -> bool {
+        self.kinds.is_empty() || self.kinds.iter().any(|kind| kind == report.kind())
+    }
+}
+
+/// Returns a message with one line of JSON for each report.
+fn message_of(reports: &[&Report]) -> v1::WatchResponse {
+    let lines = reports.iter().map(|report| {
+        serde_json::to_string(report).expect("a report has only text as keys") + "\n"
+    });
+    v1::WatchResponse { lines: lines.collect(), ..Default::default() }
 }
 
 /// Returns the items of a stream. If `last` completes before they end, its result is the last item.
@@ -122,8 +148,8 @@ pub(crate) fn client_behind(headers: &MetadataMap) -> Result<Option<ClientName>,
     name.map(Some).ok_or_else(|| ApiError::new(Reason::Invalid, format!("{FOR_CLIENT} is no name")))
 }
 
-/// Returns how many events and messages are missing between these and the `last` one before them, if
-/// there was one.
+/// Returns how many events and messages are missing between these and the `last` one before them,
+/// if there was one.
 pub(crate) fn missed(reports: &[Report], last: &mut Option<u64>) -> u64 {
     let mut numbers = reports.iter().filter_map(Report::seq);
     let Some(first) = numbers.next() else { return 0 };
@@ -188,22 +214,22 @@ pub(crate) async fn reports_of_peer(
     }
     let status = node.status().await.map_err(|error| error.message)?;
     let peer = status.peers.into_iter().find(|peer| peer.id == u32::from(slot));
-    match peer.map(|peer| peer.client_address).filter(|address| !address.is_empty()) {
-        Some(address) => {
-            // While secrets are being replaced, the other node may accept only one of them.
-            let mut reports = Err(Status::unavailable(""));
-            for access in &node.guard.trust().accesses {
-                reports =
-                    reports_for(&node.client, &address, access.as_ref(), wanted.clone()).await;
-                match &reports {
-                    Err(status) if !is_revocation(status.message()) => {}
-                    _ => break,
-                }
-            }
-            reports.map_err(|status| root_cause(&status))
-        }
-        None => Err("it was not seen yet".to_owned()),
+    let address = peer.map(|peer| peer.client_address).unwrap_or_default();
+    if address.is_empty() {
+        return Err("it was not seen yet".to_owned());
     }
+    // While secrets are being replaced, the other node may accept only one of them.
+    let mut refusal = Status::unavailable("");
+    for access in &node.guard.trust().accesses {
+        match reports_for(&node.client, &address, access.as_ref(), wanted.clone()).await {
+            Ok(reports) => return Ok(reports),
+            Err(status) => refusal = status,
+        }
+        if is_revocation(refusal.message()) {
+            break;
+        }
+    }
+    Err(root_cause(&refusal))
 }
 
 /// Returns the slots of a node and of its peers.
@@ -228,10 +254,10 @@ pub fn root_cause(status: &Status) -> String {
     reason
 }
 
-/// Returns what happens on these nodes, as lines. The first line is `about`. They end only if a node
-/// says that the client's name is revoked: the node that is asked may be the last to know.
-/// `connect` returns the reports of a node. It is called again when they have ended.
-/// `members` is called again and again, and each new node that it returns is watched, too.
+/// Returns what happens on these nodes, as lines. The first line is `about`. They end only if a
+/// node says that the client's name is revoked: the node that is asked may be the last to know.
+/// `connect` returns the reports of a node. It is called again when they have ended. `members` is
+/// called again and again, and each new node that it returns is watched, too.
 pub fn watch_cluster<C, F, M, G>(
     about: &serde_json::Value,
     mut nodes: Vec<u8>,
@@ -246,15 +272,24 @@ where
     G: Future<Output = Vec<u8>> + Send,
 {
     let (lines, received) = mpsc::channel(16);
-    let (closed, wanted) = (lines.clone(), wanted.clone());
+    let closed = lines.clone();
+    let wanted = wanted.clone();
     let follow_all = async move {
         // The followers end when this set is dropped.
         let mut followers = tokio::task::JoinSet::new();
         let mut followed = BTreeSet::new();
         let refusal = loop {
-            for node in nodes.into_iter().filter(|node| followed.insert(*node)) {
-                let (lines, wanted, connect) = (lines.clone(), wanted.clone(), connect.clone());
-                followers.spawn(ReportFollower { node, lines, wanted, connect }.follow());
+            for node in nodes {
+                if !followed.insert(node) {
+                    continue;
+                }
+                let follower = ReportFollower {
+                    node,
+                    lines: lines.clone(),
+                    wanted: wanted.clone(),
+                    connect: connect.clone(),
+                };
+                followers.spawn(follower.follow());
             }
             let look_again = async {
                 tokio::time::sleep(MEMBERS_EVERY).await;
@@ -291,8 +326,8 @@ where
     C: Fn(u8, v1::WatchRequest) -> F,
     F: Future<Output = Result<Reports, String>>,
 {
-    /// Follows the node until it says that the client's name is revoked, and returns the line for that.
-    /// If the node does not answer, says so once, and tries again and again.
+    /// Follows the node until it says that the client's name is revoked, and returns the line for
+    /// that. If the node does not answer, says so once, and tries again and again.
     async fn follow(mut self) -> String {
         let mut told = String::new();
         loop {
@@ -353,8 +388,8 @@ where
     }
 }
 
-/// Returns how far the clock of a node is ahead at least, if it showed `then` between these two times
-/// of this clock. Clocks that may be the same are taken as such.
+/// Returns how far the clock of a node is ahead of this one, at least. It showed `then` at some
+/// moment between `asked` and `answered`. If both clocks may be the same, the result is 0.
 fn ahead(then: Micros, asked: Micros, answered: Micros) -> i64 {
     let nearest = then.clamp(asked, answered.max(asked));
     i64::try_from(i128::from(then) - i128::from(nearest)).unwrap_or(0)
@@ -378,7 +413,8 @@ mod tests {
         assert_eq!(ahead(70, 100, 900), -30);
     }
 
-    /// Returns the first lines after the welcome, if n1 is silent and n2 ends its reports with `error`.
+    /// Returns the first lines after the welcome, if n1 is silent and n2 ends its reports with
+    /// `error`.
     async fn lines_after(error: ApiError, count: usize) -> Vec<serde_json::Value> {
         let connect = move |node, _| {
             let reports = match node {

@@ -151,8 +151,8 @@ fn need_of(method: &Method, path: &str) -> Option<Requirement> {
 /// How many bytes of a refused request are read before the answer.
 const UNREAD_MAX: usize = 64 << 10;
 
-/// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] and the
-/// [`Caller`] among its extensions.
+/// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] and
+/// the [`Caller`] among its extensions.
 pub(super) async fn check<F: Future<Output = Response>>(
     node: &NodeHandle,
     mut request: Request,
@@ -162,18 +162,14 @@ pub(super) async fn check<F: Future<Output = Response>>(
         return without_handler(&request);
     };
     let arrival = request.extensions_mut().remove::<Arrival>();
-    let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
-        None | Some(Proof::Plain) if has_lab_secret(node, request.headers()) => Proof::LabSecret,
-        None | Some(Proof::Plain) => Proof::Plain,
-        Some(_) if need == Requirement::Nothing => return next(request).await,
-        Some(shown) => match token_of(request.headers()) {
-            Ok(token) => token.map_or_else(|| shown.clone(), Proof::Token),
-            Err(why) => Proof::Unreadable(why),
-        },
+    let Some(proof) = proof_to_check(node, need, request.headers(), arrival.as_ref()) else {
+        return next(request).await;
     };
     let is_grpc = is_grpc(request.headers());
     match admit(node, need, &request, &proof, arrival.as_ref()) {
-        Ok(principal) => drop(request.extensions_mut().insert(Arc::new(principal))),
+        Ok(principal) => {
+            request.extensions_mut().insert(Arc::new(principal));
+        }
         Err(error) => {
             if !is_grpc {
                 // If the body of a short request is left unread, some clients report a broken
@@ -195,7 +191,8 @@ pub(super) async fn check<F: Future<Output = Response>>(
         error = &mut refused => return refuse(is_grpc, &proof, error.with_outcome(Outcome::Unknown)),
         response = next(request) => response,
     };
-    if response.body().size_hint().exact().is_some() {
+    let is_complete = response.body().size_hint().exact().is_some();
+    if is_complete {
         return response;
     }
     let kind = response.headers().get(header::CONTENT_TYPE);
@@ -207,6 +204,27 @@ pub(super) async fn check<F: Future<Output = Response>>(
         Framing::Lines(node.id())
     };
     response.map(|body| Body::new(GuardedBody { body, framing, refused: Some(refused) }))
+}
+
+/// Returns the proof by which a request is judged. With TLS, a token goes before the certificate of
+/// the connection. Returns `None` if the request came with TLS and needs nothing, so that it passes
+/// unchecked.
+fn proof_to_check(
+    node: &NodeHandle,
+    need: Requirement,
+    headers: &HeaderMap,
+    arrival: Option<&Arrival>,
+) -> Option<Proof> {
+    match arrival.map(|arrival| &arrival.proof) {
+        None | Some(Proof::Plain) if has_lab_secret(node, headers) => Some(Proof::LabSecret),
+        None | Some(Proof::Plain) => Some(Proof::Plain),
+        Some(_) if need == Requirement::Nothing => None,
+        Some(of_connection) => match token_of(headers) {
+            Ok(Some(token)) => Some(Proof::Token(token)),
+            Ok(None) => Some(of_connection.clone()),
+            Err(why) => Some(Proof::Unreadable(why)),
+        },
+    }
 }
 
 #[cfg(feature = "lab")]
@@ -242,12 +260,37 @@ fn admit(
         write!(f, "{} {}", request.method(), request.uri().path())?;
         arrival.map_or(Ok(()), |arrival| write!(f, " from {}", arrival.from))
     });
-    let principal = node.guard.principal(proof).inspect_err(|error| {
-        let why = &error.message;
-        audit_refusal(node, &ClientName::ANONYMOUS, format_args!("{what} is refused: {why}"));
-    })?;
+    let principal = match node.guard.principal(proof) {
+        Ok(principal) => principal,
+        Err(error) => {
+            let why = &error.message;
+            audit_refusal(node, &ClientName::ANONYMOUS, format_args!("{what} is refused: {why}"));
+            return Err(error);
+        }
+    };
+    check_requirement(node, &principal, need, request.uri().path(), &what)?;
+    if let Some(Arrival { connection, .. }) = arrival {
+        connection.note_proof(proof.clone());
+        // An operator must get in to revoke those who take all connections.
+        if let Err(full) = connection.assign(&principal.name)
+            && !principal.may(Right::Operate, Scope::Cluster)
+        {
+            return Err(full);
+        }
+    }
+    Ok(principal)
+}
+
+/// Checks that a client has what its request needs. `what` names the request in the audit log.
+fn check_requirement(
+    node: &NodeHandle,
+    principal: &Principal,
+    need: Requirement,
+    path: &str,
+    what: &dyn fmt::Display,
+) -> Result<(), ApiError> {
     let allow =
-        |right, scope: Scope<'_>| allow(node, &principal, right, scope, format_args!("{what}"));
+        |right, scope: Scope<'_>| allow(node, principal, right, scope, format_args!("{what}"));
     match need {
         Requirement::Nothing | Requirement::Name => {}
         Requirement::ReadOrAppend | Requirement::AnyChange
@@ -255,30 +298,23 @@ fn admit(
         Requirement::ReadOrAppend => allow(Right::Read, Scope::Any)?,
         Requirement::AnyChange if principal.may(Right::Read, Scope::AnyGroup) => {}
         Requirement::AnyChange => {
-            allow(Right::Append, Scope::Any).map_err(|mut error| {
+            if let Err(mut error) = allow(Right::Append, Scope::Any) {
                 if principal.may(Right::Read, Scope::Any) {
-                    error
-                        .message
-                        .push_str(". To store offsets or finish jobs, it needs only --group NAME");
+                    error.message +=
+                        ". To store offsets or finish jobs, it needs only --group NAME";
                 }
-                error
-            })?;
+                return Err(error);
+            }
         }
         Requirement::Right(right) => allow(right, Scope::Cluster)?,
         Requirement::OfAny(right) => allow(right, Scope::Any)?,
-        Requirement::OfStream(right) => match path::stream_in(request.uri().path())? {
+        Requirement::OfStream(right) => match path::stream_in(path)? {
             Some(Target { name, .. }) => allow(right, Scope::Stream(&name))
                 .map_err(|error| error.with_stream(name.as_str(), None))?,
             None => allow(right, Scope::Stream(&ReadSource::default().name))?,
         },
     }
-    if let Some(Arrival { connection, .. }) = arrival {
-        connection.note_proof(proof.clone());
-        // An operator must get in to revoke those who take all connections.
-        let as_operator = |full| principal.check(Right::Operate, Scope::Cluster).map_err(|_| full);
-        connection.assign(&principal.name).or_else(as_operator)?;
-    }
-    Ok(principal)
+    Ok(())
 }
 
 /// The form of a streamed answer, in which its last error is written.
@@ -329,7 +365,8 @@ impl HttpBody for GuardedBody {
 
 /// Answers a request that has no handler.
 fn without_handler(request: &Request) -> Response {
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     let others = known_requests().filter(|known| path::fits(known.path, path));
     let others = others.map(|known| known.method).collect::<Vec<_>>().join(", ");
     if others.is_empty() || is_grpc(request.headers()) {
@@ -352,8 +389,8 @@ fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
     let asks_for_token = error.reason == Reason::Unauthenticated;
     let mut response = Problem::from(error).into_response();
     if asks_for_token {
-        // A browser asks its user for the password, which is the token. Chromium does so only if each
-        // way has its own header.
+        // A browser asks its user for the password, which is the token. Chromium does so only if
+        // each way has its own header.
         for way in ["Basic realm=\"tercet\"", "Bearer"] {
             response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(way));
         }

@@ -1,7 +1,8 @@
 //! Joins the writes of an HTTP connection, as `TCP_CORK` does, but without a system call for each.
 //!
-//! The library for HTTP/2 flushes after every answer of more than 256 bytes. Here a flush does nothing.
-//! The bytes are written when the buffer is full, or when the connection has nothing more to do.
+//! The library for HTTP/2 flushes after every answer of more than 256 bytes. Here a flush does
+//! nothing. The bytes are written when the buffer is full, or when the connection has nothing more
+//! to do.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

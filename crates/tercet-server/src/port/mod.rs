@@ -1,4 +1,5 @@
-//! The listening ports. One has gRPC, HTTP/JSON, XML-RPC and the web UI; Kafka's protocol has others.
+//! The listening ports. One has gRPC, HTTP/JSON, XML-RPC and the web UI; Kafka's protocol has
+//! others.
 //!
 //! ```text
 //!  accept ─► places ─► API thread ─► TLS? ─┬─► routes: origin ─► access ─► pin ─► grpc, http, xmlrpc
@@ -39,6 +40,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::places::Places;
+use self::routes::RoutesByPlace;
 use crate::budget::Budget;
 use crate::config::KafkaOptions;
 use crate::kafka;
@@ -57,32 +59,35 @@ pub(crate) use self::places::OPERATORS;
 pub(crate) use self::routes::PortRoutes;
 pub(crate) use self::threads::ApiThread;
 
-/// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is longer
-/// than the minute after which load balancers close theirs. The first request has [`PATIENCE`].
+/// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is
+/// longer than the minute after which load balancers close theirs. The first request has
+/// [`PATIENCE`].
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long a client may stall: it sends no more of a request, or receives no more of an answer.
 /// Its connection is closed after this time, or after up to twice as long.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The memory for all connections that have not proved a name yet, in bytes.
 const STRANGERS_BYTES: usize = 4 << 20;
-/// How many bytes a client may send on an HTTP/2 stream before the node has read them. A connection has
-/// twice as many; see `WaitSlot`.
+/// How many bytes a client may send on an HTTP/2 stream before the node has read them. A connection
+/// has twice as many; see `WaitSlot`.
 const WINDOW_BYTES: u32 = 512 << 10;
 /// The longest HTTP/2 frame that is accepted, in bytes.
 const FRAME_BYTES: u32 = 256 << 10;
 /// The buffer size of an HTTP/1 connection, in bytes. It limits the headers of a request, and how
 /// much of a body is read at a time.
 const HTTP1_BYTES: usize = 32 << 10;
-/// The interval between HTTP/2 pings, and how long a client may take to answer one. A slow client sees a ping only
-/// after the data before it.
-const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(120));
+/// The interval between HTTP/2 pings.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+/// How long a client may take to answer a ping. A slow client sees it only after the data before
+/// it.
+const PING_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a client that is turned away may take to read the reason.
 const LINGER: Duration = Duration::from_secs(1);
 /// How long requests in flight may take when the node stops.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// Serves clients until `shutdown` completes, then finishes the requests in flight. The connections go to
-/// the `runtimes` in turn.
+/// Serves clients until `shutdown` completes, then finishes the requests in flight. The connections
+/// go to the `runtimes` in turn.
 pub(crate) async fn serve(
     listener: TcpListener,
     kafka: Option<(Vec<TcpListener>, KafkaOptions)>,
@@ -92,7 +97,7 @@ pub(crate) async fn serve(
     runtimes: &[Handle],
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), std::io::Error> {
-    let [for_all, for_operators] = PortRoutes::new(&context, origins)?;
+    let RoutesByPlace { for_all, for_operators } = PortRoutes::by_place(&context, origins)?;
     let mut places = Places::new(connections_max);
     let shares = Budget::new(Gauge::default(), connections_max);
     let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
@@ -124,62 +129,83 @@ pub(crate) async fn serve(
             continue;
         };
         let node = context.node.clone();
-        let guard = node.guard.clone();
-        let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
+        let of_strangers = node.guard.trust().clients.requires_tls.then(|| of_strangers.clone());
         let connection = ClientConnection::new(node.budget.clone(), shares.clone(), of_strangers);
-        let served = match (endpoint, places.admit(&connection)) {
-            (Some(endpoint), true) => Served::Kafka(endpoint),
-            (Some(_), false) => continue,
-            (None, has_place) => Served::Http(Box::new(Http {
+        let has_place = places.admit(&connection);
+        let served = match endpoint {
+            Some(endpoint) if has_place => Served::Kafka(endpoint),
+            Some(_) => continue,
+            None => Served::Http(Box::new(Http {
                 builder: builder.clone(),
-                router: if has_place { &for_all } else { &for_operators }.clone(),
+                router: Arc::clone(if has_place { &for_all } else { &for_operators }),
                 stop: graceful.watcher(),
             })),
         };
-        node.metrics.note_connections(1);
-        let (counted, own) =
-            (CountedConnection(Arc::clone(&node.metrics)), Arc::clone(&connection));
-        let mut accepting = accepting.subscribe();
-        let mut serving = runtime.spawn(async move {
-            let greeted = tokio::select! {
-                biased;
-                greeted = greet(stream, &node, own, &served) => greeted,
-                // The client has no request in flight, so a stop need not wait for it.
-                _ = accepting.changed() => Ok(None),
-            };
-            let ended = match greeted {
-                Ok(Some((stream, arrival))) => served.serve(stream, arrival).await,
-                other => other.map(drop),
-            };
-            // An error on a connection is usually the client's, so it is logged only for debugging.
-            if let Err(error) = ended {
-                tracing::debug!("a client connection ended: {error}");
-            }
-            drop(counted);
-        });
-        // A separate task watches the client, because the connection's own task runs for every
-        // request.
-        tokio::spawn(async move {
-            tokio::select! {
-                _ = &mut serving => {}
-                () = connection.stalled(PATIENCE) => serving.abort(),
-                () = connection.unwelcome(&guard, PATIENCE) => serving.abort(),
-                () = connection.displaced.notified() => serving.abort(),
-            }
-        });
+        spawn_connection(runtime, stream, node, connection, served, accepting.subscribe());
     }
     drop((listener, kafka, accepting));
     let _ = tokio::time::timeout(DRAIN, graceful.shutdown()).await;
     Ok(())
 }
 
-/// Waits for the first bytes, and begins TLS if the client asks for it. Returns `None` if the client is refused.
+/// Serves a connection on `runtime`, and closes it if its client stalls, loses its right, or must
+/// make room. `accepting` is closed when the node stops.
+fn spawn_connection(
+    runtime: &Handle,
+    stream: std::net::TcpStream,
+    node: NodeHandle,
+    connection: Arc<ClientConnection>,
+    served: Served,
+    mut accepting: watch::Receiver<()>,
+) {
+    node.metrics.note_connections(1);
+    let counted = CountedConnection(Arc::clone(&node.metrics));
+    let guard = node.guard.clone();
+    let watched = Arc::clone(&connection);
+    let mut serving = runtime.spawn(async move {
+        let greeted = tokio::select! {
+            biased;
+            greeted = greet(stream, &node, connection, &served) => greeted,
+            // The client has no request in flight, so a stop need not wait for it.
+            _ = accepting.changed() => Ok(None),
+        };
+        let ended = match greeted {
+            Ok(Some(GreetedClient { socket, arrival })) => served.serve(socket, arrival).await,
+            Ok(None) => Ok(()),
+            Err(error) => Err(error),
+        };
+        // An error on a connection is usually the client's, so it is logged only for debugging.
+        if let Err(error) = ended {
+            tracing::debug!("a client connection ended: {error}");
+        }
+        drop(counted);
+    });
+    // A separate task watches the client, because the connection's own task runs for every request.
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = &mut serving => {}
+            () = watched.stalled(PATIENCE) => serving.abort(),
+            () = watched.unwelcome(&guard, PATIENCE) => serving.abort(),
+            () = watched.displaced.notified() => serving.abort(),
+        }
+    });
+}
+
+/// A connection that is ready for its first request.
+struct GreetedClient {
+    /// With TLS, if the client has asked for it.
+    socket: Box<dyn Socket>,
+    arrival: Arrival,
+}
+
+/// Waits for the first bytes, and begins TLS if the client asks for it. Returns `None` if the
+/// client is refused.
 async fn greet(
     stream: std::net::TcpStream,
     node: &NodeHandle,
     connection: Arc<ClientConnection>,
     served: &Served,
-) -> Result<Option<(Box<dyn Socket>, Arrival)>, BoxError> {
+) -> Result<Option<GreetedClient>, BoxError> {
     let stream = TcpStream::from_std(stream)?;
     let from = stream.peer_addr()?.ip().to_canonical();
     let refuse = |why: &str| {
@@ -191,7 +217,7 @@ async fn greet(
     };
     let mut first = [0; FIRST_BYTES];
     let length = stream.peek(&mut first).await?;
-    // Kafka's port names other protocols where it reads a length, and so within TLS, too.
+    // Kafka's port makes this check later, when it reads a length. So it also works within TLS.
     if let Served::Http(_) = served
         && let Some(other) = Protocol::of(&first[..length])
         && ![Protocol::Http, Protocol::Tls].contains(&other)
@@ -202,7 +228,8 @@ async fn greet(
         return Ok(None);
     }
     if first[0] != TLS_HANDSHAKE {
-        return Ok(Some((Box::new(stream), Arrival { connection, from, proof: Proof::Plain })));
+        let arrival = Arrival { connection, from, proof: Proof::Plain };
+        return Ok(Some(GreetedClient { socket: Box::new(stream), arrival }));
     }
     let trust = node.guard.trust();
     if !trust.clients.has_tls() {
@@ -217,12 +244,18 @@ async fn greet(
         turn_away(stream, "There is no TLS here.").await?;
         return Ok(None);
     }
-    let (stream, proof) = trust.clients.accept(stream).await.inspect_err(|error| {
-        if let Some(error) = tls_error(error) {
-            refuse(&tls_advice(error));
+    match trust.clients.accept(stream).await {
+        Ok(accepted) => {
+            let arrival = Arrival { connection, from, proof: accepted.proof };
+            Ok(Some(GreetedClient { socket: Box::new(accepted.stream), arrival }))
         }
-    })?;
-    Ok(Some((Box::new(stream), Arrival { connection, from, proof })))
+        Err(error) => {
+            if let Some(cause) = tls_error(&error) {
+                refuse(&tls_advice(cause));
+            }
+            Err(error.into())
+        }
+    }
 }
 
 /// Answers in HTTP, which a client of another protocol at least recognises as not its own.
@@ -258,12 +291,12 @@ impl Served {
             }
         };
         let service = service_fn(move |request| {
-            let of = Arc::clone(&arrival.connection);
-            let mut request = of.receive(request);
+            let connection = Arc::clone(&arrival.connection);
+            let mut request = connection.receive(request);
             request.extensions_mut().insert(arrival.clone());
             // Boxed, because the library copies the future several times.
             let answer = Box::pin(Arc::clone(&router).call(request.map(Body::new)));
-            answer.map(|answer| Ok::<_, Infallible>(of.send(answer)))
+            answer.map(|answer| Ok::<_, Infallible>(connection.send(answer)))
         });
         let connection = |socket| {
             stop.watch(builder.serve_connection(TokioIo::new(socket), service).into_owned())
@@ -284,8 +317,8 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING.0)
-        .keep_alive_timeout(PING.1)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(1024)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES)

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 
 use crate::command::invalid;
@@ -31,11 +31,16 @@ pub(crate) struct Origins {
 
 impl Origins {
     pub(crate) fn new(config: &ServerConfig) -> Self {
-        let authority = |origin: &String| Some(origin.split_once("://")?.1.to_owned());
-        let addresses = config.members.values().chain(&config.advertise).cloned();
-        let addresses = addresses.chain(config.origins.iter().filter_map(authority));
-        let host = |address: String| Some(address.parse::<Authority>().ok()?.host().to_owned());
-        Self { allowed: config.origins.clone(), names: addresses.filter_map(host).collect() }
+        let mut addresses: Vec<&str> =
+            config.members.values().chain(&config.advertise).map(String::as_str).collect();
+        for origin in &config.origins {
+            if let Some((_scheme, address)) = origin.split_once("://") {
+                addresses.push(address);
+            }
+        }
+        let authorities = addresses.iter().filter_map(|address| address.parse::<Authority>().ok());
+        let names = authorities.map(|authority| authority.host().to_owned()).collect();
+        Self { allowed: config.origins.clone(), names }
     }
 
     /// Returns whether the node has this name. Refusing other names prevents DNS rebinding: an
@@ -74,14 +79,19 @@ pub(super) async fn check<F: Future<Output = Response>>(
     } else {
         next(Request::from_parts(head, body)).await
     };
-    let mut say = |name: HeaderName, value| response.headers_mut().insert(name, value);
-    say(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    say(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(methods));
-    // The star does not stand for `authorization`.
-    say(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("*, authorization"));
-    say(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
-    response.headers_mut().append(header::VARY, HeaderValue::from_static("Origin"));
+    add_cors_headers(response.headers_mut(), origin, methods);
     response
+}
+
+/// Lets the browser show an answer to a page of this origin.
+fn add_cors_headers(headers: &mut HeaderMap, origin: HeaderValue, methods: &'static str) {
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(methods));
+    // The star does not stand for `authorization`.
+    headers
+        .insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("*, authorization"));
+    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
+    headers.append(header::VARY, HeaderValue::from_static("Origin"));
 }
 
 /// Refuses the requests of foreign web pages, for a service on this machine that is not a node. It
@@ -196,8 +206,8 @@ fn refuse(headers: &HeaderMap, why: String) -> Response {
 /// files of the page, and the requests in `api`. Pages of other origins are refused.
 #[cfg(feature = "page")]
 pub fn page_service(api: axum::Router) -> axum::Router {
-    // The page first asks for a cluster. Without one it gets an empty stream, because a browser reports
-    // a 404 as an error.
+    // The page first asks for a cluster. Without one it gets an empty stream, because a browser
+    // reports a 404 as an error.
     let rest = |uri: axum::http::Uri| async move {
         if uri.path() == "/v1/watch" {
             "".into_response()

@@ -47,6 +47,8 @@ impl Places {
         };
         connection.hold(place);
         if connection.is_stranger() {
+            // The list also has connections that have ended or proved a name since. At least half
+            // of so long a list are such, so it is swept only seldom.
             if self.strangers.len() >= 2 * self.count {
                 self.strangers.retain(|other| stranger(other).is_some());
             }
@@ -83,14 +85,16 @@ mod tests {
     #[test]
     fn neither_strangers_nor_one_client_keep_the_others_out() {
         let mut places = Places::new(8);
-        let [memory, shares] = [1000, 8].map(|max| Budget::new(Default::default(), max));
+        let memory = Budget::new(Default::default(), 1000);
+        let shares = Budget::new(Default::default(), 8);
         let mut connect = || {
             let connection =
                 ClientConnection::new(memory.clone(), shares.clone(), Some(memory.clone()));
             assert!(places.admit(&connection));
             connection
         };
-        let (mut greedy, mut refused) = (Vec::new(), Vec::new());
+        let mut greedy = Vec::new();
+        let mut refused = Vec::new();
         for _ in 0..100 {
             let connection = connect();
             match connection.assign(&"greedy".parse().unwrap()) {

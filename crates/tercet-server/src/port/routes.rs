@@ -1,5 +1,5 @@
-//! Joins the routes of gRPC, HTTP and XML-RPC behind the checks that each request must pass, and answers
-//! a request that none of them takes.
+//! Joins the routes of gRPC, HTTP and XML-RPC behind the checks that each request must pass, and
+//! answers a request that none of them takes.
 
 use std::sync::Arc;
 
@@ -26,28 +26,39 @@ pub(crate) struct PortRoutes {
     router: axum::Router,
 }
 
+/// The routes for connections with a place, and for those without one.
+pub(crate) struct RoutesByPlace {
+    pub(crate) for_all: Arc<PortRoutes>,
+    /// For connections beyond the limit: only what operators need.
+    pub(crate) for_operators: Arc<PortRoutes>,
+}
+
 impl PortRoutes {
-    /// Returns the routes for all clients, and those for connections beyond the limit: only what operators need.
-    pub(crate) fn new(context: &Context, origins: Origins) -> std::io::Result<[Arc<Self>; 2]> {
+    /// Returns the routes of all protocols.
+    pub(crate) fn by_place(context: &Context, origins: Origins) -> std::io::Result<RoutesByPlace> {
         let origins = Arc::new(origins);
-        let [all_of_grpc, few_of_grpc] = grpc::routers(context)?;
+        let of_grpc = grpc::routers(context)?;
         let all_of_http = http_routes::router(http_routes::all(), context);
         let few_of_http = http_routes::router(http_routes::FOR_OPERATORS.iter(), context);
-        let all = all_of_http.merge(all_of_grpc.fallback(file));
-        let few = few_of_http.merge(few_of_grpc.fallback(full));
-        Ok([all, few].map(|router| {
+        let all = all_of_http.merge(of_grpc.for_all.fallback(file));
+        let few = few_of_http.merge(of_grpc.for_operators.fallback(full));
+        let behind_checks = |router: axum::Router| {
             // Without its state, a router prepares a handler anew for each request.
             let router = router.with_state(());
             Arc::new(Self { node: context.node.clone(), origins: Arc::clone(&origins), router })
-        }))
+        };
+        Ok(RoutesByPlace { for_all: behind_checks(all), for_operators: behind_checks(few) })
     }
 
-    /// Checks whether a foreign web page makes the request, then whether the client may, and then whether it
-    /// means this cluster. As layers, the checks would be cloned and boxed for each request.
+    /// Checks whether a foreign web page makes the request, then whether the client may, and then
+    /// whether it means this cluster. As layers, the checks would be cloned and boxed for each
+    /// request.
     pub(crate) async fn call(self: Arc<Self>, request: Request) -> Response {
         let Self { node, origins, .. } = &*self;
-        let pinned = |request| pin::check(node, request, |request| self.handle(request));
-        origin::check(node, origins, request, |request| access::check(node, request, pinned)).await
+        let after_pin = |request| self.handle(request);
+        let after_access = |request| pin::check(node, request, after_pin);
+        let after_origin = |request| access::check(node, request, after_access);
+        origin::check(node, origins, request, after_origin).await
     }
 
     /// Runs the handler, and adds its warnings and the target of a redirect to its answer.
@@ -75,8 +86,10 @@ async fn full(headers: HeaderMap) -> Response {
 /// Answers a request for a file of the page.
 async fn file(method: Method, uri: Uri, headers: HeaderMap) -> Response {
     let reads = matches!(method, Method::GET | Method::HEAD) && !is_grpc(&headers);
-    let found = web_ui::find(uri.path()).filter(|_| reads);
-    found.unwrap_or_else(|| nothing(&method, uri.path(), &headers))
+    if reads && let Some(found) = web_ui::find(uri.path()) {
+        return found;
+    }
+    nothing(&method, uri.path(), &headers)
 }
 
 /// Answers a request that has no handler, in the protocol of the request.

@@ -1,5 +1,5 @@
-//! Tests of the client port, mostly with clients that begin a request and do not finish it. They use
-//! real sockets. Only the driver is replaced by a stand-in.
+//! Tests of the client port, mostly with clients that begin a request and do not finish it. They
+//! use real sockets. Only the driver is replaced by a stand-in.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -70,11 +70,12 @@ impl Port {
             }
         });
         let (running, stopped) = oneshot::channel();
-        let (stop, places) = (stopped.map(drop), limits.connections_max);
+        let stop = stopped.map(drop);
+        let places = limits.connections_max;
         let history = Arc::clone(&node.history);
         tokio::spawn(async move {
-            let (context, origins) =
-                (crate::service::Context::new(node, limits), super::Origins::default());
+            let context = crate::service::Context::new(node, limits);
+            let origins = super::Origins::default();
             super::serve(listener, None, context, origins, places, &runtimes, stop).await
         });
         Self { address, submits, history, running: Some(running), _progress: progress }
@@ -197,8 +198,12 @@ async fn a_body_waits_for_memory_until_its_timeout() {
 
 fn done(results: Vec<u64>) -> Answered {
     let durable_on = [1, 2].into_iter().filter_map(NodeId::new).collect();
-    let (first_seq, last_seq, duplicate, key_held_ms) = (NEXT_SEQ, NEXT_SEQ, false, None);
-    let (term, index) = (1, 1);
+    let first_seq = NEXT_SEQ;
+    let last_seq = NEXT_SEQ;
+    let duplicate = false;
+    let key_held_ms = None;
+    let term = 1;
+    let index = 1;
     Ok(Submitted { first_seq, last_seq, term, index, duplicate, key_held_ms, results, durable_on })
         .into()
 }
@@ -218,7 +223,8 @@ async fn large_writers_wait_in_turn_and_small_ones_pass() {
     };
     let mut answers = JoinSet::new();
     for _ in 0..4 {
-        let (mut stream, request) = (port.connect().await, request(60_000));
+        let mut stream = port.connect().await;
+        let request = request(60_000);
         answers.spawn(async move {
             stream.write_all(request.as_bytes()).await.expect("it is taken");
             head_of(&mut stream).await
@@ -248,7 +254,8 @@ async fn a_message_that_waits_does_not_block_its_connection() {
             key: "k".to_owned(),
             ..Default::default()
         });
-        let (mut client, requests) = (client.clone(), stream::iter(Vec::from_iter(requests)));
+        let mut client = client.clone();
+        let requests = stream::iter(Vec::from_iter(requests));
         tokio::spawn(async move {
             let answers = client.submit_stream(requests).await.expect("a stream");
             answers.into_inner().collect::<Vec<_>>().await

@@ -1,8 +1,8 @@
 //! The threads that serve clients. A connection stays on one of them, with all its requests.
 //!
-//! Each has a runtime of its own, which runs tasks in the order in which they were woken. So the answers
-//! that are ready together share one write to the socket. Tokio's runtime for several threads runs the
-//! connection after every single answer.
+//! Each has a runtime of its own, which runs tasks in the order in which they were woken. So the
+//! answers that are ready together share one write to the socket. Tokio's runtime for several
+//! threads runs the connection after every single answer.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -29,7 +29,8 @@ impl ApiThread {
     pub(crate) fn start() -> io::Result<Self> {
         let runtime =
             Builder::new_current_thread().thread_name("tercet-api").enable_all().build()?;
-        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        let handle = runtime.handle().clone();
+        let (stop, stopped) = oneshot::channel();
         let thread =
             std::thread::Builder::new().name("tercet-api".to_owned()).spawn(move || {
                 let _ = runtime.block_on(stopped);

@@ -1,5 +1,6 @@
 //! The certificates of a user's own PKI. Their subject says who has them, and what they may do:
-//! `CN=billing, OU=tercet-read, OU=tercet-group-billing` is a client, and `OU=tercet-node-2` a node.
+//! `CN=billing, OU=tercet-read, OU=tercet-group-billing` is a client, and `OU=tercet-node-2` a
+//! node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,8 @@ impl CertificateSubject {
                 Some(DirectoryString::try_from(&part.value).ok()?.value().into_owned())
             })
         };
-        let (begins, ends) = (content.validity().not_before, content.validity().not_after);
+        let begins = content.validity().not_before;
+        let ends = content.validity().not_after;
         let issuers = chain[1..].iter().filter_map(|der| Certificate::from_der(der).ok());
         let next_expiry = issuers
             .map(|issuer| issuer.tbs_certificate().validity().not_after.to_unix_duration())
@@ -64,7 +66,9 @@ impl CertificateSubject {
             let grant = Grant::of(&[Right::Operate]);
             return Ok(Principal { name: ClientName::own("node"), grant, expires });
         }
-        let name: ClientName = (self.name.as_deref().unwrap_or("").parse())
+        let common_name = self.name.as_deref().unwrap_or("");
+        let name: ClientName = common_name
+            .parse()
             .map_err(|why| format!("the certificate needs a name as its CN: {why}"))?;
         let right = |unit: &String| unit.strip_prefix("tercet-")?.parse().ok();
         let may: Vec<Right> = self.units.iter().filter_map(right).collect();
@@ -110,6 +114,8 @@ pub(super) fn verify(
     chain: &[CertificateDer<'_>],
 ) -> Result<CertificateSubject, String> {
     let subject = CertificateSubject::of(chain)?;
-    let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
-    verified.map(|_| subject).map_err(|error| tercet_client::tls_advice(&error))
+    match verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()) {
+        Ok(_) => Ok(subject),
+        Err(error) => Err(tercet_client::tls_advice(&error)),
+    }
 }

@@ -47,32 +47,52 @@ impl fmt::Debug for Proof {
 /// The certificate that a client has shown on a connection.
 pub(crate) struct ClientCertificate {
     chain: Vec<CertificateDer<'static>>,
-    /// The last verifier that accepted it, and its owner. A verification takes too long to be done
-    /// for each request.
-    accepted: Mutex<Option<(Arc<dyn ClientCertVerifier>, Principal)>>,
+    /// Its last verification, which takes too long to be done for each request.
+    accepted: Mutex<Option<CertificateVerdict>>,
+}
+
+/// The result of a successful verification. It holds until the verifier is replaced, or the
+/// certificate expires.
+struct CertificateVerdict {
+    by: Arc<dyn ClientCertVerifier>,
+    owner: Principal,
 }
 
 impl ClientCertificate {
     fn owner(&self, verifier: &Arc<dyn ClientCertVerifier>) -> Result<Principal, String> {
         let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((by, owner)) = &*accepted
+        if let Some(CertificateVerdict { by, owner }) = &*accepted
             && Arc::ptr_eq(by, verifier)
             && owner.expires.is_some_and(|expires| since_1970() < expires)
         {
             return Ok(owner.clone());
         }
         let owner = verify(&**verifier, &self.chain)?.principal()?;
-        *accepted = Some((Arc::clone(verifier), owner.clone()));
+        *accepted = Some(CertificateVerdict { by: Arc::clone(verifier), owner: owner.clone() });
         Ok(owner)
     }
+}
+
+/// A certificate of this node, ready for TLS.
+#[derive(Debug)]
+struct OwnCertificate {
+    /// The fingerprint of the secret that has issued it; `None` if it is of a PKI.
+    fingerprint: Option<String>,
+    config: Arc<TlsConfig>,
+}
+
+/// A client's connection after the handshake of TLS.
+pub(crate) struct ClientHandshake {
+    pub(crate) stream: TlsStream<TcpStream>,
+    /// The proof for its requests that have no token.
+    pub(crate) proof: Proof,
 }
 
 /// The keys and certificates of the client port. The default has none, and accepts everybody.
 #[derive(Debug, Default)]
 pub(crate) struct ClientTrust {
-    /// The certificates of this node, each with the fingerprint of its secret. A client gets the
-    /// first one unless it asks for another.
-    tls: Vec<(Option<String>, Arc<TlsConfig>)>,
+    /// A client gets the first one unless it asks for another.
+    tls: Vec<OwnCertificate>,
     tokens: Tokens,
     /// Checks the certificates of clients; `None` without the authority of a PKI.
     verifier: Option<Arc<dyn ClientCertVerifier>>,
@@ -90,11 +110,13 @@ impl ClientTrust {
             if !pki.authorities.is_empty() || security.secrets.is_empty() {
                 trust.verifier = Some(verifier(pki, false)?);
             }
-            trust.tls.push((None, tls_config(pki, trust.verifier.clone())?));
+            let config = tls_config(pki, trust.verifier.clone())?;
+            trust.tls.push(OwnCertificate { fingerprint: None, config });
         }
         for secret in &security.secrets {
-            let tls = tls_config(&secret.issue(config.node, &names(config, kafka)), None)?;
-            trust.tls.push((Some(secret.fingerprint()), tls));
+            let pki = secret.issue(config.node, &names(config, kafka));
+            let config = tls_config(&pki, None)?;
+            trust.tls.push(OwnCertificate { fingerprint: Some(secret.fingerprint()), config });
         }
         trust.requires_tls = trust.has_tls() && !security.accept_plain;
         trust.requires_lab_secret = config.lab_secret().is_some();
@@ -105,22 +127,23 @@ impl ClientTrust {
         !self.tls.is_empty()
     }
 
-    /// Begins TLS with a client; the node must have a certificate. Returns the connection, and the
-    /// proof for its requests that have no token.
-    pub(crate) async fn accept(
-        &self,
-        stream: TcpStream,
-    ) -> std::io::Result<(TlsStream<TcpStream>, Proof)> {
+    /// Begins TLS with a client; the node must have a certificate.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> std::io::Result<ClientHandshake> {
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let hello = begun.client_hello();
         let asked = hello.server_name().and_then(fingerprint_in);
-        let found = self.tls.iter().find(|(fingerprint, _)| fingerprint.as_deref() == asked);
-        let stream = begun.into_stream(Arc::clone(&found.unwrap_or(&self.tls[0]).1)).await?;
-        let proof = stream.get_ref().1.peer_certificates().map_or(Proof::Missing, |chain| {
-            let (chain, accepted) = (chain.to_vec(), Mutex::default());
-            Proof::Certificate(Arc::new(ClientCertificate { chain, accepted }))
-        });
-        Ok((stream, proof))
+        let found = self.tls.iter().find(|own| own.fingerprint.as_deref() == asked);
+        let own = found.unwrap_or(&self.tls[0]);
+        let stream = begun.into_stream(Arc::clone(&own.config)).await?;
+        let (_, session) = stream.get_ref();
+        let proof = match session.peer_certificates() {
+            Some(chain) => Proof::Certificate(Arc::new(ClientCertificate {
+                chain: chain.to_vec(),
+                accepted: Mutex::default(),
+            })),
+            None => Proof::Missing,
+        };
+        Ok(ClientHandshake { stream, proof })
     }
 
     /// Returns who has a proof, or the reason why it is refused.
@@ -169,16 +192,21 @@ fn tls_config(
 
 /// Returns the names and addresses under which clients reach a node.
 fn names(config: &ServerConfig, kafka: &KafkaAddresses) -> Vec<String> {
-    let own =
-        config.members.get(&config.node).into_iter().chain(&config.advertise).chain(kafka.all());
-    let hosts = own.filter_map(|address| Some(address.rsplit_once(':')?.0));
-    let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
+    let without_brackets = |host: &str| host.trim_matches(['[', ']']).to_owned();
     let mut names: Vec<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
-    names.extend(hosts);
-    let origins = config.origins.iter().filter_map(|origin| origin.parse::<Uri>().ok());
-    names.extend(
-        origins.filter_map(|origin| Some(origin.host()?.trim_matches(['[', ']']).to_owned())),
-    );
+    let peer_address = config.members.get(&config.node);
+    for address in peer_address.into_iter().chain(&config.advertise).chain(kafka.all()) {
+        if let Some((host, _port)) = address.rsplit_once(':') {
+            names.push(without_brackets(host));
+        }
+    }
+    for origin in &config.origins {
+        if let Ok(origin) = origin.parse::<Uri>()
+            && let Some(host) = origin.host()
+        {
+            names.push(without_brackets(host));
+        }
+    }
     names.push(config.listen.ip().to_string());
     names.retain(|name| !name.parse().is_ok_and(|address: IpAddr| address.is_unspecified()));
     names.sort_unstable();

@@ -12,8 +12,8 @@ use x509_cert::{Certificate, TbsCertificate};
 
 use super::{Security, since_1970};
 
-/// The shortest warning for an issuer that expires before the node's certificate. No routine that renews
-/// the node's certificate expects that.
+/// The shortest warning for an issuer that expires before the node's certificate. No routine that
+/// renews the node's certificate expects that.
 const ISSUER_WARNING_MS: u64 = 30 * 86_400_000;
 
 /// The certificates in the files of a node.
@@ -33,21 +33,27 @@ impl Security {
 
     /// Returns a sentence for each certificate that has expired, or should be renewed now.
     pub fn expiry_warnings(&self) -> Vec<String> {
-        let (expiry, now) = (CertificateExpiry::of(self), now_ms());
+        let expiry = CertificateExpiry::of(self);
+        let now = now_ms();
         expiry.problems(now).chain(expiry.cautions(now)).collect()
     }
 }
 
 impl CertificateExpiry {
     pub(super) fn of(security: &Security) -> Self {
-        let mut certificates: Vec<_> = security.client_pki.iter().flat_map(list).collect();
-        let checked = certificates.iter().filter(|it| matches!(&*it.role, "node" | "intermediate"));
+        let mut certificates = security.client_pki.as_ref().map(list).unwrap_or_default();
         let is_only_way = security.secrets.is_empty() && !security.accept_plain;
-        let clients_until_ms = checked.map(|it| it.expiry_ms).min().filter(|_| is_only_way);
-        certificates.extend(security.peer_pki.iter().flat_map(list));
-        let key = |it: &CertificateStatus| (it.expiry_ms, it.subject.clone(), it.serial.clone());
-        certificates.sort_by_key(|it| (key(it), !it.is_in_chain()));
-        certificates.dedup_by_key(|it| key(it));
+        let clients_until_ms =
+            if is_only_way { checked_chain_ends_ms(&certificates) } else { None };
+        if let Some(pki) = &security.peer_pki {
+            certificates.extend(list(pki));
+        }
+        // Both ports may have the same certificate. The copy that is in a chain stays.
+        let key = |status: &CertificateStatus| {
+            (status.expiry_ms, status.subject.clone(), status.serial.clone())
+        };
+        certificates.sort_by_key(|status| (key(status), !status.is_in_chain()));
+        certificates.dedup_by_key(|status| key(status));
         Self { certificates, clients_until_ms }
     }
 
@@ -57,23 +63,26 @@ impl CertificateExpiry {
 
     /// Describes the expired certificates of the node's chains.
     pub(crate) fn problems(&self, now_ms: u64) -> impl Iterator<Item = String> {
-        self.certificates.iter().filter(move |it| is_problem(it, now_ms)).map(|it| {
-            let effect = if it.role == "authority" {
+        let expired = self.certificates.iter().filter(move |status| is_problem(status, now_ms));
+        expired.map(|status| {
+            let effect = if status.role == "authority" {
                 "clients such as curl and Prometheus refuse this node"
             } else {
                 "new connections that use it fail"
             };
-            format!("the {it}, has expired, and {effect}: renew its file, which needs no restart")
+            format!(
+                "the {status}, has expired, and {effect}: renew its file, which needs no restart"
+            )
         })
     }
 
     /// Describes the other certificates that are due.
     pub(super) fn cautions(&self, now_ms: u64) -> impl Iterator<Item = String> {
-        let due = self.certificates.iter().filter(move |it| it.renewal_ms < now_ms);
-        due.filter(move |it| !is_problem(it, now_ms)).map(move |it| {
-            let state = if it.expiry_ms < now_ms { "has expired" } else { "expires soon" };
-            let or = if it.is_in_chain() { "" } else { ", or remove it if nobody needs it" };
-            format!("the {it}, {state}: renew it{or}")
+        let due = self.certificates.iter().filter(move |status| status.renewal_ms < now_ms);
+        due.filter(move |status| !is_problem(status, now_ms)).map(move |status| {
+            let state = if status.expiry_ms < now_ms { "has expired" } else { "expires soon" };
+            let or = if status.is_in_chain() { "" } else { ", or remove it if nobody needs it" };
+            format!("the {status}, {state}: renew it{or}")
         })
     }
 }
@@ -81,6 +90,13 @@ impl CertificateExpiry {
 /// Returns the time of day in milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the first expiry among the certificates whose dates every client checks.
+fn checked_chain_ends_ms(certificates: &[CertificateStatus]) -> Option<u64> {
+    let checked =
+        certificates.iter().filter(|status| matches!(&*status.role, "node" | "intermediate"));
+    checked.map(|status| status.expiry_ms).min()
 }
 
 fn is_problem(certificate: &CertificateStatus, now_ms: u64) -> bool {
@@ -95,22 +111,43 @@ fn expiry_ms(certificate: &TbsCertificate) -> u64 {
     ms(certificate.validity().not_after)
 }
 
+fn read(der: &CertificateDer<'_>) -> Option<TbsCertificate> {
+    Some(Certificate::from_der(der).ok()?.tbs_certificate().clone())
+}
+
+/// A certificate that may belong to the node's chain.
+struct IssuerCandidate {
+    certificate: TbsCertificate,
+    /// Whether it is one of the authorities, and not only sent along with the node's certificate.
+    is_trusted: bool,
+}
+
+/// Returns all certificates but the node's own, the best issuer last. Like a verifier, it prefers a
+/// trusted one. Of two editions, the later one decides.
+fn issuer_candidates(pki: &Pki) -> Vec<IssuerCandidate> {
+    let mut candidates = Vec::new();
+    for certificate in pki.chain[1..].iter().filter_map(read) {
+        candidates.push(IssuerCandidate { certificate, is_trusted: false });
+    }
+    for certificate in pki.authorities.iter().filter_map(read) {
+        candidates.push(IssuerCandidate { certificate, is_trusted: true });
+    }
+    candidates.sort_by_key(|candidate| (candidate.is_trusted, expiry_ms(&candidate.certificate)));
+    candidates
+}
+
 /// Lists the chain from the node to its authority, and then the rest. Issuers are found by name.
 fn list(pki: &Pki) -> Vec<CertificateStatus> {
-    let read =
-        |der: &CertificateDer<'_>| Some(Certificate::from_der(der).ok()?.tbs_certificate().clone());
     let Some(mut last) = pki.chain.first().and_then(read) else { return Vec::new() };
-    let sent = pki.chain[1..].iter().filter_map(read).map(|it| (it, false));
-    let mut rest: Vec<_> =
-        sent.chain(pki.authorities.iter().filter_map(read).map(|it| (it, true))).collect();
-    // Like a verifier, prefer a trusted issuer. Of two editions, the later one decides.
-    rest.sort_by_key(|(it, is_trusted)| (*is_trusted, expiry_ms(it)));
+    let mut rest = issuer_candidates(pki);
     let mut listed = vec![status(&last, "node")];
-    while let Some(at) = rest.iter().rposition(|(it, _)| it.subject() == last.issuer()) {
-        let (issuer, is_trusted) = rest.remove(at);
+    // Each turn moves one certificate from `rest` to `listed`, so even a cycle of issuers ends.
+    while let Some(at) = rest.iter().rposition(|other| other.certificate.subject() == last.issuer())
+    {
+        let IssuerCandidate { certificate: issuer, is_trusted } = rest.remove(at);
         let is_root = issuer.subject() == issuer.issuer();
-        let mut found =
-            status(&issuer, if is_trusted || is_root { "authority" } else { "intermediate" });
+        let role = if is_trusted || is_root { "authority" } else { "intermediate" };
+        let mut found = status(&issuer, role);
         if found.expiry_ms < listed[0].expiry_ms {
             found.renewal_ms =
                 found.renewal_ms.min(found.expiry_ms.saturating_sub(ISSUER_WARNING_MS));
@@ -121,7 +158,7 @@ fn list(pki: &Pki) -> Vec<CertificateStatus> {
         }
         last = issuer;
     }
-    listed.extend(rest.iter().map(|(it, _)| status(it, "other")));
+    listed.extend(rest.iter().map(|other| status(&other.certificate, "other")));
     listed
 }
 
@@ -171,7 +208,8 @@ mod tests {
         Security { client_pki: Some(pki.clone()), peer_pki: Some(pki), ..Security::default() }
     }
 
-    /// Returns the numbers of cautions and problems in the middle of a year, and whether clients are shut out.
+    /// Returns the numbers of cautions and problems in the middle of a year, and whether clients
+    /// are shut out.
     fn state(security: &Security, year: u32) -> (usize, usize, bool) {
         let now = tercet_text::parse_time(&format!("{year}-07-01T00:00Z")).unwrap();
         let expiry = CertificateExpiry::of(security);

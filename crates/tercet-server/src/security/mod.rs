@@ -1,8 +1,8 @@
 //! Whom a node trusts. docs/operate/security.md describes it for operators.
 //!
-//! [`Security`] is the configuration, and [`Trust`] has the keys and certificates that are made from
-//! it. The [`Guard`] holds the current one for both ports. It is replaced while the node runs, when
-//! secrets or certificates change.
+//! [`Security`] is the configuration, and [`Trust`] has the keys and certificates that are made
+//! from it. The [`Guard`] holds the current one for both ports. It is replaced while the node runs,
+//! when secrets or certificates change.
 
 pub(crate) mod certificate;
 mod clients;
@@ -35,15 +35,15 @@ pub use self::secret::Secret;
 /// The secrets and certificates of a node. The default has none, which is enough on loopback.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Security {
-    /// The secret of the cluster, for both ports. While it is being replaced there are two: the node
-    /// prefers the first, and accepts both.
+    /// The secret of the cluster, for both ports. While it is being replaced there are two: the
+    /// node prefers the first, and accepts both.
     pub secrets: Vec<Secret>,
     /// The certificates of your own PKI for the client port.
     pub client_pki: Option<Pki>,
     /// The certificates of your own PKI for the peer port.
     pub peer_pki: Option<Pki>,
-    /// Whether peers and clients without TLS are accepted, too, with all rights. It is meant for the
-    /// time in which a running cluster changes to TLS.
+    /// Whether peers and clients without TLS are accepted, too, with all rights. It is meant for
+    /// the time in which a running cluster changes to TLS.
     pub accept_plain: bool,
 }
 
@@ -63,8 +63,12 @@ impl Security {
         let secret =
             |secret: &Secret| format!("a secret with the fingerprint {}", secret.fingerprint());
         let mut parts: Vec<String> = self.secrets.iter().map(secret).collect();
-        parts.extend(self.client_pki.as_ref().map(|_| "your certificates for clients".to_owned()));
-        parts.extend(self.peer_pki.as_ref().map(|_| "your certificates for peers".to_owned()));
+        if self.client_pki.is_some() {
+            parts.push("your certificates for clients".to_owned());
+        }
+        if self.peer_pki.is_some() {
+            parts.push("your certificates for peers".to_owned());
+        }
         if self.accept_plain || parts.is_empty() {
             parts.push("connections without TLS".to_owned());
         }
@@ -74,9 +78,17 @@ impl Security {
     /// Returns the ways in which a part of this program can operate a node, the best one
     /// first. `None` is the way without TLS.
     pub fn accesses(&self, part: &'static str) -> Vec<Option<Access>> {
-        let tokens = self.secrets.iter().map(|secret| secret.access(part, &[Right::Operate]));
-        let with_tls = tokens.chain(self.client_pki.clone().map(Access::Certificate)).map(Some);
-        with_tls.chain((self.accept_plain || !self.covers_clients()).then_some(None)).collect()
+        let mut accesses = Vec::new();
+        for secret in &self.secrets {
+            accesses.push(Some(secret.access(part, &[Right::Operate])));
+        }
+        if let Some(pki) = &self.client_pki {
+            accesses.push(Some(Access::Certificate(pki.clone())));
+        }
+        if self.accept_plain || !self.covers_clients() {
+            accesses.push(None);
+        }
+        accesses
     }
 }
 
@@ -101,11 +113,14 @@ impl Trust {
     /// # Errors
     /// Returns a sentence if a certificate of a PKI cannot be used.
     pub(crate) fn new(config: &ServerConfig, options: &ServerOptions) -> Result<Self, String> {
-        let (security, node) = (&config.security, config.node);
+        let security = &config.security;
+        let node = config.node;
         let pkis = security.client_pki.iter().chain(&security.peer_pki);
         let own =
             pkis.map(|pki| CertificateSubject::of(&pki.chain)).collect::<Result<Vec<_>, _>>()?;
-        own.iter().try_for_each(CertificateSubject::check_time)?;
+        for subject in &own {
+            subject.check_time()?;
+        }
         if let Some(pki) = &security.peer_pki {
             let subject = verify(&*verifier(pki, true)?, &pki.chain)
                 .map_err(|why| format!("the other nodes would refuse this one, because {why}"))?;
@@ -130,11 +145,15 @@ impl Trust {
 
     /// Returns what an operator should know, though the node works.
     pub(crate) fn cautions(&self) -> Vec<String> {
-        let open = "insecure: anyone who reaches it can read and change the log";
-        let open = self.is_open.then(|| open.to_owned());
-        let open_lab = "a lab: anyone who reaches it can read and append";
-        let open_lab = self.is_open_lab.then(|| open_lab.to_owned());
-        open.into_iter().chain(open_lab).chain(self.expiry.cautions(now_ms())).collect()
+        let mut cautions = Vec::new();
+        if self.is_open {
+            cautions.push("insecure: anyone who reaches it can read and change the log".to_owned());
+        }
+        if self.is_open_lab {
+            cautions.push("a lab: anyone who reaches it can read and append".to_owned());
+        }
+        cautions.extend(self.expiry.cautions(now_ms()));
+        cautions
     }
 }
 
@@ -184,17 +203,19 @@ impl Guard {
         mut config: ServerConfig,
         options: &ServerOptions,
     ) -> Result<Security, String> {
-        let (before, security) = (self.trust(), &config.security);
+        let before = self.trust();
+        let security = &config.security;
         // A file that has lost a line must not open a node to everybody.
-        if before.clients.requires_tls && !security.covers_clients()
-            || before.peers.requires_tls && !security.covers_peers()
-        {
+        let clients_lose_tls = before.clients.requires_tls && !security.covers_clients();
+        let peers_lose_tls = before.peers.requires_tls && !security.covers_peers();
+        if clients_lose_tls || peers_lose_tls {
             return Err("to give up TLS, first set accept_plain = true on all nodes".to_owned());
         }
         let mut ports = options.kafka_sockets().chain([config.listen]);
-        let is_open = !security.covers_clients() && ports.any(|port| !port.ip().is_loopback())
-            || !security.covers_peers() && !config.has_local_peers();
-        config.insecure = is_open && config.lab_secret().is_none();
+        let is_open_to_clients =
+            !security.covers_clients() && ports.any(|port| !port.ip().is_loopback());
+        let is_open_to_peers = !security.covers_peers() && !config.has_local_peers();
+        config.insecure = (is_open_to_clients || is_open_to_peers) && config.lab_secret().is_none();
         self.set_trust(Arc::new(Trust::new(&config, options)?));
         Ok(config.security)
     }
@@ -213,7 +234,8 @@ impl Guard {
     pub(crate) fn principal(&self, proof: &Proof) -> Result<Principal, ApiError> {
         let owner = self.trust().clients.owner(proof);
         let owner = owner.map_err(|why| ApiError::new(Reason::Unauthenticated, why))?;
-        self.check_name(&owner.name).map(|()| owner)
+        self.check_name(&owner.name)?;
+        Ok(owner)
     }
 
     /// Checks that a name is not revoked.
@@ -229,7 +251,8 @@ impl Guard {
 
     /// Waits until a proof is not valid any more, and returns the reason.
     pub(crate) async fn until_refused(self, proof: Proof) -> ApiError {
-        let (mut trust, mut revoked) = (self.trust.subscribe(), self.revoked.subscribe());
+        let mut trust = self.trust.subscribe();
+        let mut revoked = self.revoked.subscribe();
         loop {
             let expires = match self.principal(&proof) {
                 Ok(principal) => principal.expires,
@@ -247,7 +270,8 @@ impl Guard {
     }
 }
 
-/// The end of the message for a revoked name. Nodes know a peer's refusal by it, so it must not change.
+/// The end of the message for a revoked name. Nodes know a peer's refusal by it, so it must not
+/// change.
 const IS_REVOKED: &str = "is revoked: use a token or a certificate with another name";
 
 /// Returns the error for a client whose name is revoked.
@@ -256,7 +280,8 @@ pub(crate) fn revoked(name: Option<&ClientName>) -> ApiError {
     ApiError::new(Reason::Unauthenticated, format!("the name {name} {IS_REVOKED}"))
 }
 
-/// Returns whether a message is that of [`revoked`]. Unlike other refusals, it holds at all nodes, for good.
+/// Returns whether a message is that of [`revoked`]. Unlike other refusals, it holds at all nodes,
+/// for good.
 pub(crate) fn is_revocation(message: &str) -> bool {
     message.ends_with(IS_REVOKED)
 }

@@ -1,5 +1,5 @@
-//! What a client may do. Its rights hold for the streams with its prefixes, and let it change only the
-//! consumers, groups and queues that it names.
+//! What a client may do. Its rights hold for the streams with its prefixes, and let it change only
+//! the consumers, groups and queues that it names.
 //!
 //! ```text
 //!  --may read --prefix shop. --group 'shop-*'
@@ -86,8 +86,8 @@ impl FromStr for Prefix {
     }
 }
 
-/// The name of a consumer, a group or a queue. With `*` at its end, it stands for all names that begin
-/// with the rest.
+/// The name of a consumer, a group or a queue. With `*` at its end, it stands for all names that
+/// begin with the rest.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GroupPattern(String);
 
@@ -250,9 +250,10 @@ impl Principal {
     fn lack_of(&self, right: Right) -> String {
         let may = Vec::from_iter(self.grant.may.iter().map(|right| right.as_str()));
         // Without its prefixes, the advised token would have that right for everything.
-        let rest = match self.grant.prefixes.is_empty() {
-            true => format!(", or a certificate with OU=tercet-{right}"),
-            false => " with the same --prefix and --group".to_owned(),
+        let rest = if self.grant.prefixes.is_empty() {
+            format!(", or a certificate with OU=tercet-{right}")
+        } else {
+            " with the same --prefix and --group".to_owned()
         };
         format!(
             "\"{}\" may {}, but this needs the right to {right}: use a token from `tercet token --may \
@@ -297,20 +298,22 @@ impl Principal {
 
     /// Returns the consumers, groups and queues that the principal may change.
     pub(crate) fn groups(&self) -> Vec<GroupPattern> {
-        match self.grant.is_everything() {
-            true => vec![GroupPattern::all()],
-            false => self.grant.groups.clone(),
+        if self.grant.is_everything() {
+            vec![GroupPattern::all()]
+        } else {
+            self.grant.groups.clone()
         }
     }
 
-    /// Returns the prefixes of the names that begin with `wanted` and that the principal's rights hold
-    /// for. They are sorted, and none begins with another.
+    /// Returns the prefixes of the names that begin with `wanted` and that the principal's rights
+    /// hold for. They are sorted, and none begins with another.
     pub(crate) fn narrow(&self, wanted: &str) -> Vec<String> {
         if self.grant.prefixes.is_empty() {
             return vec![wanted.to_owned()];
         }
         let related =
             self.prefixes().filter(|own| own.starts_with(wanted) || wanted.starts_with(own));
+        // Of two texts of which one begins with the other, the greater one is the longer one.
         let mut prefixes = Vec::from_iter(related.map(|own| own.max(wanted).to_owned()));
         prefixes.sort();
         prefixes.dedup_by(|later, earlier| later.starts_with(&*earlier));

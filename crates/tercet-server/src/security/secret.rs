@@ -1,5 +1,6 @@
-//! The secret of a cluster. Each node derives the same certificate authority from it, and issues its
-//! own certificate at each start. No certificate has to be copied to a machine, and none expires.
+//! The secret of a cluster. Each node derives the same certificate authority from it, and issues
+//! its own certificate at each start. No certificate has to be copied to a machine, and none
+//! expires.
 
 use std::fmt;
 use std::str::FromStr;
@@ -38,7 +39,8 @@ impl Secret {
         Self(BASE64_URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// Returns the secret by which the nodes of a lab know each other. A class chooses it, so it may be short.
+    /// Returns the secret by which the nodes of a lab know each other. A class chooses it, so it
+    /// may be short.
     pub(crate) fn of_lab(token: &str) -> Self {
         Self(format!("lab:{token}"))
     }
@@ -170,11 +172,9 @@ impl AuthorityKey {
         // A key is a number below the order of the curve. All but one in 2^32 numbers are.
         let private = (0..=u8::MAX).find_map(|attempt| {
             let mut number = [0; 32];
-            extracted
-                .expand(&[b"authority", &[attempt]], HKDF_SHA256)
-                .ok()?
-                .fill(&mut number)
-                .ok()?;
+            let info: [&[u8]; 2] = [b"authority", &[attempt]];
+            let expanded = extracted.expand(&info, HKDF_SHA256).ok()?;
+            expanded.fill(&mut number).ok()?;
             SigningKey::from_slice(&number).ok()
         });
         let private = private.expect("256 numbers in sequence are not all too large");
@@ -208,7 +208,8 @@ mod tests {
     fn all_nodes_derive_the_same_authority() {
         let secret = Secret::random();
         let copy: Secret = secret.expose().parse().unwrap();
-        let (one, two) = (secret.issue(1, &[]), copy.issue(2, &[]));
+        let one = secret.issue(1, &[]);
+        let two = copy.issue(2, &[]);
         assert_eq!(one.authorities, two.authorities);
         assert_ne!(one.chain, two.chain);
         assert_eq!(fingerprint(&one.authorities[0]), copy.fingerprint());

@@ -15,9 +15,9 @@ use super::{Grant, GroupPattern, Prefix, Principal, Right, Secret, since_1970};
 
 /// The content of a token.
 ///
-/// Release 0.4.0 knows only `may` and `limited`, and lets a reader change every group. A token without
-/// `grant` is of that time, and keeps these rights. One with `grant` repeats in the older claims only
-/// the rights that mean the same there, so that it gains nothing on such a node.
+/// Release 0.4.0 knows only `may` and `limited`, and lets a reader change every group. A token
+/// without `grant` is of that time, and keeps these rights. One with `grant` repeats in the older
+/// claims only the rights that mean the same there, so that it gains nothing on such a node.
 #[derive(Serialize, Deserialize)]
 struct Claims {
     #[serde(rename = "sub")]
@@ -43,10 +43,15 @@ struct Limited {
 
 impl Claims {
     fn new(name: &ClientName, grant: &Grant, expires: Option<u64>) -> Self {
-        let may = if grant.is_everything() || grant.groups.contains(&GroupPattern::all()) {
+        // The rights for the older claims. There, the right to read would open every group.
+        let may_change_all_groups =
+            grant.is_everything() || grant.groups.contains(&GroupPattern::all());
+        let may = if may_change_all_groups {
             Vec::from_iter(grant.may.iter().copied().filter(|right| *right != Right::Monitor))
+        } else if grant.has(Right::Append) {
+            vec![Right::Append]
         } else {
-            Vec::from_iter(grant.has(Right::Append).then_some(Right::Append))
+            Vec::new()
         };
         let prefixes = grant.prefixes.clone();
         let name = name.to_string();
@@ -68,8 +73,8 @@ impl Claims {
 }
 
 impl Secret {
-    /// Makes a token with these rights for all streams, which all nodes with this secret accept. It is
-    /// a JSON Web Token (HS256). `name` says who has it.
+    /// Makes a token with these rights for all streams, which all nodes with this secret accept. It
+    /// is a JSON Web Token (HS256). `name` says who has it.
     ///
     /// # Panics
     /// If the time is beyond the reach of the system's clock.
