@@ -171,74 +171,8 @@ impl Default for Metrics {
             flush_began: Mutex::new(None),
             registry: Registry::default(),
         };
-        registry.register(
-            "submits",
-            "Submits that this node answered as leader, by result",
-            metrics.submits.clone(),
-        );
-        registry.register(
-            "records",
-            "Records that this node committed as leader",
-            metrics.records.clone(),
-        );
-        registry.register_with_unit(
-            "sync",
-            "One write to the log with its sync",
-            Unit::Seconds,
-            metrics.sync.clone(),
-        );
-        registry.register_with_unit(
-            "submit",
-            "A submit from its arrival at this node to its answer",
-            Unit::Seconds,
-            metrics.submit_seconds.clone(),
-        );
-        registry.register_with_unit(
-            "submit_stage",
-            "Where the time of a submit goes, of one in each batch",
-            Unit::Seconds,
-            stages,
-        );
-        registry.register_with_unit(
-            "driver_turn",
-            "A turn of the thread that sends heartbeats and commits",
-            Unit::Seconds,
-            metrics.turn.clone(),
-        );
-        registry.register("term", "The current term", metrics.term.clone());
-        registry.register("leader", "1 while this node leads", metrics.is_leader.clone());
-        registry.register(
-            "role_changes",
-            "How often the role changed",
-            metrics.role_changes.clone(),
-        );
-        registry.register("last_index", "The last index of the log", metrics.last_index.clone());
-        registry.register(
-            "durable_index",
-            "Synced here up to this index",
-            metrics.durable_index.clone(),
-        );
-        registry.register(
-            "commit_index",
-            "Committed up to this index",
-            metrics.commit_index.clone(),
-        );
-        registry.register(
-            "next_seq",
-            "The sequence number of the next record",
-            metrics.next_seq.clone(),
-        );
-        registry.register(
-            "client_connections",
-            "Client connections that are open",
-            metrics.connections.clone(),
-        );
-        registry.register_with_unit(
-            "inflight",
-            "Bytes that clients take: requests, records that are read, and answers in flight",
-            Unit::Bytes,
-            metrics.inflight_bytes.clone(),
-        );
+        metrics.register_submits(&mut registry, stages);
+        metrics.register_state(&mut registry);
         metrics.register_alarms(&mut registry);
         metrics.memory.register(&mut registry);
         metrics.space.register(&mut registry);
@@ -357,6 +291,72 @@ fn flag(is_set: bool) -> i64 {
 }
 
 impl Metrics {
+    fn register_submits(&self, registry: &mut Registry, stages: Family<StageLabel, Histogram>) {
+        registry.register(
+            "submits",
+            "Submits that this node answered as leader, by result",
+            self.submits.clone(),
+        );
+        registry.register(
+            "records",
+            "Records that this node committed as leader",
+            self.records.clone(),
+        );
+        registry.register_with_unit(
+            "sync",
+            "One write to the log with its sync",
+            Unit::Seconds,
+            self.sync.clone(),
+        );
+        registry.register_with_unit(
+            "submit",
+            "A submit from its arrival at this node to its answer",
+            Unit::Seconds,
+            self.submit_seconds.clone(),
+        );
+        registry.register_with_unit(
+            "submit_stage",
+            "Where the time of a submit goes, of one in each batch",
+            Unit::Seconds,
+            stages,
+        );
+        registry.register_with_unit(
+            "driver_turn",
+            "A turn of the thread that sends heartbeats and commits",
+            Unit::Seconds,
+            self.turn.clone(),
+        );
+    }
+
+    fn register_state(&self, registry: &mut Registry) {
+        registry.register("term", "The current term", self.term.clone());
+        registry.register("leader", "1 while this node leads", self.is_leader.clone());
+        registry.register("role_changes", "How often the role changed", self.role_changes.clone());
+        registry.register("last_index", "The last index of the log", self.last_index.clone());
+        registry.register(
+            "durable_index",
+            "Synced here up to this index",
+            self.durable_index.clone(),
+        );
+        registry.register("commit_index", "Committed up to this index", self.commit_index.clone());
+        registry.register(
+            "next_seq",
+            "The sequence number of the next record",
+            self.next_seq.clone(),
+        );
+        registry.register(
+            "client_connections",
+            "Client connections that are open",
+            self.connections.clone(),
+        );
+        registry.register_with_unit(
+            "inflight",
+            "Bytes that clients take: requests, records that are read, and answers in flight",
+            Unit::Bytes,
+            self.inflight_bytes.clone(),
+        );
+    }
+
     fn register_alarms(&self, registry: &mut Registry) {
         registry.register(
             "health_level",
@@ -426,25 +426,23 @@ impl Metrics {
         out
     }
 
-    /// Converts OpenMetrics to the text format of Prometheus, which the library does not write. It has the
-    /// same samples. A counter is described under the name of its sample, and there are no units.
+    /// Converts OpenMetrics to the text format of Prometheus, which the library does not write. It
+    /// has the same samples. A counter is described under the name of its sample, and there are no
+    /// units.
     pub(crate) fn for_prometheus(text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         let mut help = "";
         for line in text.lines() {
-            let lines = match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
-                ["#", "HELP", _, text] => {
-                    help = text;
-                    continue;
-                }
+            match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+                // The help must wait for the type in the next line, which decides the name.
+                ["#", "HELP", _, text] => help = text,
                 ["#", "TYPE", name, kind] => {
                     let total = if kind == "counter" { "_total" } else { "" };
-                    &format!("# HELP {name}{total} {help}\n# TYPE {name}{total} {kind}")
+                    out += &format!("# HELP {name}{total} {help}\n# TYPE {name}{total} {kind}\n");
                 }
-                ["#", ..] => continue,
-                _ => line,
-            };
-            out.extend([lines, "\n"]);
+                ["#", ..] => {}
+                _ => out.extend([line, "\n"]),
+            }
         }
         out
     }
@@ -531,7 +529,8 @@ impl Metrics {
             return 0;
         }
         let at = (values.len() - 1) * 99 / 100;
-        u64::from(*values.select_nth_unstable(at).1)
+        let (_, percentile, _) = values.select_nth_unstable(at);
+        u64::from(*percentile)
     }
 
     pub(crate) fn count_submit(&self, result: &Result<Submitted, ApiError>, records: usize) {

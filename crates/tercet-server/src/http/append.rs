@@ -1,5 +1,5 @@
-//! The atomic request as JSON, and an acknowledgement alone. A field that is unknown, repeated or of another type is
-//! an error. The comments and types are the source of `openapi.json`.
+//! The atomic request as JSON, and an acknowledgement alone. A field that is unknown, repeated or
+//! of another type is an error. The comments and types are the source of `openapi.json`.
 
 use std::time::{Duration, Instant};
 
@@ -93,20 +93,17 @@ struct Acknowledgement {
 
 impl From<Acknowledgement> for v1::Acknowledgement {
     fn from(ack: Acknowledgement) -> Self {
-        let Acknowledgement { lease_id, stream, stream_id, delay_ms, lease_ms, .. } = ack;
-        let Acknowledgement { queue, accept, release, reject, renew, .. } = ack;
-        let queue = queue.unwrap_or_default();
         Self {
-            queue,
-            lease_id,
-            stream,
-            stream_id,
-            accept,
-            release,
-            reject,
-            renew,
-            delay_ms,
-            lease_ms,
+            queue: ack.queue.unwrap_or_default(),
+            lease_id: ack.lease_id,
+            stream: ack.stream,
+            stream_id: ack.stream_id,
+            accept: ack.accept,
+            release: ack.release,
+            reject: ack.reject,
+            renew: ack.renew,
+            delay_ms: ack.delay_ms,
+            lease_ms: ack.lease_ms,
         }
     }
 }
@@ -203,6 +200,41 @@ struct StreamTrim {
     #[serde(default, deserialize_with = "stream_id")]
     #[cfg_attr(test, schema(nullable = false))]
     stream_id: Option<u64>,
+}
+
+impl From<StreamAppend> for Append {
+    fn from(append: StreamAppend) -> Self {
+        let StreamAppend { stream, records, expect_next, stream_id } = append;
+        Self { stream, records, expect_next, stream_id }
+    }
+}
+
+impl From<PositionChange> for v1::PositionChange {
+    fn from(change: PositionChange) -> Self {
+        Self {
+            stream: change.stream,
+            consumer: change.consumer,
+            next_seq: change.next_seq,
+            expect_seq: change.expect_seq,
+            note: change.note.unwrap_or_default(),
+            stream_id: change.stream_id,
+            purged_seq: change.purged_seq,
+            force: false,
+        }
+    }
+}
+
+impl From<StreamTrim> for v1::StreamTrim {
+    fn from(trim: StreamTrim) -> Self {
+        let StreamTrim { stream, before, keep, older_than_ms, accept_loss, stream_id } = trim;
+        let what = match (before, keep, older_than_ms) {
+            (Some(seq), None, None) => Some(What::Before(seq)),
+            (None, Some(count), None) => Some(What::Keep(count)),
+            (None, None, Some(ms)) => Some(What::OlderThanMs(ms)),
+            _ => None,
+        };
+        Self { stream, stream_id, what, accept_loss }
+    }
 }
 
 /// Bytes, written as a string or as `{"base64":"…"}`.
@@ -334,42 +366,20 @@ fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
 fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, ApiError> {
     let AppendRequest { appends, positions, trims, acks, exact_units } = object_in(body)?;
     // An empty name is more likely a variable that is not set than a wish for `default`.
-    let names =
-        appends.iter().map(|item| &item.stream).chain(positions.iter().map(|item| &item.stream));
-    for name in names.chain(trims.iter().map(|item| &item.stream)).filter(|name| name.is_empty()) {
+    let names = appends
+        .iter()
+        .map(|append| &append.stream)
+        .chain(positions.iter().map(|change| &change.stream))
+        .chain(trims.iter().map(|trim| &trim.stream));
+    for name in names.filter(|name| name.is_empty()) {
         name_of("stream", name)?;
     }
-    let append = |StreamAppend { stream, records, expect_next, stream_id }| Append {
-        stream,
-        records,
-        expect_next,
-        stream_id,
-    };
-    let position = |change: PositionChange| v1::PositionChange {
-        stream: change.stream,
-        consumer: change.consumer,
-        next_seq: change.next_seq,
-        expect_seq: change.expect_seq,
-        note: change.note.unwrap_or_default(),
-        stream_id: change.stream_id,
-        purged_seq: change.purged_seq,
-        force: false,
-    };
-    let trim = |StreamTrim { stream, before, keep, older_than_ms, accept_loss, stream_id }| {
-        let what = match (before, keep, older_than_ms) {
-            (Some(seq), None, None) => Some(What::Before(seq)),
-            (None, Some(count), None) => Some(What::Keep(count)),
-            (None, None, Some(ms)) => Some(What::OlderThanMs(ms)),
-            _ => None,
-        };
-        v1::StreamTrim { stream, stream_id, what, accept_loss }
-    };
-    let operations = operations_of(
-        appends.into_iter().map(append).collect(),
-        positions.into_iter().map(position).collect(),
-        trims.into_iter().map(trim).collect(),
-        acknowledgements(client, &Vec::from_iter(acks.into_iter().map(Into::into)))?,
-    )?;
+    let appends = appends.into_iter().map(Append::from).collect();
+    let positions = positions.into_iter().map(v1::PositionChange::from).collect();
+    let trims = trims.into_iter().map(v1::StreamTrim::from).collect();
+    let acks: Vec<_> = acks.into_iter().map(v1::Acknowledgement::from).collect();
+    let acks = acknowledgements(client, &acks)?;
+    let operations = operations_of(appends, positions, trims, acks)?;
     units::check(&operations, exact_units)?;
     Ok(operations)
 }
@@ -389,8 +399,8 @@ pub(crate) async fn append(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
-    carry_out(&context, &params, (headers, body), &|body| operations_in(body, &context.node.client))
-        .await
+    let parse = |body: &[u8]| operations_in(body, &context.node.client);
+    carry_out(&context, &params, headers, body, &parse).await
 }
 
 /// Acknowledge jobs
@@ -415,15 +425,17 @@ pub(crate) async fn acknowledge(
         }
         acknowledgements(&context.node.client, &[ack.into()])
     };
-    carry_out(&context, &params, (headers, body), &parse).await
+    carry_out(&context, &params, headers, body, &parse).await
 }
 
 type Parse<'a> = dyn Fn(&[u8]) -> Result<Vec<Operation>, ApiError> + Sync + 'a;
 
+/// Reads a body of JSON, and submits the operations that `parse` finds in it as one request.
 async fn carry_out(
     context: &Context,
     params: &AppendParams,
-    (headers, body): (HeaderMap, Body),
+    headers: HeaderMap,
+    body: Body,
     parse: &Parse<'_>,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
     let (body, taken) = whole_body(context, &headers, body, params.timeout).await?;

@@ -1,5 +1,5 @@
-//! The handlers for operators: the state of the cluster, its members and its leader. Their comments and
-//! types are the source of `openapi.json`.
+//! The handlers for operators: the state of the cluster, its members and its leader. Their comments
+//! and types are the source of `openapi.json`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -328,16 +328,18 @@ pub(crate) async fn watch_all(
     let status = node.status().await?;
     let nodes = watch::slots_of(&status);
     let about = json!(About::of(&context, status)?);
-    let (ended, slot) = (node.until(NodeHandle::check_revocations), node.id());
+    let ended = node.until(NodeHandle::check_revocations);
+    let slot = node.id();
     let asked = node.clone();
     let members = move || {
         let node = asked.clone();
         async move { node.status().await.as_ref().map(watch::slots_of).unwrap_or_default() }
     };
-    let lines = watch::watch_cluster(&about, nodes, members, &wanted, move |slot, wanted| {
+    let connect = move |slot, wanted| {
         let node = node.clone();
         async move { watch::reports_of_peer(&node, slot, wanted).await }
-    });
+    };
+    let lines = watch::watch_cluster(&about, nodes, members, &wanted, connect);
     let lines = watch::end_with(lines, async move { watch::away(slot, &ended.await.message) });
     Ok(watch::answer(lines))
 }
@@ -395,7 +397,8 @@ pub(crate) async fn metrics(context: Context, headers: HeaderMap) -> Result<Resp
     if is_stuck {
         metrics.note_health(NO_QUORUM, false);
     }
-    let (mut text, mut taken) = (metrics.encode(), context.node.budget.nothing());
+    let mut text = metrics.encode();
+    let mut taken = context.node.budget.nothing();
     // A node that cannot tell of its streams still has the other metrics.
     if !is_stuck
         && let Ok(Reserved(streams, reserved)) = StreamMetrics::collect(&context.node).await
@@ -403,10 +406,12 @@ pub(crate) async fn metrics(context: Context, headers: HeaderMap) -> Result<Resp
         text = text.trim_end_matches("# EOF\n").to_owned() + &streams.encode();
         taken = reserved;
     }
-    let (kind, text) = match headers::negotiate(&headers, &[PROMETHEUS, OPEN_METRICS])? {
-        Some(PROMETHEUS) => (PROMETHEUS, Metrics::for_prometheus(&text)),
-        Some(_) | None => (OPEN_METRICS, text),
-    };
+    let is_prometheus =
+        headers::negotiate(&headers, &[PROMETHEUS, OPEN_METRICS])? == Some(PROMETHEUS);
+    if is_prometheus {
+        text = Metrics::for_prometheus(&text);
+    }
+    let kind = if is_prometheus { PROMETHEUS } else { OPEN_METRICS };
     let headers = [(header::CONTENT_TYPE, kind), (header::VARY, "Accept")];
     Ok(holding((headers, text).into_response(), taken))
 }

@@ -1,4 +1,5 @@
-//! The handlers that look for a record, or for a client. The comments and types are the source of `openapi.json`.
+//! The handlers that look for a record, or for a client. The comments and types are the source of
+//! `openapi.json`.
 
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
@@ -122,9 +123,8 @@ pub(crate) async fn search(
         (None, Some(encoded), None, None) => {
             // A `+` arrives as a space, unless the client has escaped it.
             let key = BASE64_STANDARD.decode(encoded.replace(' ', "+"));
-            What::Key(
-                key.map_err(|why| invalid(format!("key_base64 is not base64: {why}")))?.into(),
-            )
+            let key = key.map_err(|why| invalid(format!("key_base64 is not base64: {why}")))?;
+            What::Key(key.into())
         }
         (None, None, Some(number), None) => What::KeyNumber(
             number.parse().map_err(|_| invalid("key_number is no whole number of 64 bits"))?,
@@ -145,7 +145,8 @@ pub(crate) async fn search(
     };
     let Reserved(step, taken) = context.search(request, context.deadline(params.timeout)).await?;
     let StepResult { matches, cursor, searched, total, held_back } = step;
-    let (matches, finished) = (matches.iter().map(SearchMatch::of).collect(), cursor.is_none());
+    let matches = matches.iter().map(SearchMatch::of).collect();
+    let finished = cursor.is_none();
     let step = SearchStep { matches, finished, cursor, searched, total, held_back };
     Ok(holding(Json(step).into_response(), taken))
 }

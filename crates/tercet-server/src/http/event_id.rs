@@ -1,4 +1,5 @@
-//! The id of a server-sent event. A browser sends only that when it reconnects, so it has the reader's whole place:
+//! The id of a server-sent event. A browser sends only that when it reconnects, so it has the
+//! reader's whole place:
 //!
 //! ```text
 //!   17:3:12:9f04c2e1
@@ -15,8 +16,8 @@ use tercet_client::ApiError;
 use crate::command::Page;
 use crate::service::NodeHandle;
 
-/// The first cluster version in which every node reads more than a number. Before it, a browser that reconnects
-/// may reach one that refuses the id.
+/// The first cluster version in which every node reads more than a number. Before it, a browser
+/// that reconnects may reach one that refuses the id.
 const VERSION_WHOLE: u32 = 6;
 
 /// The place after a record.

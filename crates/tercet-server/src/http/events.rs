@@ -27,8 +27,8 @@ pub(crate) const COMMENT: &str = ":\n\n";
 /// How long the status of a new stream waits for a read barrier.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Begins a stream at a cursor. Only an error that a reconnection
-/// would not cure is a status: a browser gives up on any other status than 200.
+/// Begins a stream at a cursor. A browser gives up on any status but 200, so only an error that a
+/// reconnection would not cure becomes a status. The others are sent as events.
 ///
 /// # Errors
 /// `TRIMMED`, `WRONG_CLUSTER`, `NOT_FOUND` or `RECREATED` if the records from there on are gone,
@@ -88,6 +88,7 @@ pub(crate) fn error_event(error: &ApiError) -> String {
     format!("event: error\ndata: {}\n\n", problem(error, status_of(error.reason).as_u16()))
 }
 
+/// Follows a stream for one client, and makes events of its records.
 struct RecordFollower {
     context: Context,
     cursor: Cursor,
@@ -105,7 +106,10 @@ impl RecordFollower {
     fn check_generation(&self) -> Result<(), ApiError> {
         let node = &self.context.node;
         node.check_reader()?;
-        self.resumed.map_or(Ok(()), |history| history.check_generation(node))
+        match self.resumed {
+            Some(history) => history.check_generation(node),
+            None => Ok(()),
+        }
     }
 
     /// Checks that `default` still has the first wanted record. That needs no leader.
@@ -119,19 +123,22 @@ impl RecordFollower {
         Ok(())
     }
 
+    /// Finds the first record, and begins to follow the stream from there.
     async fn open(&mut self, deadline: Instant) -> Result<(), ApiError> {
         let start = self.cursor.start();
         let bounds = self.cursor.open_page(Mode::new(!self.is_local, deadline)).await?;
         // The node may have had no log when the request came.
         self.check_generation()?;
-        let history =
-            StreamHistory::of(&bounds).filter(|_| StreamHistory::is_sent_by(&self.context.node));
+        let sends_history = StreamHistory::is_sent_by(&self.context.node);
+        let history = if sends_history { StreamHistory::of(&bounds) } else { None };
         let needs_id = match start {
             Start::Last(_) | Start::Since(_) => true,
             Start::Seq(seq) => seq > 1 && history.is_some() && self.resumed.is_none(),
             Start::First => false,
         };
-        if let (true, Start::Seq(seq)) = (needs_id && self.cursor.is_at_end(), self.cursor.start())
+        if needs_id
+            && self.cursor.is_at_end()
+            && let Start::Seq(seq) = self.cursor.start()
         {
             self.first_id = Some(EventId { seq: seq - 1, history });
         }

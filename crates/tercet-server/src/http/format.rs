@@ -1,5 +1,5 @@
-//! Splits the body of a request into records, as its content type says: `{"a":1}` as JSON is one record,
-//! and two lines as `application/x-ndjson` are two.
+//! Splits the body of a request into records, as its content type says: `{"a":1}` as JSON is one
+//! record, and two lines as `application/x-ndjson` are two.
 
 use std::borrow::Cow;
 

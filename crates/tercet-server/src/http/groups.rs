@@ -76,7 +76,7 @@ pub(crate) async fn list(
         GroupSort::Age => ListOrder::Age,
     };
     let listing =
-        params::listing((params.contains.as_deref(), params.skip), order, params.after.as_deref())?;
+        params::listing(params.contains.as_deref(), params.skip, order, params.after.as_deref())?;
     let request = v1::ListGroupsRequest {
         prefix: params.prefix.unwrap_or_default(),
         after: params.after,
@@ -98,7 +98,8 @@ pub(crate) async fn describe(
     Params(params): Params<GetParams>,
     _: NoBody,
 ) -> Result<Reserved<v1::GroupInfo>, Problem> {
-    let (name, deadline) = (group_name(&name)?, context.deadline(None));
+    let name = group_name(&name)?;
+    let deadline = context.deadline(None);
     Ok(context.group(name, params.is_linearizable(), deadline).await?)
 }
 
@@ -176,27 +177,32 @@ pub(crate) async fn reset(
         dry_run,
         timeout,
     } = params;
-    let place = |partition, seq| v1::PartitionSeq {
-        partition: params::saturated(partition),
-        seq,
-        stream_id,
-    };
     if stream_id.is_some() && partition.is_none() {
         return Err(invalid("stream_id is that of one partition: name that").into());
     }
-    let (to, record) = match (to, since, partition, next_seq, skip) {
-        (Some(End::First), None, None, None, None) => (Some(To::First(true)), None),
-        (Some(End::End), None, None, None, None) => (Some(To::End(true)), None),
-        (None, Some(time_ms), None, None, None) => (Some(To::SinceMs(time_ms)), None),
+    let mut request = v1::ResetGroupRequest {
+        group,
+        topic,
+        to: None,
+        dry_run,
+        record: None,
+        skip: skip.is_some(),
+    };
+    match (to, since, partition, next_seq, skip) {
+        (Some(End::First), None, None, None, None) => request.to = Some(To::First(true)),
+        (Some(End::End), None, None, None, None) => request.to = Some(To::End(true)),
+        (None, Some(time_ms), None, None, None) => request.to = Some(To::SinceMs(time_ms)),
         (None, None, Some(partition), Some(seq), None)
-        | (None, None, Some(partition), None, Some(seq)) => (None, Some(place(partition, seq))),
+        | (None, None, Some(partition), None, Some(seq)) => {
+            let partition = params::saturated(partition);
+            request.record = Some(v1::PartitionSeq { partition, seq, stream_id });
+        }
         _ => {
             let why = "give one of to=first, to=end and since=TIME, or partition=N with one of \
                        next_seq=SEQ and skip=SEQ";
             return Err(invalid(why).into());
         }
-    };
-    let request = v1::ResetGroupRequest { group, topic, to, dry_run, record, skip: skip.is_some() };
+    }
     Ok(Json(context.reset_group(request, context.deadline(timeout)).await?))
 }
 

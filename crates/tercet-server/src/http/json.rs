@@ -10,8 +10,8 @@ use tercet_streams::{Header, StreamRecord};
 
 use crate::command::Page;
 
-/// The deepest document that an answer has in the field `json`. A page adds three levels, and jq and
-/// serde_json read 127.
+/// The deepest document that an answer has in the field `json`. A page adds three levels, and jq
+/// and serde_json read 127.
 const DEPTH_MAX: usize = 124;
 
 /// Consecutive records.
@@ -152,8 +152,11 @@ fn embedded(text: &str) -> Option<Box<RawValue>> {
     if !text.trim_ascii_start().starts_with(['{', '[']) || check(text.as_bytes()).is_err() {
         return None;
     }
+    // The text is valid JSON, so its brackets match, and a backslash occurs only in a string.
     let mut compact = Vec::with_capacity(text.len());
-    let (mut depth, mut in_string, mut is_escaped) = (0, false, false);
+    let mut depth = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in text.bytes() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -201,7 +204,9 @@ pub(crate) fn documents(body: &Bytes, records_max: usize) -> Result<Vec<Bytes>, 
     }
     // A slice keeps the whole body in memory, while the budget counts only the records.
     if records.iter().map(Bytes::len).sum::<usize>() < body.len() / 2 {
-        records.iter_mut().for_each(|record| *record = Bytes::copy_from_slice(record));
+        for record in &mut records {
+            *record = Bytes::copy_from_slice(record);
+        }
     }
     Ok(records)
 }
@@ -220,7 +225,8 @@ pub(crate) fn record_to_json(record: &StreamRecord, fields: Fields) -> String {
 
 /// Returns a page of records as JSON. The stream ends at `end_seq` for its reader.
 pub(crate) fn page_to_json(page: &Page, fields: Fields, end_seq: u64) -> String {
-    let (next_seq, records) = (page.resume_seq, page.records.iter());
+    let next_seq = page.resume_seq;
+    let records = page.records.iter();
     match fields {
         Fields::Values => {
             to_json(&RecordPageJson { next_seq, records: records.map(RecordJson::of).collect() })

@@ -1,7 +1,8 @@
 //! The handlers of the HTTP/JSON API. `port/http_routes.rs` has their routes.
 //!
-//! `path`, `params` and `format` turn a request into types before a handler acts on it. A part that they
-//! cannot read is an error, never a default: `?limt=5` is refused. The other modules have the handlers.
+//! `path`, `params` and `format` turn a request into types before a handler acts on it. A part that
+//! they cannot read is an error, never a default: `?limt=5` is refused. The other modules have the
+//! handlers.
 
 pub(crate) mod append;
 pub(crate) mod cluster;

@@ -1,5 +1,5 @@
-//! The parameters in the URL of a request, as a struct. One that is unknown, repeated or unreadable is
-//! an error, because a typing error must not look like success.
+//! The parameters in the URL of a request, as a struct. One that is unknown, repeated or unreadable
+//! is an error, because a typing error must not look like success.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -41,24 +41,32 @@ pub(crate) trait OfStream: DeserializeOwned {
 
 /// Extracts the parameters `T` of a route of records. If the path names a stream, it also extracts that,
 /// with the parameters `X`.
-pub(crate) struct RecordParams<T, X>(pub(super) T, pub(super) Option<(Target, X)>);
+pub(crate) struct RecordParams<T, X>(pub(super) T, pub(super) Option<StreamInPath<X>>);
+
+/// The stream that the path of a request names.
+pub(crate) struct StreamInPath<X> {
+    pub(super) target: Target,
+    /// The parameters that only such a request has.
+    pub(super) params: X,
+}
 
 impl<T: DeserializeOwned, X: OfStream, S: Sync> FromRequestParts<S> for RecordParams<T, X> {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
         let pairs = pairs_of(request)?;
-        let Some(name) = stream_in(request.uri.path())? else {
+        let Some(target) = stream_in(request.uri.path())? else {
             return Ok(Self(parse(pairs)?, None));
         };
         let (own, shared) = pairs.into_iter().partition(|(name, _)| X::NAMES.contains(&&**name));
+        // The error for an unknown parameter lists the known ones, but only those of `T`.
         let shared = parse(shared).map_err(|mut error| {
             if error.message.starts_with("unknown parameter") {
                 error.message.extend(X::NAMES.iter().map(|name| format!(", \"{name}\"")));
             }
             error
         })?;
-        Ok(Self(shared, Some((name, parse(own)?))))
+        Ok(Self(shared, Some(StreamInPath { target, params: parse(own)? })))
     }
 }
 
@@ -104,12 +112,15 @@ impl<S: Sync> FromRequest<S> for NoBody {
     }
 }
 
+/// Reads names and values into a struct, and words serde's errors for parameters.
 pub(super) fn parse<T: DeserializeOwned>(mut pairs: Vec<(String, String)>) -> Result<T, ApiError> {
     // jQuery adds this one to get past caches.
     pairs.retain(|(name, _)| name != "_");
     let mut names = BTreeSet::new();
-    if let Some((name, _)) = pairs.iter().find(|(name, _)| !names.insert(name)) {
-        return Err(invalid(format!("the parameter {} is there twice", quoted(name))));
+    for (name, _) in &pairs {
+        if !names.insert(name) {
+            return Err(invalid(format!("the parameter {} is there twice", quoted(name))));
+        }
     }
     let pairs = MapDeserializer::<_, Error>::new(pairs.into_iter());
     serde_path_to_error::deserialize(pairs).map_err(|error| {
@@ -121,6 +132,7 @@ pub(super) fn parse<T: DeserializeOwned>(mut pairs: Vec<(String, String)>) -> Re
     })
 }
 
+/// Reads a parameter that is present with `parse`. Serde's default covers one that is absent.
 fn with<'de, D: Deserializer<'de>, T>(
     from: D,
     parse: impl FnOnce(&str) -> Result<T, String>,
@@ -136,9 +148,11 @@ pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, 
     with(from, parse_number)
 }
 
-/// Returns the filter and the order of a list. `after` is a name, so it continues only a list by name.
+/// Returns the filter and the order of a list. `after` is a name, so it continues only a list by
+/// name.
 pub(super) fn listing(
-    (contains, skip): (Option<&str>, Option<u64>),
+    contains: Option<&str>,
+    skip: Option<u64>,
     order: ListOrder,
     after: Option<&str>,
 ) -> Result<Listing, ApiError> {
@@ -234,17 +248,20 @@ pub(super) fn exact_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u6
 /// Reads a time. The `+` of its zone arrives as a space, unless the client has escaped it.
 fn with_plus<T>(text: &str, read: fn(&str, SystemTime) -> Result<T, String>) -> Result<T, String> {
     let now = SystemTime::now();
-    let restored = || {
-        let (time, zone) = text.rsplit_once(' ')?;
-        read(&format!("{time}+{zone}"), now).ok()
+    let why = match read(text, now) {
+        Ok(time) => return Ok(time),
+        Err(why) => why,
     };
     // In `2026-12-24 18:00` the last word is no zone.
-    let is_valid = interpret_time(text, now).is_ok();
-    read(text, now).or_else(|why| restored().filter(|_| !is_valid).ok_or(why))
+    if interpret_time(text, now).is_ok() {
+        return Err(why);
+    }
+    let Some((time, zone)) = text.rsplit_once(' ') else { return Err(why) };
+    read(&format!("{time}+{zone}"), now).map_err(|_| why)
 }
 
-/// Reads a limit of retention. The result is 0 for `none`. The number 0 is refused, because it could mean
-/// that all is kept, or nothing.
+/// Reads a limit of retention. The result is 0 for `none`. The number 0 is refused, because it
+/// could mean that all is kept, or nothing.
 fn limit<'de, D: Deserializer<'de>>(
     from: D,
     parse: impl FnOnce(&str) -> Result<u64, String>,

@@ -23,12 +23,14 @@ pub(crate) fn fits(pattern: &str, path: &str) -> bool {
         return pattern == path;
     }
     let mut parts = path.split('/');
-    let fits = |wanted: &str| {
-        parts
-            .next()
-            .is_some_and(|part| part == wanted || wanted.starts_with('{') && !part.is_empty())
-    };
-    pattern.split('/').all(fits) && parts.next().is_none()
+    for wanted in pattern.split('/') {
+        let Some(part) = parts.next() else { return false };
+        let fills_placeholder = wanted.starts_with('{') && !part.is_empty();
+        if part != wanted && !fills_placeholder {
+            return false;
+        }
+    }
+    parts.next().is_none()
 }
 
 /// Returns the stream that a path names, if it names one.

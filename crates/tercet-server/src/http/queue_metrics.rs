@@ -30,7 +30,8 @@ impl QueueMetrics {
     ) -> Result<Self, ApiError> {
         let mut queues: Vec<QueueInfo> = Vec::new();
         loop {
-            let (turn, before) = (node.scrapes.lock().await, claim.bytes());
+            let turn = node.scrapes.lock().await;
+            let before = claim.bytes();
             let view = node.view(false, deadline).await?;
             let from = queues.last().map_or(Bound::Unbounded, |last| Bound::Excluded(&*last.name));
             let page = QueuePage::of(
@@ -54,45 +55,49 @@ impl QueueMetrics {
 
     /// Returns the metrics in the OpenMetrics text format.
     pub(super) fn encode(&self) -> String {
-        let series = |more: &str, value: fn(&QueueInfo) -> u64| {
-            let line = |queue: &QueueInfo| {
-                format!("{{queue=\"{}\"{more}}} {}", escaped(&queue.name), value(queue))
-            };
-            Vec::from_iter(self.queues.iter().map(line))
-        };
-        let jobs = [
-            series(r#",state="waiting""#, |it| it.waiting),
-            series(r#",state="held""#, |it| it.held),
-            series(r#",state="dead""#, |it| it.dead),
-        ];
         let mut out = String::new();
-        for (name, help, lines) in [
-            ("queues", "Queues", vec![format!(" {}", self.count)]),
-            ("queue_jobs", "The jobs of a queue, by their state", jobs.concat()),
-            (
-                "queue_oldest_job_age_seconds",
-                "The age of the oldest job that is not done",
-                series("", |it| it.oldest_age_ms() / 1000),
-            ),
-            (
-                "queue_blocked",
-                "1 if something keeps a queue from going on",
-                series("", |it| it.obstacle.is_some().into()),
-            ),
-            ("queue_accepted_total", "Accepted jobs", series("", |it| it.accepted)),
-            ("queue_redelivered_total", "Repeated deliveries", series("", |it| it.redelivered)),
-            ("queue_died_total", "Jobs that were given up", series("", |queue| queue.died)),
-            (
-                "queue_lost_total",
-                "Jobs that were deleted before they were done",
-                series("", |it| it.lost),
-            ),
-        ] {
-            let (family, kind) =
-                name.strip_suffix("_total").map_or((name, "gauge"), |it| (it, "counter"));
-            out += &format!("# HELP tercet_{family} {help}.\n# TYPE tercet_{family} {kind}\n");
-            out.extend(lines.iter().map(|line| format!("tercet_{name}{line}\n")));
-        }
+        describe_family(&mut out, "queues", "Queues");
+        out += &format!("tercet_queues {}\n", self.count);
+
+        describe_family(&mut out, "queue_jobs", "The jobs of a queue, by their state");
+        self.write_series(&mut out, "queue_jobs", r#",state="waiting""#, |queue| queue.waiting);
+        self.write_series(&mut out, "queue_jobs", r#",state="held""#, |queue| queue.held);
+        self.write_series(&mut out, "queue_jobs", r#",state="dead""#, |queue| queue.dead);
+
+        let mut by_queue = |name, help, value: fn(&QueueInfo) -> u64| {
+            describe_family(&mut out, name, help);
+            self.write_series(&mut out, name, "", value);
+        };
+        let help = "The age of the oldest job that is not done";
+        by_queue("queue_oldest_job_age_seconds", help, |queue| queue.oldest_age_ms() / 1000);
+        let help = "1 if something keeps a queue from going on";
+        by_queue("queue_blocked", help, |queue| queue.obstacle.is_some().into());
+        by_queue("queue_accepted_total", "Accepted jobs", |queue| queue.accepted);
+        by_queue("queue_redelivered_total", "Repeated deliveries", |queue| queue.redelivered);
+        by_queue("queue_died_total", "Jobs that were given up", |queue| queue.died);
+        let help = "Jobs that were deleted before they were done";
+        by_queue("queue_lost_total", help, |queue| queue.lost);
         out
     }
+
+    /// Writes one line of a metric for each queue. `more_labels` follow the queue's name.
+    fn write_series(
+        &self,
+        out: &mut String,
+        name: &str,
+        more_labels: &str,
+        value: fn(&QueueInfo) -> u64,
+    ) {
+        for queue in &self.queues {
+            let label = escaped(&queue.name);
+            *out += &format!("tercet_{name}{{queue=\"{label}\"{more_labels}}} {}\n", value(queue));
+        }
+    }
+}
+
+/// Writes the head of a metric. A name that ends in `_total` is that of a counter.
+fn describe_family(out: &mut String, name: &str, help: &str) {
+    let family = name.strip_suffix("_total").unwrap_or(name);
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    *out += &format!("# HELP tercet_{family} {help}.\n# TYPE tercet_{family} {kind}\n");
 }

@@ -101,15 +101,16 @@ pub(crate) async fn acquire(
     let Some(Reserved(delivery, taken)) = found else {
         return Ok(Json(Jobs { lease_id, ..Jobs::default() }).into_response());
     };
-    let jobs = delivery.jobs.iter();
+    let jobs = delivery
+        .jobs
+        .iter()
+        .map(|(record, count)| Job { record: StreamRecordJson::of(record), deliveries: *count });
     let jobs = Jobs {
         lease_id,
         stream: Some(delivery.stream.as_str()),
         stream_id: Some(delivery.stream_id),
         lease_ms: Some(millis(delivery.lease)),
-        jobs: jobs
-            .map(|(record, count)| Job { record: StreamRecordJson::of(record), deliveries: *count })
-            .collect(),
+        jobs: jobs.collect(),
     };
     Ok(Reserved(jobs, taken).into_response())
 }
@@ -175,8 +176,9 @@ pub(crate) async fn list(
         QueueSort::Dead => ListOrder::Dead,
         QueueSort::Age => ListOrder::Age,
     };
-    let listing = params::listing((contains.as_deref(), skip), order, after.as_deref())?;
-    let (prefix, limit) = (prefix.unwrap_or_default(), saturated(limit.unwrap_or(0)));
+    let listing = params::listing(contains.as_deref(), skip, order, after.as_deref())?;
+    let prefix = prefix.unwrap_or_default();
+    let limit = saturated(limit.unwrap_or(0));
     let consistency = v1::Consistency::from(consistency).into();
     let request = v1::ListQueuesRequest { prefix, after, limit, consistency, topic };
     Ok(context.queues(request, listing, context.deadline(None)).await?)
@@ -199,7 +201,8 @@ pub(crate) async fn describe(
 async fn change(
     context: &Context,
     headers: &HeaderMap,
-    (queue, change): (&str, Change),
+    queue: &str,
+    change: Change,
     timeout: Option<Duration>,
 ) -> QueueChanged {
     let deadline = context.deadline(timeout);
@@ -285,14 +288,15 @@ pub(crate) async fn create(
     headers: HeaderMap,
     _: NoBody,
 ) -> QueueChanged {
-    let (settings, start) =
-        (Some(params.settings()?), start_of(params.from.as_ref(), params.since)?);
+    let settings = Some(params.settings()?);
+    let start = start_of(params.from.as_ref(), params.since)?;
     let topic =
         params.topic.ok_or_else(|| invalid("name the topic with the jobs, as in ?topic=jobs"))?;
     change(
         &context,
         &headers,
-        (&queue, Change::Create(v1::NewQueue { topic, settings, start })),
+        &queue,
+        Change::Create(v1::NewQueue { topic, settings, start }),
         params.timeout,
     )
     .await
@@ -316,8 +320,7 @@ pub(crate) async fn configure(
         )
         .into());
     }
-    change(&context, &headers, (&queue, Change::Configure(params.settings()?)), params.timeout)
-        .await
+    change(&context, &headers, &queue, Change::Configure(params.settings()?), params.timeout).await
 }
 
 #[derive(Deserialize)]
@@ -354,7 +357,7 @@ pub(crate) async fn reset(
 ) -> QueueChanged {
     let start = start_of(params.to.as_ref(), params.since)?;
     let start = start.ok_or_else(|| invalid("give one of to=first, to=end and since=TIME"))?;
-    change(&context, &headers, (&queue, Change::Reset(start)), params.timeout).await
+    change(&context, &headers, &queue, Change::Reset(start), params.timeout).await
 }
 
 #[derive(Deserialize)]
@@ -381,7 +384,7 @@ pub(crate) async fn delete(
     headers: HeaderMap,
     _: NoBody,
 ) -> QueueChanged {
-    change(&context, &headers, (&queue, Change::Delete(true)), params.timeout).await
+    change(&context, &headers, &queue, Change::Delete(true), params.timeout).await
 }
 
 #[derive(Deserialize)]

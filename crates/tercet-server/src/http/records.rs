@@ -1,5 +1,6 @@
 //! The handlers that append and read records: those of `default` at `/v1/records`, and those of
-//! any stream at `/v1/streams/{name}/records`. Their comments and types are the source of `openapi.json`.
+//! any stream at `/v1/streams/{name}/records`. Their comments and types are the source of
+//! `openapi.json`.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +11,14 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use serde::Deserialize;
 use tercet_client::{ApiError, v1};
-use tercet_replica::RequestName;
-use tercet_streams::{Action, NewRecord, Operation, Placed, Start};
+use tercet_replica::{RequestName, Submitted};
+use tercet_streams::{Action, Name, NewRecord, Operation, Placed, Start};
 
 use super::event_id::EventId;
 use super::events;
 use super::format::BodyFormat;
 use super::json::{self, Fields};
-use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
+use super::params::{self, NoBody, NoParams, OfStream, RecordParams, StreamInPath};
 use crate::command::forward::response_of;
 use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, of_stream};
 use crate::net::body::whole_body;
@@ -82,12 +83,12 @@ pub(super) fn submission_of(
     wait: Wait,
     deadline: Instant,
 ) -> Result<Submission, ApiError> {
-    let name = |text: &str| {
-        key(text).map_err(|error| invalid(format!("the header Idempotency-Key: {}", error.message)))
+    let name = match headers::one(headers, "Idempotency-Key")? {
+        Some(text) => key(&text)
+            .map_err(|error| invalid(format!("the header Idempotency-Key: {}", error.message)))?,
+        None => RequestName::None,
     };
     let is_never = |text: &str| text.eq_ignore_ascii_case("never").then_some(());
-    let name =
-        headers::one(headers, "Idempotency-Key")?.as_deref().map_or(Ok(RequestName::None), name)?;
     let never_forward = headers::parsed(headers, "Forward", "\"never\"", is_never)?.is_some();
     Ok(Submission::of(operations, name, deadline).with(wait == Wait::All, never_forward))
 }
@@ -130,25 +131,34 @@ pub(crate) async fn submit(
         submission_of(&headers, operations, params.wait, context.deadline(params.timeout))
     };
     let expect_next = headers::number(&headers, "Expect-Next")?;
-    let Some((stream, StreamSubmitParams { record_key, stream_id })) = named else {
+    let Some(StreamInPath { target, params: own }) = named else {
         let submission = submit(context.values(values, expect_next)?.into())?;
-        return Ok(Json(response_of(&context.submit(submission, taken, begun).await?)));
+        let done = context.submit(submission, taken, begun).await?;
+        return Ok(Json(response_of(&done)));
     };
     if values.is_empty() {
-        return Err(of_stream(&stream.name, invalid("an append has one record at least")).into());
+        return Err(of_stream(&target.name, invalid("an append has one record at least")).into());
     }
-    let (key, count) = (record_key.map(Bytes::from), values.len() as u64);
+    let count = values.len() as u64;
+    let key = own.record_key.map(Bytes::from);
     let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
     let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
-    let named = stream.name.clone();
-    let submission = submit(vec![stream.operation(stream_id, action)])?;
+    let name = target.name.clone();
+    let submission = submit(vec![target.operation(own.stream_id, action)])?;
     let done = context.propose(submission, taken, begun).await?;
+    Ok(Json(response_of_append(&done, name, count)))
+}
+
+/// Returns the answer to an append of `count` records to a named stream. It names the stream only
+/// if the records have gone to a further partition of it.
+fn response_of_append(done: &Submitted, name: Name, count: u64) -> v1::SubmitResponse {
     let placed = Placed::from_results(&done.results, 1).expect("they were counted")[0];
     let first_seq = placed.number;
     let last_seq = first_seq + count - 1;
-    let partition = placed.stream(named);
-    let stream = placed.partition.filter(|number| *number > 0).map(|_| partition.to_string());
-    Ok(Json(v1::SubmitResponse { first_seq, last_seq, stream, ..response_of(&done) }))
+    let partition = placed.stream(name);
+    let is_further_partition = placed.partition.is_some_and(|number| number > 0);
+    let stream = is_further_partition.then(|| partition.to_string());
+    v1::SubmitResponse { first_seq, last_seq, stream, ..response_of(done) }
 }
 
 #[derive(Deserialize)]
@@ -188,7 +198,7 @@ pub(super) enum Consistency {
     Local,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Default)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(crate) struct StreamReadParams {
     /// Begins at the first record whose time is this or later: RFC 3339, a date, or milliseconds since
@@ -258,51 +268,69 @@ pub(crate) async fn read(
     context.node.generation = params.generation.or(pinned);
     let last = last_event_id(&headers)?;
     let resumed = last.and_then(|last| last.history);
-    let with_holes = kind != "text/plain" || named.as_ref().is_some_and(|it| it.1.with_holes);
-    let mut purged_seq = named.as_ref().and_then(|(_, params)| params.purged_seq);
-    let is_for_topic = named.as_ref().is_some_and(|(target, params)| {
-        target.is_topic(params.stream_id.filter(|_| !params.whole_topic))
-    });
-    let (mut source, since, latest, fields) = match named {
-        None => (ReadSource::default(), None, None, Fields::Values),
-        Some((target, StreamReadParams { since, last, stream_id, .. })) => {
-            (ReadSource { name: target.name, id: stream_id }, since, last, Fields::All)
-        }
-    };
-    let start = match (params.from, since, latest) {
-        (None, None, None) => Start::First,
-        (Some(from), None, None) => Start::Seq(from.max(1)),
-        (None, Some(time_ms), None) => Start::Since(time_ms),
-        (None, None, Some(count)) => Start::Last(count),
-        _ => return Err(invalid("a read begins at one of from, since and last").into()),
-    };
-    let start = last.map_or(start, |last| Start::Seq(last.seq.saturating_add(1)));
-    if let Some(history) = resumed {
-        if source.id.is_some_and(|id| id != history.stream_id) {
-            let why = "the parameter stream_id and the header Last-Event-ID name different streams";
-            return Err(invalid(why).into());
-        }
-        source.id = Some(history.stream_id);
-        purged_seq = Some(history.purged_seq);
-    }
-    let cursor = Cursor::of_client(context.node.clone(), source, start)
-        .with_purged_seq(purged_seq)
-        .for_topic(is_for_topic)
-        .with_holes(with_holes, "send with_holes=true, or accept JSON, which numbers each record");
-    let mut response = if kind != events::CONTENT_TYPE {
-        if let Some(history) = resumed {
-            history.check_generation(&context.node)?;
-        }
-        page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?
-    } else {
+    let is_text = kind == "text/plain";
+    let fields = if named.is_some() { Fields::All } else { Fields::Values };
+    let cursor = cursor_of(&context, params.from, named, last, is_text)?;
+    let mut response = if kind == events::CONTENT_TYPE {
         if params.limit.is_some() {
             warn("the parameter limit is ignored: a stream of events has no end");
         }
         let is_local = params.consistency == Consistency::Local;
         events::follow(context, cursor, fields, is_local, resumed).await?
+    } else {
+        if let Some(history) = resumed {
+            history.check_generation(&context.node)?;
+        }
+        let json_fields = if is_text { None } else { Some(fields) };
+        page(&context, cursor, &params, json_fields).await?
     };
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
     Ok(response)
+}
+
+/// Returns the cursor at which a read begins. The id of the `last` event goes before the
+/// parameters, because a browser that reconnects sends its first URL again.
+fn cursor_of(
+    context: &Context,
+    from: Option<u64>,
+    named: Option<StreamInPath<StreamReadParams>>,
+    last: Option<EventId>,
+    is_text: bool,
+) -> Result<Cursor, ApiError> {
+    let mut source = ReadSource::default();
+    let mut own = StreamReadParams::default();
+    let mut is_for_topic = false;
+    if let Some(StreamInPath { target, params }) = named {
+        let partition_id = if params.whole_topic { None } else { params.stream_id };
+        is_for_topic = target.is_topic(partition_id);
+        source = ReadSource { name: target.name, id: params.stream_id };
+        own = params;
+    }
+    let mut start = match (from, own.since, own.last) {
+        (None, None, None) => Start::First,
+        (Some(from), None, None) => Start::Seq(from.max(1)),
+        (None, Some(time_ms), None) => Start::Since(time_ms),
+        (None, None, Some(count)) => Start::Last(count),
+        _ => return Err(invalid("a read begins at one of from, since and last")),
+    };
+    if let Some(last) = last {
+        start = Start::Seq(last.seq.saturating_add(1));
+    }
+    let mut purged_seq = own.purged_seq;
+    if let Some(history) = last.and_then(|last| last.history) {
+        if source.id.is_some_and(|id| id != history.stream_id) {
+            let why = "the parameter stream_id and the header Last-Event-ID name different streams";
+            return Err(invalid(why));
+        }
+        source.id = Some(history.stream_id);
+        purged_seq = Some(history.purged_seq);
+    }
+    // Text has no sequence numbers, so its reader would not notice a hole.
+    let with_holes = !is_text || own.with_holes;
+    Ok(Cursor::of_client(context.node.clone(), source, start)
+        .with_purged_seq(purged_seq)
+        .for_topic(is_for_topic)
+        .with_holes(with_holes, "send with_holes=true, or accept JSON, which numbers each record"))
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, ApiError> {
@@ -313,8 +341,8 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, ApiError> {
     Ok(headers::parsed(headers, "Last-Event-ID", what, parse)?.flatten())
 }
 
-/// Answers with the records that are there, or that come while the request waits. Without `fields`, the
-/// answer is text.
+/// Answers with the records that are there, or that come while the request waits. Without `fields`,
+/// the answer is text.
 async fn page(
     context: &Context,
     cursor: Cursor,
@@ -335,17 +363,18 @@ async fn page(
     }
     if cursor.is_at_end() && Instant::now() < deadline {
         cursor.watch(context, is_local);
-        tokio::time::timeout_at(deadline.into(), cursor.wait()).await.unwrap_or(Ok(()))?;
+        // If no record comes in time, the page is empty.
+        if let Ok(waited) = tokio::time::timeout_at(deadline.into(), cursor.wait()).await {
+            waited?;
+        }
     }
     let encode = |page: Page| {
         // A client that reads up to this end must get to the page that waits for the transaction.
         let end_seq = page.end_seq().max(acknowledged_seq.unwrap_or_default());
-        let mut body = fields
-            .map_or(Vec::new(), |fields| json::page_to_json(&page, fields, end_seq).into_bytes());
-        for record in page.records.iter().filter(|_| fields.is_none()) {
-            tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut body);
-            body.push(b'\n');
-        }
+        let body = match fields {
+            Some(fields) => json::page_to_json(&page, fields, end_seq).into_bytes(),
+            None => page_to_text(&page),
+        };
         let bytes = body.len();
         (crate::budget::shrink(body), bytes)
     };
@@ -353,6 +382,16 @@ async fn page(
     cursor.check_start()?;
     let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };
     Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
+}
+
+/// Returns the values of a page, escaped, one in each line.
+fn page_to_text(page: &Page) -> Vec<u8> {
+    let mut text = Vec::new();
+    for record in &page.records {
+        tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut text);
+        text.push(b'\n');
+    }
+    text
 }
 
 /// Get the beginning and the end of the log

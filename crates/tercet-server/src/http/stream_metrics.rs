@@ -1,5 +1,6 @@
-//! The metrics of single streams and consumers. They are collected for each scrape, a page of the catalog
-//! at a time, so that others are served in between. A scrape does not queue behind the lists of clients.
+//! The metrics of single streams and consumers. They are collected for each scrape, a page of the
+//! catalog at a time, so that others are served in between. A scrape does not queue behind the
+//! lists of clients.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -33,10 +34,10 @@ const UNREAD_MEMORY: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct StreamMetrics {
     streams: Vec<StreamInfo>,
-    /// Each has the lag, the stream and the consumer.
-    lags: Vec<(u64, String, String)>,
-    /// The same with the age of the lag, in seconds.
-    ages: Vec<(u64, String, String)>,
+    /// The greatest lags in records, the greatest first.
+    lags: Vec<ConsumerSeries>,
+    /// The greatest ages of lags in seconds, the greatest first.
+    ages: Vec<ConsumerSeries>,
     count: u64,
     bytes: u64,
     consumers: u64,
@@ -46,8 +47,41 @@ pub(crate) struct StreamMetrics {
     transactions: Vec<Transaction>,
 }
 
-/// Returns a text as the value of a label. The format has an escape only for line breaks, so other control
-/// characters are spelled out.
+/// A figure of one consumer in one stream.
+#[derive(Debug)]
+struct ConsumerSeries {
+    value: u64,
+    stream: String,
+    consumer: String,
+}
+
+/// The consumers that lag, collected so that all ages can be looked up together.
+#[derive(Default)]
+struct LaggingConsumers {
+    /// The first unread record of each.
+    unread: Vec<Option<Unread>>,
+    /// Their names, in the same order.
+    names: Vec<LaggingConsumer>,
+}
+
+struct LaggingConsumer {
+    stream: Name,
+    consumer: ConsumerName,
+}
+
+impl LaggingConsumers {
+    fn push(&mut self, unread: Unread, stream: Name, consumer: ConsumerName) {
+        self.unread.push(Some(unread));
+        self.names.push(LaggingConsumer { stream, consumer });
+    }
+
+    fn memory(&self) -> usize {
+        UNREAD_MEMORY * self.unread.len()
+    }
+}
+
+/// Returns a text as the value of a label. The format has an escape only for line breaks, so other
+/// control characters are spelled out.
 pub(super) fn escaped(text: &str) -> String {
     let line = |line| visible(line).replace('\\', "\\\\").replace('"', "\\\"");
     Vec::from_iter(text.split('\n').map(line)).join("\\n")
@@ -65,8 +99,46 @@ impl StreamMetrics {
         claim: MemoryClaim,
         deadline: Instant,
     ) -> Result<Self, ApiError> {
-        let (mut metrics, mut after) = (Self::default(), String::new());
-        let (mut counter, mut unread, mut names) = (Counter::new(node), Vec::new(), Vec::new());
+        let mut metrics = Self::default();
+        let mut lagging = LaggingConsumers::default();
+        metrics.read_streams(node, &claim, deadline, &mut lagging).await?;
+
+        let view = node.view(false, deadline).await?;
+        for Uncommitted { group, stream, seq } in node.uncommitted(&view.catalog, &claim).await? {
+            metrics.lags.push(ConsumerSeries {
+                value: stream.records_from(seq),
+                stream: stream.name.to_string(),
+                consumer: group.to_string(),
+            });
+            if let Some(unread) = Unread::of(&stream, seq) {
+                lagging.push(unread, stream.name, group);
+            }
+        }
+        metrics.keep_greatest_lags();
+        claim.set(metrics.memory() + lagging.memory())?;
+
+        let ages_ms = Ages::new(node, view.log_ms).of(&lagging.unread).await;
+        metrics.keep_greatest_ages(ages_ms, lagging.names);
+        claim.set(metrics.memory())?;
+
+        metrics.rooms = view.catalog.rooms().into();
+        claim.add(transactions_memory(&view.catalog))?;
+        metrics.transactions = open_transactions(&view.catalog, view.log_ms);
+        drop(view);
+        metrics.queues = QueueMetrics::read(node, &claim, Instant::now() + TIMEOUT).await?;
+        Ok(metrics)
+    }
+
+    /// Adds all streams with their consumers, a page at a time.
+    async fn read_streams(
+        &mut self,
+        node: &NodeHandle,
+        claim: &MemoryClaim,
+        deadline: Instant,
+        lagging: &mut LaggingConsumers,
+    ) -> Result<(), ApiError> {
+        let mut counter = Counter::new(node);
+        let mut after = String::new();
         loop {
             let query = Query::List {
                 by_topic: false,
@@ -83,37 +155,15 @@ impl StreamMetrics {
             after = last.name.to_string();
             for stream in &page {
                 for (consumer, position) in &stream.consumers {
-                    let Some(place) = Unread::of(stream, position.next_seq) else { continue };
-                    unread.push(Some(place));
-                    names.push((stream.name.clone(), consumer.clone()));
+                    if let Some(unread) = Unread::of(stream, position.next_seq) {
+                        lagging.push(unread, stream.name.clone(), consumer.clone());
+                    }
                 }
             }
-            metrics.add(counter.describe_all(page).await);
-            claim.set(metrics.memory() + UNREAD_MEMORY * unread.len())?;
+            self.add(counter.describe_all(page).await);
+            claim.set(self.memory() + lagging.memory())?;
         }
-        let view = node.view(false, deadline).await?;
-        for Uncommitted { group, stream, seq } in node.uncommitted(&view.catalog, &claim).await? {
-            metrics.lags.push((
-                stream.records_from(seq),
-                stream.name.to_string(),
-                group.to_string(),
-            ));
-            if let Some(place) = Unread::of(&stream, seq) {
-                unread.push(Some(place));
-                names.push((stream.name, group));
-            }
-        }
-        metrics.keep_greatest_lags();
-        claim.set(metrics.memory() + UNREAD_MEMORY * unread.len())?;
-        let ages = Ages::new(node, view.log_ms).of(&unread).await;
-        metrics.add_ages(ages.into_iter().zip(names).filter_map(|(age, of)| Some((age?, of))));
-        claim.set(metrics.memory())?;
-        metrics.rooms = view.catalog.rooms().into();
-        claim.add(transactions_memory(&view.catalog))?;
-        metrics.transactions = open_transactions(&view.catalog, view.log_ms);
-        drop(view);
-        metrics.queues = QueueMetrics::read(node, &claim, Instant::now() + TIMEOUT).await?;
-        Ok(metrics)
+        Ok(())
     }
 
     /// Returns the memory of the streams, of which each has four series, and of the consumers.
@@ -123,7 +173,7 @@ impl StreamMetrics {
             .lags
             .iter()
             .chain(&self.ages)
-            .map(|(_, stream, name)| text_memory(stream) + text_memory(name));
+            .map(|series| text_memory(&series.stream) + text_memory(&series.consumer));
         streams.chain(lags).map(|names| SERIES_MEMORY + names).sum()
     }
 
@@ -133,7 +183,11 @@ impl StreamMetrics {
             self.bytes += stream.bytes;
             for consumer in std::mem::take(&mut stream.consumers) {
                 self.consumers += 1;
-                self.lags.push((consumer.lag, stream.name.clone(), consumer.name));
+                self.lags.push(ConsumerSeries {
+                    value: consumer.lag,
+                    stream: stream.name.clone(),
+                    consumer: consumer.name,
+                });
             }
             self.streams.push(stream);
         }
@@ -144,87 +198,117 @@ impl StreamMetrics {
     }
 
     fn keep_greatest_lags(&mut self) {
-        self.lags.sort_by_key(|(lag, ..)| Reverse(*lag));
+        self.lags.sort_by_key(|lag| Reverse(lag.value));
         self.lags.truncate(SERIES_MAX);
     }
 
-    fn add_ages(&mut self, ages_ms: impl Iterator<Item = (u64, (Name, ConsumerName))>) {
+    fn keep_greatest_ages(&mut self, ages_ms: Vec<Option<u64>>, names: Vec<LaggingConsumer>) {
+        let known = ages_ms.into_iter().zip(names).filter_map(|(ms, name)| Some((ms?, name)));
         // Series for the short ones would come and go with each scrape.
-        let mut ages = Vec::from_iter(ages_ms.filter(|(ms, _)| *ms >= 1000));
+        let mut ages = Vec::from_iter(known.filter(|(ms, _)| *ms >= 1000));
         ages.sort_by_key(|(ms, _)| Reverse(*ms));
-        let oldest = ages.into_iter().take(SERIES_MAX);
-        self.ages =
-            oldest.map(|(ms, of)| (ms / 1000, of.0.to_string(), of.1.to_string())).collect();
+        for (ms, name) in ages.into_iter().take(SERIES_MAX) {
+            self.ages.push(ConsumerSeries {
+                value: ms / 1000,
+                stream: name.stream.to_string(),
+                consumer: name.consumer.to_string(),
+            });
+        }
     }
 
-    /// Returns the metrics in the OpenMetrics text format. The library would leave out a metric that has
-    /// no series.
+    /// Returns the metrics in the OpenMetrics text format. The library would leave out a metric
+    /// that has no series.
     pub(crate) fn encode(&self) -> String {
-        let total = |value| vec![(String::new(), value)];
-        let by_stream = |value: fn(&StreamInfo) -> u64| {
-            let series = |of: &StreamInfo| (format!("{{stream=\"{}\"}}", of.name), value(of));
-            self.streams.iter().map(series).collect()
+        let mut text = GaugeText::default();
+        let lag_max = self.lags.first().map_or(0, |lag| lag.value);
+        text.single("streams", "Streams, including default", self.count);
+        text.single("streams_bytes", "What the records of all streams take", self.bytes);
+        text.single("consumers", "Stored positions of consumers", self.consumers);
+        text.single("consumer_lag_max", "The greatest lag of a consumer", lag_max);
+        self.encode_tables(&mut text);
+        self.encode_streams(&mut text);
+        self.encode_consumers(&mut text);
+        self.encode_transactions(&mut text);
+        text.out + &self.queues.encode() + "# EOF\n"
+    }
+
+    fn encode_tables(&self, text: &mut GaugeText) {
+        let mut by_table = |name, help, value: fn(&Room) -> usize| {
+            text.begin(name, help);
+            for room in &self.rooms {
+                text.series(&format!("{{table=\"{}\"}}", room.table.name()), value(room) as u64);
+            }
         };
-        let by_consumer = |(value, stream, consumer): &(u64, String, String)| {
-            let consumer = escaped(consumer);
-            (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *value)
+        by_table("catalog_bytes", "What a table of the catalog takes", |room| room.used);
+        by_table("catalog_max_bytes", "The most that it may take", |room| room.limit);
+    }
+
+    fn encode_streams(&self, text: &mut GaugeText) {
+        let mut by_stream = |name, help, value: fn(&StreamInfo) -> u64| {
+            text.begin(name, help);
+            for stream in &self.streams {
+                text.series(&format!("{{stream=\"{}\"}}", stream.name), value(stream));
+            }
         };
-        let (lags, lag_ages) =
-            (self.lags.iter().map(by_consumer), self.ages.iter().map(by_consumer));
-        let by_table = |value: fn(&Room) -> usize| {
-            let series =
-                |of: &Room| (format!("{{table=\"{}\"}}", of.table.name()), value(of) as u64);
-            self.rooms.iter().map(series).collect()
+        by_stream("stream_first_seq", "The first record that is kept", |stream| stream.first_seq);
+        by_stream("stream_next_seq", "The number of the next record", |stream| stream.next_seq);
+        by_stream("stream_records", "The records that a stream holds", StreamInfo::record_count);
+        by_stream("stream_bytes", "What the records of a stream take", |stream| stream.bytes);
+    }
+
+    fn encode_consumers(&self, text: &mut GaugeText) {
+        let mut by_consumer = |name, help, all: &[ConsumerSeries]| {
+            text.begin(name, help);
+            for ConsumerSeries { value, stream, consumer } in all {
+                let consumer = escaped(consumer);
+                text.series(&format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *value);
+            }
         };
-        let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);
-        let holding = self.transactions.iter().filter(|it| it.holds_readers_back());
-        let age_max = holding.clone().next().map_or(0, |it| it.age_ms / 1000);
+        by_consumer("consumer_lag", "Records from a position to the end of its stream", &self.lags);
+        by_consumer("consumer_lag_age_seconds", "The age of the oldest unread record", &self.ages);
+        let age_max = self.ages.first().map_or(0, |age| age.value);
+        let help = "The greatest age of an unread record";
+        text.single("consumer_lag_age_max_seconds", help, age_max);
+    }
+
+    fn encode_transactions(&self, text: &mut GaugeText) {
+        text.single("transactions_open", "Open transactions", self.transactions.len() as u64);
+        let holding = self.transactions.iter().filter(|open| open.holds_readers_back());
+        let age_max = holding.clone().next().map_or(0, |oldest| oldest.age_ms / 1000);
+        let help = "The greatest age of one that holds readers back";
+        text.single("transaction_age_max_seconds", help, age_max);
+        text.begin("transaction_age_seconds", "The age of a transaction that holds readers back");
         // Series for the short ones would come and go with each scrape.
-        let ages = holding.take(SERIES_MAX).filter(|it| it.age_ms >= 1000).map(|it| {
-            let (id, client) = (escaped(&it.id), escaped(&it.client));
-            (format!("{{id=\"{id}\",client=\"{client}\"}}"), it.age_ms / 1000)
-        });
-        let mut out = String::new();
-        for (name, help, series) in [
-            ("streams", "Streams, including default", total(self.count)),
-            ("streams_bytes", "What the records of all streams take", total(self.bytes)),
-            ("consumers", "Stored positions of consumers", total(self.consumers)),
-            ("consumer_lag_max", "The greatest lag of a consumer", total(lag_max)),
-            ("catalog_bytes", "What a table of the catalog takes", by_table(|of| of.used)),
-            ("catalog_max_bytes", "The most that it may take", by_table(|of| of.limit)),
-            ("stream_first_seq", "The first record that is kept", by_stream(|of| of.first_seq)),
-            ("stream_next_seq", "The number of the next record", by_stream(|of| of.next_seq)),
-            (
-                "stream_records",
-                "The records that a stream holds",
-                by_stream(StreamInfo::record_count),
-            ),
-            ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
-            ("consumer_lag", "Records from a position to the end of its stream", lags.collect()),
-            ("consumer_lag_age_seconds", "The age of the oldest unread record", lag_ages.collect()),
-            (
-                "consumer_lag_age_max_seconds",
-                "The greatest age of an unread record",
-                total(self.ages.first().map_or(0, |(age, ..)| *age)),
-            ),
-            ("transactions_open", "Open transactions", total(self.transactions.len() as u64)),
-            (
-                "transaction_age_max_seconds",
-                "The greatest age of one that holds readers back",
-                total(age_max),
-            ),
-            (
-                "transaction_age_seconds",
-                "The age of a transaction that holds readers back",
-                ages.collect(),
-            ),
-        ] {
-            out += &format!("# HELP tercet_{name} {help}.\n# TYPE tercet_{name} gauge\n");
-            out.extend(
-                series.iter().map(|(labels, value)| format!("tercet_{name}{labels} {value}\n")),
-            );
+        for open in holding.take(SERIES_MAX).filter(|open| open.age_ms >= 1000) {
+            let id = escaped(&open.id);
+            let client = escaped(&open.client);
+            text.series(&format!("{{id=\"{id}\",client=\"{client}\"}}"), open.age_ms / 1000);
         }
-        out + &self.queues.encode() + "# EOF\n"
+    }
+}
+
+/// Writes gauges in the OpenMetrics text format.
+#[derive(Default)]
+struct GaugeText {
+    out: String,
+    /// The gauge that was begun last.
+    name: &'static str,
+}
+
+impl GaugeText {
+    fn begin(&mut self, name: &'static str, help: &str) {
+        self.name = name;
+        self.out += &format!("# HELP tercet_{name} {help}.\n# TYPE tercet_{name} gauge\n");
+    }
+
+    fn series(&mut self, labels: &str, value: u64) {
+        self.out += &format!("tercet_{}{labels} {value}\n", self.name);
+    }
+
+    /// Writes a gauge without labels.
+    fn single(&mut self, name: &'static str, help: &str, value: u64) {
+        self.begin(name, help);
+        self.series("", value);
     }
 }
 

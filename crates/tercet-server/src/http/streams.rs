@@ -182,14 +182,17 @@ impl LimitParams {
     }
 
     fn compaction(&self) -> Option<v1::Compaction> {
-        let Self { compact: enabled, tombstone_retention, compaction_lag: min_lag_ms, .. } = *self;
-        let named =
-            v1::Compaction { enabled, tombstone_retention_ms: tombstone_retention, min_lag_ms };
+        let named = v1::Compaction {
+            enabled: self.compact,
+            tombstone_retention_ms: self.tombstone_retention,
+            min_lag_ms: self.compaction_lag,
+        };
         (named != v1::Compaction::default()).then_some(named)
     }
 
     fn operations(&self, stream: &Target, change: Change) -> Result<Vec<Operation>, ApiError> {
-        let (change, compaction) = (Some(change), self.compaction());
+        let change = Some(change);
+        let compaction = self.compaction();
         operations_of_change(v1::ChangeStreamRequest {
             change,
             compaction,
@@ -238,7 +241,7 @@ pub(crate) async fn create(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    if params.compaction().is_some_and(|it| it.enabled.is_none()) {
+    if params.compaction().is_some_and(|compaction| compaction.enabled.is_none()) {
         return Err(invalid("tombstone_retention and compaction_lag need compact=true").into());
     }
     if params.expected().is_some() {
@@ -270,7 +273,7 @@ pub(crate) async fn configure(
         return Err(invalid(why).into());
     }
     let mut operations = params.operations(&name, Change::Configure(params.limits()))?;
-    // The others see what the first has changed.
+    // Only the first operation checks the settings: the later ones would see what it has changed.
     operations[0].expected = params.expected();
     carry_out(&context, operations, &headers, params.timeout).await
 }

@@ -40,7 +40,9 @@ fn a_header_is_read_or_named() {
 
 #[test]
 fn accept_means_what_http_says() {
-    let [json, text, events] = ["application/json", "text/plain", "text/event-stream"];
+    let json = "application/json";
+    let text = "text/plain";
+    let events = "text/event-stream";
     let of = |accept: &str| {
         headers::negotiate(&with(&[("accept", accept.as_bytes())]), &[json, text, events])
     };

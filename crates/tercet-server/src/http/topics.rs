@@ -73,7 +73,7 @@ pub(crate) async fn list(
         TopicSort::Records => ListOrder::Records,
     };
     let listing =
-        params::listing((params.contains.as_deref(), params.skip), order, params.after.as_deref())?;
+        params::listing(params.contains.as_deref(), params.skip, order, params.after.as_deref())?;
     let request = v1::ListStreamsRequest {
         with_idle: false,
         prefix: params.prefix.unwrap_or_default(),
@@ -95,7 +95,8 @@ pub(crate) async fn describe(
     Params(params): Params<GetParams>,
     _: NoBody,
 ) -> Result<Reserved<Topic>, Problem> {
-    let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
+    let name = name_of("topic", &name)?;
+    let deadline = context.deadline(None);
     Ok(context.topic(name, params.is_linearizable(), deadline).await?)
 }
 
@@ -121,7 +122,8 @@ pub(crate) async fn count_partitions(
     Named(name): Named,
     _: NoParams,
 ) -> Result<Json<PartitionCount>, Problem> {
-    let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
+    let name = name_of("topic", &name)?;
+    let deadline = context.deadline(None);
     let stream_ids = context.partition_ids(name, true, deadline).await?;
     Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))
 }
@@ -150,7 +152,8 @@ pub(crate) async fn ensure_partitions(
     Params(params): Params<CreateParams>,
     _: NoBody,
 ) -> Result<Json<PartitionCount>, Problem> {
-    let (name, deadline) = (name_of("topic", &name)?, context.deadline(params.timeout));
+    let name = name_of("topic", &name)?;
+    let deadline = context.deadline(params.timeout);
     context.create_for_append(name.clone(), deadline).await?;
     let stream_ids = context.partition_ids(name, true, deadline).await?;
     Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))

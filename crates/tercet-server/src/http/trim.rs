@@ -1,5 +1,6 @@
-//! The handler that deletes the oldest records: those of `default` at `/v1/records`, and those of any stream at
-//! `/v1/streams/{name}/records`. Its comments and types are the source of `openapi.json`.
+//! The handler that deletes the oldest records: those of `default` at `/v1/records`, and those of
+//! any stream at `/v1/streams/{name}/records`. Its comments and types are the source of
+//! `openapi.json`.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use tercet_streams::{Action, Operation, TrimTo};
 
-use super::params::{self, NoBody, OfStream, RecordParams};
+use super::params::{self, NoBody, OfStream, RecordParams, StreamInPath};
 use super::records::{Wait, submission_of};
 use crate::command::invalid;
 use crate::command::steps::millis;
@@ -89,11 +90,11 @@ pub(crate) async fn trim(
     };
     let begun = Instant::now();
     let deadline = context.deadline(params.timeout);
-    let Some((stream, StreamTrimParams { stream_id })) = named else {
+    let Some(StreamInPath { target, params: StreamTrimParams { stream_id } }) = named else {
         let first_seq = context.node.trim_with(trim_of(to), params.accept_loss, deadline).await?;
         return Ok(Json(Trimmed { first_seq }));
     };
-    let trim = stream.operation(stream_id, Action::Trim(to));
+    let trim = target.operation(stream_id, Action::Trim(to));
     let trim = vec![Operation { accepts_loss: params.accept_loss, ..trim }];
     let submission = submission_of(&headers, trim, Wait::Quorum, deadline)?;
     Ok(Json(Trimmed { first_seq: context.change(submission, begun).await? }))

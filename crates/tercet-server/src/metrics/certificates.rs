@@ -25,15 +25,22 @@ impl Collector for Certificates {
         let mut gauges = |name, help, time_ms: fn(&CertificateStatus) -> u64| {
             let mut metric =
                 encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Gauge)?;
-            certificates.iter().try_for_each(|it| {
+            for certificate in certificates.iter() {
                 // These characters have a meaning in the text formats.
-                let subject = it.subject.replace(['\\', '"', '\n'], "");
-                let labels = [("role", &*it.role), ("subject", &*subject), ("serial", &*it.serial)];
-                metric.encode_family(&labels)?.encode_gauge(&(time_ms(it) / 1000))
-            })
+                let subject = certificate.subject.replace(['\\', '"', '\n'], "");
+                let labels = [
+                    ("role", &*certificate.role),
+                    ("subject", &*subject),
+                    ("serial", &*certificate.serial),
+                ];
+                metric.encode_family(&labels)?.encode_gauge(&(time_ms(certificate) / 1000))?;
+            }
+            Ok(())
         };
-        gauges("certificate_expiry_timestamp", "When a certificate expires.", |it| it.expiry_ms)?;
-        gauges("certificate_renewal_timestamp", "When it is due for renewal.", |it| it.renewal_ms)
+        let help = "When a certificate expires.";
+        gauges("certificate_expiry_timestamp", help, |certificate| certificate.expiry_ms)?;
+        let help = "When it is due for renewal.";
+        gauges("certificate_renewal_timestamp", help, |certificate| certificate.renewal_ms)
     }
 }
 
@@ -46,7 +53,9 @@ mod tests {
     fn a_renewed_certificate_leaves_no_series() {
         let metrics = Metrics::default();
         for (serial, expiry_ms) in [("0A", 7000), ("0B", 9000)] {
-            let [role, subject, serial] = ["node", r#"O=\"A\"\, Inc"#, serial].map(str::to_owned);
+            let role = "node".to_owned();
+            let subject = r#"O=\"A\"\, Inc"#.to_owned();
+            let serial = str::to_owned(serial);
             metrics.note_certificates(&[CertificateStatus {
                 role,
                 subject,
