@@ -1,7 +1,7 @@
 //! Rewrites the XML that clients send into the part of XML-RPC that the library `dxr` reads.
 //!
-//! Clients go beyond the specification with long integers and with dates in any form of ISO 8601. Such a
-//! value becomes a string with the same characters, so its record is what was sent.
+//! Clients go beyond the specification with long integers and with dates in any form of ISO 8601.
+//! Such a value becomes a string with the same characters, so its record is what was sent.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
@@ -9,8 +9,16 @@ use quick_xml::events::Event;
 /// The most nested elements.
 const DEPTH_MAX: usize = 128;
 
-/// Returns the element `methodCall` of a document. The library would accept any root element, and ignore
-/// what follows it.
+/// The offsets of an element in the output.
+struct LeafElement {
+    /// Where its opening tag begins.
+    start: usize,
+    /// Where that tag ends.
+    content: usize,
+}
+
+/// Returns the element `methodCall` of a document. The library would accept any root element, and
+/// ignore what follows it.
 ///
 /// # Errors
 /// Says what is wrong, without quoting the document.
@@ -25,8 +33,9 @@ pub(super) fn normalise(text: &str) -> Result<String, &'static str> {
         usize::try_from(reader.buffer_position()).expect("it is within the text")
     };
     let mut out = String::new();
-    // The places in `out` where the last element begins, and its content, unless it has children.
-    let (mut depth, mut leaf) = (0, None);
+    let mut depth = 0;
+    // The innermost open element, as long as it has no children. Only such a one is rewritten.
+    let mut leaf = None;
     loop {
         let from = position(&reader);
         let event = reader.read_event().map_err(|_| "its XML is not well-formed")?;
@@ -41,12 +50,13 @@ pub(super) fn normalise(text: &str) -> Result<String, &'static str> {
             Event::Start(tag)
                 if depth > 0 || (out.is_empty() && tag.name().as_ref() == "methodCall") =>
             {
-                (depth, leaf) = (depth + 1, Some((out.len(), out.len() + source.len())));
+                depth += 1;
+                leaf = Some(LeafElement { start: out.len(), content: out.len() + source.len() });
             }
             _ if depth == 0 => return Err(ROOT),
             Event::End(tag) => {
                 depth -= 1;
-                if let Some((start, content)) = leaf.take()
+                if let Some(LeafElement { start, content }) = leaf.take()
                     && let Some(element) = rewritten(tag.name().as_ref(), &out[content..])?
                 {
                     out.replace_range(start.., &element);
@@ -91,7 +101,8 @@ fn is_date(text: &str) -> bool {
     let offset = zone.strip_prefix(['+', '-']).map(|offset| offset.replace(':', ""));
     let is_zone = matches!(zone, "" | "Z")
         || offset.is_some_and(|offset| is_digits(&offset) && matches!(offset.len(), 2 | 4));
-    let (date, time) = (date.replace('-', ""), time.replace(':', ""));
+    let date = date.replace('-', "");
+    let time = time.replace(':', "");
     is_zone
         && is_digits(fraction)
         && is_digits(&time)

@@ -1,15 +1,17 @@
 //! XML-RPC, for clients that have nothing else, such as Python's `xmlrpc.client`.
 //!
 //! [`methods`] lists everything that can be called; `system.listMethods` uses it, too. The library
-//! `dxr` reads and writes XML-RPC. This file defines the methods, the conversion between values and
-//! records, and the faults. Like every protocol, it uses the node only through
-//! [`crate::service`].
+//! `dxr` reads and writes XML-RPC. This file has the methods. `values.rs` converts
+//! between values and records, and `faults.rs` makes faults of errors. Like every protocol, it uses
+//! the node only through [`crate::service`].
 
 mod dialects;
+mod faults;
 #[cfg(feature = "lab")]
 mod lab;
+mod values;
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,10 +22,15 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
-use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_client::{ApiError, Outcome, Reason};
 use tercet_replica::{Record, RequestName};
 use tercet_streams::{Operation, Start, StreamRecord};
 
+use self::faults::{BAD_ENCODING, NOT_A_CALL, UNKNOWN_METHOD, bad_params, fault_in_call, fault_of};
+use self::values::{
+    number, positive, record_of, record_to_value, status_to_value, structure, text,
+};
+use crate::budget::Reservation;
 use crate::command::{Page, ReadSource, Submission};
 use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
@@ -36,18 +43,12 @@ use crate::service::{Context, Cursor, Mode};
 /// The result of `SubmitValue`. Clients compare it letter by letter.
 const SUCCESS: &str = "Success: Value logged and distributed.";
 /// How many records `GetLog` returns by default, and at most.
-const LOG_LIMIT: (u64, u64) = (1000, 10_000);
+const LOG_LIMIT_DEFAULT: u64 = 1000;
+const LOG_LIMIT_MAX: u64 = 10_000;
 /// The most bytes of values in one answer.
 const LOG_BYTES: u64 = 4 << 20;
 /// Bodies with more bytes than this are parsed on a thread for blocking work.
 const LONG: usize = 64 << 10;
-
-/// Faults in the call itself. XML-RPC servers share these codes
-/// (<https://xmlrpc-epi.sourceforge.net/specs/rfc.fault_codes.php>).
-const NOT_A_CALL: (i32, &str) = (-32700, "PARSE_ERROR");
-const BAD_ENCODING: (i32, &str) = (-32701, "UNSUPPORTED_ENCODING");
-const UNKNOWN_METHOD: (i32, &str) = (-32601, "UNKNOWN_METHOD");
-const BAD_PARAMS: (i32, &str) = (-32602, "INVALID_PARAMS");
 
 type MethodFuture = Pin<Box<dyn Future<Output = Result<Value, Fault>> + Send>>;
 
@@ -171,34 +172,53 @@ pub(super) async fn call(
     let (body, taken) = whole_body(&context, &headers, body, None).await?;
     headers::absent(&headers, "Expect-Next")?;
     let key = headers::one(&headers, "Idempotency-Key")?;
-    let bytes = body.len();
-    let decode = move || {
-        let _taken = taken;
-        decode(&body)
-    };
-    let called = if bytes <= LONG {
-        decode()
-    } else {
-        tokio::task::spawn_blocking(decode).await.unwrap_or_else(|_| {
-            Err(fault_of(
-                &ApiError::new(Reason::Internal, "the request could not be read")
-                    .with_outcome(Outcome::NotAppended),
-            ))
-        })
-    };
-    let answer = match called {
-        Ok((name, mut params)) => match called_method(&context, &caller, &headers, &name) {
-            Ok(method) => {
-                let lacks_key = name == "SubmitValue" && params.len() == 1;
-                params.extend(key.filter(|_| lacks_key).map(|key| Value::String(key.into_owned())));
-                (method.call)(context.clone(), params).await
-            }
-            Err(fault) => Err(fault),
-        },
+    let answer = match decode_reserved(body, taken).await {
+        Ok(call) => dispatch(&context, &caller, &headers, call, key).await,
         Err(fault) => Err(fault),
     };
     let text = encode(answer);
     Ok(([(header::CONTENT_TYPE, "text/xml; charset=utf-8")], text).into_response())
+}
+
+/// A method's name and parameters, as the client has sent them.
+#[derive(Debug)]
+struct DecodedCall {
+    name: String,
+    params: Vec<Value>,
+}
+
+/// Decodes a call, and then frees the body and its memory. A long one would hold up other clients,
+/// so it gets a thread for blocking work.
+async fn decode_reserved(body: Bytes, taken: Reservation) -> Result<DecodedCall, Fault> {
+    let is_short = body.len() <= LONG;
+    let decode = move || {
+        let _taken = taken;
+        decode(&body)
+    };
+    if is_short {
+        return decode();
+    }
+    tokio::task::spawn_blocking(decode).await.unwrap_or_else(|_| {
+        let error = ApiError::new(Reason::Internal, "the request could not be read");
+        Err(fault_of(&error.with_outcome(Outcome::NotAppended)))
+    })
+}
+
+/// Runs a method if the caller may. The `key` of the headers counts for a submit that has none.
+async fn dispatch(
+    context: &Context,
+    caller: &Principal,
+    headers: &HeaderMap,
+    call: DecodedCall,
+    key: Option<Cow<'_, str>>,
+) -> Result<Value, Fault> {
+    let DecodedCall { name, mut params } = call;
+    let method = called_method(context, caller, headers, &name)?;
+    let lacks_key = name == "SubmitValue" && params.len() == 1;
+    if lacks_key && let Some(key) = key {
+        params.push(Value::String(key.into_owned()));
+    }
+    (method.call)(context.clone(), params).await
 }
 
 /// Returns the methods of a node that offers these of the lab.
@@ -247,9 +267,12 @@ async fn submit_value(context: Context, params: Vec<Value>) -> Result<Value, Fau
         }
     };
     let record = record_of(value)?;
-    let name =
-        key.map_or(Ok(RequestName::None), |key| intake::key(&key)).map_err(|it| fault_of(&it))?;
-    let (append, begun) = ([Operation::of_values(vec![record], None)], Instant::now());
+    let name = match key {
+        Some(key) => intake::key(&key).map_err(|error| fault_of(&error))?,
+        None => RequestName::None,
+    };
+    let append = [Operation::of_values(vec![record], None)];
+    let begun = Instant::now();
     let submit = Submission::of(append, name, context.deadline(None));
     match context.submit(submit, context.node.budget.nothing(), begun).await {
         Ok(_) => Ok(Value::String(SUCCESS.to_owned())),
@@ -279,24 +302,16 @@ async fn get_status(context: Context, params: Vec<Value>) -> Result<Value, Fault
 
 async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     let numbers: Option<Vec<u64>> = params.iter().map(positive).collect();
-    let (from, limit) = match numbers.as_deref() {
-        Some([]) => (Start::First, LOG_LIMIT.0),
-        Some([from]) => (Start::Seq(*from), LOG_LIMIT.0),
-        Some([from, limit]) => (Start::Seq(*from), (*limit).min(LOG_LIMIT.1)),
-        Some(_) | None => {
-            return Err(bad_params(
-                "GetLog takes the first sequence number and a limit, from 1 on",
-            ));
-        }
+    let Some(numbers) = numbers.filter(|numbers| numbers.len() <= 2) else {
+        return Err(bad_params("GetLog takes the first sequence number and a limit, from 1 on"));
     };
+    let from = numbers.first().map_or(Start::First, |from| Start::Seq(*from));
+    let limit = numbers.get(1).map_or(LOG_LIMIT_DEFAULT, |limit| LOG_LIMIT_MAX.min(*limit));
     let mode = Mode::new(true, context.deadline(None));
     let mut cursor =
         Cursor::of_client(context.node, ReadSource::default(), from).with_pages(limit, LOG_BYTES);
-    cursor
-        .open(mode)
-        .await
-        .and_then(|()| cursor.check_start())
-        .map_err(|error| fault_of(&error))?;
+    cursor.open(mode).await.map_err(|error| fault_of(&error))?;
+    cursor.check_start().map_err(|error| fault_of(&error))?;
     let measure = |Page { records, .. }| {
         let bytes = records.iter().map(xml_bytes).sum();
         (records, bytes)
@@ -339,216 +354,20 @@ pub(crate) fn takes_nothing(params: &[Value]) -> Result<(), Fault> {
     if params.is_empty() { Ok(()) } else { Err(bad_params("this method takes no parameters")) }
 }
 
-fn positive(value: &Value) -> Option<u64> {
-    let number = match value {
-        Value::Integer(number) => i64::from(*number),
-        Value::Long(number) => *number,
-        Value::Boolean(_)
-        | Value::String(_)
-        | Value::Double(_)
-        | Value::DateTime(_)
-        | Value::Base64(_)
-        | Value::Struct(_)
-        | Value::Array(_)
-        | Value::Nil
-        | _ => return None,
-    };
-    u64::try_from(number).ok().filter(|number| *number > 0)
-}
-
-/// Returns the record for a value: its text, as Python's `str()` would write it, or its bytes.
-fn record_of(value: Value) -> Result<Bytes, Fault> {
-    let text = match value {
-        Value::Integer(number) => number.to_string(),
-        Value::Long(number) => number.to_string(),
-        Value::Boolean(yes) => if yes { "True" } else { "False" }.to_owned(),
-        Value::String(text) => text,
-        Value::Double(number) => text_of_double(number),
-        Value::DateTime(time) => time.to_string(),
-        Value::Base64(bytes) => return Ok(bytes.into()),
-        Value::Nil => "None".to_owned(),
-        Value::Struct(_) | Value::Array(_) | _ => {
-            return Err(bad_params(
-                "a value is a scalar (int, string, boolean, double, base64, dateTime or nil), not \
-                 an array or a struct",
-            ));
-        }
-    };
-    Ok(text.into())
-}
-
-/// Formats a double as Python does: with the fewest digits that read back as the same number, and
-/// with an exponent if that is below -4 or above 15.
-fn text_of_double(number: f64) -> String {
-    if number.is_nan() {
-        return "nan".to_owned();
-    }
-    if number.is_infinite() {
-        return if number > 0.0 { "inf" } else { "-inf" }.to_owned();
-    }
-    let text = format!("{number:e}");
-    let (digits, exponent) = text.split_once('e').expect("{:e} writes an exponent");
-    let exponent: i32 = exponent.parse().expect("an exponent is a number");
-    if !(-4..16).contains(&exponent) {
-        let sign = if exponent < 0 { '-' } else { '+' };
-        return format!("{digits}e{sign}{:02}", exponent.abs());
-    }
-    let plain = number.to_string();
-    if plain.contains('.') { plain } else { plain + ".0" }
-}
-
-fn record_to_value(record: &Record) -> Value {
-    let value = match std::str::from_utf8(&record.value) {
-        Ok(value) => text(value),
-        Err(_) => Value::Base64(record.value.to_vec()),
-    };
-    structure([("seq", number(record.seq)), ("value", value)])
-}
-
-fn status_to_value(status: &v1::StatusResponse) -> Value {
-    let peer = |peer: &v1::PeerStatus| {
-        structure([
-            ("id", number(peer.id.into())),
-            ("match_index", optional(peer.match_index)),
-            ("next_index", optional(peer.next_index)),
-            ("lag", optional(peer.lag)),
-            ("reachable", Value::Boolean(peer.reachable)),
-            ("state", text(&peer.state)),
-            ("client_address", text(&peer.client_address)),
-            ("error", text(&peer.error)),
-        ])
-    };
-    structure([
-        ("node", number(status.node.into())),
-        ("role", text(&status.role)),
-        ("leader", optional(status.leader.map(u64::from))),
-        ("leader_address", text(&status.leader_address)),
-        ("term", number(status.term)),
-        ("voted_for", optional(status.voted_for.map(u64::from))),
-        ("first_seq", number(status.first_seq)),
-        ("next_seq", number(status.next_seq)),
-        ("last_index", number(status.last_index)),
-        ("durable_index", number(status.durable_index)),
-        ("commit_index", number(status.commit_index)),
-        ("applied_index", number(status.applied_index)),
-        ("incarnation", text(&status.incarnation)),
-        ("cluster_id", text(&status.cluster_id)),
-        ("generation", number(status.generation)),
-        ("cluster_name", text(&status.cluster_name)),
-        ("version", text(&status.version)),
-        ("uptime_ms", number(status.uptime_ms)),
-        ("sync_p99_us", number(status.sync_p99_us)),
-        ("problems", Value::Array(status.problems.iter().map(|problem| text(problem)).collect())),
-        ("lab_remedies", Value::Array(status.lab_remedies.iter().map(|line| text(line)).collect())),
-        ("peers", Value::Array(status.peers.iter().map(peer).collect())),
-    ])
-}
-
-fn structure<const N: usize>(members: [(&str, Value); N]) -> Value {
-    let members = members.map(|(name, value)| (name.to_owned(), value));
-    Value::Struct(BTreeMap::from(members))
-}
-
-/// Returns a number as an `int` if it fits into 32 bits, because some clients do not know `i8`.
-fn number(number: u64) -> Value {
-    i32::try_from(number)
-        .map_or_else(|_| Value::Long(i64::try_from(number).unwrap_or(i64::MAX)), Value::Integer)
-}
-
-fn optional(value: Option<u64>) -> Value {
-    value.map_or(Value::Nil, number)
-}
-
-/// Returns text as a string, or as base64 if XML cannot carry it. XML does not allow most control
-/// characters, not even escaped.
-pub(crate) fn text(text: &str) -> Value {
-    if text.chars().all(is_xml) {
-        Value::String(text.to_owned())
-    } else {
-        Value::Base64(text.as_bytes().to_vec())
-    }
-}
-
-/// Returns whether XML 1.0 allows this character (section 2.2).
-const fn is_xml(c: char) -> bool {
-    matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
-}
-
-/// Returns the fault for an error of the API.
-pub(crate) fn fault_of(error: &ApiError) -> Fault {
-    fault(code_of(error.reason), error.reason.as_str(), &error.message, error.outcome)
-}
-
-/// Returns the fault for a call that was not carried out.
-fn fault_in_call((code, name): (i32, &str), why: &str) -> Fault {
-    fault(code, name, why, Outcome::NotAppended)
-}
-
-pub(crate) fn bad_params(why: &str) -> Fault {
-    fault_in_call(BAD_PARAMS, why)
-}
-
-/// Returns a fault. `why` must not quote the request.
-fn fault(code: i32, name: &str, why: &str, outcome: Outcome) -> Fault {
-    let why = why.replace(|c| !is_xml(c), "?");
-    Fault::new(code, format!("{name}: {why} ({outcome})"))
-}
-
-/// Returns the code of a reason. Codes are as stable as names: a code is never used for another
-/// reason.
-const fn code_of(reason: Reason) -> i32 {
-    match reason {
-        Reason::Conflict => 1,
-        Reason::NoLeader => 2,
-        Reason::NotLeader => 3,
-        Reason::LeadershipLost => 4,
-        Reason::Deadline => 5,
-        Reason::Overloaded => 6,
-        Reason::DiskFull => 7,
-        Reason::KeyReused => 8,
-        Reason::KeyExpired => 9,
-        Reason::TooLarge => 10,
-        Reason::Invalid => 11,
-        Reason::Future => 12,
-        Reason::Trimmed => 13,
-        Reason::Quarantined => 14,
-        Reason::WrongCluster => 15,
-        Reason::Unauthenticated => 17,
-        Reason::Forbidden => 18,
-        Reason::SlotTaken => 19,
-        Reason::AddressTaken => 20,
-        Reason::TooMany => 21,
-        Reason::StillAlive => 22,
-        Reason::NotAMember => 23,
-        Reason::LastVoter => 24,
-        Reason::ChangePending => 25,
-        Reason::NoQuorumAfter => 26,
-        Reason::UpgradeBlocked => 27,
-        Reason::UpgradeNeeded => 28,
-        Reason::NotFound => 29,
-        Reason::Exists => 30,
-        Reason::Recreated => 31,
-        Reason::Repairing => 32,
-        Reason::StillNeeded => 33,
-        Reason::Partitioned => 34,
-        Reason::Internal | _ => 16,
-    }
-}
-
 /// Decodes the name and the parameters of a call. This is safe for any input: the parser expands no
 /// entities and accepts at most 128 nested elements.
-fn decode(body: &[u8]) -> Result<(String, Vec<Value>), Fault> {
+fn decode(body: &[u8]) -> Result<DecodedCall, Fault> {
     let text = tercet_text::decode(body)
         .map_err(|why| fault_in_call(BAD_ENCODING, &format!("the body cannot be read: {why}")))?;
     let no_call = |why: &str| {
         fault_in_call(NOT_A_CALL, &format!("the body is not an XML-RPC methodCall: {why}"))
     };
+    let xml = dialects::normalise(&text).map_err(no_call)?;
     // The library's error contains the whole request, which must not be sent back or logged.
-    let call =
-        MethodCall::from_xml(&dialects::normalise(&text).map_err(no_call)?).map_err(|_| {
-            no_call("an element is missing or unknown, or a value does not fit its type")
-        })?;
-    Ok((call.name.into_owned(), call.params))
+    let call = MethodCall::from_xml(&xml).map_err(|_| {
+        no_call("an element is missing or unknown, or a value does not fit its type")
+    })?;
+    Ok(DecodedCall { name: call.name.into_owned(), params: call.params })
 }
 
 fn encode(answer: Result<Value, Fault>) -> String {
@@ -584,6 +403,8 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
+    use super::faults::{BAD_PARAMS, code_of};
+    use super::values::{optional, text_of_double};
     use super::*;
 
     fn call_with(value: &str) -> String {
@@ -594,7 +415,7 @@ mod tests {
     }
 
     fn record(value: &str) -> Result<Bytes, Fault> {
-        let (name, params) = decode(call_with(value).as_bytes())?;
+        let DecodedCall { name, params } = decode(call_with(value).as_bytes())?;
         assert_eq!((name.as_str(), params.len()), ("SubmitValue", 1));
         record_of(params.into_iter().next().unwrap())
     }
@@ -789,11 +610,11 @@ mod tests {
             body.replace("'?>", &format!("' encoding='{encoding}'?>"))
         };
         for declared in ["UTF-8", "iso-8859-1", "utf-16"] {
-            assert_eq!(decode(call(declared, "ä").as_bytes()).unwrap().1, [text("ä")]);
+            assert_eq!(decode(call(declared, "ä").as_bytes()).unwrap().params, [text("ä")]);
         }
         let marked = format!("\u{feff}{}", call("utf-16", "ä"));
         let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(decode(&wide).unwrap().1, [text("ä")]);
+        assert_eq!(decode(&wide).unwrap().params, [text("ä")]);
         let latin = call("iso-8859-1", "ä");
         let latin: Vec<u8> = latin.chars().map(|c| u8::try_from(c).unwrap()).collect();
         assert_eq!(decode(&latin).unwrap_err().code(), -32701);
@@ -805,6 +626,7 @@ mod tests {
     fn faults_are_as_documented() {
         let page = include_str!("../../../../docs/reference/errors.md");
         let calls = [NOT_A_CALL, BAD_ENCODING, UNKNOWN_METHOD, BAD_PARAMS];
+        let calls = calls.map(|kind| (kind.code, kind.name));
         let reasons = Reason::ALL.map(|reason| (code_of(reason), reason.as_str()));
         for (code, name) in calls.into_iter().chain(reasons) {
             assert!(page.contains(&format!("| `{name}` | {code} |")), "{code} {name}");
@@ -867,7 +689,7 @@ mod tests {
 
     /// Checks that any input becomes records or a fault, and that the fault can be written.
     fn survive(body: &[u8]) {
-        let answer = decode(body).and_then(|(_, params)| {
+        let answer = decode(body).and_then(|DecodedCall { params, .. }| {
             params.into_iter().map(record_of).collect::<Result<Vec<_>, _>>()?;
             Ok(Value::Nil)
         });
