@@ -1,6 +1,7 @@
 //! The settings for Kafka's clients: the table `[kafka]` of the configuration file.
 //!
-//! Nodes may differ in them. One node makes each decision, and the others learn its result from the log.
+//! Nodes may differ in them. One node makes each decision, and the others learn its result from the
+//! log.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,9 +11,11 @@ use tercet_streams::{PARTITIONS_MAX, Retention, TRANSACTION_TIMEOUT_MAX};
 
 use super::{APPEND_BYTES_MIN, Mistake, ServerConfig, ServerOptions, is_peer_address};
 
-/// The longest delay of a first rebalance. Clients give up on a `JoinGroup` after this time by default.
+/// The longest delay of a first rebalance. Clients give up on a `JoinGroup` after this time by
+/// default.
 const REBALANCE_DELAY_MAX: Duration = Duration::from_mins(5);
-/// The most further listeners, and the longest name and address of one in bytes. All must fit into a HELLO.
+/// The most further listeners, and the longest name and address of one in bytes. All must fit into
+/// a HELLO.
 const LISTENERS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 32;
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -23,31 +26,33 @@ const ADDRESS_BYTES_MAX: usize = 260;
 pub struct KafkaOptions {
     /// Whether a topic is created when a client that may append to it asks this node for it.
     pub auto_create_topics: bool,
-    /// The number of partitions of a topic that is created by use, or by a request that names no number.
+    /// The number of partitions of a topic that is created by use, or by a request that names no
+    /// number.
     pub partitions: u32,
     /// The limits of each partition of a topic that is created by use.
     pub retention: Retention,
     /// How long the first rebalance of a group without members waits for further members.
     pub initial_rebalance_delay: Duration,
-    /// How long the offsets of a group without members are kept while this node leads; `None` for ever.
+    /// How long the offsets of a group without members are kept while this node leads; `None` for
+    /// ever.
     pub offsets_retention: Option<Duration>,
-    /// Whether consumers get batches with the compression that their producers chose. Otherwise this node
-    /// decompresses them, so that a consumer needs no codec.
+    /// Whether consumers get batches with the compression that their producers chose. Otherwise
+    /// this node decompresses them, so that a consumer needs no codec.
     pub serve_compressed: bool,
     /// The longest `transaction.timeout.ms` that this node gives a producer.
     pub transaction_timeout_max: Duration,
-    /// Whether [`Limits::value_bytes_max`](super::Limits::value_bytes_max) holds against a topic's higher
-    /// `max.message.bytes` although it has its default value. Any other value always does.
+    /// Whether [`Limits::value_bytes_max`](super::Limits::value_bytes_max) holds against a topic's
+    /// higher `max.message.bytes` although it has its default value. Any other value always does.
     pub enforce_value_limit: bool,
-    /// Whether all nodes have the same [`ServerOptions::kafka_advertise`], where a proxy passes each connection to
-    /// the leader.
+    /// Whether all nodes have the same [`ServerOptions::kafka_advertise`], where a proxy passes
+    /// each connection to the leader.
     pub shared: bool,
     /// The listeners besides [`ServerOptions::kafka_listen`].
     pub listeners: Vec<KafkaListener>,
 }
 
-/// A further listener, for clients that reach the nodes at other addresses. A client that connects through
-/// it is given the addresses of the listeners with the same name on all nodes.
+/// A further listener, for clients that reach the nodes at other addresses. A client that connects
+/// through it is given the addresses of the listeners with the same name on all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct KafkaListener {
@@ -93,8 +98,8 @@ impl Default for KafkaOptions {
 impl KafkaOptions {
     /// Returns whether the listener with this key, or the first one, has a shared address.
     pub(crate) fn is_shared(&self, listener: Option<&str>) -> bool {
-        listener
-            .map_or(self.shared, |key| self.listeners.iter().any(|it| it.shared && it.key() == key))
+        let Some(key) = listener else { return self.shared };
+        self.listeners.iter().any(|listener| listener.shared && listener.key() == key)
     }
 
     fn check(&self) -> Vec<Mistake> {
@@ -154,7 +159,8 @@ impl KafkaListener {
     /// Returns what is wrong with it. `taken` are the addresses of the listeners before it.
     fn fault(&self, taken: &[SocketAddr], config: &ServerConfig) -> Option<String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-        let (listen, address) = (self.listen, self.address(config));
+        let listen = self.listen;
+        let address = self.address(config);
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_plain) {
             Some(format!("a name has 1 to {NAME_BYTES_MAX} ASCII letters, digits, - and _"))
         } else if self.shared && self.advertise.is_none() {
@@ -172,8 +178,8 @@ impl KafkaListener {
     }
 }
 
-/// Returns the address of a listener that advertises none. It has the host of the client port if it listens
-/// there.
+/// Returns the address of a listener that advertises none. It has the host of the client port if it
+/// listens there.
 fn default_address(listen: SocketAddr, config: &ServerConfig) -> String {
     let is_shared = listen.ip().is_unspecified() || listen.ip() == config.listen.ip();
     match config.client_address().rsplit_once(':') {
@@ -195,7 +201,8 @@ impl KafkaAddresses {
 }
 
 impl ServerOptions {
-    /// Returns the address that the clients of the first listener are given for a node, if it has one.
+    /// Returns the address that the clients of the first listener are given for a node, if it has
+    /// one.
     pub fn kafka_address(&self, config: &ServerConfig) -> Option<String> {
         let listen = self.kafka_listen?;
         Some(self.kafka_advertise.clone().unwrap_or_else(|| default_address(listen, config)))
@@ -203,20 +210,35 @@ impl ServerOptions {
 
     /// Returns all addresses on which a node listens for Kafka's clients.
     pub fn kafka_sockets(&self) -> impl Iterator<Item = SocketAddr> {
-        self.kafka_listen.into_iter().chain(self.kafka.listeners.iter().map(|it| it.listen))
+        self.kafka_listen
+            .into_iter()
+            .chain(self.kafka.listeners.iter().map(|listener| listener.listen))
     }
 
     pub(crate) fn kafka_addresses(&self, config: &ServerConfig) -> KafkaAddresses {
-        let named = self.kafka.listeners.iter().map(|it| (it.key(), it.address(config)));
         let first = self.kafka_address(config).unwrap_or_default();
-        let shared =
-            self.kafka.listeners.iter().filter(|it| it.shared).map(|it| it.address(config));
-        let shared = shared.chain(self.kafka.shared.then(|| first.clone())).collect();
-        KafkaAddresses { first, named: named.collect(), shared }
+        let mut named = BTreeMap::new();
+        let mut shared = Vec::new();
+        for listener in &self.kafka.listeners {
+            named.insert(listener.key(), listener.address(config));
+            if listener.shared {
+                shared.push(listener.address(config));
+            }
+        }
+        if self.kafka.shared {
+            shared.push(first.clone());
+        }
+        KafkaAddresses { first, named, shared }
     }
 
     pub(super) fn check_kafka(&self, config: &ServerConfig) -> Vec<Mistake> {
         let mut mistakes = self.kafka.check();
+        self.check_first_listener(config, &mut mistakes);
+        self.check_further_listeners(config, &mut mistakes);
+        mistakes
+    }
+
+    fn check_first_listener(&self, config: &ServerConfig, mistakes: &mut Vec<Mistake>) {
         let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         if let Some(why) = self.kafka_listen.and_then(|listen| config.check_client_address(listen))
         {
@@ -250,22 +272,30 @@ impl ServerOptions {
             ),
             Some(_) | None => {}
         }
+    }
+
+    fn check_further_listeners(&self, config: &ServerConfig, mistakes: &mut Vec<Mistake>) {
+        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
+        let listeners = &self.kafka.listeners;
         if listeners.len() > LISTENERS_MAX {
             let why = format!("there are at most {LISTENERS_MAX} further listeners: take some out");
             found(&["kafka.listener"], why);
-            return mistakes;
+            return;
         }
         let mut taken: Vec<SocketAddr> = self.kafka_listen.into_iter().collect();
         for (number, listener) in listeners.iter().enumerate() {
             let is_twice = listeners[..number].iter().any(|other| other.key() == listener.key());
-            let twice = is_twice.then(|| "another one has this name: rename one".to_owned());
-            if let Some(why) = twice.or_else(|| listener.fault(&taken, config)) {
+            let fault = if is_twice {
+                Some("another one has this name: rename one".to_owned())
+            } else {
+                listener.fault(&taken, config)
+            };
+            if let Some(why) = fault {
                 let why = format!("the listener {:?}: {why}", listener.name);
                 found(&["kafka.listener", "node.insecure", "cluster.secret"], why);
             }
             taken.push(listener.listen);
         }
-        mistakes
     }
 }
 
@@ -295,7 +325,8 @@ mod tests {
     #[test]
     fn each_listener_has_its_own_address() {
         let mut config = ServerConfig::new(1, [(1, "127.0.0.1:7201")], "", ([0, 0, 0, 0], 7101));
-        (config.advertise, config.insecure) = (Some("log.example:7101".to_owned()), true);
+        config.advertise = Some("log.example:7101".to_owned());
+        config.insecure = true;
         let on = |name, port| KafkaListener::new(name, ([0, 0, 0, 0], port).into());
         let mut options =
             ServerOptions { kafka_listen: Some(on("", 9092).listen), ..ServerOptions::default() };

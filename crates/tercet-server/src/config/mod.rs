@@ -30,9 +30,9 @@ pub struct ServerConfig {
     pub cluster_name: String,
     /// The slot of this node, from 1 to 63.
     pub node: u8,
-    /// The peer addresses (`host:port`) of the members, including this node, by slot. The nodes of a
-    /// new cluster must have the same ones. A node that is added later needs its own address, and that
-    /// of at least one member.
+    /// The peer addresses (`host:port`) of the members, including this node, by slot. The nodes of
+    /// a new cluster must have the same ones. A node that is added later needs its own address, and
+    /// that of at least one member.
     pub members: BTreeMap<u8, String>,
     /// The data directory.
     pub data: PathBuf,
@@ -44,7 +44,8 @@ pub struct ServerConfig {
     pub peer_listen: Option<SocketAddr>,
     /// Whether to allow addresses other than loopback without TLS.
     pub insecure: bool,
-    /// The secrets and certificates. With them, nodes and clients use TLS and must prove who they are.
+    /// The secrets and certificates. With them, nodes and clients use TLS and must prove who they
+    /// are.
     pub security: Security,
     /// A channel on which the running node gets new secrets and certificates.
     pub security_changes: Option<watch::Receiver<Security>>,
@@ -82,17 +83,19 @@ pub struct ServerConfig {
 #[non_exhaustive]
 pub struct ServerOptions {
     /// The id of the cluster, as `tercet members --toml` prints it. With it, a node with an empty
-    /// directory joins that cluster and never forms one, and a directory of another cluster is refused.
+    /// directory joins that cluster and never forms one, and a directory of another cluster is
+    /// refused.
     pub cluster_id: Option<u128>,
-    /// Whether empty nodes form a new cluster without [`Client::form`](tercet_client::Client::form). That
-    /// begins a second log if all disks are missing. By default they do only if all members are on loopback.
+    /// Whether empty nodes form a new cluster without
+    /// [`Client::form`](tercet_client::Client::form). That begins a second log if all disks are
+    /// missing. By default they do only if all members are on loopback.
     pub forms_unasked: Option<bool>,
     /// The command that a node advises while it waits to be formed; by default `tercet form`.
     pub form_command: Option<String>,
     /// The address on which this node listens for Kafka's clients; `None` if it serves none.
     pub kafka_listen: Option<SocketAddr>,
-    /// The address that these clients are given for this node. By default it is `kafka_listen`, with the host
-    /// of the client port's address if that stands for it.
+    /// The address that these clients are given for this node. By default it is `kafka_listen`,
+    /// with the host of the client port's address if that stands for it.
     pub kafka_advertise: Option<String>,
     /// The further settings for these clients.
     pub kafka: KafkaOptions,
@@ -185,8 +188,8 @@ impl Limits {
     /// Returns the size of the largest request in any protocol, including the framing of its
     /// values.
     pub(crate) fn message_bytes_max(&self) -> usize {
-        let words = self.request_records_max.saturating_mul(8).saturating_add(64 << 10);
-        self.request_bytes_max.saturating_add(words)
+        let framing = self.request_records_max.saturating_mul(8).saturating_add(64 << 10);
+        self.request_bytes_max.saturating_add(framing)
     }
 }
 
@@ -244,8 +247,8 @@ impl ServerConfig {
         self.members.values().all(|address| is_local(address))
     }
 
-    /// Returns the lab's secret if it is all that guards a node with members on other machines. Peers then
-    /// need it, and so do clients for all but reading and appending.
+    /// Returns the lab's secret if it is all that guards a node with members on other machines.
+    /// Peers then need it, and so do clients for all but reading and appending.
     pub(crate) fn lab_secret(&self) -> Option<&str> {
         #[cfg(feature = "lab")]
         if let Some(lab) = &self.lab
@@ -289,10 +292,20 @@ impl ServerConfig {
     /// mistakes.
     pub fn check(&self) -> Vec<Mistake> {
         let mut mistakes = Vec::new();
+        self.check_members(&mut mistakes);
+        self.check_timing(&mut mistakes);
+        #[cfg(feature = "lab")]
+        self.check_lab(&mut mistakes);
+        self.check_sizes(&mut mistakes);
+        self.check_security(&mut mistakes);
+        self.check_advertised(&mut mistakes);
+        mistakes
+    }
+
+    fn check_members(&self, mistakes: &mut Vec<Mistake>) {
         let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         let count = self.members.len();
-        let own_peer_address = self.members.get(&self.node);
-        if own_peer_address.is_none() {
+        if !self.members.contains_key(&self.node) {
             let why = format!("node {} is not in the list of members", self.node);
             found(&["node.id", "cluster.node"], why);
         }
@@ -318,6 +331,10 @@ impl ServerConfig {
         if self.cluster_name.is_empty() || self.cluster_name.len() > 64 {
             found(&["cluster.name"], "the cluster's name has 1 to 64 characters".to_owned());
         }
+    }
+
+    fn check_timing(&self, mistakes: &mut Vec<Mistake>) {
+        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         let Timing { heartbeat, election_min, election_max } = self.timing;
         if heartbeat.is_zero() || heartbeat * 2 > election_min || election_min > election_max {
             let why = format!(
@@ -333,12 +350,19 @@ impl ServerConfig {
             );
             found(&["node.busy_poll"], why);
         }
-        #[cfg(feature = "lab")]
+    }
+
+    #[cfg(feature = "lab")]
+    fn check_lab(&self, mistakes: &mut Vec<Mistake>) {
         if self.lab.as_ref().is_some_and(|lab| lab.token.len() < 8) {
             let why = "anyone who knows the lab's secret can cut this node off and delete its log: \
                        set TERCET_LAB_TOKEN to 8 characters at least";
-            found(&[], why.to_owned());
+            mistakes.push(Mistake { settings: &[], why: why.to_owned() });
         }
+    }
+
+    fn check_sizes(&self, mistakes: &mut Vec<Mistake>) {
+        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         if self.limits.message_bytes_max() > FRAME_BYTES_MAX {
             let why = format!(
                 "a request of {} bytes in {} records does not fit into the {FRAME_BYTES_MAX} bytes that a \
@@ -358,6 +382,10 @@ impl ServerConfig {
             );
             found(&["retention.size", "storage.segment"], why);
         }
+    }
+
+    fn check_security(&self, mistakes: &mut Vec<Mistake>) {
+        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         if let Some(origin) = self.origins.iter().find(|origin| !is_origin(origin)) {
             let why = format!(
                 "\"{origin}\" is no origin: that is a scheme, a host and perhaps a port, such as \
@@ -385,8 +413,12 @@ impl ServerConfig {
         if let Some(why) = self.peer_socket().and_then(|address| self.check_peer_address(address)) {
             found(&["node.insecure", "cluster.secret", "cluster.node", "node.id"], why);
         }
+    }
+
+    fn check_advertised(&self, mistakes: &mut Vec<Mistake>) {
         let client_address = self.client_address();
         if is_unspecified(&client_address) {
+            let own_peer_address = self.members.get(&self.node);
             let host = own_peer_address
                 .filter(|address| !is_unspecified(address))
                 .and_then(|address| Some(address.rsplit_once(':')?.0))
@@ -397,9 +429,8 @@ impl ServerConfig {
                  --advertise",
                 self.listen.port()
             );
-            found(&["node.advertise", "node.listen"], why);
+            mistakes.push(Mistake { settings: &["node.advertise", "node.listen"], why });
         }
-        mistakes
     }
 }
 
