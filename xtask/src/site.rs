@@ -218,8 +218,8 @@ mod tests {
         let book = tempfile::tempdir()?;
         collect(Path::new("../"), book.path())?;
         let architecture = fs::read_to_string(book.path().join("documents/ARCHITECTURE.md"))?;
-        assert!(architecture.contains("](docs/internals/wal-format.md)"));
-        assert!(architecture.contains("`scenarios`") && !architecture.contains("](scenarios)"));
+        assert!(architecture.contains("](docs/concepts/queues.md)"));
+        assert!(architecture.contains("`crates/README.md`") && !architecture.contains("](crates/"));
         let readme = fs::read_to_string(book.path().join("documents/README.md"))?;
         assert!(readme.contains("Apache-2.0 (`LICENSE-APACHE`)"));
         Ok(())

@@ -76,7 +76,7 @@ fn check_whole(disk: &MemDisk, segment_bytes: u64, count: u64) {
     let replica = open(disk, segment_bytes).unwrap();
     let state = replica.raft().unwrap().hard_state();
     assert_eq!((state.term.0, state.vote), (HARD_STATE.term, Some(node(2))));
-    assert_eq!(replica.identity().format(), 4, "release 0.1.1 opens it");
+    assert_eq!(replica.identity().version, tercet_replica::VERSION_MIN);
     let found = replica.logged(1, usize::MAX).unwrap().into_iter().map(|entry| {
         let LoggedContent::Records { values, .. } = entry.content else { panic!("{entry:?}") };
         values[0].clone()

@@ -601,7 +601,7 @@ pub struct ConsumerInfo {
     #[prost(string, tag = "4")]
     pub note: ::prost::alloc::string::String,
     /// For how long the consumer has stored no offset in any stream and has had no members, in milliseconds of
-    /// log time. Only a list with `with_idle` has it, and only from version 4 of the cluster on.
+    /// log time. Only a list with `with_idle` has it.
     #[prost(uint64, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_ms: ::core::option::Option<u64>,
@@ -624,7 +624,7 @@ pub struct ChangeStreamRequest {
     pub key: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "7")]
     pub in_session: ::core::option::Option<SessionRequest>,
-    /// With `create` or `configure`: the compaction. It needs version 4 of the cluster.
+    /// With `create` or `configure`: the compaction.
     #[prost(message, optional, tag = "8")]
     pub compaction: ::core::option::Option<Compaction>,
     /// In the place of a change: begins a pass of the compaction, up to the present end of each partition.
@@ -712,8 +712,8 @@ pub struct GroupInfo {
     /// Whether Kafka's clients have used it. Other consumers never have members.
     #[prost(bool, tag = "2")]
     pub kafka: bool,
-    /// Stable, PreparingRebalance, CompletingRebalance or Empty. It is Unknown before version 4 of the cluster,
-    /// and if the members cannot be read. The consumer protocol rebalances in Assigning and Reconciling.
+    /// Stable, PreparingRebalance, CompletingRebalance or Empty. It is Unknown if the members cannot be read.
+    /// The consumer protocol rebalances in Assigning and Reconciling.
     #[prost(string, tag = "3")]
     pub state: ::prost::alloc::string::String,
     /// The kind of its members, such as "consumer".
@@ -728,8 +728,7 @@ pub struct GroupInfo {
     /// The sum of the lags in `offsets`.
     #[prost(uint64, tag = "7")]
     pub lag: u64,
-    /// For how long it has had no members and has stored no offset, in milliseconds of log time. It is absent
-    /// before version 4 of the cluster.
+    /// For how long it has had no members and has stored no offset, in milliseconds of log time.
     #[prost(uint64, optional, tag = "8")]
     pub idle_ms: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "9")]
@@ -3287,7 +3286,7 @@ pub mod queues_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Queues. A queue hands each record of a topic to one worker at a time, as a job. Workers acknowledge their
-    /// jobs with the `acks` of `Streams.Append`. Queues need version 5 of the cluster.
+    /// jobs with the `acks` of `Streams.Append`.
     #[derive(Debug, Clone)]
     pub struct QueuesClient<T> {
         inner: tonic::client::Grpc<T>,

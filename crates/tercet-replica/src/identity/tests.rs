@@ -30,6 +30,7 @@ fn identity(generation: Generation) -> Identity {
         cluster_id: Some(5),
         generation,
         state: IdentityState::Survivor,
+        version: VERSION_FIRST,
         members: [(node(1), Incarnation(6)), (node(2), Incarnation(7))].into(),
         ..Identity::new(node(2), Incarnation(7), "demo".to_owned())
     }
@@ -61,7 +62,7 @@ fn what_is_written_is_read() {
     }
 }
 
-/// Returns an identity in each of the formats that this program writes.
+/// Returns an identity in each of the formats that this program reads.
 fn of_each_format() -> [Identity; 5] {
     let plain = identity(Generation::first(5));
     let digest = NonZeroU32::new(77);

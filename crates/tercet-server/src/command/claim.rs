@@ -12,7 +12,7 @@ use tercet_client::ApiError;
 
 use crate::budget::{self, Budget, Reservation};
 
-/// An answer with the memory for it and for its encoding.
+/// A request or an answer, with the memory for it and for its encoding.
 #[derive(Debug)]
 pub(crate) struct Reserved<T>(pub(crate) T, pub(crate) Reservation);
 

@@ -27,7 +27,7 @@ use tonic::{Code, Status};
 
 use super::{BoxStream, status, timeout_of};
 use crate::budget::SMALL_BYTES;
-use crate::command::Reserved;
+use crate::command::{Reserved, invalid};
 use crate::config::Limits;
 use crate::net::connection::{ClientConnection, PeerWait};
 use crate::net::response::holding;
@@ -180,7 +180,7 @@ impl GrpcCall {
     ) -> Result<Reserved<R>, Status> {
         let bytes = weigh(&self.context.intake.limits, &message).map_err(status)?;
         taken.prepare(bytes, self.timeout).await.map_err(status)?;
-        let request = R::decode(message).map_err(|error| Status::internal(error.to_string()))?;
+        let request = R::decode(message).map_err(|error| status(invalid(error.to_string())))?;
         Ok(Reserved(request, taken))
     }
 
