@@ -126,7 +126,7 @@ pub(super) struct WaitingCall<W> {
 }
 
 /// What a group makes of a call.
-enum Decision<'a> {
+enum CallDecision<'a> {
     Answer(GroupAnswer),
     /// The client may change the offsets, except in these topics.
     Write(BTreeMap<String, Code>),
@@ -185,21 +185,23 @@ impl<W> Durable<W> {
         // without waiting.
         let fence_ahead = self.sent_fence.filter(|_| is_consumer && is_commit);
         match group.decide(call, step.shared) {
-            Decision::Answer(answer) => {
+            CallDecision::Answer(answer) => {
                 let member = call.ask.member().map(str::to_owned);
                 group.answers.push(NewAnswer { waiter: waiting.waiter, member, answer });
             }
-            Decision::Join(applicant) => {
+            CallDecision::Join(applicant) => {
                 group.join(*applicant, call.in_log, waiting.waiter, step.shared);
             }
-            Decision::Sync(request) => {
+            CallDecision::Sync(request) => {
                 group.sync(now, request.clone(), waiting.waiter, &mut step.shared.memory);
             }
             // The log would refuse the write, because it has another generation.
-            Decision::Write(_) if self.committed < self.fence_revision && fence_ahead.is_none() => {
+            CallDecision::Write(_)
+                if self.committed < self.fence_revision && fence_ahead.is_none() =>
+            {
                 self.deferred.push(waiting);
             }
-            Decision::Write(refused) => {
+            CallDecision::Write(refused) => {
                 let lingers = is_commit && step.name.len() <= LINGER_NAME_BYTES;
                 self.lingers_until = if lingers { now + LINGER } else { now };
                 let generation = fence_ahead.or(self.fence);
@@ -428,14 +430,15 @@ impl<W> Durable<W> {
 
 impl<W> LiveGroup<W> {
     /// Gives a call to the rules of the group's protocol. They may change the group.
-    fn decide<'a>(&mut self, call: &'a GroupCall, shared: &mut CommonState<W>) -> Decision<'a> {
+    fn decide<'a>(&mut self, call: &'a GroupCall, shared: &mut CommonState<W>) -> CallDecision<'a> {
         let GroupCall { ref rights, in_log, ref ask, .. } = *call;
         if let Some(refusal) = self.refuse_kind(ask, in_log) {
-            return Decision::Answer(refusal);
+            return CallDecision::Answer(refusal);
         }
         let now = shared.now;
         let is_consumer = self.state == GroupState::Consumer;
-        let write = |allowed: Allowed| allowed.map_or_else(Decision::Answer, Decision::Write);
+        let write =
+            |allowed: Allowed| allowed.map_or_else(CallDecision::Answer, CallDecision::Write);
         let answer = match ask {
             Ask::Commit(of, partitions) | Ask::CommitPending(of, partitions) => {
                 let is_pending = matches!(ask, Ask::CommitPending(..));
@@ -446,14 +449,14 @@ impl<W> LiveGroup<W> {
             }
             Ask::Delete => return write(self.allow_deletion(rights, in_log)),
             Ask::Join(joiner) => match Applicant::new(joiner.clone(), rights.clone()) {
-                Ok(applicant) => return Decision::Join(Box::new(applicant)),
+                Ok(applicant) => return CallDecision::Join(Box::new(applicant)),
                 Err(refusal) => refusal,
             },
             Ask::Sync(request) if is_consumer => match self.translate_sync(now, request) {
                 Ok(response) => GroupAnswer::Synced(response),
                 Err(code) => GroupAnswer::Refused(code),
             },
-            Ask::Sync(request) => return Decision::Sync(request),
+            Ask::Sync(request) => return CallDecision::Sync(request),
             Ask::Heartbeat(of) if is_consumer => match self.translate_heartbeat(of, shared) {
                 Ok(()) => GroupAnswer::Alive,
                 Err(code) => GroupAnswer::Refused(code),
@@ -478,7 +481,7 @@ impl<W> LiveGroup<W> {
                 self.describe_consumers(rights, in_log, GroupKind::Share, shared.topics.as_ref())
             }
         };
-        Decision::Answer(answer)
+        CallDecision::Answer(answer)
     }
 }
 

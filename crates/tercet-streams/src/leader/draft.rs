@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
-use self::operations::Context;
+use self::operations::OperationContext;
 pub(crate) use self::streams::changed_settings;
 use super::{Lead, NewEntry, NoEntry};
 use crate::catalog::{Catalog, Cut, Edit, Stream, Version};
@@ -159,7 +159,10 @@ impl<'a> Draft<'a> {
         for (at, operation) in operations.iter().enumerate() {
             let earlier = &operations[..at];
             let next = operations.get(at + 1);
-            self.add_operation(operation, &Context { earlier, next, first_new_id, find_cut })?;
+            self.add_operation(
+                operation,
+                &OperationContext { earlier, next, first_new_id, find_cut },
+            )?;
         }
         if !self.catalog().transactions.pending.is_empty() {
             self.supersede_by(operations);

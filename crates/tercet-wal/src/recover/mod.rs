@@ -82,13 +82,13 @@ pub(crate) fn open<D: Disk>(
             what: "the log has no segment: it was deleted".to_owned(),
         });
     }
-    let mut recovery = Recovery::new(wal);
+    let mut recovery = LogRecovery::new(wal);
     recovery.read_segments(disk, &numbers)?;
     recovery.check_last_seal()?;
     recovery.forget_trimmed()?;
     recovery.plan_zeros_for_unreadable();
 
-    let Recovery { wal, mut recovered, repairs, unused, .. } = recovery;
+    let LogRecovery { wal, mut recovered, repairs, unused, .. } = recovery;
     for name in trimmed.into_iter().map(segment_name).chain(unused) {
         disk.remove(&name).map_err(io_error("remove", &name))?;
     }
@@ -100,7 +100,7 @@ pub(crate) fn open<D: Disk>(
 }
 
 /// The log as far as its segments have been read.
-struct Recovery<D: Disk> {
+struct LogRecovery<D: Disk> {
     wal: Wal<D>,
     recovered: RecoveredLog,
     repairs: Vec<PendingRepair>,
@@ -114,7 +114,7 @@ struct Recovery<D: Disk> {
     unreadable: Vec<Range<u64>>,
 }
 
-impl<D: Disk> Recovery<D> {
+impl<D: Disk> LogRecovery<D> {
     fn new(wal: Wal<D>) -> Self {
         Self {
             wal,

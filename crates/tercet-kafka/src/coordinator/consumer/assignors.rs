@@ -32,15 +32,15 @@ type Shares = BTreeMap<(u16, usize), Vec<usize>>;
 
 /// The number of a member's partitions. The least loaded member comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Load {
+struct MemberLoad {
     partitions: usize,
     member: u16,
 }
 
 /// One member gives another a partition of the topic with this index.
 struct Move {
-    from: Load,
-    to: Load,
+    from: MemberLoad,
+    to: MemberLoad,
     topic: usize,
 }
 
@@ -118,7 +118,7 @@ fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
         }
     }
     let mut by_load = BTreeSet::from_iter(
-        loads.into_iter().map(|(member, partitions)| Load { partitions, member }),
+        loads.into_iter().map(|(member, partitions)| MemberLoad { partitions, member }),
     );
     let mut steps_left = STEPS_MAX;
     // `by_load` has each member once, with the number of its partitions in `shares`. Each move
@@ -134,8 +134,8 @@ fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
         topics[topic].targets[partition] = Some(to.member);
         by_load.remove(&from);
         by_load.remove(&to);
-        by_load.insert(Load { partitions: from.partitions - 1, ..from });
-        by_load.insert(Load { partitions: to.partitions + 1, ..to });
+        by_load.insert(MemberLoad { partitions: from.partitions - 1, ..from });
+        by_load.insert(MemberLoad { partitions: to.partitions + 1, ..to });
     }
 }
 
@@ -145,11 +145,11 @@ fn balance(topics: &mut [Division], loads: BTreeMap<u16, usize>) {
 fn find_move(
     topics: &[Division],
     shares: &Shares,
-    by_load: &BTreeSet<Load>,
+    by_load: &BTreeSet<MemberLoad>,
     steps_left: &mut usize,
 ) -> Option<Move> {
     for &from in by_load.iter().rev() {
-        let too_loaded = Load { partitions: from.partitions.saturating_sub(1), member: 0 };
+        let too_loaded = MemberLoad { partitions: from.partitions.saturating_sub(1), member: 0 };
         for &to in by_load.range(..too_loaded) {
             for (&(_, topic), _) in shares.range((from.member, 0)..=(from.member, usize::MAX)) {
                 *steps_left = steps_left.checked_sub(1)?;

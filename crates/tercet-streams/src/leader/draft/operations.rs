@@ -8,7 +8,7 @@ use crate::leader::NoEntry;
 use crate::{Action, Operation, QueueRefusal, Retention, StreamRefusal, TrimTo};
 
 /// What a decision needs besides its operation and the tip.
-pub(super) struct Context<'c> {
+pub(super) struct OperationContext<'c> {
     /// The operations of the request before this one.
     pub(super) earlier: &'c [Operation],
     pub(super) next: Option<&'c Operation>,
@@ -22,7 +22,7 @@ impl<'a> Draft<'a> {
     pub(super) fn add_operation(
         &mut self,
         operation: &'a Operation,
-        context: &Context<'_>,
+        context: &OperationContext<'_>,
     ) -> Result<(), NoEntry> {
         let refuse = &NoEntry::of(&operation.stream);
         form::check(operation, context.earlier)
@@ -87,7 +87,7 @@ impl<'a> Draft<'a> {
         &mut self,
         id: u64,
         operation: &'a Operation,
-        context: &Context<'_>,
+        context: &OperationContext<'_>,
     ) -> Result<(), NoEntry> {
         let Operation { stream, action, .. } = operation;
         let refuse = &NoEntry::of(stream);
