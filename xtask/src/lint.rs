@@ -96,8 +96,10 @@ fn python() -> anyhow::Result<()> {
     if !files.is_empty() && has_tool("lints of Python", "ruff")? {
         step("lints of Python", Command::new("ruff").arg("check").args(&files))?;
     }
-    let is_test =
-        |part: &str| matches!(part, "test" | "tests" | "conftest.py") || part.starts_with("test_");
+    let is_test = |part: &str| {
+        matches!(part, "test" | "tests" | "conformance" | "conftest.py")
+            || part.starts_with("test_")
+    };
     let source: Vec<_> = files.iter().filter(|file| !file.split('/').any(is_test)).collect();
     if !source.is_empty() && has_tool("types of Python", "mypy")? {
         step("types of Python", Command::new("mypy").args(source))?;

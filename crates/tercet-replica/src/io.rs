@@ -88,7 +88,7 @@ impl Submitted {
         Appended::from_results(&self.results).expect("the request appends")
     }
 
-    /// Returns the instance that a [`TransactionStep::Init`](crate::TransactionStep::Init) or an `EndEpoch` has made.
+    /// Returns the instance that a [`TransactionStep::Init`](tercet_streams::TransactionStep::Init) or an `EndEpoch` has made.
     ///
     /// # Panics
     /// May panic for another request.
