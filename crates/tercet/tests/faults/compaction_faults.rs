@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tercet_client::v1::{Compaction, NewRecord, Retention};
@@ -163,6 +164,7 @@ fn a_pass_waits_for_room_on_full_disks() {
         while run.again() {
             written.write(cluster, (0..KEYS).step_by(9))?;
             let is_during = run.begun % 2 == 0;
+            let begun = Instant::now();
             if is_during {
                 written.begin_pass(cluster, 3)?;
                 fill(&fillers, 0)?;
@@ -190,6 +192,11 @@ fn a_pass_waits_for_room_on_full_disks() {
                 eventually(|| cluster.run(table_at(cluster.address(leader))))?.0 == written.table
             );
             fillers.iter().try_for_each(fs::remove_file)?;
+            // After a pass that has failed, its stream rests for ten times as long as that took.
+            let rested = Instant::now() + 10 * begun.elapsed();
+            while written.is_pending(cluster).unwrap_or(true) && Instant::now() < rested {
+                std::thread::sleep(Duration::from_millis(50));
+            }
             written.check(cluster)?;
         }
 
