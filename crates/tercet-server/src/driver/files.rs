@@ -3,7 +3,7 @@
 //!
 //! People take `values.log` for the log, and expect a node without a log to stand for election. The
 //! program looks for the first words of these sentences, and adds what a class can try instead
-//! (`tercet/src/advice.rs`).
+//! (`tercet/src/serve/advice.rs`).
 
 use tercet_replica::NoticeKind;
 
