@@ -24,7 +24,9 @@ mod sealed;
 
 use std::ops::Range;
 
-pub(crate) use self::scan::{FoundEntry, FoundFrame, NextFrame, read_segment_file, scan_of};
+#[cfg(unix)]
+pub(crate) use self::scan::FoundEntry;
+pub(crate) use self::scan::{FoundFrame, NextFrame, read_segment_file, scan_of};
 use self::scan::{SegmentScan, entry_slots, frame_repairs, is_zero};
 pub(crate) use self::sealed::{repair_sealed, scan_sealed};
 use crate::disk::{Disk, DiskFile};
